@@ -39,7 +39,7 @@ fn has_helm() -> bool {
     false
 }
 
-fn template(chart: &str, values: &Value) -> Output {
+fn render_chart(chart: &str, values: &Value) -> Output {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, values.to_string()).unwrap();
     let arguments = ["template", "corten", chart, "--namespace=telemetry", "-f"];
@@ -56,7 +56,7 @@ impl HelmRelease {
     }
 
     fn render_chart(chart: &str, values: &Value) -> Self {
-        let output = template(chart, values);
+        let output = render_chart(chart, values);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{error}");
         let text = String::from_utf8(output.stdout).unwrap();
@@ -107,7 +107,7 @@ impl HelmRelease {
     }
 
     fn variable(&self, name: &str) -> &Value {
-        named(&self.pod()["containers"][0]["env"], name)
+        find_named(&self.pod()["containers"][0]["env"], name)
     }
 
     fn config(&self) -> &str {
@@ -123,7 +123,7 @@ impl HelmRelease {
 }
 
 /// The list element with this name, or null.
-fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+fn find_named<'a>(list: &'a Value, name: &str) -> &'a Value {
     let found = list
         .as_array()
         .unwrap()
@@ -261,8 +261,8 @@ fn optional_features_render() {
             .contains(&"--server.http.listen-addr=[::]:12345")
     );
     assert!(release.pod()["securityContext"]["runAsUser"].is_null());
-    assert!(!named(&release.pod()["volumes"], "tls").is_null());
-    assert!(!named(&release.pod()["containers"][0]["volumeMounts"], "tls").is_null());
+    assert!(!find_named(&release.pod()["volumes"], "tls").is_null());
+    assert!(!find_named(&release.pod()["containers"][0]["volumeMounts"], "tls").is_null());
     assert!(release.cluster_role_covers("nodes/proxy"));
     assert!(!release.cluster_role_covers("pods/log"));
 }
@@ -279,7 +279,7 @@ fn daemonset_keeps_a_limited_wal_on_the_host() {
         "ports": null,
     }));
     assert!(release.get("StatefulSet").is_null());
-    let storage = named(&release.pod()["volumes"], "storage");
+    let storage = find_named(&release.pod()["volumes"], "storage");
     assert_eq!(
         storage["hostPath"]["path"],
         "/var/lib/corten/telemetry/corten"
@@ -371,7 +371,7 @@ fn invalid_values_are_rejected_by_name() {
             "autoscaling",
         ),
     ] {
-        let output = template(CHART, &values);
+        let output = render_chart(CHART, &values);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(
             !output.status.success() && error.contains(name),

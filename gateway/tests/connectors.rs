@@ -20,7 +20,7 @@ const KILLS: u32 = 6;
 /// The highest count of each series, by labels and start time.
 type Counts = Arc<Mutex<HashMap<String, i64>>>;
 
-async fn receive(State(counts): State<Counts>, body: Bytes) {
+async fn receive_metrics(State(counts): State<Counts>, body: Bytes) {
     let request = ExportMetricsServiceRequest::decode(body).unwrap();
     let mut counts = counts.lock();
     for resource in request.resource_metrics {
@@ -41,7 +41,7 @@ async fn receive(State(counts): State<Counts>, body: Bytes) {
     }
 }
 
-fn spans(count: usize) -> String {
+fn encode_spans(count: usize) -> String {
     let span = json!({
         "traceId": "0123456789abcdef0123456789abcdef", "spanId": "0123456789abcdef", "name": "GET /",
         "kind": 2, "startTimeUnixNano": "1700000000000000000", "endTimeUnixNano": "1700000000100000000",
@@ -58,7 +58,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let counts = Counts::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let backend = listener.local_addr().unwrap();
-    let router = Router::new().route("/v1/metrics", post(receive));
+    let router = Router::new().route("/v1/metrics", post(receive_metrics));
     let router = router.with_state(counts.clone());
     tokio::spawn(async move { axum::serve(listener, router).await });
     let receiver = free_address().to_string();
@@ -82,8 +82,8 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
             }}
         }}"
     );
-    let folder = tempfile::tempdir().unwrap();
-    let start = || test_support::Gateway::start(folder.path(), &configuration, &[]);
+    let directory = tempfile::tempdir().unwrap();
+    let start = || test_support::Gateway::start(directory.path(), &configuration, &[]);
     let json = [("content-type", "application/json")];
     let (acknowledged, mut open) = (Cell::new(0_usize), 0);
     for kill in 0..KILLS {
@@ -95,7 +95,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
                     Method::POST,
                     "/v1/traces",
                     &json,
-                    spans(count),
+                    encode_spans(count),
                 );
                 match sent.await {
                     Ok((200, _)) => acknowledged.set(acknowledged.get() + count),

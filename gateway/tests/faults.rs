@@ -32,13 +32,13 @@ async fn play_at(rate: f64, fault: FaultScenario, count: u64, duration: Duration
     options.seed = seed.map_or(SEED, |seed| seed.parse().unwrap());
     (options.count, options.duration, options.rate) = (count, duration, rate);
     options.checks_timing = false;
-    let mut told = Vec::new();
-    let outcome = faults::run(fault, &options, &mut told).await.unwrap();
+    let mut progress = Vec::new();
+    let outcome = faults::run(fault, &options, &mut progress).await.unwrap();
     if let Some(reason) = &outcome.skipped {
         return test_skip::skip(reason);
     }
-    let told = String::from_utf8(told).unwrap();
-    assert!(outcome.passed(), "{told}\n{outcome}");
+    let progress = String::from_utf8(progress).unwrap();
+    assert!(outcome.passed(), "{progress}\n{outcome}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -73,10 +73,10 @@ fn convert_output_is_valid() {
     let refused = corten(&["convert", "-f", "promtail"], source);
     assert_eq!(refused.status.code(), Some(1));
     assert!(refused.stdout.is_empty());
-    let said = text(&refused.stderr);
+    let output = text(&refused.stderr);
     assert!(
-        said.contains("(Error) line 2: unknown key `wall`"),
-        "{said}"
+        output.contains("(Error) line 2: unknown key `wall`"),
+        "{output}"
     );
     let converted = corten(&["convert", "-f", "promtail", "-b"], source);
     assert!(converted.status.success(), "{}", text(&converted.stderr));
@@ -124,18 +124,18 @@ fn language_server_uses_stdio() {
     let input: String = messages.iter().map(|text| message(text)).collect();
     let served = corten(&["lsp", "--stdio"], &input);
     assert!(served.status.success(), "{}", text(&served.stderr));
-    let said = text(&served.stdout);
+    let output = text(&served.stdout);
     assert!(
-        said.contains("completionProvider") && said.contains("\"id\":2"),
-        "{said}"
+        output.contains("completionProvider") && output.contains("\"id\":2"),
+        "{output}"
     );
 }
 
 #[test]
 fn validating_one_of_several_files_suggests_the_directory() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
@@ -146,18 +146,18 @@ fn validating_one_of_several_files_suggests_the_directory() {
     let alone = corten(&["validate", &one], "");
     assert!(!alone.status.success() && alone.stderr.is_empty());
     write("b.alloy", "loki.echo \"e\" { }\n");
-    let said = text(&corten(&["validate", &one], "").stderr);
-    assert!(said.contains("validate the directory"), "{said}");
+    let output = text(&corten(&["validate", &one], "").stderr);
+    assert!(output.contains("validate the directory"), "{output}");
     // `validate` accepts the flags of `run`.
-    let all = folder.path().to_str().unwrap();
+    let all = directory.path().to_str().unwrap();
     let checked = corten(&["validate", "--storage.path", all, all], "");
     assert!(checked.status.success(), "{}", text(&checked.stdout));
 }
 
 #[test]
 fn fmt_prints_writes_and_tests() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("a.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.alloy");
     let name = path.to_str().unwrap();
     let (loose, tight) = (
         "a \"b\" {\nx=1\n  long_name = 2\n}",
@@ -173,13 +173,13 @@ fn fmt_prints_writes_and_tests() {
     let broken = corten(&["fmt", "-w", "-"], loose);
     assert!(!broken.status.success());
 
-    let second = folder.path().join("b.alloy");
+    let second = directory.path().join("b.alloy");
     std::fs::write(&second, loose).unwrap();
     let second = second.to_str().unwrap();
     let tested = corten(&["fmt", "-t", name, second], "");
     assert_eq!(tested.status.code(), Some(1));
     assert_eq!(text(&tested.stderr), format!("{second}\n"));
-    let all = folder.path().to_str().unwrap();
+    let all = directory.path().to_str().unwrap();
     assert!(corten(&["fmt", "-w", all], "").status.success());
     assert!(corten(&["fmt", "-t", all], "").status.success());
 }
@@ -188,7 +188,7 @@ fn fmt_prints_writes_and_tests() {
 fn examples_are_valid_and_formatted() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let mut files = Vec::new();
-    find(&examples, &mut files);
+    find_files(&examples, &mut files);
     assert!(files.len() >= 4, "{files:?}");
     for file in files {
         let name = file.to_str().unwrap();
@@ -201,11 +201,11 @@ fn examples_are_valid_and_formatted() {
     }
 }
 
-fn find(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn find_files(directory: &Path, files: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            find(&path, files);
+            find_files(&path, files);
         } else if path
             .extension()
             .is_some_and(|extension| extension == "alloy")
@@ -217,14 +217,14 @@ fn find(folder: &Path, files: &mut Vec<PathBuf>) {
 
 #[tokio::test]
 async fn a_configuration_from_standard_input_survives_a_reload() {
-    let folder = tempfile::tempdir().unwrap();
-    let notify = folder.path().join("notify");
+    let directory = tempfile::tempdir().unwrap();
+    let notify = directory.path().join("notify");
     let systemd = tokio::net::UnixDatagram::bind(&notify).unwrap();
     let admin = free_address().to_string();
     let mut child = tokio::process::Command::new(program())
         .args(["run", "-"])
         .arg(format!("--server.http.listen-addr={admin}"))
-        .arg(format!("--storage.path={}", folder.path().display()))
+        .arg(format!("--storage.path={}", directory.path().display()))
         // Flags as Helm charts pass them, including one that has no effect.
         .args(["--server.http.ui-path-prefix=/x/", "--disable-reporting"])
         .env("NOTIFY_SOCKET", &notify)
@@ -241,8 +241,8 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
     drop(input);
     // systemd is notified when startup has succeeded.
     let mut state = [0; 16];
-    let told = tokio::time::timeout(TIMEOUT, systemd.recv(&mut state));
-    let length = told.await.unwrap().unwrap();
+    let notification = tokio::time::timeout(TIMEOUT, systemd.recv(&mut state));
+    let length = notification.await.unwrap().unwrap();
     assert_eq!(&state[..length], b"READY=1");
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !fetch::get(&admin, "/-/ready")
@@ -286,20 +286,20 @@ esac
 async fn imports_module_over_ssh() {
     use std::os::unix::fs::PermissionsExt;
 
-    let folder = tempfile::tempdir().unwrap();
-    let repository = BareRepository::new(&folder.path().join("it's a repository"));
+    let directory = tempfile::tempdir().unwrap();
+    let repository = BareRepository::new(&directory.path().join("it's a repository"));
     let module = "declare \"pipe\" { otelcol.exporter.debug \"d\" { } }";
     let commit = repository.commit("main", &[("lib.alloy", module)]);
     repository.tag("v1", commit);
-    let programs = folder.path().join("programs");
+    let programs = directory.path().join("programs");
     std::fs::create_dir(&programs).unwrap();
     std::fs::write(programs.join("ssh"), SSH).unwrap();
     let executable = std::fs::Permissions::from_mode(0o755);
     std::fs::set_permissions(programs.join("ssh"), executable).unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let admin = free_address().to_string();
-    let storage = folder.path().join("data");
-    let configuration = folder.path().join("config.alloy");
+    let storage = directory.path().join("data");
+    let configuration = directory.path().join("config.alloy");
     let command = || {
         let mut command = tokio::process::Command::new(program());
         command
@@ -312,10 +312,10 @@ async fn imports_module_over_ssh() {
         command
     };
     let text = |user: &str, more: &str| {
-        let place = repository.path.display();
+        let location = repository.path.display();
         let text = format!(
             "import.git \"lib\" {{
-                repository = \"{user}@host:{place}\"
+                repository = \"{user}@host:{location}\"
                 revision   = \"v1\"
                 path       = \"lib.alloy\"
                 {more}
@@ -327,10 +327,10 @@ async fn imports_module_over_ssh() {
     text("nobody", "");
     let refused = command().output().await.unwrap();
     assert_eq!(refused.status.code(), Some(1));
-    let said = self::text(&refused.stderr);
+    let output = self::text(&refused.stderr);
     assert!(
-        said.contains("ssh reported \"git@host: Permission denied"),
-        "{said}"
+        output.contains("ssh reported \"git@host: Permission denied"),
+        "{output}"
     );
     text(
         "nobody",
@@ -353,15 +353,15 @@ async fn imports_module_over_ssh() {
         );
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
-    let told = std::fs::read_to_string(programs.join("told")).unwrap();
+    let ssh_arguments = std::fs::read_to_string(programs.join("told")).unwrap();
     assert!(
-        told.contains("-o IdentitiesOnly=yes -i ") && !told.contains("sesame"),
-        "{told}"
+        ssh_arguments.contains("-o IdentitiesOnly=yes -i ") && !ssh_arguments.contains("sesame"),
+        "{ssh_arguments}"
     );
     // The temporary files for ssh have been removed.
-    let kept = std::fs::read_dir(storage.join("import.git")).unwrap();
-    let kept = kept.map(|entry| entry.unwrap().path()).next().unwrap();
-    let mut names: Vec<_> = std::fs::read_dir(kept)
+    let cache = std::fs::read_dir(storage.join("import.git")).unwrap();
+    let cache = cache.map(|entry| entry.unwrap().path()).next().unwrap();
+    let mut names: Vec<_> = std::fs::read_dir(cache)
         .unwrap()
         .map(|entry| entry.unwrap().file_name())
         .collect();
@@ -371,7 +371,7 @@ async fn imports_module_over_ssh() {
 
 /// A running gateway with its files.
 struct Gateway {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     admin: SocketAddr,
     grpc: SocketAddr,
     process: ChildProcess,
@@ -383,8 +383,8 @@ impl Gateway {
     }
 
     /// Starts a gateway on the files of an earlier one.
-    async fn start_in(folder: tempfile::TempDir) -> Self {
-        Self::start_with(folder, &free_address().to_string()).await
+    async fn start_in(directory: tempfile::TempDir) -> Self {
+        Self::start_with(directory, &free_address().to_string()).await
     }
 
     /// Starts a gateway whose admin server listens on this address, which must be reachable over
@@ -393,23 +393,23 @@ impl Gateway {
         Self::start_with(tempfile::tempdir().unwrap(), listen).await
     }
 
-    async fn start_with(folder: tempfile::TempDir, listen: &str) -> Self {
+    async fn start_with(directory: tempfile::TempDir, listen: &str) -> Self {
         let grpc = free_address();
         let port = listen.rsplit_once(':').unwrap().1.parse().unwrap();
         let admin = SocketAddr::from(([127, 0, 0, 1], port));
-        let path = folder.path().join("config.alloy");
+        let path = directory.path().join("config.alloy");
         std::fs::write(&path, configuration(grpc, "basic")).unwrap();
         let arguments = [
             "run".to_owned(),
             path.display().to_string(),
             format!("--server.http.listen-addr={listen}"),
-            format!("--storage.path={}", folder.path().join("data").display()),
+            format!("--storage.path={}", directory.path().join("data").display()),
         ];
         let command = process::ProcessCommand {
             program: program().into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
             environment: Vec::new(),
-            log: folder.path().join("log"),
+            log: directory.path().join("log"),
         };
         let mut process = ChildProcess::start(command).unwrap();
         let ready = ReadinessCheck::Http {
@@ -418,7 +418,7 @@ impl Gateway {
         };
         process.wait_ready(&ready, TIMEOUT).await.unwrap();
         Self {
-            folder,
+            directory,
             admin,
             grpc,
             process,
@@ -426,7 +426,7 @@ impl Gateway {
     }
 
     fn configure(&self, text: &str) {
-        std::fs::write(self.folder.path().join("config.alloy"), text).unwrap();
+        std::fs::write(self.directory.path().join("config.alloy"), text).unwrap();
     }
 
     async fn get(&self, path: &str) -> (u16, String) {
@@ -435,7 +435,7 @@ impl Gateway {
     }
 
     fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.path().join("log")).unwrap()
+        std::fs::read_to_string(self.directory.path().join("log")).unwrap()
     }
 
     fn signal(&self, signal: Signal) {
@@ -448,7 +448,7 @@ impl Gateway {
         loop {
             let admin = self.admin.to_string();
             let found = fetch::get(&admin, "/-/ready").await;
-            if matches!(&found, Ok((is, says)) if *is == status && says.contains(text)) {
+            if matches!(&found, Ok((code, body)) if *code == status && body.contains(text)) {
                 return;
             }
             assert!(tokio::time::Instant::now() < deadline, "{found:?}");
@@ -646,10 +646,10 @@ async fn all_pages_render_without_secrets() {
         (&*format!("http://{address}"), " 303 "),
     ] {
         let origin = format!("Origin: {origin}");
-        let answer = send_request(&address, &[post, &host, &origin, "Content-Length: 0"]);
+        let response = send_request(&address, &[post, &host, &origin, "Content-Length: 0"]);
         assert!(
-            answer.lines().next().unwrap().contains(expected),
-            "{origin}: {answer}"
+            response.lines().next().unwrap().contains(expected),
+            "{origin}: {response}"
         );
     }
 }
@@ -690,9 +690,9 @@ fn send_request(address: &str, lines: &[&str]) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     let request = format!("{}\r\nConnection: close\r\n\r\n", lines.join("\r\n"));
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[tokio::test]
@@ -721,22 +721,22 @@ async fn pprof_endpoints_are_go_compatible() {
 
 #[tokio::test]
 async fn heap_profiling_is_enabled_by_environment_variable() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Any other rate samples at random.
     let rate = [("PPROF_ALLOC_SAMPLE_RATE", "1")];
-    let gateway = test_support::Gateway::start_in(folder.path(), "", &[], &rate);
+    let gateway = test_support::Gateway::start_in(directory.path(), "", &[], &rate);
     let gateway = gateway.await.unwrap();
     let mut stream = std::net::TcpStream::connect(&gateway.admin).unwrap();
     let request = "GET /debug/pprof/heap HTTP/1.0\r\nHost: localhost\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let head = answer
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).unwrap();
+    let head = response
         .windows(4)
         .position(|end| end == b"\r\n\r\n")
         .unwrap();
-    let (mut unpacked, mut profile) = (GzDecoder::new(&answer[head + 4..]), Vec::new());
-    unpacked.read_to_end(&mut profile).unwrap();
+    let (mut decoder, mut profile) = (GzDecoder::new(&response[head + 4..]), Vec::new());
+    decoder.read_to_end(&mut profile).unwrap();
     let profile = String::from_utf8_lossy(&profile);
     for word in ["inuse_space", "alloc_objects", "wal::log::Wal"] {
         assert!(profile.contains(word), "{word}");
@@ -745,7 +745,7 @@ async fn heap_profiling_is_enabled_by_environment_variable() {
 
 #[tokio::test]
 async fn down_targets_are_reported_but_not_unhealthy() {
-    let (folder, away) = (tempfile::tempdir().unwrap(), free_address());
+    let (directory, away) = (tempfile::tempdir().unwrap(), free_address());
     let configuration = format!(
         "prometheus.exporter.self \"s\" {{ }}
         prometheus.scrape \"s\" {{
@@ -755,7 +755,7 @@ async fn down_targets_are_reported_but_not_unhealthy() {
             scrape_timeout  = \"1s\"
         }}"
     );
-    let gateway = test_support::Gateway::start(folder.path(), &configuration, &[]);
+    let gateway = test_support::Gateway::start(directory.path(), &configuration, &[]);
     let gateway = gateway.await.unwrap();
     let named = format!("1 of 2 targets is down: http://{away}/metrics");
     gateway.until("/api/v0/status", &named).await.unwrap();
@@ -768,8 +768,8 @@ async fn down_targets_are_reported_but_not_unhealthy() {
 
 #[tokio::test]
 async fn shutdown_does_not_wait_for_a_reload_fetch() {
-    let folder = tempfile::tempdir().unwrap();
-    let gateway = test_support::Gateway::start(folder.path(), "", &[])
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = test_support::Gateway::start(directory.path(), "", &[])
         .await
         .unwrap();
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -777,19 +777,19 @@ async fn shutdown_does_not_wait_for_a_reload_fetch() {
         "remote.http \"a\" {{\nurl = \"http://{}\"\npoll_frequency = \"20m\"\npoll_timeout = \"10m\"\n}}",
         silent.local_addr().unwrap()
     );
-    std::fs::write(folder.path().join("config.alloy"), configuration).unwrap();
+    std::fs::write(directory.path().join("config.alloy"), configuration).unwrap();
     let admin = gateway.admin.clone();
     let reload = tokio::spawn(async move {
         test_support::http_request(&admin, Method::POST, "/-/reload", &[], "").await
     });
-    let _asked = silent.accept().await.unwrap();
+    let _connection = silent.accept().await.unwrap();
     gateway.end().await.unwrap();
     assert_eq!(reload.await.unwrap().unwrap().0, 503);
 }
 
 #[tokio::test]
 async fn url_tokens_are_absent_from_metrics_status_and_logs() {
-    let (folder, away) = (tempfile::tempdir().unwrap(), free_address());
+    let (directory, away) = (tempfile::tempdir().unwrap(), free_address());
     let configuration = format!(
         "prometheus.scrape \"s\" {{
             targets         = [{{ __address__ = \"{away}\" }}]
@@ -803,24 +803,24 @@ async fn url_tokens_are_absent_from_metrics_status_and_logs() {
             endpoint {{ url = \"http://{away}/p?token=CANARY2\" }}
         }}"
     );
-    let gateway = test_support::Gateway::start(folder.path(), &configuration, &[])
+    let gateway = test_support::Gateway::start(directory.path(), &configuration, &[])
         .await
         .unwrap();
     gateway
         .until("/api/v0/status", "retryInSeconds")
         .await
         .unwrap();
-    let mut shown = gateway.log();
-    assert!(shown.contains("failed to scrape"), "{shown}");
+    let mut exposed = gateway.log();
+    assert!(exposed.contains("failed to scrape"), "{exposed}");
     for page in [
         "/metrics",
         "/api/v0/status",
         "/queues",
         "/api/v0/web/components/prometheus.scrape.s",
     ] {
-        shown += &gateway.get(page).await.unwrap().1;
+        exposed += &gateway.get(page).await.unwrap().1;
     }
-    let leaks: Vec<&str> = shown
+    let leaks: Vec<&str> = exposed
         .lines()
         .filter(|line| line.contains("CANARY"))
         .collect();
@@ -879,8 +879,8 @@ async fn cross_site_request_cannot_reload() {
     let host = format!("Host: {admin}");
     for site in ["cross-site", "same-site"] {
         let site = format!("Sec-Fetch-Site: {site}");
-        let answer = send_request(&admin, &["GET /-/reload HTTP/1.1", &host, &site]);
-        assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+        let response = send_request(&admin, &["GET /-/reload HTTP/1.1", &host, &site]);
+        assert!(response.starts_with("HTTP/1.1 403"), "{response}");
     }
     assert_eq!(gateway.get("/-/reload").await.0, 200);
 
@@ -888,20 +888,20 @@ async fn cross_site_request_cannot_reload() {
     let port = free_address().port();
     let gateway = Gateway::start_at(&format!(":{port}")).await;
     let admin = gateway.admin.to_string();
-    let answer = send_request(&admin, &["GET /-/reload HTTP/1.1", "Host: gateway"]);
-    assert!(answer.starts_with("HTTP/1.1 405"), "{answer}");
-    assert!(answer.contains("allow: POST"), "{answer}");
-    assert!(answer.contains("reload with POST"), "{answer}");
+    let response = send_request(&admin, &["GET /-/reload HTTP/1.1", "Host: gateway"]);
+    assert!(response.starts_with("HTTP/1.1 405"), "{response}");
+    assert!(response.contains("allow: POST"), "{response}");
+    assert!(response.contains("reload with POST"), "{response}");
     let post = [
         "POST /-/reload HTTP/1.1",
         "Host: gateway",
         "Content-Length: 0",
     ];
-    let answer = send_request(&admin, &post);
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let response = send_request(&admin, &post);
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     let origin = "Origin: http://evil.example";
-    let answer = send_request(&admin, &[post[0], post[1], post[2], origin]);
-    assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+    let response = send_request(&admin, &[post[0], post[1], post[2], origin]);
+    assert!(response.starts_with("HTTP/1.1 403"), "{response}");
 }
 
 #[tokio::test]
@@ -929,20 +929,20 @@ async fn not_ready_until_receiver_port_is_free() {
     gateway.process.restart().unwrap();
     gateway.until_ready_is(503, missing).await;
     // The log line follows shortly after the admin server reports it.
-    let is_said = async {
+    let logged = async {
         while !gateway.log().contains("corten is not ready") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, is_said).await.unwrap();
+    tokio::time::timeout(TIMEOUT, logged).await.unwrap();
     drop(taken);
     gateway.until_ready_is(200, "Corten is ready.").await;
 }
 
 #[test]
 fn first_log_line_names_version_and_config_and_obeys_logging_block() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = format!("--storage.path={}", folder.path().display());
+    let directory = tempfile::tempdir().unwrap();
+    let storage = format!("--storage.path={}", directory.path().display());
     let admin = "--server.http.listen-addr=127.0.0.1:0";
     // The unknown component ends the run after startup has been logged.
     let config = "logging { format = \"json\" }\nno.such \"a\" { }";
@@ -962,8 +962,8 @@ fn validate_warns_about_carriage_return_line_ends() {
 
 #[test]
 fn yaml_read_as_alloy_syntax_suggests_config_format() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("prometheus.yml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("prometheus.yml");
     std::fs::write(&path, "global:\n  a: 1\n  b: 2\n").unwrap();
     let output = corten(&["validate", path.to_str().unwrap()], "");
     assert_eq!(output.status.code(), Some(1));
@@ -973,24 +973,24 @@ fn yaml_read_as_alloy_syntax_suggests_config_format() {
 
 #[tokio::test]
 async fn invalid_initial_configuration_exits() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("config.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("config.alloy");
     std::fs::write(&path, "otelcol.exporter.otlp \"x\" { }").unwrap();
-    let storage = format!("--storage.path={}", folder.path().join("data").display());
+    let storage = format!("--storage.path={}", directory.path().join("data").display());
     let admin = format!("--server.http.listen-addr={}", free_address());
     let ended = corten(&["run", path.to_str().unwrap(), &storage, &admin], "");
     assert_eq!(ended.status.code(), Some(1));
-    let said = text(&ended.stderr);
+    let output = text(&ended.stderr);
     assert!(
-        said.contains("config.alloy:1") && said.contains("client"),
-        "{said}"
+        output.contains("config.alloy:1") && output.contains("client"),
+        "{output}"
     );
 }
 
 #[tokio::test]
 async fn backlog_of_removed_component_is_logged() {
-    let folder = tempfile::tempdir().unwrap();
-    let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let log = wal::Wal::open(wal::Options::new(directory.path().join("data"))).unwrap();
     let gone = "otelcol.exporter.otlp.gone/logs/";
     let queue = log.queue(gone, wal::QueueLimits::default()).unwrap();
     let record = wal::Record {
@@ -1005,7 +1005,7 @@ async fn backlog_of_removed_component_is_logged() {
     };
     log.commit(vec![append]).await.unwrap();
     log.close();
-    let gateway = Gateway::start_in(folder).await;
+    let gateway = Gateway::start_in(directory).await;
     let logged = gateway.log();
     let line = logged
         .lines()
@@ -1019,7 +1019,7 @@ async fn backlog_of_removed_component_is_logged() {
 
 #[tokio::test]
 async fn status_and_tap_show_the_running_gateway() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let port = free_address();
     let configuration = format!(
         "livedebugging {{
@@ -1039,7 +1039,7 @@ async fn status_and_tap_show_the_running_gateway() {
         port.port()
     );
     let flags = ["--server.http.ui-path-prefix=/ui"];
-    let gateway = test_support::Gateway::start(folder.path(), &configuration, &flags);
+    let gateway = test_support::Gateway::start(directory.path(), &configuration, &flags);
     let gateway = gateway.await.unwrap();
     // Without a scheme, the server URL defaults to HTTP.
     let server = format!("--server={}/ui", gateway.admin);
@@ -1072,13 +1072,16 @@ async fn status_and_tap_show_the_running_gateway() {
         let seen = text(&seen.stdout);
         assert!(seen.contains("sold") && !seen.contains('\u{1b}'), "{seen}");
     }
-    let shown = corten(&["status", &server], "");
-    let said = text(&shown.stdout);
+    let status = corten(&["status", &server], "");
+    let output = text(&status.stdout);
     assert!(
-        said.starts_with("Healthy. No data was lost in the last hour.\n"),
-        "{said}"
+        output.starts_with("Healthy. No data was lost in the last hour.\n"),
+        "{output}"
     );
-    assert!(shown.status.success() && said.contains("logs"), "{said}");
+    assert!(
+        status.status.success() && output.contains("logs"),
+        "{output}"
+    );
     let refused = corten(&["tap", "loki.echo.other", &server], "");
     assert_eq!(refused.status.code(), Some(1));
     assert!(text(&refused.stderr).contains("no component has the ID"));

@@ -75,18 +75,18 @@ impl ClusterLauncher {
 
 /// Generates the cluster key with the gateway.
 pub(crate) fn make_key(gateway: &Path, file: &Path) -> Result<(), Error> {
-    let made = std::process::Command::new(gateway)
+    let output = std::process::Command::new(gateway)
         .args(["cluster", "key"])
         .output()
         .context(|| format!("run {}", gateway.display()))?;
-    if !made.status.success() {
+    if !output.status.success() {
         return Err(Error::new(format!(
             "{} cluster key exited with {}",
             gateway.display(),
-            made.status
+            output.status
         )));
     }
-    std::fs::write(file, made.stdout).context(|| format!("write {}", file.display()))
+    std::fs::write(file, output.stdout).context(|| format!("write {}", file.display()))
 }
 
 /// Returns the cluster status from a node's admin server.

@@ -42,16 +42,16 @@ impl BodyEncoding {
 
     /// `body` in this encoding.
     pub fn compress(self, body: &[u8]) -> Result<Vec<u8>, Error> {
-        let doing = || format!("compress with {self}");
+        let operation = || format!("compress with {self}");
         match self {
             Self::Identity => Ok(body.to_vec()),
             Self::Gzip => {
-                let room = Vec::with_capacity(body.len() / 3);
-                let mut encoder = GzEncoder::new(room, Compression::new(GZIP_LEVEL));
-                encoder.write_all(body).context(doing)?;
-                encoder.finish().context(doing)
+                let buffer = Vec::with_capacity(body.len() / 3);
+                let mut encoder = GzEncoder::new(buffer, Compression::new(GZIP_LEVEL));
+                encoder.write_all(body).context(operation)?;
+                encoder.finish().context(operation)
             }
-            Self::Zstd => zstd::bulk::compress(body, ZSTD_LEVEL).context(doing),
+            Self::Zstd => zstd::bulk::compress(body, ZSTD_LEVEL).context(operation),
         }
     }
 
@@ -60,23 +60,23 @@ impl BodyEncoding {
     /// Multi-member gzip is an error. Most receivers read only the first member, so the rest must
     /// not count as delivered here.
     pub fn decompress(self, body: &[u8]) -> Result<Vec<u8>, Error> {
-        let doing = || format!("decompress {self}");
+        let operation = || format!("decompress {self}");
         let mut out = Vec::with_capacity((body.len() * 4).min(BODY_BYTES_MAX));
         match self {
             Self::Identity => out.extend_from_slice(body),
             Self::Gzip => {
                 let mut decoder = GzDecoder::new(body).take(BODY_BYTES_MAX as u64 + 1);
-                decoder.read_to_end(&mut out).context(doing)?;
+                decoder.read_to_end(&mut out).context(operation)?;
                 if !decoder.into_inner().into_inner().is_empty() && out.len() <= BODY_BYTES_MAX {
                     return Err(Error::new("gzip body has more than one member"));
                 }
             }
             Self::Zstd => {
-                let decoder = zstd::stream::read::Decoder::with_buffer(body).context(doing)?;
+                let decoder = zstd::stream::read::Decoder::with_buffer(body).context(operation)?;
                 decoder
                     .take(BODY_BYTES_MAX as u64 + 1)
                     .read_to_end(&mut out)
-                    .context(doing)?;
+                    .context(operation)?;
             }
         }
         if out.len() > BODY_BYTES_MAX {
@@ -110,7 +110,7 @@ impl FromStr for BodyEncoding {
 }
 
 /// Decompresses a snappy block, up to [`BODY_BYTES_MAX`]. Returns `None` if it is malformed.
-pub(crate) fn unsnap(body: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decompress_snappy(body: &[u8]) -> Option<Vec<u8>> {
     let length = snap::raw::decompress_len(body).ok()?;
     if length > BODY_BYTES_MAX {
         return None;

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     Signal,
     number::ItemNumber,
-    skim::{ScannedItem, intact, read_number, skim},
+    skim::{ScannedItem, is_intact, read_number, skim},
     wire::{DecodeError, FieldCursor},
 };
 
@@ -70,19 +70,20 @@ impl DeliveredItems {
     /// Reads an encoded and uncompressed export request of `signal`.
     pub fn read(signal: Signal, body: &[u8], check: CheckLevel) -> Result<Self, DecodeError> {
         if check != CheckLevel::Skim {
-            decode(signal, body)?;
+            check_decodes(signal, body)?;
         }
         let mut delivery = Self::default();
         let mut scratch = Vec::new();
         skim(signal, body, |item| {
             delivery.items += 1;
-            let Some(place) = item.place else {
+            let Some(offsets) = item.offsets else {
                 delivery.strangers += 1;
                 return Ok(());
             };
-            let sound = check == CheckLevel::Skim || intact(body, &item, place, &mut scratch);
-            match read_number(body, place) {
-                Some(number) if sound => {
+            let is_valid =
+                check == CheckLevel::Skim || is_intact(body, &item, offsets, &mut scratch);
+            match read_number(body, offsets) {
+                Some(number) if is_valid => {
                     delivery.push(number);
                     if check == CheckLevel::Store && signal != Signal::Traces {
                         delivery.entries.push(Entry::read(body, &item, number)?);
@@ -118,8 +119,8 @@ impl DeliveredItems {
                 break;
             }
         }
-        let kept = self.entries.len().saturating_sub(rejected.items as usize);
-        self.entries.truncate(kept);
+        let remaining = self.entries.len().saturating_sub(rejected.items as usize);
+        self.entries.truncate(remaining);
         rejected
     }
 
@@ -164,11 +165,11 @@ impl Entry {
             let payload = &body[field.payload];
             match item.point {
                 None if field.number == LOG_TIME => {
-                    let time = milliseconds(payload)?;
+                    let time = decode_milliseconds(payload)?;
                     return Ok(Self { time, ..entry });
                 }
                 None => {}
-                Some(_) if field.number == POINT_TIME => entry.time = milliseconds(payload)?,
+                Some(_) if field.number == POINT_TIME => entry.time = decode_milliseconds(payload)?,
                 Some(point) if field.number == point.attributes => {
                     entry.series = xxh3_64_with_seed(payload, entry.series);
                 }
@@ -180,12 +181,12 @@ impl Entry {
     }
 }
 
-fn milliseconds(nanoseconds: &[u8]) -> Result<u64, DecodeError> {
+fn decode_milliseconds(nanoseconds: &[u8]) -> Result<u64, DecodeError> {
     let bytes = nanoseconds.try_into().map_err(|_| DecodeError)?;
     Ok(u64::from_le_bytes(bytes) / 1_000_000)
 }
 
-fn decode(signal: Signal, body: &[u8]) -> Result<(), DecodeError> {
+fn check_decodes(signal: Signal, body: &[u8]) -> Result<(), DecodeError> {
     let decoded = match signal {
         Signal::Logs => ExportLogsServiceRequest::decode(body).map(drop),
         Signal::Metrics => ExportMetricsServiceRequest::decode(body).map(drop),
@@ -243,11 +244,11 @@ mod tests {
             (9, 0, 8),
         ];
         for (count, left, off) in cases {
-            let mut kept = whole.clone();
-            let rejected = kept.split_off(count);
+            let mut remaining = whole.clone();
+            let rejected = remaining.split_off(count);
             let sum =
                 |delivery: &DeliveredItems| delivery.runs.iter().map(|run| run.count).sum::<u64>();
-            assert_eq!((kept.items, sum(&kept)), (left, left), "{count}");
+            assert_eq!((remaining.items, sum(&remaining)), (left, left), "{count}");
             assert_eq!((rejected.items, sum(&rejected)), (off, off), "{count}");
         }
         let mut whole = whole;

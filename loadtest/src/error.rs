@@ -29,11 +29,11 @@ impl std::error::Error for Error {}
 /// Adds the failed operation to an error.
 pub(crate) trait ErrorContext<T> {
     /// The error becomes `"{doing}: {cause}"`.
-    fn context(self, doing: impl FnOnce() -> String) -> Result<T, Error>;
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, Error>;
 }
 
 impl<T, E: fmt::Display> ErrorContext<T> for Result<T, E> {
-    fn context(self, doing: impl FnOnce() -> String) -> Result<T, Error> {
-        self.map_err(|cause| Error::new(format!("{}: {cause}", doing())))
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, Error> {
+        self.map_err(|cause| Error::new(format!("{}: {cause}", operation())))
     }
 }

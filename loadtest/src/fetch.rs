@@ -27,11 +27,11 @@ pub async fn get_within(
     path: &str,
     limit: Duration,
 ) -> Result<(u16, String), Error> {
-    let doing = || format!("get http://{address}{path}");
-    timeout(limit, exchange(address, path))
+    let operation = || format!("get http://{address}{path}");
+    timeout(limit, send_get(address, path))
         .await
-        .context(doing)?
-        .context(doing)
+        .context(operation)?
+        .context(operation)
 }
 
 /// Returns the sum of all series of a metric at `address`, or 0 if there are none.
@@ -48,7 +48,7 @@ pub async fn metric(address: &str, name: &str) -> Result<f64, Error> {
     Ok(values.sum())
 }
 
-async fn exchange(
+async fn send_get(
     address: &str,
     path: &str,
 ) -> Result<(u16, String), Box<dyn std::error::Error + Send + Sync>> {
@@ -59,7 +59,7 @@ async fn exchange(
         .header(header::HOST, address)
         .body(Empty::<Bytes>::new())?;
     let task = tokio::spawn(connection);
-    let answer = async {
+    let response = async {
         let (head, body) = sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, BODY_BYTES_MAX)
             .collect()
@@ -70,7 +70,7 @@ async fn exchange(
             String::from_utf8_lossy(&body).into_owned(),
         ))
     };
-    let answer = answer.await;
+    let response = response.await;
     task.abort();
-    answer
+    response
 }

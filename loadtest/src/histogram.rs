@@ -28,7 +28,7 @@ impl LatencyHistogram {
     /// Records a duration.
     pub fn record(&self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.buckets[bucket(micros)].fetch_add(1, Relaxed);
+        self.buckets[bucket_index(micros)].fetch_add(1, Relaxed);
     }
 
     /// Returns the number of recorded durations.
@@ -43,7 +43,7 @@ impl LatencyHistogram {
         for (index, bucket) in self.buckets.iter().enumerate() {
             below += bucket.load(Relaxed);
             if below >= rank {
-                return Duration::from_micros(middle(index as u64));
+                return Duration::from_micros(bucket_midpoint(index as u64));
             }
         }
         Duration::ZERO
@@ -51,13 +51,13 @@ impl LatencyHistogram {
 }
 
 /// Buckets are one microsecond wide below `2 * STEPS` and grow with the value above that.
-fn bucket(micros: u64) -> usize {
+fn bucket_index(micros: u64) -> usize {
     let power = (micros / STEPS).checked_ilog2().map_or(0, u64::from);
     let index = power * STEPS + (micros >> power);
     index.min(STEPS * POWERS - 1) as usize
 }
 
-fn middle(index: u64) -> u64 {
+fn bucket_midpoint(index: u64) -> u64 {
     let power = (index / STEPS).saturating_sub(1);
     let low = (index - power * STEPS) << power;
     low + (1 << power) / 2

@@ -104,7 +104,7 @@ impl LedgerSnapshot {
                 continue;
             }
             let broken = || Error::new(format!("cannot read the metric {line:?}"));
-            let (labels, value) = sample(&line[name.len()..]).ok_or_else(broken)?;
+            let (labels, value) = parse_sample(&line[name.len()..]).ok_or_else(broken)?;
             let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
             let key = AccountKey {
                 component: label("component"),
@@ -195,7 +195,7 @@ impl fmt::Display for LedgerImbalance {
 }
 
 /// Parses the labels and value that follow a sample's name.
-fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
+fn parse_sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
     let mut labels = BTreeMap::new();
     let mut rest = text;
     if let Some(mut inner) = rest.strip_prefix('{') {
@@ -206,7 +206,7 @@ fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
                 break;
             }
             let (name, value) = inner.split_once("=\"")?;
-            let (value, behind) = quoted(value)?;
+            let (value, behind) = parse_quoted(value)?;
             labels.insert(name.into(), value);
             inner = behind;
         }
@@ -216,7 +216,7 @@ fn sample(text: &str) -> Option<(BTreeMap<String, String>, u64)> {
 }
 
 /// Parses a label value up to its closing quote, and returns it with the remaining text.
-fn quoted(text: &str) -> Option<(String, &str)> {
+fn parse_quoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {

@@ -273,7 +273,7 @@ impl LoadWorker {
         loop {
             meter.attempts.add(1);
             let sending = self.stream.sending();
-            let asked = match self.client.send(request).await {
+            let retry_delay = match self.client.send(request).await {
                 SendOutcome::Acked { rejected } => {
                     // A partial success does not say which items were rejected, so none must
                     // arrive.
@@ -286,9 +286,9 @@ impl LoadWorker {
                     meter.rejected.add(rejected);
                     return meter.acked.add(items.saturating_sub(rejected));
                 }
-                SendOutcome::Refused { why } => {
+                SendOutcome::Refused { reason } => {
                     // Keep only the first error: the rest are probably the same.
-                    self.gauge.refusal.get_or_init(|| why);
+                    self.gauge.refusal.get_or_init(|| reason);
                     return meter.refused.add(items);
                 }
                 SendOutcome::Retryable { delay, sent, .. } => {
@@ -305,7 +305,7 @@ impl LoadWorker {
                     None
                 }
             };
-            let wait = asked.unwrap_or(backoff.mul_f64(rand::rng().random_range(0.7..1.3)));
+            let wait = retry_delay.unwrap_or(backoff.mul_f64(rand::rng().random_range(0.7..1.3)));
             backoff = (backoff * 2).min(self.retry.max);
             if Instant::now() + wait > deadline {
                 return meter.abandoned.add(items);
@@ -333,7 +333,7 @@ mod tests {
     };
 
     /// Creates a backend and everything needed to send load to it.
-    async fn scene() -> (
+    async fn start_fixture() -> (
         MockBackend,
         LoadConfig,
         Arc<RequestGenerator>,
@@ -361,7 +361,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_limit_is_met_exactly() {
-        let (backend, load, generator, oracle, gauge) = scene().await;
+        let (backend, load, generator, oracle, gauge) = start_fixture().await;
         let load = LoadConfig {
             connections: 3,
             limit: Some(95),
@@ -379,7 +379,7 @@ mod tests {
 
     #[tokio::test]
     async fn latency_is_measured_from_the_scheduled_time() {
-        let (backend, load, generator, oracle, gauge) = scene().await;
+        let (backend, load, generator, oracle, gauge) = start_fixture().await;
         backend
             .inject(BackendFault::Slow(Duration::from_millis(50)))
             .await
@@ -400,7 +400,7 @@ mod tests {
 
     #[tokio::test]
     async fn dropped_load_stops_sending() {
-        let (backend, load, generator, oracle, gauge) = scene().await;
+        let (backend, load, generator, oracle, gauge) = start_fixture().await;
         let load = LoadConfig {
             pace: Some(1000.0),
             ..load
@@ -427,7 +427,7 @@ mod tests {
 
     #[tokio::test]
     async fn permanent_errors_are_reported_and_not_retried() {
-        let (backend, load, generator, oracle, gauge) = scene().await;
+        let (backend, load, generator, oracle, gauge) = start_fixture().await;
         backend.inject("400".parse().unwrap()).await.unwrap();
         let load = LoadConfig {
             limit: Some(20),
@@ -443,7 +443,7 @@ mod tests {
 
     #[tokio::test]
     async fn load_that_cannot_send_is_an_error() {
-        let (_backend, load, generator, oracle, gauge) = scene().await;
+        let (_backend, load, generator, oracle, gauge) = start_fixture().await;
         let stop = watch::Sender::new(false);
         for load in [
             LoadConfig {

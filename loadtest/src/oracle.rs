@@ -147,7 +147,7 @@ impl DeliveryOracle {
         };
         self.streams()
             .iter()
-            .map(|stream| stream.tally(index).missing)
+            .map(|stream| stream.count_outcomes(index).missing)
             .sum()
     }
 
@@ -164,7 +164,7 @@ impl DeliveryOracle {
             verdict.add(
                 stream.signal,
                 stream.tenant.as_deref(),
-                &stream.tally(index),
+                &stream.count_outcomes(index),
             );
         }
         let strays = *self.destinations[index].lock();
@@ -195,7 +195,7 @@ impl DeliveryOracle {
 }
 
 impl StreamLedger {
-    fn tally(&self, destination: usize) -> OutcomeCounts {
+    fn count_outcomes(&self, destination: usize) -> OutcomeCounts {
         let account = self.account.lock();
         let arrivals = &account.arrivals[destination];
         let unseen = account.acked.missing_from(&[&arrivals.seen]);
@@ -341,7 +341,7 @@ mod tests {
     use super::*;
     use crate::delivery::SequenceRun;
 
-    fn delivery(runs: &[(ItemNumber, u64)]) -> DeliveredItems {
+    fn build_delivery(runs: &[(ItemNumber, u64)]) -> DeliveredItems {
         let runs: Vec<SequenceRun> = runs
             .iter()
             .map(|(first, count)| SequenceRun {
@@ -358,7 +358,7 @@ mod tests {
     }
 
     /// One stream of 100 numbers, of which the first 80 are acknowledged.
-    fn scene() -> (Arc<DeliveryOracle>, ItemNumber, DestinationHandle) {
+    fn build_fixture() -> (Arc<DeliveryOracle>, ItemNumber, DestinationHandle) {
         let oracle = DeliveryOracle::new(5, &["a", "b"]);
         let stream = oracle.open_stream(Signal::Logs, Some("red"));
         let first = stream.claim(100);
@@ -391,7 +391,9 @@ mod tests {
             ),
             (
                 "all",
-                |to, first, _| to.accept(Signal::Logs, Some("red"), &delivery(&[(first, 80)])),
+                |to, first, _| {
+                    to.accept(Signal::Logs, Some("red"), &build_delivery(&[(first, 80)]))
+                },
                 OutcomeCounts {
                     delivered: 80,
                     ..base
@@ -399,7 +401,9 @@ mod tests {
             ),
             (
                 "unacknowledged too",
-                |to, first, _| to.accept(Signal::Logs, Some("red"), &delivery(&[(first, 100)])),
+                |to, first, _| {
+                    to.accept(Signal::Logs, Some("red"), &build_delivery(&[(first, 100)]))
+                },
                 OutcomeCounts {
                     delivered: 100,
                     ..base
@@ -408,7 +412,7 @@ mod tests {
             (
                 "ten of them twice",
                 |to, first, _| {
-                    let all = delivery(&[(first, 80), (first, 10)]);
+                    let all = build_delivery(&[(first, 80), (first, 10)]);
                     to.accept(Signal::Logs, Some("red"), &all);
                 },
                 OutcomeCounts {
@@ -420,7 +424,7 @@ mod tests {
             (
                 "halves swapped",
                 |to, first, at| {
-                    let all = delivery(&[(at(first, 40), 40), (first, 40)]);
+                    let all = build_delivery(&[(at(first, 40), 40), (first, 40)]);
                     to.accept(Signal::Logs, Some("red"), &all);
                 },
                 OutcomeCounts {
@@ -432,7 +436,7 @@ mod tests {
             (
                 "beyond what was issued",
                 |to, first, at| {
-                    let all = delivery(&[(first, 80), (at(first, 90), 30)]);
+                    let all = build_delivery(&[(first, 80), (at(first, 90), 30)]);
                     to.accept(Signal::Logs, Some("red"), &all);
                 },
                 OutcomeCounts {
@@ -444,10 +448,10 @@ mod tests {
             (
                 "as another signal and in another run",
                 |to, first, _| {
-                    to.accept(Signal::Logs, Some("red"), &delivery(&[(first, 80)]));
-                    to.accept(Signal::Traces, Some("red"), &delivery(&[(first, 3)]));
+                    to.accept(Signal::Logs, Some("red"), &build_delivery(&[(first, 80)]));
+                    to.accept(Signal::Traces, Some("red"), &build_delivery(&[(first, 3)]));
                     let other = ItemNumber { run: 6, ..first };
-                    to.accept(Signal::Logs, Some("red"), &delivery(&[(other, 4)]));
+                    to.accept(Signal::Logs, Some("red"), &build_delivery(&[(other, 4)]));
                 },
                 OutcomeCounts {
                     delivered: 80,
@@ -457,7 +461,9 @@ mod tests {
             ),
             (
                 "under another tenant",
-                |to, first, _| to.accept(Signal::Logs, Some("blue"), &delivery(&[(first, 80)])),
+                |to, first, _| {
+                    to.accept(Signal::Logs, Some("blue"), &build_delivery(&[(first, 80)]))
+                },
                 OutcomeCounts {
                     delivered: 80,
                     misdelivered: 80,
@@ -467,8 +473,8 @@ mod tests {
             (
                 "in part refused by the backend, and some of that accepted later",
                 |to, first, at| {
-                    to.refuse(Signal::Logs, &delivery(&[(first, 30)]));
-                    let rest = delivery(&[(at(first, 10), 60)]);
+                    to.refuse(Signal::Logs, &build_delivery(&[(first, 30)]));
+                    let rest = build_delivery(&[(at(first, 10), 60)]);
                     to.accept(Signal::Logs, Some("red"), &rest);
                 },
                 OutcomeCounts {
@@ -480,7 +486,7 @@ mod tests {
             ),
         ];
         for (name, act, expected) in cases {
-            let (oracle, first, destination) = scene();
+            let (oracle, first, destination) = build_fixture();
             act(&destination, first, &at);
             assert_eq!(total(&oracle), expected, "{name}");
             assert_eq!(oracle.outstanding("a"), expected.missing, "{name}");
@@ -490,7 +496,7 @@ mod tests {
 
     #[test]
     fn corruption_is_counted_per_destination() {
-        let (oracle, _, destination) = scene();
+        let (oracle, _, destination) = build_fixture();
         let damaged = DeliveredItems {
             items: 3,
             corrupted: 2,

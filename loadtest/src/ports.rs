@@ -29,25 +29,25 @@ static RESERVED: Mutex<Option<PortBlock>> = Mutex::new(None);
 /// free.
 pub fn free(count: usize) -> Result<Vec<SocketAddr>, Error> {
     let mut reserved = RESERVED.lock();
-    let mut found = Vec::new();
-    while found.len() < count {
+    let mut addresses = Vec::new();
+    while addresses.len() < count {
         match reserved.as_mut().and_then(|block| block.ports.next()) {
-            Some(port) if is_free(port) => found.push((Ipv4Addr::LOCALHOST, port).into()),
+            Some(port) if is_free(port) => addresses.push((Ipv4Addr::LOCALHOST, port).into()),
             Some(_) => {}
             None => *reserved = Some(PortBlock::reserve()?),
         }
     }
-    Ok(found)
+    Ok(addresses)
 }
 
 fn is_free(port: u16) -> bool {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    probe(address).is_ok() && UdpSocket::bind(address).is_ok()
+    try_bind(address).is_ok() && UdpSocket::bind(address).is_ok()
 }
 
 /// Binds without listening. A child forked by another thread holds a copy of the socket until it
 /// calls exec, and a listening copy would block the port until then.
-fn probe(address: SocketAddr) -> io::Result<TcpSocket> {
+fn try_bind(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
@@ -65,7 +65,9 @@ impl PortBlock {
         let first = rand::rng().random_range(0..count);
         for number in (first..count).chain(0..first) {
             let path = std::env::temp_dir().join(format!("corten-ports-{number}"));
-            let Ok(file) = open(&path) else { continue };
+            let Ok(file) = open_lock_file(&path) else {
+                continue;
+            };
             if file.try_lock().is_ok() {
                 // Hold the lock until the process exits.
                 std::mem::forget(file);
@@ -84,7 +86,7 @@ impl PortBlock {
 }
 
 /// Another user's file can be read and locked, but not opened for writing.
-fn open(path: &std::path::Path) -> io::Result<File> {
+fn open_lock_file(path: &std::path::Path) -> io::Result<File> {
     File::open(path).or_else(|_| {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).open(path)
@@ -112,7 +114,7 @@ mod tests {
     #[test]
     fn open_probe_does_not_block_listening() {
         let address = free(1).unwrap()[0];
-        let _copy = probe(address).unwrap();
+        let _copy = try_bind(address).unwrap();
         let _listener = std::net::TcpListener::bind(address).unwrap();
         assert!(!is_free(address.port()));
     }

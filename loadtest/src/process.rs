@@ -77,9 +77,9 @@ pub struct ChildProcess {
 impl ChildProcess {
     /// Starts the command.
     pub fn start(command: ProcessCommand) -> Result<Self, Error> {
-        let (child, pid) = spawn(&command)?;
+        let (child, pid) = spawn_child(&command)?;
         let present = Arc::new(Mutex::new(ResourceUsage::default()));
-        let sampler = tokio::spawn(sample(pid, Arc::clone(&present)));
+        let sampler = tokio::spawn(sample_usage(pid, Arc::clone(&present)));
         Ok(Self {
             command,
             child,
@@ -188,10 +188,10 @@ impl ChildProcess {
             )));
         }
         self.past = self.usage();
-        (self.child, self.pid) = spawn(&self.command)?;
+        (self.child, self.pid) = spawn_child(&self.command)?;
         self.sampler.abort();
         self.present = Arc::default();
-        self.sampler = tokio::spawn(sample(self.pid, Arc::clone(&self.present)));
+        self.sampler = tokio::spawn(sample_usage(self.pid, Arc::clone(&self.present)));
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl Drop for ChildProcess {
     }
 }
 
-fn spawn(command: &ProcessCommand) -> Result<(Child, Pid), Error> {
+fn spawn_child(command: &ProcessCommand) -> Result<(Child, Pid), Error> {
     let log = open_log(command)?;
     let both = log
         .try_clone()
@@ -285,7 +285,7 @@ fn open_log(command: &ProcessCommand) -> Result<File, Error> {
         .context(|| format!("open {}", command.log.display()))
 }
 
-async fn sample(pid: Pid, usage: Arc<Mutex<ResourceUsage>>) {
+async fn sample_usage(pid: Pid, usage: Arc<Mutex<ResourceUsage>>) {
     loop {
         usage
             .lock()
@@ -300,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    fn shell(script: &str, directory: &tempfile::TempDir) -> ProcessCommand {
+    fn shell_command(script: &str, directory: &tempfile::TempDir) -> ProcessCommand {
         ProcessCommand {
             program: "sh".into(),
             arguments: vec!["-c".into(), script.into()],
@@ -312,7 +312,7 @@ mod tests {
     #[tokio::test]
     async fn process_is_killed_and_restarted() {
         let directory = tempfile::tempdir().unwrap();
-        let command = shell("echo $GREETING $$; exec sleep 60", &directory);
+        let command = shell_command("echo $GREETING $$; exec sleep 60", &directory);
         let log = command.log.clone();
         let mut process = ChildProcess::start(command).unwrap();
         assert!(process.restart().is_err(), "it still runs");
@@ -336,7 +336,7 @@ mod tests {
     #[tokio::test]
     async fn paused_process_exits_only_after_resume() {
         let directory = tempfile::tempdir().unwrap();
-        let mut process = ChildProcess::start(shell("exec sleep 60", &directory)).unwrap();
+        let mut process = ChildProcess::start(shell_command("exec sleep 60", &directory)).unwrap();
         process.pause().await.unwrap();
         let early = process.terminate(Duration::from_millis(50)).await;
         assert!(early.is_err(), "{early:?}");
@@ -348,7 +348,7 @@ mod tests {
     #[tokio::test]
     async fn drop_kills_the_process() {
         let directory = tempfile::tempdir().unwrap();
-        let process = ChildProcess::start(shell("exec sleep 60", &directory)).unwrap();
+        let process = ChildProcess::start(shell_command("exec sleep 60", &directory)).unwrap();
         let pid = process.id();
         assert!(usage::state(pid).is_some());
         drop(process);
@@ -359,7 +359,7 @@ mod tests {
     async fn usage_is_summed_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let burn = "while :; do :; done";
-        let mut process = ChildProcess::start(shell(burn, &directory)).unwrap();
+        let mut process = ChildProcess::start(shell_command(burn, &directory)).unwrap();
         let mut last = Duration::ZERO;
         for _ in 0..2 {
             let goal = last + Duration::from_millis(40);
@@ -380,7 +380,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ready = ReadinessCheck::Tcp(listener.local_addr().unwrap().to_string());
-        let mut process = ChildProcess::start(shell("exec sleep 60", &directory)).unwrap();
+        let mut process = ChildProcess::start(shell_command("exec sleep 60", &directory)).unwrap();
         process
             .wait_ready(&ready, Duration::from_secs(5))
             .await
@@ -394,7 +394,7 @@ mod tests {
         assert!(error.to_string().contains("not ready within"), "{error}");
 
         let mut process =
-            ChildProcess::start(shell("echo gone fishing; exit 3", &directory)).unwrap();
+            ChildProcess::start(shell_command("echo gone fishing; exit 3", &directory)).unwrap();
         let error = process
             .wait_ready(&closed, Duration::from_secs(5))
             .await

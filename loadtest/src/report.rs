@@ -27,7 +27,7 @@ pub struct ReportRow {
     /// The error of the first permanently rejected request, if any.
     pub refusal: Option<String>,
     /// The oracle's counts for this destination.
-    pub tally: OutcomeCounts,
+    pub outcomes: OutcomeCounts,
     /// The system's own counts, if it exposes them.
     pub account: Option<LedgerAccount>,
 }
@@ -57,7 +57,7 @@ pub struct TestReport {
     /// The system's resource usage across restarts.
     pub usage: ResourceUsage,
     /// The duration of the test.
-    pub took: Duration,
+    pub duration: Duration,
 }
 
 impl TestReport {
@@ -122,14 +122,14 @@ impl TestReport {
             let Some(account) = &row.account else {
                 continue;
             };
-            let (signal, destination, tally) = (row.signal, &row.destination, &row.tally);
+            let (signal, destination, outcomes) = (row.signal, &row.destination, &row.outcomes);
             // Every acknowledged item was accepted. Items whose response was lost may have been
             // too.
-            if account.accepted < tally.acked {
+            if account.accepted < outcomes.acked {
                 failures.push(format!(
                     "the ledger has {} {signal} accepted for {destination}, fewer than the {} \
                      acknowledged",
-                    account.accepted, tally.acked
+                    account.accepted, outcomes.acked
                 ));
             }
             if account.queued > 0 {
@@ -145,11 +145,11 @@ impl TestReport {
             let repeats: u64 = reasons
                 .filter_map(|reason| account.dropped.get(*reason))
                 .sum();
-            if account.dropped() > tally.excused + repeats {
+            if account.dropped() > outcomes.excused + repeats {
                 failures.push(format!(
                     "the ledger has {} {signal} dropped for {destination}, which refused only {}",
                     account.dropped(),
-                    tally.excused
+                    outcomes.excused
                 ));
             }
         }
@@ -159,23 +159,23 @@ impl TestReport {
     /// Returns the planned events that did not happen, which make the result meaningless.
     fn missing_events(&self) -> Vec<String> {
         let mut missing_events = Vec::new();
-        for act in self
+        for action in self
             .planned
             .iter()
-            .filter(|act| !act.happened(&self.done, &self.counts))
+            .filter(|action| !action.happened(&self.done, &self.counts))
         {
-            missing_events.push(format!("a planned action had no effect: {act}"));
+            missing_events.push(format!("a planned action had no effect: {action}"));
         }
         if self.rows.is_empty() {
             missing_events.push("nothing was sent".into());
         }
         for row in self
             .rows_by_signal()
-            .filter(|row| row.tally.acked < ACKED_MIN)
+            .filter(|row| row.outcomes.acked < ACKED_MIN)
         {
             missing_events.push(format!(
                 "only {} {} were acknowledged; at least {ACKED_MIN} are required",
-                row.tally.acked, row.signal
+                row.outcomes.acked, row.signal
             ));
         }
         missing_events
@@ -189,7 +189,7 @@ impl TestReport {
             .filter(move |row| Some(&row.destination) == first)
     }
 
-    fn table(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_table(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             out,
             "{:<8} {:<5} {:>10} {:>13} {:>10} {:>8} {:>8} {:>9} {:>11} {:>6}",
@@ -214,20 +214,20 @@ impl TestReport {
                 "{:<8} {:<5} {:>10} {:>13} {:>10} {:>8} {:>8} {:>9} {:>11} {:>6}",
                 row.signal,
                 row.destination,
-                row.tally.issued,
-                row.tally.acked,
-                row.tally.delivered,
+                row.outcomes.issued,
+                row.outcomes.acked,
+                row.outcomes.delivered,
                 queued.as_deref().unwrap_or("-"),
                 unsent_items(&row.sent),
-                row.tally.excused,
-                row.tally.duplicates,
-                row.tally.missing
+                row.outcomes.excused,
+                row.outcomes.duplicates,
+                row.outcomes.missing
             )?;
         }
         Ok(())
     }
 
-    fn story(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_summary(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (done, counts) = (&self.done, &self.counts);
         writeln!(
             out,
@@ -277,7 +277,7 @@ impl TestReport {
             self.usage.resident_peak >> 20,
             counts.compressed,
             counts.requests,
-            self.took
+            self.duration
         )
     }
 }
@@ -289,8 +289,8 @@ fn unsent_items(sent: &Sent) -> u64 {
 
 impl fmt::Display for TestReport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.table(out)?;
-        self.story(out)?;
+        self.write_table(out)?;
+        self.write_summary(out)?;
         let failures = self.failures();
         if failures.is_empty() {
             let ledger = self.rows.iter().any(|row| row.account.is_some());
@@ -299,14 +299,14 @@ impl fmt::Display for TestReport {
             } else {
                 ""
             };
-            let excused: u64 = self.rows.iter().map(|row| row.tally.excused).sum();
-            let but = match excused {
+            let excused: u64 = self.rows.iter().map(|row| row.outcomes.excused).sum();
+            let exceptions = match excused {
                 0 => String::new(),
                 items => format!(", except {items} items that the backend rejected"),
             };
             return write!(
                 out,
-                "\npassed: everything acknowledged is stored in every backend{but}{ledger}"
+                "\npassed: everything acknowledged is stored in every backend{exceptions}{ledger}"
             );
         }
         write!(out, "\nFAILED")?;
@@ -324,8 +324,8 @@ mod tests {
     use crate::client::OtlpProtocol;
 
     /// A passing report.
-    fn good() -> TestReport {
-        let tally = OutcomeCounts {
+    fn passing_report() -> TestReport {
+        let outcomes = OutcomeCounts {
             issued: 500,
             acked: 500,
             delivered: 500,
@@ -337,7 +337,7 @@ mod tests {
             ..LedgerAccount::default()
         };
         let mut verdict = DeliveryVerdict::new("grpc");
-        verdict.add(Signal::Logs, Some("red"), &tally);
+        verdict.add(Signal::Logs, Some("red"), &outcomes);
         TestReport {
             rows: vec![ReportRow {
                 signal: Signal::Logs,
@@ -348,7 +348,7 @@ mod tests {
                     ..Sent::default()
                 },
                 refusal: None,
-                tally,
+                outcomes,
                 account: Some(account),
             }],
             verdicts: vec![verdict],
@@ -372,7 +372,7 @@ mod tests {
 
     #[test]
     fn each_defect_fails_the_report() {
-        assert_eq!(good().failures(), Vec::<String>::new());
+        assert_eq!(passing_report().failures(), Vec::<String>::new());
         type Spoil = fn(&mut TestReport);
         let cases: [(Spoil, &str); 12] = [
             (
@@ -418,11 +418,11 @@ mod tests {
                 |report| report.counts.connections_reset = 0,
                 "the grpc backend is down",
             ),
-            (|report| report.rows[0].tally.acked = 99, "only 99 logs"),
+            (|report| report.rows[0].outcomes.acked = 99, "only 99 logs"),
             (|report| report.rows.clear(), "nothing was sent"),
         ];
         for (spoil, expected) in cases {
-            let mut report = good();
+            let mut report = passing_report();
             spoil(&mut report);
             let failures = report.failures();
             assert!(

@@ -118,10 +118,10 @@ impl Scenario {
         progress: &mut (dyn Write + Send),
     ) -> Result<TestReport, Error> {
         test_bed.stop_load().await?;
-        let told = "the load has ended, waiting for acknowledged data to drain";
+        let message = "the load has ended, waiting for acknowledged data to drain";
         print_progress(
             progress,
-            &format!("{:>4}s  -- {told}", clock.start.elapsed().as_secs()),
+            &format!("{:>4}s  -- {message}", clock.start.elapsed().as_secs()),
         )?;
 
         let end = Instant::now() + self.drain;
@@ -136,7 +136,7 @@ impl Scenario {
         } else {
             Some(self.settle(test_bed).await?)
         };
-        print_progress(progress, &line(test_bed, clock.start))?;
+        print_progress(progress, &format_progress(test_bed, clock.start))?;
         let ended = if self.keep {
             None
         } else {
@@ -147,7 +147,7 @@ impl Scenario {
         Ok(TestReport {
             alive,
             ended,
-            took: clock.start.elapsed(),
+            duration: clock.start.elapsed(),
             ..report
         })
     }
@@ -165,7 +165,7 @@ impl Scenario {
                     destination: verdict.destination.clone(),
                     sent: test_bed.gauge(*signal).sent(),
                     refusal: test_bed.gauge(*signal).refusal().map(String::from),
-                    tally: verdict.of_signal(*signal),
+                    outcomes: verdict.of_signal(*signal),
                     account: self
                         .component(&verdict.destination)
                         .and_then(|component| Some(ledger?.of_signal(component, signal.as_str()))),
@@ -273,7 +273,7 @@ impl ScenarioClock {
             sleep(TICK.min(end - Instant::now())).await;
             test_bed.check_alive()?;
             if Instant::now() >= self.next_line {
-                print_progress(progress, &line(test_bed, self.start))?;
+                print_progress(progress, &format_progress(test_bed, self.start))?;
                 self.next_line = Instant::now() + Duration::from_secs(1);
             }
         }
@@ -281,7 +281,7 @@ impl ScenarioClock {
     }
 }
 
-fn line(test_bed: &TestBed, start: Instant) -> String {
+fn format_progress(test_bed: &TestBed, start: Instant) -> String {
     let sent = test_bed.sent();
     let mut text = format!(
         "{:>4}s  sent {:>9}  acknowledged {:>9}",

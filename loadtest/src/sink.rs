@@ -69,7 +69,7 @@ impl CountingSink {
             bytes: AtomicU64::new(0),
             refuses: AtomicBool::new(false),
         });
-        tokio::spawn(serve(listener, Arc::clone(&sink)));
+        tokio::spawn(accept_connections(listener, Arc::clone(&sink)));
         Ok(sink)
     }
 
@@ -126,7 +126,7 @@ impl CountingSink {
     }
 }
 
-async fn serve(listener: TcpListener, sink: Arc<CountingSink>) {
+async fn accept_connections(listener: TcpListener, sink: Arc<CountingSink>) {
     loop {
         // An accept error concerns only that connection.
         let Ok((stream, _)) = listener.accept().await else {

@@ -33,7 +33,7 @@ pub(crate) struct ScannedItem {
     /// The encoded item, without tag and length.
     pub(crate) record: Range<usize>,
     /// The position of its number, or `None` if the item did not come from the generator.
-    pub(crate) place: Option<ItemOffsets>,
+    pub(crate) offsets: Option<ItemOffsets>,
     /// The hash of its resource, scope and metric.
     pub(crate) context: u64,
     /// `None` unless it is a data point.
@@ -120,12 +120,12 @@ fn item_by_ids(
             checksum = Some(field.payload.start);
         }
     }
-    let place = number
+    let offsets = number
         .zip(checksum)
         .map(|(number, checksum)| ItemOffsets::Ids { number, checksum });
     Ok(ScannedItem {
         record,
-        place,
+        offsets,
         context,
         point: None,
     })
@@ -173,10 +173,10 @@ fn skim_metric(
     while let Some(point) = points.next()? {
         if point.number == 1 {
             let record = point.bytes()?;
-            let place = find_in_point(body, record.clone(), layout)?;
+            let offsets = find_in_point(body, record.clone(), layout)?;
             visit(ScannedItem {
                 record,
-                place,
+                offsets,
                 context,
                 point: Some(layout),
             })?;
@@ -193,7 +193,7 @@ fn find_in_point(
     let mut fields = FieldCursor::new(body, record);
     while let Some(field) = fields.next()? {
         if Some(field.number) == layout.exemplars {
-            return Ok(item_by_ids(body, field.bytes()?, 5, 4, 0)?.place);
+            return Ok(item_by_ids(body, field.bytes()?, 5, 4, 0)?.offsets);
         }
         if field.number == layout.attributes
             && let Some(at) = attribute_value(body, field)?
@@ -225,9 +225,9 @@ fn attribute_value(body: &[u8], field: WireField) -> Result<Option<usize>, Decod
 }
 
 /// Returns the number at `place`, or `None` if its digits are corrupted.
-pub(crate) fn read_number(body: &[u8], place: ItemOffsets) -> Option<ItemNumber> {
+pub(crate) fn read_number(body: &[u8], offsets: ItemOffsets) -> Option<ItemNumber> {
     let mut bytes = [0; 16];
-    match place {
+    match offsets {
         ItemOffsets::Ids { number, .. } => bytes.copy_from_slice(&body[number..number + 16]),
         ItemOffsets::Attribute(at) => {
             if !read_hex(&body[at..at + 32], &mut bytes) {
@@ -239,8 +239,8 @@ pub(crate) fn read_number(body: &[u8], place: ItemOffsets) -> Option<ItemNumber>
 }
 
 /// Writes the number into the item at `place`.
-pub(crate) fn write_number(body: &mut [u8], place: ItemOffsets, number: ItemNumber) {
-    match place {
+pub(crate) fn write_number(body: &mut [u8], offsets: ItemOffsets, number: ItemNumber) {
+    match offsets {
         ItemOffsets::Ids { number: at, .. } => {
             body[at..at + 16].copy_from_slice(&number.to_bytes())
         }
@@ -249,17 +249,17 @@ pub(crate) fn write_number(body: &mut [u8], place: ItemOffsets, number: ItemNumb
 }
 
 /// The checksum's position and length.
-pub(crate) fn checksum_slot(place: ItemOffsets) -> Range<usize> {
-    match place {
+pub(crate) fn checksum_slot(offsets: ItemOffsets) -> Range<usize> {
+    match offsets {
         ItemOffsets::Ids { checksum, .. } => checksum..checksum + 8,
         ItemOffsets::Attribute(at) => at + 32..at + ATTRIBUTE_LENGTH,
     }
 }
 
 /// Writes a checksum in the encoding that `place` uses.
-pub(crate) fn write_checksum(body: &mut [u8], place: ItemOffsets, checksum: u64) {
-    let slot = checksum_slot(place);
-    match place {
+pub(crate) fn write_checksum(body: &mut [u8], offsets: ItemOffsets, checksum: u64) {
+    let slot = checksum_slot(offsets);
+    match offsets {
         ItemOffsets::Ids { .. } => body[slot].copy_from_slice(&checksum.to_be_bytes()),
         ItemOffsets::Attribute(_) => write_hex(&checksum.to_be_bytes(), &mut body[slot]),
     }
@@ -272,20 +272,20 @@ pub(crate) fn checksum(record: &[u8], context: u64) -> u64 {
 }
 
 /// Returns whether the item matches its checksum. `scratch` avoids an allocation.
-pub(crate) fn intact(
+pub(crate) fn is_intact(
     body: &[u8],
     item: &ScannedItem,
-    place: ItemOffsets,
+    offsets: ItemOffsets,
     scratch: &mut Vec<u8>,
 ) -> bool {
-    let slot = checksum_slot(place);
+    let slot = checksum_slot(offsets);
     scratch.clear();
     scratch.extend_from_slice(&body[item.record.clone()]);
     let start = slot.start - item.record.start;
     let zeroed = start..start + slot.len();
     scratch[zeroed].fill(0);
     let sum = checksum(scratch, item.context).to_be_bytes();
-    match place {
+    match offsets {
         ItemOffsets::Ids { .. } => body[slot] == sum,
         ItemOffsets::Attribute(_) => {
             let mut hex = [0; 16];

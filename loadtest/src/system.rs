@@ -31,18 +31,18 @@ impl FromStr for SystemUnderTest {
 
     /// Reads `corten=PATH`, `alloy=PATH`, `prometheus=PATH` or `vmagent=PATH`.
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || {
+        let invalid = || {
             Error::new(format!(
                 "{text:?} is not corten=PATH, alloy=PATH, prometheus=PATH or vmagent=PATH"
             ))
         };
-        let (kind, program) = text.split_once('=').ok_or_else(wrong)?;
+        let (kind, program) = text.split_once('=').ok_or_else(invalid)?;
         let kind = match kind {
             "corten" => SystemKind::Corten,
             "alloy" => SystemKind::Alloy,
             "prometheus" => SystemKind::Prometheus,
             "vmagent" => SystemKind::Vmagent,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         Ok(Self {
             kind,
@@ -130,8 +130,8 @@ mod tests {
         let system: SystemUnderTest = "prometheus=/usr/bin/prometheus".parse().unwrap();
         assert_eq!(system.kind, SystemKind::Prometheus);
         assert_eq!(system.program, PathBuf::from("/usr/bin/prometheus"));
-        for wrong in ["corten", "vector=x", ""] {
-            assert!(wrong.parse::<SystemUnderTest>().is_err(), "{wrong}");
+        for invalid in ["corten", "vector=x", ""] {
+            assert!(invalid.parse::<SystemUnderTest>().is_err(), "{invalid}");
         }
     }
 }

@@ -105,7 +105,7 @@ impl TestBed {
 
     /// Like `begin`, with the addresses that `place` returns for a storage path.
     pub(crate) async fn begin_at(
-        place: impl FnOnce(PathBuf) -> Result<SutAddresses, Error>,
+        assign_addresses: impl FnOnce(PathBuf) -> Result<SutAddresses, Error>,
         run: u32,
         destinations: &[OtlpProtocol],
         check: CheckLevel,
@@ -115,7 +115,7 @@ impl TestBed {
             .prefix("loadtest-")
             .tempdir()
             .context(|| "create a temporary directory".into())?;
-        let wiring = place(directory.path().join("data"))?;
+        let wiring = assign_addresses(directory.path().join("data"))?;
         let names: Vec<_> = destinations
             .iter()
             .map(|protocol| protocol.as_str())
@@ -223,7 +223,7 @@ impl TestBed {
                     encoding: sender.encoding,
                     in_flight: traffic.in_flight,
                     pace: Some(traffic.rate / traffic.senders.len() as f64),
-                    ..LoadConfig::new(target(nodes[index % nodes.len()], sender))
+                    ..LoadConfig::new(build_target(nodes[index % nodes.len()], sender))
                 };
                 let (generator, oracle) = (Arc::clone(&generator), Arc::clone(&self.oracle));
                 let gauge = Arc::clone(&self.gauges[*signal as usize]);
@@ -244,7 +244,7 @@ impl TestBed {
         let load = LoadConfig {
             encoding: sender.encoding,
             in_flight,
-            ..LoadConfig::new(target(&self.wiring, sender))
+            ..LoadConfig::new(build_target(&self.wiring, sender))
         };
         let oracle = Arc::clone(&self.oracle);
         let gauge = Arc::clone(&self.gauges[generator.profile().signal as usize]);
@@ -307,28 +307,28 @@ impl TestBed {
                 self.done.kills += 1;
                 sleep(DEAD).await;
                 self.wait_for_failed_connections().await;
-                let took = self.start_again().await?;
-                format!("killed (SIGKILL), and ready {took:.1?} after the restart")
+                let elapsed = self.start_again().await?;
+                format!("killed (SIGKILL), and ready {elapsed:.1?} after the restart")
             }
             ScenarioAction::KillPeer => {
                 let peer = self.peers.iter_mut().find(|peer| peer.process.is_some());
                 let peer = peer.ok_or_else(|| Error::new("there is no other node to kill"))?;
-                let took = peer.kill().await?;
+                let elapsed = peer.kill().await?;
                 self.done.kills += 1;
-                format!("another node was killed (SIGKILL), and is ready again after {took:.1?}")
+                format!("another node was killed (SIGKILL), and is ready again after {elapsed:.1?}")
             }
             ScenarioAction::Join => {
                 let peer = self.peers.iter_mut().find(|peer| peer.process.is_none());
                 let peer = peer.ok_or_else(|| Error::new("there is no other node to start"))?;
-                let took = peer.start().await?;
+                let elapsed = peer.start().await?;
                 self.done.joins += 1;
-                format!("another node has joined, ready {took:.1?} after its start")
+                format!("another node has joined, ready {elapsed:.1?} after its start")
             }
             ScenarioAction::Restart => {
                 let status = self.system.terminate(END_LIMIT).await?;
                 self.done.restarts += u64::from(status.success());
-                let took = self.start_again().await?;
-                format!("exited on SIGTERM ({status}), and ready {took:.1?} after the restart")
+                let elapsed = self.start_again().await?;
+                format!("exited on SIGTERM ({status}), and ready {elapsed:.1?} after the restart")
             }
             ScenarioAction::Pause(time) => {
                 self.system.pause().await?;
@@ -404,10 +404,10 @@ impl TestBed {
 
     /// Returns the number of acknowledged items that have not arrived, summed over all backends.
     pub fn outstanding(&self) -> u64 {
-        let owed = |protocol: &OtlpProtocol| self.oracle.outstanding(protocol.as_str());
+        let pending = |protocol: &OtlpProtocol| self.oracle.outstanding(protocol.as_str());
         self.backends
             .iter()
-            .map(|(protocol, _)| owed(protocol))
+            .map(|(protocol, _)| pending(protocol))
             .sum()
     }
 
@@ -460,13 +460,13 @@ impl TestBed {
         let body = generator.request(first, now());
         let request = PreparedBody::new(signal, BodyEncoding::Identity, body)?;
         let sending = stream.sending();
-        let answer = OtlpClient::new(target(&self.wiring, sender))
+        let outcome = OtlpClient::new(build_target(&self.wiring, sender))
             .send(&request)
             .await;
-        if answer == (SendOutcome::Acked { rejected: 0 }) {
+        if outcome == (SendOutcome::Acked { rejected: 0 }) {
             stream.acknowledged(sending, first, 1);
         }
-        Ok(answer)
+        Ok(outcome)
     }
 
     /// Terminates all nodes. Returns the first unsuccessful exit status, or else that of the first
@@ -562,7 +562,7 @@ impl OutageTimer {
     }
 }
 
-fn target(wiring: &SutAddresses, sender: &ClientProfile) -> ClientTarget {
+fn build_target(wiring: &SutAddresses, sender: &ClientProfile) -> ClientTarget {
     let address = match sender.protocol {
         OtlpProtocol::Grpc => wiring.grpc,
         OtlpProtocol::Http => wiring.http,

@@ -6,20 +6,20 @@ use crate::Error;
 
 /// Reads a number with the unit `ms`, `s` or `m`, as in `250ms` or `1.5m`.
 pub fn duration(text: &str) -> Result<Duration, Error> {
-    let wrong = || {
+    let invalid = || {
         Error::new(format!(
             "{text:?} is not a duration, expected one like 250ms or 10s"
         ))
     };
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).ok_or_else(wrong)?);
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).ok_or_else(invalid)?);
     let scale = match unit {
         "ms" => 0.001,
         "s" => 1.0,
         "m" => 60.0,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    let seconds = number.parse::<f64>().map_err(|_| wrong())? * scale;
-    Duration::try_from_secs_f64(seconds).map_err(|_| wrong())
+    let seconds = number.parse::<f64>().map_err(|_| invalid())? * scale;
+    Duration::try_from_secs_f64(seconds).map_err(|_| invalid())
 }
 
 /// Reads a number that is at least 1.

@@ -23,18 +23,18 @@ impl ResourceUsage {
     /// or the kernel does not report them, stay unchanged.
     pub(crate) fn update(&mut self, pid: u32) {
         let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
-        if let Some(cpu) = read("stat").as_deref().and_then(cpu) {
+        if let Some(cpu) = read("stat").as_deref().and_then(parse_cpu_time) {
             self.cpu = cpu.max(self.cpu);
         }
         if let Some(status) = read("status") {
-            if let Some(peak) = field(&status, "VmHWM:") {
+            if let Some(peak) = parse_field(&status, "VmHWM:") {
                 self.resident_peak = self.resident_peak.max(peak * 1024);
             }
-            if let Some(resident) = field(&status, "VmRSS:") {
+            if let Some(resident) = parse_field(&status, "VmRSS:") {
                 self.resident = resident * 1024;
             }
         }
-        if let Some(written) = read("io").and_then(|io| field(&io, "write_bytes:")) {
+        if let Some(written) = read("io").and_then(|io| parse_field(&io, "write_bytes:")) {
             self.written = written.max(self.written);
         }
     }
@@ -78,17 +78,17 @@ pub struct HandleCounts {
 
 impl HandleCounts {
     /// Returns the current counts for process `pid`, or zeros if it does not exist.
-    pub fn of(pid: u32) -> Self {
+    pub fn read(pid: u32) -> Self {
         let files = fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count) as u64;
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-        let threads = field(&status, "Threads:").unwrap_or_default();
+        let threads = parse_field(&status, "Threads:").unwrap_or_default();
         Self { files, threads }
     }
 }
 
 /// Returns user plus system time. Fields are counted from the last parenthesis, because the command
 /// name before them can contain any character.
-fn cpu(stat: &str) -> Option<Duration> {
+fn parse_cpu_time(stat: &str) -> Option<Duration> {
     let fields = &stat[stat.rfind(')')? + 1..];
     let mut fields = fields.split_ascii_whitespace().skip(11);
     let user: u32 = fields.next()?.parse().ok()?;
@@ -96,7 +96,7 @@ fn cpu(stat: &str) -> Option<Duration> {
     Some(TICK * user.checked_add(system)?)
 }
 
-fn field(text: &str, name: &str) -> Option<u64> {
+fn parse_field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
@@ -108,22 +108,22 @@ mod tests {
     #[test]
     fn proc_files_are_read() {
         let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194560 1 2 3 4 150 25 9 9 20 0 1 0 5 6 7 8";
-        assert_eq!(cpu(stat), Some(Duration::from_millis(1750)));
-        assert_eq!(cpu("42 (cut"), None);
+        assert_eq!(parse_cpu_time(stat), Some(Duration::from_millis(1750)));
+        assert_eq!(parse_cpu_time("42 (cut"), None);
         assert_eq!(
-            field("VmPeak:  9 kB\nVmHWM:\t   123 kB\n", "VmHWM:"),
+            parse_field("VmPeak:  9 kB\nVmHWM:\t   123 kB\n", "VmHWM:"),
             Some(123)
         );
-        assert_eq!(field("VmPeak:  9 kB\n", "VmHWM:"), None);
+        assert_eq!(parse_field("VmPeak:  9 kB\n", "VmHWM:"), None);
     }
 
     #[test]
     fn files_and_threads_are_counted() {
-        let before = HandleCounts::of(std::process::id());
+        let before = HandleCounts::read(std::process::id());
         assert!(before.files > 0 && before.threads > 0);
         let _file = fs::File::open("/proc/self/stat").unwrap();
-        assert!(HandleCounts::of(std::process::id()).files > 0);
-        assert_eq!(HandleCounts::of(u32::MAX), HandleCounts::default());
+        assert!(HandleCounts::read(std::process::id()).files > 0);
+        assert_eq!(HandleCounts::read(u32::MAX), HandleCounts::default());
     }
 
     #[test]

@@ -27,11 +27,11 @@ impl DeliveryVerdict {
         }
     }
 
-    pub(crate) fn add(&mut self, signal: Signal, tenant: Option<&str>, tally: &OutcomeCounts) {
+    pub(crate) fn add(&mut self, signal: Signal, tenant: Option<&str>, counts: &OutcomeCounts) {
         self.rows
             .entry((signal, tenant.map(Into::into)))
             .or_default()
-            .add(tally);
+            .add(counts);
     }
 
     /// Sums all rows.
@@ -62,9 +62,9 @@ impl DeliveryVerdict {
 
     fn sum(&self, wanted: impl Fn(Signal) -> bool) -> OutcomeCounts {
         let mut total = OutcomeCounts::default();
-        for ((signal, _), tally) in &self.rows {
+        for ((signal, _), counts) in &self.rows {
             if wanted(*signal) {
-                total.add(tally);
+                total.add(counts);
             }
         }
         total

@@ -119,7 +119,7 @@ impl<'a> FieldCursor<'a> {
 mod tests {
     use super::*;
 
-    fn fields(body: &[u8]) -> Result<Vec<(u32, Kind, Range<usize>)>, DecodeError> {
+    fn read_fields(body: &[u8]) -> Result<Vec<(u32, Kind, Range<usize>)>, DecodeError> {
         let mut cursor = FieldCursor::new(body, 0..body.len());
         let mut fields = Vec::new();
         while let Some(field) = cursor.next()? {
@@ -132,7 +132,7 @@ mod tests {
     fn each_wire_type_is_read() {
         let body = [0x08, 0x96, 0x01, 0x12, 2, b'h', b'i', 0x1d, 1, 2, 3, 4];
         assert_eq!(
-            fields(&body).unwrap(),
+            read_fields(&body).unwrap(),
             [
                 (1, Kind::Varint(150), 1..3),
                 (2, Kind::Bytes, 5..7),
@@ -154,7 +154,7 @@ mod tests {
             ],
         ];
         for body in cases {
-            assert_eq!(fields(body), Err(DecodeError), "{body:?}");
+            assert_eq!(read_fields(body), Err(DecodeError), "{body:?}");
         }
     }
 }

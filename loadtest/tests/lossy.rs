@@ -43,7 +43,7 @@ enum ProxyFault {
 type Forward = Client<HttpConnector, Full<Bytes>>;
 
 /// Forwards requests to `backend` and always responds with success.
-async fn proxy(backend: SocketAddr, fault: ProxyFault) -> SocketAddr {
+async fn start_proxy(backend: SocketAddr, fault: ProxyFault) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let client: Forward = Client::builder(TokioExecutor::new()).build_http();
@@ -113,7 +113,7 @@ async fn verdict_on(fault: ProxyFault) -> DeliveryVerdict {
     let backend = MockBackend::start(options).await.unwrap();
     let target = ClientTarget::new(
         OtlpProtocol::Http,
-        proxy(backend.address(), fault).await.to_string(),
+        start_proxy(backend.address(), fault).await.to_string(),
     );
     let load = LoadConfig {
         limit: Some(2000),

@@ -18,7 +18,7 @@ use loadtest::{
 /// The number of items of each signal that a run must cover.
 const ITEMS_MIN: u64 = 300;
 
-fn scenario(script: &[&str]) -> Scenario {
+fn build_scenario(script: &[&str]) -> Scenario {
     let sender = |protocol, encoding| ClientProfile {
         protocol,
         tenant: Some("red".into()),
@@ -45,7 +45,7 @@ fn scenario(script: &[&str]) -> Scenario {
     }
 }
 
-async fn play(command: &str, script: &[&str]) -> Result<(TestReport, String), Error> {
+async fn run_scenario(command: &str, script: &[&str]) -> Result<(TestReport, String), Error> {
     let command = command.replace("loadtest", env!("CARGO_BIN_EXE_loadtest"));
     let template: CommandTemplate = command.parse()?;
     let prepare = |wiring: &SutAddresses| {
@@ -58,7 +58,9 @@ async fn play(command: &str, script: &[&str]) -> Result<(TestReport, String), Er
     let destinations = [OtlpProtocol::Grpc, OtlpProtocol::Http];
     let mut test_bed = TestBed::set(5, &destinations, CheckLevel::Verify, prepare).await?;
     let mut progress = Vec::new();
-    let report = scenario(script).play(&mut test_bed, &mut progress).await?;
+    let report = build_scenario(script)
+        .play(&mut test_bed, &mut progress)
+        .await?;
     Ok((report, String::from_utf8_lossy(&progress).into_owned()))
 }
 
@@ -77,7 +79,7 @@ async fn synchronous_relay_loses_nothing() {
         "2900ms=grpc=healthy",
         "3100ms=restart",
     ];
-    let (report, progress) = play(RELAY, &script).await.unwrap();
+    let (report, progress) = run_scenario(RELAY, &script).await.unwrap();
     assert!(report.passed(), "{progress}\n{report}");
     assert_eq!(report.planned.len(), script.len());
     assert_eq!(report.rows.len(), 6);
@@ -85,7 +87,7 @@ async fn synchronous_relay_loses_nothing() {
         report
             .rows
             .iter()
-            .all(|row| row.tally.delivered >= ITEMS_MIN),
+            .all(|row| row.outcomes.delivered >= ITEMS_MIN),
         "{report}"
     );
     assert!(report.rows[0].sent.unreachable > 0, "{report}");
@@ -100,22 +102,25 @@ async fn synchronous_relay_loses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn system_that_discards_data_fails() {
     let swallow = "loadtest backend --grpc {grpc} --http {http}";
-    let (report, progress) = play(swallow, &["500ms=http=503"]).await.unwrap();
+    let (report, progress) = run_scenario(swallow, &["500ms=http=503"]).await.unwrap();
     let failures = report.failures();
-    let found = |text: &str| failures.iter().any(|failure| failure.contains(text));
-    assert!(found("the grpc backend is missing"), "{progress}\n{report}");
-    assert!(found("a fresh request was not delivered"), "{report}");
+    let has_failure = |text: &str| failures.iter().any(|failure| failure.contains(text));
+    assert!(
+        has_failure("the grpc backend is missing"),
+        "{progress}\n{report}"
+    );
+    assert!(has_failure("a fresh request was not delivered"), "{report}");
     // The backend that was set to refuse received nothing.
     assert!(matches!(report.planned[..], [ScenarioAction::Fault(..)]));
     assert!(
-        found("a planned action had no effect: the http backend"),
+        has_failure("a planned action had no effect: the http backend"),
         "{report}"
     );
     assert!(
         report
             .rows
             .iter()
-            .all(|row| row.tally.missing == row.tally.acked),
+            .all(|row| row.outcomes.missing == row.outcomes.acked),
         "{report}"
     );
 }

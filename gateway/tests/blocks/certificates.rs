@@ -98,13 +98,13 @@ async fn revocation_and_ca_removal_end_only_the_affected_connections() {
     let directory = tempfile::tempdir().unwrap();
     let ca_file = directory.path().join("ca");
     let crl_file = directory.path().join("crl");
-    let kept_ca = create_ca("kept", None);
+    let trusted_ca = create_ca("kept", None);
     let removed_ca = create_ca("removed", None);
-    fs::write(&ca_file, kept_ca.pem() + &removed_ca.pem()).unwrap();
-    fs::write(&crl_file, revoke_serial(&kept_ca, 99).der()).unwrap();
+    fs::write(&ca_file, trusted_ca.pem() + &removed_ca.pem()).unwrap();
+    fs::write(&crl_file, revoke_serial(&trusted_ca, 99).der()).unwrap();
 
     let port = free_port();
-    let (certificate, key) = issue_certificate(&kept_ca, 1);
+    let (certificate, key) = issue_certificate(&trusted_ca, 1);
     let configuration = format!(
         r#"otelcol.receiver.otlp "in" {{
             http {{
@@ -128,11 +128,11 @@ async fn revocation_and_ca_removal_end_only_the_affected_connections() {
         assert!(client.is_served().await);
         client
     };
-    let mut valid = connect(&kept_ca, 2).await;
-    let mut revoked = connect(&kept_ca, 200).await;
+    let mut valid = connect(&trusted_ca, 2).await;
+    let mut revoked = connect(&trusted_ca, 200).await;
     let mut of_removed_ca = connect(&removed_ca, 200).await;
 
-    let list = revoke_serial(&kept_ca, 200).pem().unwrap();
+    let list = revoke_serial(&trusted_ca, 200).pem().unwrap();
     fs::write(&crl_file, format!("\u{feff}{}", list.replace('\n', "\r\n"))).unwrap();
     eventually(async || !revoked.is_served().await).await;
     assert!(
@@ -143,7 +143,7 @@ async fn revocation_and_ca_removal_end_only_the_affected_connections() {
     );
     assert!(of_removed_ca.is_served().await);
 
-    fs::write(&ca_file, kept_ca.pem()).unwrap();
+    fs::write(&ca_file, trusted_ca.pem()).unwrap();
     eventually(async || !of_removed_ca.is_served().await).await;
     assert!(valid.is_served().await);
 }

@@ -34,13 +34,13 @@ async fn spans_go_to_otlp_endpoint_from_environment() {
             }}
         }}"
     );
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", &*backend),
         ("OTEL_SERVICE_NAME", "corten-test"),
     ];
     let text = pipeline(&tracing, receiver);
-    let _gateway = Gateway::start_in(folder.path(), &text, &[], &environment)
+    let _gateway = Gateway::start_in(directory.path(), &text, &[], &environment)
         .await
         .unwrap();
     // The strategy may not have been fetched before the first request.
@@ -68,21 +68,21 @@ async fn spans_go_to_otlp_endpoint_from_environment() {
 
 #[tokio::test]
 async fn unsupported_otlp_protocol_is_rejected() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json"),
     ];
-    let started = Gateway::start_in(folder.path(), "tracing { }", &[], &environment).await;
+    let started = Gateway::start_in(directory.path(), "tracing { }", &[], &environment).await;
     let error = started
         .err()
         .expect("the gateway must not start")
         .to_string();
     assert!(error.contains("exited with exit status: 1"), "{error}");
-    let said = std::fs::read_to_string(folder.path().join("log")).unwrap();
+    let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
     assert!(
-        said.contains("OTEL_EXPORTER_OTLP_PROTOCOL=http/json is not supported"),
-        "{said}"
+        log.contains("OTEL_EXPORTER_OTLP_PROTOCOL=http/json is not supported"),
+        "{log}"
     );
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Gateway {
     pub(crate) app: Arc<App>,
     pub(crate) admin: SocketAddr,
     text: Arc<Mutex<String>>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Gateway {
@@ -38,11 +38,11 @@ impl Gateway {
         Self::unconfigured_in(tempfile::tempdir().unwrap()).await
     }
 
-    async fn unconfigured_in(folder: tempfile::TempDir) -> Self {
+    async fn unconfigured_in(directory: tempfile::TempDir) -> Self {
         let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
-        let log = wal::Options::new(folder.path().join("log"));
+        let log = wal::Options::new(directory.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
-        services.set_storage(folder.path().to_owned());
+        services.set_storage(directory.path().to_owned());
         let text = Arc::new(Mutex::new(String::new()));
         let sources = text.clone();
         let read = move || Ok(vec![SourceFile::new("test.alloy", &*sources.lock())]);
@@ -73,7 +73,7 @@ impl Gateway {
             app,
             admin,
             text,
-            folder,
+            directory,
         }
     }
 
@@ -86,14 +86,14 @@ impl Gateway {
     /// Stops the gateway and starts a new one on the same storage directory.
     pub(crate) async fn restart(self, text: &str) -> Self {
         self.app.drain().await;
-        let gateway = Self::unconfigured_in(self.folder).await;
+        let gateway = Self::unconfigured_in(self.directory).await;
         gateway.load(text).await.unwrap();
         gateway
     }
 
     /// The storage directory.
-    pub(crate) fn folder(&self) -> &std::path::Path {
-        self.folder.path()
+    pub(crate) fn directory(&self) -> &std::path::Path {
+        self.directory.path()
     }
 
     /// Reloads with this configuration.
@@ -135,9 +135,12 @@ where
     }
     request.push_str("\r\n");
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let status = answer.split(' ').nth(1).and_then(|word| word.parse().ok());
-    let status = status.ok_or_else(|| std::io::Error::other(answer.clone()))?;
-    Ok((status, answer))
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    let status = response
+        .split(' ')
+        .nth(1)
+        .and_then(|word| word.parse().ok());
+    let status = status.ok_or_else(|| std::io::Error::other(response.clone()))?;
+    Ok((status, response))
 }

@@ -9,7 +9,7 @@ use test_support::TIMEOUT;
 
 use crate::gateway::Gateway;
 
-fn authorization(user: &str) -> String {
+fn basic_auth_header(user: &str) -> String {
     format!("Authorization: Basic {}", BASE64_STANDARD.encode(user))
 }
 
@@ -24,19 +24,22 @@ async fn authentication_is_enforced_across_reloads() {
         }
     }";
     let gateway = Gateway::unconfigured().await;
-    let (status, answer) = gateway.get("/metrics", &[]).await;
+    let (status, response) = gateway.get("/metrics", &[]).await;
     assert_eq!(status, 503);
-    assert!(answer.contains("first configuration"), "{answer}");
+    assert!(response.contains("first configuration"), "{response}");
     assert_eq!(gateway.get("/-/healthy", &[]).await.0, 200);
 
     gateway.load(locked).await.unwrap();
-    let (status, answer) = gateway.get("/metrics", &[]).await;
+    let (status, response) = gateway.get("/metrics", &[]).await;
     assert_eq!(status, 401);
     assert!(
-        answer.contains("www-authenticate: Basic realm=\"Restricted\""),
-        "{answer}"
+        response.contains("www-authenticate: Basic realm=\"Restricted\""),
+        "{response}"
     );
-    let (ann, bob) = (authorization("ann:secret"), authorization("bob:secret"));
+    let (ann, bob) = (
+        basic_auth_header("ann:secret"),
+        basic_auth_header("bob:secret"),
+    );
     assert_eq!(gateway.get("/metrics", &[&ann]).await.0, 200);
     assert_eq!(gateway.get("/metrics", &[&bob]).await.0, 401);
 
@@ -83,7 +86,7 @@ async fn empty_password_admits_no_client() {
     let gateway =
         Gateway::start("http {\nauth {\nbasic {\nusername = \"a\"\npassword = \"\"\n}\n}\n}").await;
     assert_eq!(
-        gateway.get("/metrics", &[&authorization("a:")]).await.0,
+        gateway.get("/metrics", &[&basic_auth_header("a:")]).await.0,
         401
     );
 }
@@ -142,7 +145,7 @@ async fn each_client_auth_type_admits_the_right_clients() {
     let ca = format!("client_ca_pem = `{ca}`");
     let nobody = ours.client(None);
     let friend = ours.client(Some(ours.issue("friend")));
-    let stranger = ours.client(Some(others.issue("stranger")));
+    let untrusted = ours.client(Some(others.issue("stranger")));
     let gateway = Gateway::start(&with("NoClientCert", "")).await;
     assert!(is_answered(&gateway, &nobody).await);
     assert!(
@@ -156,7 +159,7 @@ async fn each_client_auth_type_admits_the_right_clients() {
         ("RequireAndVerifyClientCert", &*ca, [false, true, false]),
     ] {
         gateway.load(&with(kind, ca)).await.unwrap();
-        for (number, client) in [&nobody, &friend, &stranger].into_iter().enumerate() {
+        for (number, client) in [&nobody, &friend, &untrusted].into_iter().enumerate() {
             let found = is_answered(&gateway, client).await;
             assert_eq!(found, answered[number], "{kind}, client {number}");
         }
@@ -166,8 +169,8 @@ async fn each_client_auth_type_admits_the_right_clients() {
 #[tokio::test]
 async fn renewed_certificate_is_served_without_reload() {
     let (first, second) = (TestAuthority::new(), TestAuthority::new());
-    let folder = tempfile::tempdir().unwrap();
-    let (certificate, key) = (folder.path().join("cert"), folder.path().join("key"));
+    let directory = tempfile::tempdir().unwrap();
+    let (certificate, key) = (directory.path().join("cert"), directory.path().join("key"));
     let write = |authority: &TestAuthority| {
         let (certificate_pem, key_pem) = authority.issue("localhost");
         fs::write(&certificate, certificate_pem).unwrap();

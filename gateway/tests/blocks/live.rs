@@ -18,7 +18,7 @@ struct LiveClient {
 }
 
 impl LiveClient {
-    async fn of(gateway: &Gateway, component: &str) -> Self {
+    async fn subscribe(gateway: &Gateway, component: &str) -> Self {
         let mut stream = TcpStream::connect(gateway.admin).await.unwrap();
         let request = format!(
             "GET /api/v0/web/debug/{component}?sampleProb=1 HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -63,9 +63,9 @@ pub(crate) async fn send_log(receiver: SocketAddr, text: &str) {
          Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 /// A configuration with this block, a receiver, a processor and an exporter.
@@ -98,11 +98,11 @@ async fn data_is_streamed_only_while_enabled() {
     let receiver = free_address();
     let debug = |component: &str| format!("/api/v0/web/debug/{component}");
     let gateway = Gateway::start(&pipeline("", receiver)).await;
-    let (status, answer) = gateway.get(&debug("otelcol.receiver.otlp.r"), &[]).await;
+    let (status, response) = gateway.get(&debug("otelcol.receiver.otlp.r"), &[]).await;
     assert_eq!(status, 403);
     assert!(
-        answer.contains("live debugging service is disabled"),
-        "{answer}"
+        response.contains("live debugging service is disabled"),
+        "{response}"
     );
 
     let enabled = pipeline("livedebugging {\nenabled = true\n}", receiver);
@@ -119,12 +119,12 @@ async fn data_is_streamed_only_while_enabled() {
         "otelcol.processor.batch.b",
         "otelcol.exporter.debug.d",
     ];
-    let mut onlookers = Vec::new();
+    let mut subscribers = Vec::new();
     for component in components {
-        onlookers.push(LiveClient::of(&gateway, component).await);
+        subscribers.push(LiveClient::subscribe(&gateway, component).await);
     }
     send_log(receiver, "good morning").await;
-    for live_subscriber in &mut onlookers {
+    for live_subscriber in &mut subscribers {
         assert!(!live_subscriber.until("|;|").await);
         assert!(
             live_subscriber.seen.contains("Body: Str(good morning)"),
@@ -138,7 +138,7 @@ async fn data_is_streamed_only_while_enabled() {
         .await
         .unwrap();
     send_log(receiver, "good night").await;
-    for live_subscriber in &mut onlookers {
+    for live_subscriber in &mut subscribers {
         live_subscriber.until("\r\n0\r\n").await;
         assert!(
             !live_subscriber.seen.contains("good night"),

@@ -3,10 +3,10 @@
 use crate::gateway::Gateway;
 
 /// Whether there is a sample with this prefix and value.
-fn has(metrics: &str, begins: &str, value: &str) -> bool {
+fn has_sample(metrics: &str, prefix: &str, value: &str) -> bool {
     metrics
         .lines()
-        .any(|line| line.starts_with(begins) && line.ends_with(&format!(" {value}")))
+        .any(|line| line.starts_with(prefix) && line.ends_with(&format!(" {value}")))
 }
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn load_and_component_metrics_use_alloy_names() {
     );
     let version = env!("CARGO_PKG_VERSION");
     let evaluated = format!("corten_component_evaluation_seconds_count{{{controller}}}");
-    for (begins, value) in [
+    for (prefix, value) in [
         ("corten_config_hash{cluster_name=\"\",sha256=\"", "1"),
         ("corten_config_last_load_successful", "1.0"),
         ("corten_config_load_failures_total", "0"),
@@ -44,7 +44,10 @@ async fn load_and_component_metrics_use_alloy_names() {
             "0",
         ),
     ] {
-        assert!(has(&metrics, begins, value), "{begins} {value}\n{metrics}");
+        assert!(
+            has_sample(&metrics, prefix, value),
+            "{prefix} {value}\n{metrics}"
+        );
     }
     assert!(metrics.contains(&format!("version=\"{version}\"")));
     let since = |metrics: &str| {
@@ -56,12 +59,15 @@ async fn load_and_component_metrics_use_alloy_names() {
 
     gateway.load("bogus \"x\" { }").await.unwrap_err();
     let (_, metrics) = gateway.get("/metrics", &[]).await;
-    for (begins, value) in [
+    for (prefix, value) in [
         ("corten_config_last_load_successful", "0.0"),
         ("corten_config_load_failures_total", "1"),
         (&*running, "2"),
     ] {
-        assert!(has(&metrics, begins, value), "{begins} {value}\n{metrics}");
+        assert!(
+            has_sample(&metrics, prefix, value),
+            "{prefix} {value}\n{metrics}"
+        );
     }
     gateway.load("").await.unwrap();
     let (_, metrics) = gateway.get("/metrics", &[]).await;

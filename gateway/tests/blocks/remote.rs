@@ -40,55 +40,55 @@ enum ResponseMode {
 /// The server's configuration and the requests it has received.
 #[derive(Default)]
 struct ServerState {
-    mood: ResponseMode,
+    mode: ResponseMode,
     content: String,
     hash: String,
     registered: Vec<RegisterCollectorRequest>,
-    asked: Vec<GetConfigRequest>,
-    left: Vec<String>,
+    polls: Vec<GetConfigRequest>,
+    unregistered: Vec<String>,
 }
 
 struct MockServer {
     url: String,
-    said: Arc<Mutex<ServerState>>,
+    state: Arc<Mutex<ServerState>>,
     task: JoinHandle<()>,
 }
 
 impl MockServer {
     async fn start(content: &str) -> Self {
-        let said = Arc::new(Mutex::new(ServerState::default()));
+        let state = Arc::new(Mutex::new(ServerState::default()));
         let router = Router::new()
             .route(
                 "/fleet/collector.v1.CollectorService/{method}",
-                routing::post(answer),
+                routing::post(handle_request),
             )
-            .with_state(said.clone());
+            .with_state(state.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/fleet/", listener.local_addr().unwrap());
         let task = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-        let server = Self { url, said, task };
+        let server = Self { url, state, task };
         server.set_content(content);
         server
     }
 
-    fn mood(&self, mood: ResponseMode) {
-        self.said.lock().mood = mood;
+    fn set_mode(&self, mode: ResponseMode) {
+        self.state.lock().mode = mode;
     }
 
     fn set_content(&self, content: &str) {
-        let mut said = self.said.lock();
-        said.content = content.to_owned();
-        said.hash = format!("hash of {content}");
-        said.asked.clear();
+        let mut state = self.state.lock();
+        state.content = content.to_owned();
+        state.hash = format!("hash of {content}");
+        state.polls.clear();
     }
 
     /// Waits until the gateway reports this status, and returns the error message.
-    async fn told(&self, status: ConfigStatus) -> String {
+    async fn wait_for_status(&self, status: ConfigStatus) -> String {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
-            let found = self.said.lock().asked.iter().find_map(|request| {
-                let told = request.remote_config_status.as_ref()?;
-                (told.status() == status).then(|| told.error_message.clone())
+            let found = self.state.lock().polls.iter().find_map(|request| {
+                let reported = request.remote_config_status.as_ref()?;
+                (reported.status() == status).then(|| reported.error_message.clone())
             });
             if let Some(reason) = found {
                 return reason;
@@ -102,8 +102,8 @@ impl MockServer {
     }
 }
 
-async fn answer(
-    State(said): State<Arc<Mutex<ServerState>>>,
+async fn handle_request(
+    State(state): State<Arc<Mutex<ServerState>>>,
     Path(method): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -113,53 +113,55 @@ async fn answer(
         .get(header::AUTHORIZATION)
         .is_none_or(|value| value != "Basic YW5uOnNlY3JldA==")
     {
-        let words = r#"{"code":"unauthenticated","message":"who are you?"}"#;
-        return (StatusCode::UNAUTHORIZED, words).into_response();
+        let error = r#"{"code":"unauthenticated","message":"who are you?"}"#;
+        return (StatusCode::UNAUTHORIZED, error).into_response();
     }
     assert_eq!(headers[header::CONTENT_TYPE], "application/proto");
     assert_eq!(headers["connect-protocol-version"], "1");
-    let mood = said.lock().mood;
+    let mode = state.lock().mode;
     let proto = [(header::CONTENT_TYPE, "application/proto")];
-    match mood {
+    match mode {
         ResponseMode::Good => {}
         ResponseMode::Silent => std::future::pending().await,
         ResponseMode::Endless => return (proto, vec![0; 17 << 20]).into_response(),
         ResponseMode::Garbled => return (proto, vec![0xff; 100]).into_response(),
         ResponseMode::Page => return "<html>".into_response(),
     }
-    let mut said = said.lock();
-    let answer = match method.as_str() {
+    let mut state = state.lock();
+    let response = match method.as_str() {
         "RegisterCollector" => {
-            said.registered
+            state
+                .registered
                 .push(RegisterCollectorRequest::decode(body).unwrap());
             Vec::new()
         }
         "UnregisterCollector" => {
-            said.left
+            state
+                .unregistered
                 .push(UnregisterCollectorRequest::decode(body).unwrap().id);
             Vec::new()
         }
         "GetConfig" => {
             let request = GetConfigRequest::decode(body).unwrap();
-            let not_modified = request.hash == said.hash;
-            said.asked.push(request);
+            let not_modified = request.hash == state.hash;
+            state.polls.push(request);
             let response = GetConfigResponse {
                 content: if not_modified {
                     String::new()
                 } else {
-                    said.content.clone()
+                    state.content.clone()
                 },
-                hash: said.hash.clone(),
+                hash: state.hash.clone(),
                 not_modified,
             };
             response.encode_to_vec()
         }
         other => panic!("no method {other}"),
     };
-    (proto, answer).into_response()
+    (proto, response).into_response()
 }
 
-fn block(url: &str, name: &str, password: &str) -> String {
+fn remotecfg_block(url: &str, name: &str, password: &str) -> String {
     format!(
         "remotecfg {{
             url        = \"{url}\"
@@ -176,7 +178,7 @@ fn block(url: &str, name: &str, password: &str) -> String {
 }
 
 /// A pipeline with a receiver at this address.
-fn remote(receiver: std::net::SocketAddr) -> String {
+fn remote_pipeline(receiver: std::net::SocketAddr) -> String {
     format!(
         "otelcol.receiver.otlp \"r\" {{
             http {{
@@ -195,15 +197,15 @@ async fn remote_components(gateway: &Gateway) -> String {
 }
 
 /// Waits until the admin server's response contains `words`.
-async fn shows(gateway: &Gateway, path: &str, words: &str) {
+async fn wait_for_text(gateway: &Gateway, path: &str, expected: &str) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let (_, text) = gateway.get(path, &[]).await;
-        if text.contains(words) {
+        if text.contains(expected) {
             return;
         }
         let is_late = tokio::time::Instant::now() > deadline;
-        assert!(!is_late, "{words:?} is not in {text}");
+        assert!(!is_late, "{expected:?} is not in {text}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -214,20 +216,20 @@ const BLOCK: &str = "/api/v0/web/components/remotecfg";
 #[tokio::test]
 async fn remote_configuration_runs_alongside_local_one() {
     let receiver = free_address();
-    let good = remote(receiver);
+    let good = remote_pipeline(receiver);
     let server = MockServer::start(&good).await;
-    let gateway = Gateway::start(&block(&server.url, "first", "secret")).await;
-    server.told(ConfigStatus::Applied).await;
+    let gateway = Gateway::start(&remotecfg_block(&server.url, "first", "secret")).await;
+    server.wait_for_status(ConfigStatus::Applied).await;
     send_log(receiver, "hello").await;
     {
-        let said = server.said.lock();
-        let registered = &said.registered[0];
+        let state = server.state.lock();
+        let registered = &state.registered[0];
         assert_eq!((&*registered.id, &*registered.name), ("gateway-1", "first"));
         let attributes = &registered.local_attributes;
         assert_eq!(attributes["stage"], "test");
         assert_eq!(attributes["collector.os"], std::env::consts::OS);
         assert_eq!(attributes["collector.version"], env!("CARGO_PKG_VERSION"));
-        let last = said.asked.last().unwrap();
+        let last = state.polls.last().unwrap();
         let effective = last
             .effective_config
             .as_ref()
@@ -236,7 +238,7 @@ async fn remote_configuration_runs_alongside_local_one() {
             .as_ref()
             .unwrap();
         assert_eq!(effective.config_map[""].body, good.as_bytes());
-        assert_eq!(last.hash, said.hash);
+        assert_eq!(last.hash, state.hash);
     }
     let components = remote_components(&gateway).await;
     assert!(
@@ -269,10 +271,10 @@ async fn remote_configuration_runs_alongside_local_one() {
     // An invalid configuration is reported, and the previous one keeps running.
     server.set_content("otelcol.exporter.debug \"d\" { }\nlogging { }\nnonsense \"x\" { }");
     gateway
-        .load(&block(&server.url, "second", "secret"))
+        .load(&remotecfg_block(&server.url, "second", "secret"))
         .await
         .unwrap();
-    let reason = server.told(ConfigStatus::Failed).await;
+    let reason = server.wait_for_status(ConfigStatus::Failed).await;
     assert!(
         reason.contains("remotecfg:3:1: cannot find the definition"),
         "{reason}"
@@ -285,12 +287,12 @@ async fn remote_configuration_runs_alongside_local_one() {
 
     // It also keeps running if the server rejects the credentials.
     gateway
-        .load(&block(&server.url, "second", "wrong"))
+        .load(&remotecfg_block(&server.url, "second", "wrong"))
         .await
         .unwrap();
-    shows(&gateway, BLOCK, "who are you?").await;
+    wait_for_text(&gateway, BLOCK, "who are you?").await;
     send_log(receiver, "still there").await;
-    let left = server.said.lock().left.clone();
+    let left = server.state.lock().unregistered.clone();
     assert!(left.is_empty(), "a reload must not unregister");
 
     // Removing the block stops the remote components.
@@ -309,15 +311,15 @@ async fn remote_configuration_runs_alongside_local_one() {
 #[tokio::test]
 async fn unregisters_on_block_removal_and_shutdown() {
     let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
-    let text = block(&server.url, "first", "secret");
+    let text = remotecfg_block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(ConfigStatus::Applied).await;
+    server.wait_for_status(ConfigStatus::Applied).await;
     gateway.load("").await.unwrap();
     let left = |times: usize| {
-        let said = server.said.clone();
+        let state = server.state.clone();
         async move {
             let deadline = tokio::time::Instant::now() + TIMEOUT;
-            while said.lock().left.len() < times {
+            while state.lock().unregistered.len() < times {
                 assert!(
                     tokio::time::Instant::now() < deadline,
                     "the gateway did not unregister"
@@ -329,22 +331,22 @@ async fn unregisters_on_block_removal_and_shutdown() {
     left(1).await;
     server.set_content("otelcol.exporter.debug \"e\" { }");
     gateway.load(&text).await.unwrap();
-    server.told(ConfigStatus::Applied).await;
+    server.wait_for_status(ConfigStatus::Applied).await;
     gateway.app.drain().await;
     left(2).await;
-    assert_eq!(server.said.lock().left, ["gateway-1", "gateway-1"]);
+    assert_eq!(server.state.lock().unregistered, ["gateway-1", "gateway-1"]);
 }
 
 #[tokio::test]
 async fn cached_configuration_runs_while_server_is_down() {
     let receiver = free_address();
-    let server = MockServer::start(&remote(receiver)).await;
-    let text = block(&server.url, "first", "secret");
+    let server = MockServer::start(&remote_pipeline(receiver)).await;
+    let text = remotecfg_block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(ConfigStatus::Applied).await;
+    server.wait_for_status(ConfigStatus::Applied).await;
     server.task.abort();
     let gateway = gateway.restart(&text).await;
-    shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
+    wait_for_text(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     assert!(metrics.contains("remotecfg_hash{hash="), "{metrics}");
     assert!(
@@ -356,26 +358,26 @@ async fn cached_configuration_runs_while_server_is_down() {
 #[tokio::test]
 async fn hanging_or_invalid_server_keeps_configuration_running() {
     let receiver = free_address();
-    let server = MockServer::start(&remote(receiver)).await;
-    let text = block(&server.url, "first", "secret");
+    let server = MockServer::start(&remote_pipeline(receiver)).await;
+    let text = remotecfg_block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(ConfigStatus::Applied).await;
-    for (mood, words) in [
+    server.wait_for_status(ConfigStatus::Applied).await;
+    for (mode, expected) in [
         (ResponseMode::Endless, "larger than"),
         (ResponseMode::Garbled, "failed to decode the response"),
         (ResponseMode::Page, "not an alloy-remote-config API server"),
     ] {
-        server.mood(mood);
-        let other = block(&server.url, words, "secret");
+        server.set_mode(mode);
+        let other = remotecfg_block(&server.url, expected, "secret");
         gateway.load(&other).await.unwrap();
-        shows(&gateway, BLOCK, words).await;
+        wait_for_text(&gateway, BLOCK, expected).await;
         assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
         send_log(receiver, "still there").await;
     }
     // The cached configuration starts without waiting for an unresponsive server.
-    server.mood(ResponseMode::Silent);
+    server.set_mode(ResponseMode::Silent);
     let gateway = gateway.restart(&text).await;
-    shows(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
+    wait_for_text(&gateway, COMPONENTS, "otelcol.receiver.otlp.r").await;
     assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     assert!(
@@ -387,16 +389,16 @@ async fn hanging_or_invalid_server_keeps_configuration_running() {
 #[tokio::test]
 async fn corrupt_cache_does_not_prevent_startup() {
     let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
-    let text = block(&server.url, "first", "secret");
+    let text = remotecfg_block(&server.url, "first", "secret");
     let gateway = Gateway::start(&text).await;
-    server.told(ConfigStatus::Applied).await;
-    let kept = std::fs::read_dir(gateway.folder().join("remotecfg")).unwrap();
-    let kept: Vec<_> = kept.map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(kept.len(), 1, "{kept:?}");
-    std::fs::write(&kept[0], b"otelcol.\xff{").unwrap();
+    server.wait_for_status(ConfigStatus::Applied).await;
+    let cached = std::fs::read_dir(gateway.directory().join("remotecfg")).unwrap();
+    let cached: Vec<_> = cached.map(|entry| entry.unwrap().path()).collect();
+    assert_eq!(cached.len(), 1, "{cached:?}");
+    std::fs::write(&cached[0], b"otelcol.\xff{").unwrap();
     server.task.abort();
     let gateway = gateway.restart(&text).await;
-    shows(&gateway, BLOCK, "unhealthy").await;
+    wait_for_text(&gateway, BLOCK, "unhealthy").await;
     assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
     let (_, local) = gateway.get("/api/v0/web/components", &[]).await;
     assert!(local.contains("debug.local"), "{local}");
@@ -407,13 +409,13 @@ async fn corrupt_cache_does_not_prevent_startup() {
 #[tokio::test]
 async fn polling_detects_changed_and_unchanged_configuration() {
     let server = MockServer::start("otelcol.exporter.debug \"d\" { }").await;
-    let text = block(&server.url, "first", "secret")
+    let text = remotecfg_block(&server.url, "first", "secret")
         .replace("remotecfg {", "remotecfg {\npoll_frequency = \"10s\"");
     let gateway = Gateway::start(&text).await;
-    server.told(ConfigStatus::Applied).await;
-    shows(&gateway, "/metrics", "remotecfg_last_load_not_modified 1\n").await;
+    server.wait_for_status(ConfigStatus::Applied).await;
+    wait_for_text(&gateway, "/metrics", "remotecfg_last_load_not_modified 1\n").await;
     server.set_content("otelcol.exporter.debug \"d\" {");
-    let reason = server.told(ConfigStatus::Failed).await;
+    let reason = server.wait_for_status(ConfigStatus::Failed).await;
     assert!(reason.contains("remotecfg:1"), "{reason}");
     let (_, metrics) = gateway.get("/metrics", &[]).await;
     assert!(
@@ -421,19 +423,19 @@ async fn polling_detects_changed_and_unchanged_configuration() {
         "{metrics}"
     );
     server.set_content("otelcol.exporter.debug \"d\" { }");
-    server.told(ConfigStatus::Applied).await;
-    shows(&gateway, "/metrics", "remotecfg_last_load_successful 1\n").await;
+    server.wait_for_status(ConfigStatus::Applied).await;
+    wait_for_text(&gateway, "/metrics", "remotecfg_last_load_successful 1\n").await;
     // A missing module is retried even if the remote configuration is unchanged.
-    let module = gateway.folder().join("module.alloy");
+    let module = gateway.directory().join("module.alloy");
     let import = format!(
         "import.file \"m\" {{ filename = \"{}\" }}",
         module.display()
     );
     server.set_content(&import);
-    let reason = server.told(ConfigStatus::Failed).await;
+    let reason = server.wait_for_status(ConfigStatus::Failed).await;
     assert!(reason.contains("import.file.m"), "{reason}");
     std::fs::write(module, "").unwrap();
-    server.told(ConfigStatus::Applied).await;
+    server.wait_for_status(ConfigStatus::Applied).await;
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ pub(crate) fn exporter(backend: &str) -> String {
     )
 }
 
-fn attribute<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
+fn find_attribute<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
     let found = attributes.iter().find(|attribute| attribute.key == key);
     match found.and_then(|found| found.value.as_ref()?.value.as_ref()) {
         Some(Value::StringValue(text)) => text,
@@ -51,7 +51,7 @@ fn attribute<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
 }
 
 /// The log records in a request, which may be merged from several.
-fn records(body: &[u8]) -> Vec<LogRecord> {
+fn decode_records(body: &[u8]) -> Vec<LogRecord> {
     let request = ExportLogsServiceRequest::decode(body).unwrap();
     let resources = request.resource_logs.into_iter();
     let scopes = resources.flat_map(|resource| resource.scope_logs);
@@ -97,16 +97,16 @@ async fn own_logs_are_forwarded_with_labels() {
     tracing::info!(target: "corten::test", marker = "kestrel", "a line of the gateway");
     let mut arrived = 0;
     let record = until(&mut bodies, |body| {
-        let records = records(body);
+        let records = decode_records(body);
         arrived += records.len();
         records
             .into_iter()
             .find(|record| format!("{:?}", record.body).contains("kestrel"))
     })
     .await;
-    assert_eq!(attribute(&record.attributes, "component"), "corten");
+    assert_eq!(find_attribute(&record.attributes, "component"), "corten");
     assert_eq!(
-        attribute(&record.attributes, "loki.attribute.labels"),
+        find_attribute(&record.attributes, "loki.attribute.labels"),
         "component"
     );
     let Some(Value::StringValue(line)) = record.body.unwrap().value else {
@@ -123,7 +123,7 @@ async fn own_logs_are_forwarded_with_labels() {
     // indefinitely.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     while let Ok(body) = bodies.try_recv() {
-        let records = records(&body);
+        let records = decode_records(&body);
         for record in &records {
             let body = format!("{:?}", record.body);
             assert!(
@@ -174,7 +174,10 @@ async fn own_spans_are_forwarded_without_creating_more() {
     let spans = until(&mut bodies, |body| {
         let request = ExportTraceServiceRequest::decode(body).unwrap();
         let resource = request.resource_spans[0].resource.as_ref().unwrap();
-        assert_eq!(attribute(&resource.attributes, "service.name"), "corten");
+        assert_eq!(
+            find_attribute(&resource.attributes, "service.name"),
+            "corten"
+        );
         let scopes = request.resource_spans.into_iter();
         let scopes = scopes.flat_map(|resource| resource.scope_spans);
         let spans = scopes.flat_map(|scope| scope.spans);
@@ -192,10 +195,10 @@ async fn own_spans_are_forwarded_without_creating_more() {
     assert_eq!(exporter.parent_span_id, receiver.span_id);
     assert_eq!(exporter.trace_id, receiver.trace_id);
     assert_eq!(
-        attribute(&exporter.attributes, "component_id"),
+        find_attribute(&exporter.attributes, "component_id"),
         exporter.name
     );
-    assert_eq!(attribute(&exporter.attributes, "signal"), "logs");
+    assert_eq!(find_attribute(&exporter.attributes, "signal"), "logs");
     // Forwarding the spans is not traced.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     while let Ok(body) = bodies.try_recv() {

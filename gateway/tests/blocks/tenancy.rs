@@ -117,7 +117,8 @@ impl TenantGateway {
     }
 
     async fn start_with(tenancy: &str, pipelines: &str) -> Self {
-        let (backend, url) = MockStore::serve(Router::new().route("/v1/{kind}", post(store))).await;
+        let (backend, url) =
+            MockStore::serve(Router::new().route("/v1/{kind}", post(store_items))).await;
         let ports = [(); 3].map(|()| free_port());
         let mut configuration = format!("{tenancy}{}", pipelines.replace("BACKEND", &url));
         for (name, port) in ["OTLP_PORT", "WRITE_PORT", "LOKI_PORT"].iter().zip(ports) {
@@ -143,7 +144,7 @@ impl TenantGateway {
         headers: &[(&str, &str)],
         items: &[(&str, &str)],
     ) -> (u16, String) {
-        let (path, content_type, body) = encode(protocol, items);
+        let (path, content_type, body) = encode_push(protocol, items);
         let headers = [headers, &[("content-type", content_type)]].concat();
         let address = format!("127.0.0.1:{}", self.ports[protocol as usize]);
         http_request(&address, Method::POST, path, &headers, body)
@@ -186,7 +187,7 @@ fn assert_accepted((status, body): (u16, String)) {
     );
 }
 
-async fn store(
+async fn store_items(
     State(backend): State<MockStore<u64>>,
     Path(kind): Path<String>,
     headers: HeaderMap,
@@ -218,7 +219,10 @@ async fn store(
     StatusCode::OK
 }
 
-fn encode(protocol: PushProtocol, items: &[(&str, &str)]) -> (&'static str, &'static str, Vec<u8>) {
+fn encode_push(
+    protocol: PushProtocol,
+    items: &[(&str, &str)],
+) -> (&'static str, &'static str, Vec<u8>) {
     // Each request differs, so that none is taken for a retry.
     static REQUESTS: AtomicU64 = AtomicU64::new(0);
     let time =

@@ -10,7 +10,7 @@ use crate::nodes::{TestCluster, TestNode, until_active};
 const PODS: usize = 20;
 const READ: &str = "corten_ledger_items_total{component=\"loki.source.kubernetes.in\"";
 
-fn path(pod: usize) -> String {
+fn pod_path(pod: usize) -> String {
     format!("/api/v1/namespaces/shop/pods/web-{pod}")
 }
 
@@ -44,7 +44,7 @@ fn configuration(api: &MockApiServer, loki: &str) -> String {
 }
 
 /// The number of lines that a node has accepted.
-async fn taken(node: &TestNode) -> f64 {
+async fn accepted_lines(node: &TestNode) -> f64 {
     let page = node.get("/metrics").await;
     let rows = page
         .lines()
@@ -66,7 +66,7 @@ impl LogWriters<'_> {
     async fn write(&mut self) {
         for pod in 0..PODS {
             let line = format!("line {}", self.rounds);
-            self.api.write(&path(pod), Timestamp::now(), &line);
+            self.api.write(&pod_path(pod), Timestamp::now(), &line);
         }
         self.rounds += 1;
         self.loki.until_lines(PODS * self.rounds).await;
@@ -88,7 +88,7 @@ impl LogWriters<'_> {
 #[tokio::test(flavor = "multi_thread")]
 async fn container_logs_are_sharded_and_resume_after_handoff() {
     let api = MockApiServer::start().await;
-    (0..PODS).for_each(|pod| api.begin(&path(pod)));
+    (0..PODS).for_each(|pod| api.begin(&pod_path(pod)));
     let (loki, address) = Loki::start().await;
     let mut writers = LogWriters {
         api: &api,
@@ -100,13 +100,13 @@ async fn container_logs_are_sharded_and_resume_after_handoff() {
     // Until the nodes have found each other, each reads every container.
     until_active(&nodes).await;
     until("each container has one reader", async || {
-        (0..PODS).all(|pod| api.readers(&path(pod)) == 1)
+        (0..PODS).all(|pod| api.readers(&pod_path(pod)) == 1)
     })
     .await;
     writers.write().await;
     writers.write().await;
     until("both nodes read lines", async || {
-        taken(&nodes[0]).await > 0.0 && taken(&nodes[1]).await > 0.0
+        accepted_lines(&nodes[0]).await > 0.0 && accepted_lines(&nodes[1]).await > 0.0
     })
     .await;
 
@@ -118,10 +118,10 @@ async fn container_logs_are_sharded_and_resume_after_handoff() {
     // After a restart the node resumes at the other node's positions.
     nodes[1] = cluster.launch(1, "node-1", &[]);
     nodes[1].ready().await;
-    let before = taken(&nodes[1]).await;
+    let before = accepted_lines(&nodes[1]).await;
     until("the restarted node reads again", async || {
         writers.write().await;
-        taken(&nodes[1]).await > before
+        accepted_lines(&nodes[1]).await > before
     })
     .await;
     assert_eq!(writers.repeated(), 0, "{}", nodes[1].output());
@@ -135,19 +135,19 @@ async fn container_logs_are_sharded_and_resume_after_handoff() {
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_of_a_lagging_node_leaves_no_gap() {
     let api = MockApiServer::start().await;
-    (0..PODS).for_each(|pod| api.begin(&path(pod)));
+    (0..PODS).for_each(|pod| api.begin(&pod_path(pod)));
     let (loki, address) = Loki::start().await;
     let cluster = TestCluster::new(2, &configuration(&api, &address));
     let mut nodes = cluster.start(&[]).await;
     until_active(&nodes).await;
     until("each container has one reader", async || {
-        (0..PODS).all(|pod| api.readers(&path(pod)) == 1)
+        (0..PODS).all(|pod| api.readers(&pod_path(pod)) == 1)
     })
     .await;
 
     let write_old_lines = |hours, line| {
         let time = Timestamp::now() - SignedDuration::from_hours(hours);
-        (0..PODS).for_each(|pod| api.write(&path(pod), time, line));
+        (0..PODS).for_each(|pod| api.write(&pod_path(pod), time, line));
     };
     write_old_lines(2, "read");
     loki.until_lines(PODS).await;

@@ -15,21 +15,23 @@ use crate::{
 };
 
 /// A trace ID in hexadecimal.
-fn id(trace: u64) -> String {
+fn format_trace_id(trace: u64) -> String {
     let number = trace + 1;
     format!("{:016x}{number:016x}", number.swap_bytes())
 }
 
 /// The owner of a trace according to `node`, or an empty string if it knows none.
-async fn owner(node: &TestNode, trace: u64) -> String {
-    let page = node.get(&format!("/clustering?q={}", id(trace))).await;
+async fn fetch_owner(node: &TestNode, trace: u64) -> String {
+    let page = node
+        .get(&format!("/clustering?q={}", format_trace_id(trace)))
+        .await;
     let owned = page.split_once("</b> owns this trace");
     owned.map_or_else(String::new, |(before, _)| {
         before.rsplit_once("<b>").unwrap().1.to_owned()
     })
 }
 
-async fn send(to: SocketAddr, trace: u64, number: u64) {
+async fn send_span(to: SocketAddr, trace: u64, number: u64) {
     let target = ClientTarget::new(OtlpProtocol::Grpc, to.to_string()).as_tenant(Some("team-a"));
     let client = OtlpClient::new(target);
     while !matches!(
@@ -58,9 +60,9 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
         node.ready().await;
     }
     let agree = async |nodes: &[TestNode], trace: u64| {
-        let first = owner(&nodes[0], trace).await;
+        let first = fetch_owner(&nodes[0], trace).await;
         for node in nodes {
-            if owner(node, trace).await != first {
+            if fetch_owner(node, trace).await != first {
                 return None;
             }
         }
@@ -78,7 +80,7 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
     .await;
     let mut before = Vec::new();
     for trace in 0..20 {
-        before.push(owner(&nodes[0], trace).await);
+        before.push(fetch_owner(&nodes[0], trace).await);
     }
 
     nodes.push(launch(2));
@@ -94,17 +96,19 @@ async fn any_node_reports_a_traces_owner_and_outcome() {
         false
     })
     .await;
-    let page = nodes[1].get(&format!("/clustering?q={}", id(moved))).await;
+    let page = nodes[1]
+        .get(&format!("/clustering?q={}", format_trace_id(moved)))
+        .await;
     let expected = format!("<b>{}</b> did.", before[moved as usize]);
     assert!(page.contains(&expected), "{expected}: {page}");
 
     // One trace has no error, and the other has an error in its last span.
-    send(grpc[0], 1, 0).await;
-    send(grpc[1], 3, 3).await;
+    send_span(grpc[0], 1, 0).await;
+    send_span(grpc[1], 3, 3).await;
     for (trace, expected) in [(1, "no policy matched"), (3, "the policy errors")] {
         for node in &nodes {
             until(expected, async || {
-                node.get(&format!("/missing?q={}", id(trace)))
+                node.get(&format!("/missing?q={}", format_trace_id(trace)))
                     .await
                     .contains(expected)
             })

@@ -37,7 +37,7 @@ impl ProxyNetwork {
         for node in &nodes {
             let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
             proxies.push(socket.local_addr().unwrap());
-            tasks.spawn(proxy(socket, *node, links.clone()));
+            tasks.spawn(run_proxy(socket, *node, links.clone()));
         }
         Self {
             nodes,
@@ -102,7 +102,7 @@ impl LinkTable {
 
 /// Proxies a node's traffic. A node responds to the source address, so each sender gets its own
 /// socket, which forwards in both directions.
-async fn proxy(socket: UdpSocket, node: SocketAddr, links: LinkTable) {
+async fn run_proxy(socket: UdpSocket, node: SocketAddr, links: LinkTable) {
     let mut lines: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];

@@ -155,12 +155,12 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
     })
     .await;
     let verdict = oracle.verdicts().pop().unwrap();
-    let tally = verdict.total();
-    assert!(tally.acked > 0);
+    let total = verdict.total();
+    assert!(total.acked > 0);
     assert_eq!(
-        (tally.missing, tally.corrupted, tally.invented),
+        (total.missing, total.corrupted, total.invented),
         (0, 0, 0),
-        "{tally:?}"
+        "{total:?}"
     );
     assert_eq!(verdict.undecodable, 0);
 }

@@ -24,7 +24,7 @@ fn scraped_every(interval: &str, targets: &MockTargets) -> String {
     )
 }
 
-async fn shares(nodes: &[TestNode]) -> Vec<f64> {
+async fn count_targets(nodes: &[TestNode]) -> Vec<f64> {
     let mut shares = Vec::new();
     for node in nodes {
         shares.push(node.targets().await);
@@ -35,7 +35,7 @@ async fn shares(nodes: &[TestNode]) -> Vec<f64> {
 /// Waits until the nodes' target counts are all positive and add up to the total.
 async fn until_sharded(nodes: &[TestNode]) {
     until("the targets are sharded", async || {
-        let shares = shares(nodes).await;
+        let shares = count_targets(nodes).await;
         shares.iter().sum::<f64>() == TARGETS as f64 && shares.iter().all(|share| *share > 0.0)
     })
     .await;
@@ -219,7 +219,7 @@ async fn alone_with_all(nodes: &[&TestNode]) {
 }
 
 /// Waits until all nodes agree after a partition.
-async fn healed(nodes: &[TestNode]) {
+async fn wait_for_agreement(nodes: &[TestNode]) {
     until("no member is missing", async || {
         let mut is_whole = true;
         for node in nodes {
@@ -249,7 +249,7 @@ async fn partitions_keep_scraping_and_converge() {
     assert_eq!(nodes[0].metric("corten_cluster_no_quorum").await, 1.0);
     assert_eq!(nodes[1].metric("corten_cluster_no_quorum").await, 0.0);
     assert!(net.heal() > 0);
-    healed(&nodes).await;
+    wait_for_agreement(&nodes).await;
     each_has_one_scraper(&targets).await;
 
     // A one-way partition leaves no target without an owner afterwards.
@@ -259,7 +259,7 @@ async fn partitions_keep_scraping_and_converge() {
     })
     .await;
     assert!(net.heal() > 0);
-    healed(&nodes).await;
+    wait_for_agreement(&nodes).await;
 
     // A flapping link.
     for _ in 0..4 {
@@ -269,7 +269,7 @@ async fn partitions_keep_scraping_and_converge() {
         net.heal();
         net.until_delivered(24).await;
     }
-    healed(&nodes).await;
+    wait_for_agreement(&nodes).await;
     each_has_one_scraper(&targets).await;
 }
 
@@ -347,7 +347,7 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     })
     .await;
     until_sharded(&nodes).await;
-    let shares_after = shares(&nodes).await;
+    let shares_after = count_targets(&nodes).await;
     assert!(
         shares_after[loaded] < share_before && share_before - shares_after[loaded] < HEAVY as f64,
         "node {loaded} had {share_before} targets: {shares_after:?}"
@@ -390,7 +390,7 @@ async fn each_node_scrapes_itself_and_a_dead_node_shows_its_backlog() {
             .all(|peer| peer["pendingBytes"] != 0)
     })
     .await;
-    assert_eq!(shares(&nodes).await, [1.0, 1.0]);
+    assert_eq!(count_targets(&nodes).await, [1.0, 1.0]);
 
     nodes.truncate(1);
     until("the killed node shows its backlog", async || {

@@ -29,7 +29,7 @@ use support::clock;
 
 use crate::{
     example::ReferenceExample,
-    node::{TestNode, each, require},
+    node::{TestNode, check_each_example, require},
     sandbox,
 };
 
@@ -57,9 +57,9 @@ impl Consumer for MockSink {
 
 #[test]
 fn ledger_accounts_for_all_items_not_forwarded() {
-    sandbox::run(async |folder| {
+    sandbox::run(async |directory| {
         let (mut taken, mut dropped) = (0, 0);
-        let faults = each(folder, async |node, example| {
+        let faults = check_each_example(directory, async |node, example| {
             let exports = &(example.definition.exports)().fields;
             let takes = |(handle, _): &(&str, _)| {
                 exports.iter().any(|field| field.type_name.contains(handle))
@@ -88,7 +88,7 @@ fn ledger_accounts_for_all_items_not_forwarded() {
             for (_, payload) in others {
                 submit(node, example, &sink, payload).await?;
             }
-            for payload in empty() {
+            for payload in empty_payloads() {
                 submit(node, example, &sink, payload).await?;
             }
             taken += 1;
@@ -127,10 +127,10 @@ async fn submit(
     let before = (accepted(), sink.items.load(Relaxed));
     let intake = Intake::new(&ComponentContext::alone("source", node.services.clone()));
     let port = node.engine.port(&example.id).await.unwrap();
-    let answer = intake.submit(&*port, batch).await;
+    let result = intake.submit(&*port, batch).await;
     let (counted, out) = (accepted() - before.0, sink.items.load(Relaxed) - before.1);
-    let came = sink.family.lock().take();
-    let is_right = match (&answer, came) {
+    let received = sink.family.lock().take();
+    let is_balanced = match (&result, received) {
         (Err(_), _) => counted == 0,
         // A connector can produce any number of items.
         _ if example.definition.name.contains(".connector.") => true,
@@ -139,13 +139,13 @@ async fn submit(
         // Items in the component's own queue can be forwarded at any time.
         (Ok(_), _) => counted == items || counted + out == items,
     };
-    require(is_right, || {
+    require(is_balanced, || {
         format!(
             "of {items} {signal} items, {out} were forwarded and {counted} are in the ledger: \
-             {answer:?}"
+             {result:?}"
         )
     })?;
-    Ok(answer.is_ok())
+    Ok(result.is_ok())
 }
 
 /// Sample batches with the handle type that accepts each. The examples drop part of every batch.
@@ -233,7 +233,7 @@ pub(crate) fn samples() -> Vec<(&'static str, Payload)> {
     ]
 }
 
-fn empty() -> Vec<Payload> {
+fn empty_payloads() -> Vec<Payload> {
     let (body, written) = SeriesWriter::new().take();
     let mut empty = vec![
         LokiPayload::new(Vec::new()).into(),

@@ -9,12 +9,12 @@ use tokio::runtime::Handle;
 use crate::{
     SECRET,
     example::ReferenceExample,
-    generated::{DEPTH_MAX, body, is_secret, ways},
-    node::sockets,
+    generated::{DEPTH_MAX, find_paths, is_secret, write_body},
+    node::count_sockets,
     sandbox,
 };
 
-fn messages(text: &str) -> Vec<String> {
+fn collect_diagnostics(text: &str) -> Vec<String> {
     let found = app::check(Stability::Experimental, &[SourceFile::new("t.alloy", text)]);
     let all = found
         .iter()
@@ -27,13 +27,13 @@ fn diagnostics_contain_no_secrets() {
     let mut tried = 0;
     for definition in TABLE.iter() {
         let schema = (definition.arguments)();
-        for way in ways(schema, is_secret, 0) {
+        for way in find_paths(schema, is_secret, 0) {
             for label in ["", "\"x\" "] {
                 let mut text = format!("{} {label}", definition.name);
-                body(schema, &way, SECRET, &mut text);
-                let found = messages(&text);
-                let shown = found.iter().find(|message| message.contains(SECRET));
-                assert_eq!(shown, None, "{text}");
+                write_body(schema, &way, SECRET, &mut text);
+                let found = collect_diagnostics(&text);
+                let exposed = found.iter().find(|message| message.contains(SECRET));
+                assert_eq!(exposed, None, "{text}");
             }
             tried += 1;
         }
@@ -51,8 +51,8 @@ fn pages_hide_every_secret() {
                     go(&path, schema(), depth + 1)
                 }
                 FieldKind::Attribute if field.type_name == "secret" => {
-                    let shown = (field.shown)(&Value::from(SECRET));
-                    assert!(!format!("{shown:?}").contains(SECRET), "{path}");
+                    let exposed = (field.shown)(&Value::from(SECRET));
+                    assert!(!format!("{exposed:?}").contains(SECRET), "{path}");
                 }
                 _ => {}
             }
@@ -65,14 +65,19 @@ fn pages_hide_every_secret() {
 
 #[test]
 fn build_has_no_side_effects() {
-    sandbox::run(async |folder| {
+    sandbox::run(async |directory| {
         let effects = || {
             let tasks = Handle::current().metrics().num_alive_tasks();
-            let entries = |folder| fs::read_dir(folder).unwrap().count();
-            (tasks, sockets(), entries("."), entries("/proc/self/task"))
+            let entries = |directory| fs::read_dir(directory).unwrap().count();
+            (
+                tasks,
+                count_sockets(),
+                entries("."),
+                entries("/proc/self/task"),
+            )
         };
         let mut faults = Vec::new();
-        for example in ReferenceExample::all(folder) {
+        for example in ReferenceExample::all(directory) {
             let before = effects();
             example.check().unwrap();
             let (name, after) = (example.definition.name, effects());

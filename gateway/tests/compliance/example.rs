@@ -10,7 +10,7 @@ use corten::{
 };
 use syntax::{Field, FieldKind, Schema, SourceFile, ast::Body};
 
-use crate::generated::{body, value, ways};
+use crate::generated::{find_paths, generate_value, write_body};
 
 /// The directory that examples use for their files.
 const FILES: &str = "/etc/corten";
@@ -25,7 +25,7 @@ pub(crate) struct ReferenceExample {
 }
 
 impl ReferenceExample {
-    pub(crate) fn of(definition: &'static Definition) -> Result<Self, String> {
+    pub(crate) fn from_definition(definition: &'static Definition) -> Result<Self, String> {
         let page = reference::component(definition);
         let (head, _) = page.split_once("\n## Usage\n").unwrap();
         let text = head.split("```alloy\n").nth(1);
@@ -42,20 +42,20 @@ impl ReferenceExample {
     }
 
     /// The examples of all components, with their files moved to this directory.
-    pub(crate) fn all(folder: &Path) -> Vec<Self> {
-        fs::create_dir(folder.join("modules")).unwrap();
+    pub(crate) fn all(directory: &Path) -> Vec<Self> {
+        fs::create_dir(directory.join("modules")).unwrap();
         for (file, text) in [
             ("modules/a.alloy", "declare \"a\" { }"),
             ("token", crate::SECRET),
             ("github-token", crate::SECRET),
         ] {
-            fs::write(folder.join(file), text).unwrap();
+            fs::write(directory.join(file), text).unwrap();
         }
         let moved = |example: Self| Self {
-            text: example.text.replace(FILES, folder.to_str().unwrap()),
+            text: example.text.replace(FILES, directory.to_str().unwrap()),
             ..example
         };
-        let all = TABLE.iter().map(|row| Self::of(row).unwrap());
+        let all = TABLE.iter().map(|row| Self::from_definition(row).unwrap());
         all.map(moved).collect()
     }
 
@@ -81,15 +81,15 @@ impl ReferenceExample {
     ) -> impl Iterator<Item = Self> {
         let schema = (self.definition.arguments)();
         let (file, _) = syntax::parse(&self.files()[0]);
-        let varied = ways(schema, wanted, 0).into_iter().map(move |way| {
+        let varied = find_paths(schema, wanted, 0).into_iter().map(move |path| {
             let own = file.body.blocks().find(|block| block.id() == self.id);
             let own = own.unwrap();
             let mut varied = self.clone();
-            set(
+            set_argument(
                 &mut varied.text,
                 (&own.body, own.span.end),
                 schema,
-                &way,
+                &path,
                 text,
             );
             varied
@@ -99,23 +99,29 @@ impl ReferenceExample {
 }
 
 /// Sets the argument at the path `way` in a block, given as its body and end offset.
-fn set(source: &mut String, block: (&Body, u32), schema: &Schema, way: &[String], text: &str) {
+fn set_argument(
+    source: &mut String,
+    block: (&Body, u32),
+    schema: &Schema,
+    path: &[String],
+    text: &str,
+) {
     let (content, end) = block;
-    let field = schema.field(&way[0]).unwrap();
+    let field = schema.field(&path[0]).unwrap();
     let added = match field.kind {
         FieldKind::Block { schema, .. } => {
             let (schema, mut blocks) = (schema(), content.blocks());
             if let Some(inner) = blocks.find(|inner| inner.name.dotted() == field.name) {
                 let inner = (&inner.body, inner.span.end);
-                return set(source, inner, schema, &way[1..], text);
+                return set_argument(source, inner, schema, &path[1..], text);
             }
             let label = if schema.has_label() { "\"x\" " } else { "" };
             let mut added = format!("\n{} {label}", field.name);
-            body(schema, &way[1..], text, &mut added);
+            write_body(schema, &path[1..], text, &mut added);
             added
         }
         _ => {
-            let value = value(field, text);
+            let value = generate_value(field, text);
             let mut attributes = content.attributes();
             if let Some(present) = attributes.find(|present| present.name.text == field.name) {
                 let span = present.value.span();
@@ -131,7 +137,7 @@ fn set(source: &mut String, block: (&Body, u32), schema: &Schema, way: &[String]
 fn each_component_has_a_complete_example_in_canonical_form() {
     let mut faults = Vec::new();
     for definition in TABLE.iter() {
-        let checked = ReferenceExample::of(definition).and_then(|example| {
+        let checked = ReferenceExample::from_definition(definition).and_then(|example| {
             example.check()?;
             let canonical = syntax::print(&syntax::parse(&example.files()[0]).0);
             if canonical == example.text {
@@ -142,7 +148,7 @@ fn each_component_has_a_complete_example_in_canonical_form() {
         });
         faults.extend(
             checked
-                .map_err(|why| format!("{}: {why}", definition.name))
+                .map_err(|error| format!("{}: {error}", definition.name))
                 .err(),
         );
     }

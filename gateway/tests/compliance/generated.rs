@@ -10,14 +10,18 @@ pub(crate) fn is_secret(field: &Field) -> bool {
 }
 
 /// The paths to all attributes of a block that match `wanted`.
-pub(crate) fn ways(schema: &Schema, wanted: fn(&Field) -> bool, depth: usize) -> Vec<Vec<String>> {
+pub(crate) fn find_paths(
+    schema: &Schema,
+    wanted: fn(&Field) -> bool,
+    depth: usize,
+) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for field in &schema.fields {
         match field.kind {
             FieldKind::Block { schema, .. } if depth < DEPTH_MAX => {
-                for mut way in ways(schema(), wanted, depth + 1) {
-                    way.insert(0, field.name.clone());
-                    found.push(way);
+                for mut path in find_paths(schema(), wanted, depth + 1) {
+                    path.insert(0, field.name.clone());
+                    found.push(path);
                 }
             }
             FieldKind::Attribute if wanted(field) => found.push(vec![field.name.clone()]),
@@ -28,7 +32,7 @@ pub(crate) fn ways(schema: &Schema, wanted: fn(&Field) -> bool, depth: usize) ->
 }
 
 /// A valid, non-default value for an attribute. Strings are set to `text`.
-pub(crate) fn value(field: &Field, text: &str) -> String {
+pub(crate) fn generate_value(field: &Field, text: &str) -> String {
     match (&*field.type_name, field.default.as_deref()) {
         ("bool", default) if default == Some("true") || text == "false" => "false".to_owned(),
         (type_name, _) => of_type(type_name, &field.name, text),
@@ -60,24 +64,24 @@ fn of_type(type_name: &str, name: &str, text: &str) -> String {
 }
 
 /// Writes a block body with its required fields, and `text` at the path `way`.
-pub(crate) fn body(schema: &Schema, way: &[String], text: &str, out: &mut String) {
+pub(crate) fn write_body(schema: &Schema, path: &[String], text: &str, out: &mut String) {
     out.push_str("{\n");
     for field in &schema.fields {
-        let is_on_way = way.first() == Some(&field.name);
+        let is_on_way = path.first() == Some(&field.name);
         if !field.required && !is_on_way {
             continue;
         }
         match &field.kind {
             FieldKind::Label => {}
             FieldKind::Block { schema, .. } => {
-                let (schema, rest) = (schema(), if is_on_way { &way[1..] } else { &[] });
+                let (schema, rest) = (schema(), if is_on_way { &path[1..] } else { &[] });
                 let label = if schema.has_label() { "\"x\" " } else { "" };
                 out.push_str(&format!("{} {label}", field.name));
-                body(schema, rest, text, out);
+                write_body(schema, rest, text, out);
             }
             FieldKind::Attribute => {
-                let usual = field.keywords.first().unwrap_or(&"x");
-                let value = value(field, if is_on_way { text } else { usual });
+                let default = field.keywords.first().unwrap_or(&"x");
+                let value = generate_value(field, if is_on_way { text } else { default });
                 out.push_str(&format!("{} = {value}\n", field.name));
             }
         }

@@ -26,15 +26,15 @@ pub(crate) struct TestNode {
 impl TestNode {
     pub(crate) fn new() -> Self {
         // Use tmpfs, because fsyncs for thousands of WALs would dominate the run time.
-        let folder = tempfile::tempdir_in("/run").unwrap();
+        let directory = tempfile::tempdir_in("/run").unwrap();
         let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
-        let log = wal::Options::new(folder.path().join("log"));
+        let log = wal::Options::new(directory.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
-        services.set_storage(folder.path().to_owned());
+        services.set_storage(directory.path().to_owned());
         Self {
             engine: Engine::new(*REGISTRY, Stability::Experimental, services.clone()),
             services,
-            _folder: folder,
+            _folder: directory,
         }
     }
 
@@ -63,7 +63,7 @@ impl TestNode {
 }
 
 /// The number of open sockets in this process.
-pub(crate) fn sockets() -> usize {
+pub(crate) fn count_sockets() -> usize {
     let handles = fs::read_dir("/proc/self/fd").unwrap().flatten();
     let targets = handles.filter_map(|handle| fs::read_link(handle.path()).ok());
     let sockets = targets.filter(|target| target.to_string_lossy().starts_with("socket:"));
@@ -71,21 +71,21 @@ pub(crate) fn sockets() -> usize {
 }
 
 /// Runs `test` on each component's example, and returns the failures.
-pub(crate) async fn each(
-    folder: &Path,
+pub(crate) async fn check_each_example(
+    directory: &Path,
     mut test: impl AsyncFnMut(&TestNode, &ReferenceExample) -> Result<(), String>,
 ) -> Vec<String> {
     let mut faults = Vec::new();
-    for example in ReferenceExample::all(folder) {
+    for example in ReferenceExample::all(directory) {
         let node = TestNode::new();
         let tried = test(&node, &example).await.and(node.stop().await);
         let name = example.definition.name;
-        faults.extend(tried.map_err(|why| format!("{name}: {why}")).err());
+        faults.extend(tried.map_err(|error| format!("{name}: {error}")).err());
     }
     faults
 }
 
 /// Returns an error if the condition is false.
-pub(crate) fn require(is_so: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    is_so.then_some(()).ok_or_else(otherwise)
+pub(crate) fn require(condition: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+    condition.then_some(()).ok_or_else(otherwise)
 }

@@ -13,7 +13,7 @@ use crate::{
     SECRET,
     example::ReferenceExample,
     generated::is_secret,
-    node::{TestNode, each, require, sockets},
+    node::{TestNode, check_each_example, count_sockets, require},
     sandbox,
 };
 
@@ -31,22 +31,24 @@ const PAGES: [&str; 2] = [
 
 /// Starts the example. Returns false if it cannot load because it fetches its exports from a remote
 /// service.
-async fn start(node: &TestNode, example: &ReferenceExample) -> Result<bool, String> {
+async fn start_example(node: &TestNode, example: &ReferenceExample) -> Result<bool, String> {
     match node.load(example).await {
         Ok(_) => Ok(true),
-        Err(why) if why.contains(SECRET) => Err(format!("the load error contains a secret: {why}")),
+        Err(error) if error.contains(SECRET) => {
+            Err(format!("the load error contains a secret: {error}"))
+        }
         Err(_) if example.definition.fetches() => Ok(false),
-        Err(why) => Err(why),
+        Err(error) => Err(error),
     }
 }
 
 #[test]
 fn each_component_reports_health_and_own_metrics() {
-    sandbox::run(async |folder| {
+    sandbox::run(async |directory| {
         let mut labels_by_name = BTreeMap::new();
-        each(folder, async |node, example| {
+        check_each_example(directory, async |node, example| {
             let before = node.metrics();
-            if !start(node, example).await? {
+            if !start_example(node, example).await? {
                 return Ok(());
             }
             let health = async || node.engine.detail(&example.id).await.unwrap().view.health;
@@ -106,11 +108,11 @@ fn check_metrics(
         require(!is_new || is_owned, || {
             format!("{row} has no component label")
         })?;
-        let usual = labels_by_name
+        let expected = labels_by_name
             .entry(name.to_owned())
             .or_insert(labels.clone());
-        require(*usual == labels, || {
-            format!("{row} has the labels {usual:?} elsewhere")
+        require(*expected == labels, || {
+            format!("{row} has the labels {expected:?} elsewhere")
         })?;
     }
     Ok(())
@@ -118,11 +120,11 @@ fn check_metrics(
 
 #[test]
 fn reload_replaces_only_changed_components_without_leaks() {
-    sandbox::run(async |folder| each(folder, reload).await);
+    sandbox::run(async |directory| check_each_example(directory, check_reload).await);
 }
 
-async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), String> {
-    if !start(node, example).await? {
+async fn check_reload(node: &TestNode, example: &ReferenceExample) -> Result<(), String> {
+    if !start_example(node, example).await? {
         return Ok(());
     }
     let same = node.load(example).await?;
@@ -133,7 +135,7 @@ async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), Strin
     })?;
 
     let port = node.engine.port(&example.id).await.unwrap();
-    let Some(other) = replacement(node, example).await else {
+    let Some(other) = load_replacement(node, example).await else {
         let has_none = (example.definition.arguments)().fields.is_empty();
         return require(has_none, || "no change of arguments replaces it".into());
     };
@@ -146,7 +148,7 @@ async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), Strin
         let rows = page.lines().filter(|row| !row.contains("_bucket{"));
         [
             ("tasks", tasks),
-            ("sockets", sockets()),
+            ("sockets", count_sockets()),
             ("metric series", rows.count()),
         ]
     };
@@ -158,8 +160,8 @@ async fn reload(node: &TestNode, example: &ReferenceExample) -> Result<(), Strin
         for next in [&other, example].into_iter().cycle().take(RELOADS) {
             node.load(next).await?;
         }
-        let is_kept = |(before, now): (&(_, usize), (_, usize))| now.1 < before.1 + RELOADS;
-        if wait_until(async || before.iter().zip(held()).all(is_kept)).await {
+        let is_stable = |(before, now): (&(_, usize), (_, usize))| now.1 < before.1 + RELOADS;
+        if wait_until(async || before.iter().zip(held()).all(is_stable)).await {
             break;
         }
         require(round < LEAK_ROUNDS, || {
@@ -195,7 +197,7 @@ fn has_queued(node: &TestNode) -> bool {
 }
 
 /// Runs the example with one argument changed, so that its component is replaced.
-async fn replacement(node: &TestNode, example: &ReferenceExample) -> Option<ReferenceExample> {
+async fn load_replacement(node: &TestNode, example: &ReferenceExample) -> Option<ReferenceExample> {
     // Try a value of each type, a sample, a module, and the keywords in the arguments'
     // descriptions.
     let fields = &(example.definition.arguments)().fields;
@@ -217,9 +219,9 @@ async fn replacement(node: &TestNode, example: &ReferenceExample) -> Option<Refe
 
 #[test]
 fn running_components_expose_no_secrets() {
-    sandbox::run(async |folder| {
+    sandbox::run(async |directory| {
         let mut tried = 0;
-        let faults = each(folder, async |node, example| {
+        let faults = check_each_example(directory, async |node, example| {
             // If an argument accepts a string or a secret, a plain string is not treated as secret.
             let planted = example.with(
                 |field| is_secret(field) && !field.type_name.contains(" or "),
@@ -227,15 +229,15 @@ fn running_components_expose_no_secrets() {
             );
             for example in [example.clone()].into_iter().chain(planted) {
                 tried += 1;
-                let shown = match node.load(&example).await {
+                let exposed = match node.load(&example).await {
                     Ok(_) => format!(
                         "{:?} {}",
                         node.engine.detail(&example.id).await,
                         node.metrics()
                     ),
-                    Err(why) => why,
+                    Err(error) => error,
                 };
-                let leak = shown.lines().find(|line| line.contains(SECRET));
+                let leak = exposed.lines().find(|line| line.contains(SECRET));
                 require(leak.is_none(), || {
                     format!("{} exposes {leak:?}", example.text)
                 })?;

@@ -36,9 +36,9 @@ contexts: [{name: none, context: {cluster: none, user: none}}]
 /// Reruns the calling test inside the namespaces, where `test` gets a directory and returns its
 /// failures. The output must not contain the secret.
 pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
-    if let Some(folder) = env::var_os(INSIDE) {
+    if let Some(directory) = env::var_os(INSIDE) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let faults = runtime.block_on(test(folder.as_ref()));
+        let faults = runtime.block_on(test(directory.as_ref()));
         runtime.shutdown_background();
         return assert!(faults.is_empty(), "\n{}", faults.join("\n"));
     }
@@ -52,31 +52,34 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
     if !tried.as_ref().is_ok_and(|tried| tried.status.success()) {
         return test_skip::skip(format!("cannot create namespaces: {tried:?}"));
     }
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
-    fs::write(folder.join("kubeconfig"), KUBECONFIG).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    fs::write(directory.join("kubeconfig"), KUBECONFIG).unwrap();
     let output = unshare()
         .arg(env::current_exe().unwrap())
         .args(["--exact", &name, "--nocapture"])
-        .current_dir(folder)
+        .current_dir(directory)
         .env_clear()
         .envs(env::var_os("PATH").map(|path| ("PATH", path)))
-        .env(INSIDE, folder)
-        .env("HOME", folder)
-        .env("KUBECONFIG", folder.join("kubeconfig"))
+        .env(INSIDE, directory)
+        .env("HOME", directory)
+        .env("KUBECONFIG", directory.join("kubeconfig"))
         // With missing credential files, Azure and Google clients do not try a metadata service.
-        .env("GOOGLE_APPLICATION_CREDENTIALS", folder.join("missing"))
-        .env("AZURE_FEDERATED_TOKEN_FILE", folder.join("missing"))
+        .env("GOOGLE_APPLICATION_CREDENTIALS", directory.join("missing"))
+        .env("AZURE_FEDERATED_TOKEN_FILE", directory.join("missing"))
         .envs(["AZURE_CLIENT_ID", "AZURE_TENANT_ID"].map(|name| (name, "corten")))
         .env("AWS_ACCESS_KEY_ID", "corten")
         .envs(["AWS_SECRET_ACCESS_KEY", "PASSWORD", "TOKEN"].map(|name| (name, SECRET)))
         .output()
         .unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    let (_, faults) = said.split_once("panicked at").unwrap_or(("", &said));
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    let (_, faults) = printed.split_once("panicked at").unwrap_or(("", &printed));
     assert!(output.status.success(), "{faults}");
-    assert!(said.contains("1 passed"), "{said}");
-    let shown: Vec<&str> = said.lines().filter(|line| line.contains(SECRET)).collect();
-    assert!(shown.is_empty(), "{shown:#?}");
+    assert!(printed.contains("1 passed"), "{printed}");
+    let leaks: Vec<&str> = printed
+        .lines()
+        .filter(|line| line.contains(SECRET))
+        .collect();
+    assert!(leaks.is_empty(), "{leaks:#?}");
 }

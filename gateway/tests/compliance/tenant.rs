@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::{
     account::samples,
-    node::{each, require},
+    node::{check_each_example, require},
     sandbox,
 };
 
@@ -44,7 +44,7 @@ fn forwarded_data_keeps_its_tenant_and_login() {
         };
 
         let mut checked = 0;
-        let faults = each(directory, async |node, example| {
+        let faults = check_each_example(directory, async |node, example| {
             let exports = &(example.definition.exports)().fields;
             let arguments = &(example.definition.arguments)().fields;
             let has_output = arguments
@@ -78,10 +78,10 @@ fn forwarded_data_keeps_its_tenant_and_login() {
 
             let senders = recorder.0.lock();
             checked += u32::from(!senders.is_empty());
-            let is_kept = senders.iter().all(|(tenant, metadata)| {
+            let is_preserved = senders.iter().all(|(tenant, metadata)| {
                 *tenant == context.tenant && *metadata == context.metadata
             });
-            require(is_kept, || format!("it forwards data as {senders:?}"))
+            require(is_preserved, || format!("it forwards data as {senders:?}"))
         })
         .await;
 

@@ -58,7 +58,7 @@ otelcol.extension.internal_metrics "default" {
     output { metrics = [otelcol.exporter.prometheus_pull.default.input] }
 }"#;
 
-async fn start(client_timeout: &str, primary: &str) -> (TestCollector, TcpListener) {
+async fn start_collector(client_timeout: &str, primary: &str) -> (TestCollector, TcpListener) {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let config = CONFIG
         .replace("$CLIENT_TIMEOUT", client_timeout)
@@ -67,14 +67,14 @@ async fn start(client_timeout: &str, primary: &str) -> (TestCollector, TcpListen
     (TestCollector::start("alloy", &config).await, hung)
 }
 
-async fn exposes(collector: &TestCollector, prefix: &str, suffix: &str) -> bool {
+async fn has_sample(collector: &TestCollector, prefix: &str, suffix: &str) -> bool {
     let lines = samples(&collector.a).await;
     lines
         .iter()
         .any(|line| line.starts_with(prefix) && line.ends_with(suffix))
 }
 
-async fn send(collector: &TestCollector, team: &str, value: u64) -> u16 {
+async fn send_gauge(collector: &TestCollector, team: &str, value: u64) -> u16 {
     let headers = [("content-type", "application/json"), ("team", team)];
     let body = json!({ "resourceMetrics": [bare_resource(&[gauge("m", value)])] }).to_string();
     let response = http_request(&collector.otlp, Method::POST, "/v1/metrics", &headers, body);
@@ -83,9 +83,9 @@ async fn send(collector: &TestCollector, team: &str, value: u64) -> u16 {
 
 #[tokio::test]
 async fn moved_backlog_has_the_headers_that_only_the_secondary_forwards() {
-    let (collector, _hung) = start("100ms", "").await;
+    let (collector, _hung) = start_collector("100ms", "").await;
     for (tenant, value) in [("a", 1), ("b", 2)] {
-        assert_eq!(send(&collector, tenant, value).await, 200);
+        assert_eq!(send_gauge(&collector, tenant, value).await, 200);
     }
     let primary = r#"exporter="otelcol.exporter.otlphttp.primary""#;
     for (series, value) in [
@@ -100,19 +100,19 @@ async fn moved_backlog_has_the_headers_that_only_the_secondary_forwards() {
             " 0",
         ),
     ] {
-        eventually(async || exposes(&collector, &series, value).await).await;
+        eventually(async || has_sample(&collector, &series, value).await).await;
     }
 }
 
 #[tokio::test]
 async fn exporter_without_a_queue_fails_if_its_clients_time_out() {
-    let (collector, _hung) = start("1h", "sending_queue { enabled = false }").await;
+    let (collector, _hung) = start_collector("1h", "sending_queue { enabled = false }").await;
     let mut attempt = 0;
     eventually(async || {
         attempt += 1;
         let limit = Duration::from_millis(50 * attempt);
-        tokio::time::timeout(limit, send(&collector, "a", attempt)).await == Ok(200)
+        tokio::time::timeout(limit, send_gauge(&collector, "a", attempt)).await == Ok(200)
     })
     .await;
-    eventually(async || exposes(&collector, "m{", "").await).await;
+    eventually(async || has_sample(&collector, "m{", "").await).await;
 }

@@ -115,7 +115,7 @@ async fn writes_the_same_files_as_fluentd() {
 }
 
 #[test]
-fn errors_in_included_files_name_their_place() {
+fn errors_in_included_files_name_their_location() {
     for (content, expected) in [
         (
             "\n<source>\n@type exec\n</source>",

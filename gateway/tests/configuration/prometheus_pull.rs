@@ -5,7 +5,7 @@ use test_support::eventually;
 
 use crate::collector::{TestCollector, bare_resource, gauge, get, samples};
 
-async fn start(arguments: &str) -> TestCollector {
+async fn start_collector(arguments: &str) -> TestCollector {
     let config = r#"
 otelcol.receiver.otlp "a" {
     http { endpoint = "$OTLP" }
@@ -20,14 +20,14 @@ otelcol.exporter.prometheus_pull "a" {
     TestCollector::start("alloy", &config.replace("ARGUMENTS", arguments)).await
 }
 
-fn attributes(pairs: &[(&str, &str)]) -> Value {
+fn build_attributes(pairs: &[(&str, &str)]) -> Value {
     pairs
         .iter()
         .map(|(key, value)| json!({ "key": key, "value": { "stringValue": value } }))
         .collect()
 }
 
-fn sum(name: &str, temporality: u8, point: Value) -> Value {
+fn build_sum(name: &str, temporality: u8, point: Value) -> Value {
     json!({ "name": name, "sum": {
         "aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": [point],
     } })
@@ -43,15 +43,15 @@ async fn assert_dropped(collector: &TestCollector, reason: &str) {
 
 #[tokio::test]
 async fn resource_and_scope_become_labels_and_one_target_info() {
-    let collector = start("namespace = \"app\"\nconst_labels = {env = \"prod\"}").await;
+    let collector = start_collector("namespace = \"app\"\nconst_labels = {env = \"prod\"}").await;
     for host in ["old", "new"] {
-        let resource = attributes(&[
+        let resource = build_attributes(&[
             ("service.namespace", "eu"),
             ("service.name", "shop"),
             ("service.instance.id", "1"),
             ("host.name", host),
         ]);
-        let scope = json!({ "name": "lib", "attributes": attributes(&[("a.b", "c")]) });
+        let scope = json!({ "name": "lib", "attributes": build_attributes(&[("a.b", "c")]) });
         let resource = json!({
             "resource": { "attributes": resource },
             "scopeMetrics": [{ "scope": scope, "metrics": [gauge("up", 1)] }],
@@ -69,8 +69,8 @@ async fn resource_and_scope_become_labels_and_one_target_info() {
 
 #[tokio::test]
 async fn names_follow_the_strategy_and_the_scrapers_escaping() {
-    let labels = attributes(&[("a.b", "1"), ("a_b", "2")]);
-    let mut metric = sum(
+    let labels = build_attributes(&[("a.b", "1"), ("a_b", "2")]);
+    let mut metric = build_sum(
         "io:disk.read",
         2,
         json!({ "asInt": 1, "timeUnixNano": 1, "attributes": labels }),
@@ -98,7 +98,7 @@ async fn names_follow_the_strategy_and_the_scrapers_escaping() {
             "",
         ),
     ] {
-        let collector = start(&format!("translation_strategy = {strategy:?}")).await;
+        let collector = start_collector(&format!("translation_strategy = {strategy:?}")).await;
         collector.send(std::slice::from_ref(&metric)).await;
         let (_, page) = get(&collector.a, "/metrics", "text/plain;escaping=allow-utf-8").await;
         assert_eq!(page.lines().last(), Some(utf8));
@@ -111,7 +111,7 @@ async fn names_follow_the_strategy_and_the_scrapers_escaping() {
 
 #[tokio::test]
 async fn deltas_add_up_once_and_old_cumulative_points_are_ignored() {
-    let collector = start("").await;
+    let collector = start_collector("").await;
     for (start, time, value, delta, cumulative) in [
         (1, 2, 5, 5, 5),
         (2, 3, 2, 7, 2),
@@ -125,7 +125,7 @@ async fn deltas_add_up_once_and_old_cumulative_points_are_ignored() {
     ] {
         let point = json!({ "asInt": value, "startTimeUnixNano": start, "timeUnixNano": time });
         collector
-            .send(&[sum("c", 2, point.clone()), sum("d", 1, point)])
+            .send(&[build_sum("c", 2, point.clone()), build_sum("d", 1, point)])
             .await;
         assert_eq!(
             samples(&collector.a).await,
@@ -133,22 +133,22 @@ async fn deltas_add_up_once_and_old_cumulative_points_are_ignored() {
         );
     }
     collector
-        .send(&[sum("c", 2, json!({ "flags": 1, "timeUnixNano": 10 }))])
+        .send(&[build_sum("c", 2, json!({ "flags": 1, "timeUnixNano": 10 }))])
         .await;
     assert_eq!(samples(&collector.a).await, ["d_total 15"]);
 }
 
 #[tokio::test]
 async fn invalid_points_are_counted_and_do_not_affect_others() {
-    let collector = start("").await;
-    let point = |key, value| json!({ "asInt": 1, "timeUnixNano": 1, "attributes": attributes(&[(key, value)]) });
+    let collector = start_collector("").await;
+    let point = |key, value| json!({ "asInt": 1, "timeUnixNano": 1, "attributes": build_attributes(&[(key, value)]) });
     let long = "x".repeat(40_000);
     collector
         .send(&[
             gauge("a_total", 1),
-            sum("a", 2, point("k", "v")),
-            sum("b", 2, point("__name__", "v")),
-            sum("c", 2, point("k", &long)),
+            build_sum("a", 2, point("k", "v")),
+            build_sum("b", 2, point("__name__", "v")),
+            build_sum("c", 2, point("k", &long)),
         ])
         .await;
     assert_eq!(samples(&collector.a).await, ["a_total 1"]);
@@ -159,7 +159,7 @@ async fn invalid_points_are_counted_and_do_not_affect_others() {
 
 #[tokio::test]
 async fn series_are_limited_survive_reloads_and_expire() {
-    let collector = start("max_memory = \"2KiB\"\nmetric_expiration = \"1h\"").await;
+    let collector = start_collector("max_memory = \"2KiB\"\nmetric_expiration = \"1h\"").await;
     collector
         .send(&[gauge("a", 1), gauge("b", 1), gauge("a", 2)])
         .await;
@@ -175,7 +175,7 @@ async fn series_are_limited_survive_reloads_and_expire() {
 
 #[tokio::test]
 async fn tenant_label_separates_tenants() {
-    let collector = start("tenant_label = \"team\"").await;
+    let collector = start_collector("tenant_label = \"team\"").await;
     for (tenant, value) in [("a", 1), ("b", 2)] {
         assert_eq!(
             collector
@@ -192,7 +192,7 @@ async fn tenant_label_separates_tenants() {
 
 #[tokio::test]
 async fn one_tenant_cannot_keep_another_out() {
-    let collector = start("max_memory = \"64KiB\"").await;
+    let collector = start_collector("max_memory = \"64KiB\"").await;
     for (tenant, count) in [("large", 200), ("small", 10), ("large", 201)] {
         let metrics: Vec<_> = (0..count)
             .map(|index| gauge(&format!("{tenant}_{index}"), 1))
@@ -213,7 +213,7 @@ async fn one_tenant_cannot_keep_another_out() {
 
 #[tokio::test]
 async fn auth_is_enforced() {
-    let collector = start("auth = otelcol.auth.bearer.a.handler").await;
+    let collector = start_collector("auth = otelcol.auth.bearer.a.handler").await;
     for (token, expected) in [("Bearer other", 401), ("Bearer sesame", 200)] {
         let headers = [("authorization", token)];
         let response =
@@ -225,11 +225,11 @@ async fn auth_is_enforced() {
 
 #[tokio::test]
 async fn deltas_of_replicas_add_up_but_not_those_of_tenants() {
-    let collector = start("send_timestamps = true").await;
+    let collector = start_collector("send_timestamps = true").await;
     for (tenant, host, time) in [("a", "x", 9), ("a", "y", 9), ("a", "z", 5), ("b", "w", 9)] {
         let point = json!({ "asInt": 1, "timeUnixNano": time * 1_000_000 });
-        let mut resource = bare_resource(&[sum("d", 1, point)]);
-        resource["resource"] = json!({ "attributes": attributes(&[("host.name", host)]) });
+        let mut resource = bare_resource(&[build_sum("d", 1, point)]);
+        resource["resource"] = json!({ "attributes": build_attributes(&[("host.name", host)]) });
         assert_eq!(collector.post(tenant, resource).await, 200);
     }
     assert_eq!(samples(&collector.a).await, ["d_total 3 9"]);
@@ -238,11 +238,15 @@ async fn deltas_of_replicas_add_up_but_not_those_of_tenants() {
 
 #[tokio::test]
 async fn counter_without_its_suffix_has_no_exemplar() {
-    let collector = start("add_metric_suffixes = false\nenable_open_metrics = true").await;
+    let collector =
+        start_collector("add_metric_suffixes = false\nenable_open_metrics = true").await;
     let exemplar = json!({ "asInt": 1, "spanId": "1".repeat(16) });
     let point = json!({ "asInt": 1, "timeUnixNano": 1, "exemplars": [exemplar] });
     collector
-        .send(&[sum("a", 2, point.clone()), sum("b_total", 2, point)])
+        .send(&[
+            build_sum("a", 2, point.clone()),
+            build_sum("b_total", 2, point),
+        ])
         .await;
     let (_, page) = get(&collector.a, "/metrics", "application/openmetrics-text").await;
     assert!(

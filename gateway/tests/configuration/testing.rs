@@ -12,23 +12,23 @@ use test_support::{capture, corten};
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Runs the tests in a file or directory, and returns the exit code and all output.
-fn test(path: &Path, flags: &[&str]) -> (Option<i32>, String) {
+fn run_tests(path: &Path, flags: &[&str]) -> (Option<i32>, String) {
     let (status, text) = capture(corten().arg("test").args(flags).arg(path));
     (status.code(), text)
 }
 
 /// Runs tests given as text, in a directory with the example configurations.
 fn test_text(text: &str, flags: &[&str]) -> (Option<i32>, String) {
-    let folder = tempfile::tempdir().unwrap();
-    for file in examples("alloy") {
-        fs::copy(&file, folder.path().join(file.file_name().unwrap())).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    for file in list_examples("alloy") {
+        fs::copy(&file, directory.path().join(file.file_name().unwrap())).unwrap();
     }
-    let path = folder.path().join("a.test");
+    let path = directory.path().join("a.test");
     fs::write(&path, text).unwrap();
-    test(&path, flags)
+    run_tests(&path, flags)
 }
 
-fn examples(ending: &str) -> Vec<PathBuf> {
+fn list_examples(ending: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(Path::new(ROOT).join("examples")).unwrap();
     let files = files.map(|entry| entry.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|it| it == ending));
@@ -37,9 +37,9 @@ fn examples(ending: &str) -> Vec<PathBuf> {
 
 #[test]
 fn example_tests_pass() {
-    let (code, said) = test(&Path::new(ROOT).join("examples"), &[]);
-    assert_eq!(code, Some(0), "{said}");
-    for file in examples("test") {
+    let (code, output) = run_tests(&Path::new(ROOT).join("examples"), &[]);
+    assert_eq!(code, Some(0), "{output}");
+    for file in list_examples("test") {
         let mut command = corten();
         let formatted = command.args(["fmt", "--test"]).arg(&file).status();
         assert!(formatted.unwrap().success(), "{file:?} is not formatted");
@@ -57,8 +57,8 @@ fn tests_in_the_manual_pass() {
         .collect();
     assert!(tests.len() >= 3);
     for text in tests {
-        let (code, said) = test_text(text, &[]);
-        assert_eq!(code, Some(0), "{text}\n{said}");
+        let (code, output) = test_text(text, &[]);
+        assert_eq!(code, Some(0), "{text}\n{output}");
     }
 }
 
@@ -96,8 +96,8 @@ test "bad" {
 
 #[test]
 fn failure_prints_a_diff() {
-    let (code, said) = test_text(LEVELS, &[]);
-    assert_eq!(code, Some(1), "{said}");
+    let (code, output) = test_text(LEVELS, &[]);
+    assert_eq!(code, Some(1), "{output}");
     for expected in [
         "a.test:20 good\n",
         "a.test:26 bad\n",
@@ -107,18 +107,21 @@ fn failure_prints_a_diff() {
         "(1 as expected)",
         "1 passed, 1 failed",
     ] {
-        assert!(said.contains(expected), "{expected:?} is not in\n{said}");
+        assert!(
+            output.contains(expected),
+            "{expected:?} is not in\n{output}"
+        );
     }
     assert_eq!(test_text(LEVELS, &["--run", "^goo"]).0, Some(0));
-    let (code, said) = test_text(LEVELS, &["--format=junit"]);
+    let (code, output) = test_text(LEVELS, &["--format=junit"]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("tests=\"2\" failures=\"1\""), "{said}");
+    assert!(output.contains("tests=\"2\" failures=\"1\""), "{output}");
 }
 
 #[test]
 fn unrunnable_tests_exit_with_2() {
     let process = "loki.process \"p\" {\n\tforward_to = []\n}\n";
-    for (text, words) in [
+    for (text, expected) in [
         ("test \"a\" {", "a.test:1"),
         ("test \"a\" { }", "no configuration"),
         ("config = \"none.alloy\"\ntest \"a\" { }", "none.alloy"),
@@ -136,9 +139,12 @@ fn unrunnable_tests_exit_with_2() {
         ),
         (LEVELS, "no test matches"),
     ] {
-        let (code, said) = test_text(text, &["--run=^a$"]);
-        assert_eq!(code, Some(2), "{text}\n{said}");
-        assert!(said.contains(words), "{words:?} is not in\n{said}");
+        let (code, output) = test_text(text, &["--run=^a$"]);
+        assert_eq!(code, Some(2), "{text}\n{output}");
+        assert!(
+            output.contains(expected),
+            "{expected:?} is not in\n{output}"
+        );
     }
 }
 
@@ -154,8 +160,8 @@ test "a_line_passes" {
 	}
 }
 "#;
-    let (code, said) = test_text(text, &[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = test_text(text, &[]);
+    assert_eq!(code, Some(0), "{output}");
 }
 
 #[test]
@@ -193,15 +199,15 @@ declare "levels" {
 	}
 }
 "#;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("levels.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("levels.alloy");
     fs::write(&path, module).unwrap();
     let text = text.replace("MODULE", path.to_str().unwrap());
-    let (code, said) = test_text(&text, &[]);
-    assert_eq!(code, Some(0), "{said}");
-    let (code, said) = test_text(&text.replace("import.git.lib\"", "import.git.lob\""), &[]);
-    assert_eq!(code, Some(2), "{said}");
-    assert!(said.contains("did you mean"), "{said}");
+    let (code, output) = test_text(&text, &[]);
+    assert_eq!(code, Some(0), "{output}");
+    let (code, output) = test_text(&text.replace("import.git.lib\"", "import.git.lob\""), &[]);
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("did you mean"), "{output}");
 }
 
 #[test]
@@ -209,10 +215,10 @@ fn shared_error_is_reported_once() {
     let text = "loki.process \"p\" { }\n\
         test \"a\" {\n\toutputs = {\"loki.process.p\" = []}\n}\n\
         test \"b\" {\n\toutputs = {\"loki.process.p\" = []}\n}";
-    let (code, said) = test_text(text, &[]);
-    assert_eq!(code, Some(2), "{said}");
-    assert_eq!(said.matches("forward_to").count(), 1, "{said}");
-    assert!(said.contains("same error as in test a"), "{said}");
+    let (code, output) = test_text(text, &[]);
+    assert_eq!(code, Some(2), "{output}");
+    assert_eq!(output.matches("forward_to").count(), 1, "{output}");
+    assert!(output.contains("same error as in test a"), "{output}");
 }
 
 #[test]
@@ -244,8 +250,8 @@ test "three_times" {
 	}
 }
 "#;
-    let (code, said) = test_text(text, &[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = test_text(text, &[]);
+    assert_eq!(code, Some(0), "{output}");
 }
 
 #[test]
@@ -301,8 +307,8 @@ test "rates_and_dates" {
 	}
 }
 "#;
-    let (code, said) = test_text(text, &[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = test_text(text, &[]);
+    assert_eq!(code, Some(0), "{output}");
 }
 
 #[test]
@@ -368,8 +374,8 @@ test "found" {
 	}
 }
 "#;
-    let (code, said) = test_text(text, &[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = test_text(text, &[]);
+    assert_eq!(code, Some(0), "{output}");
 }
 
 /// Runs `corten rehearse`, as the web UI does, and returns its output.
@@ -400,18 +406,18 @@ fn run_trial(before: &str, after: &str) -> serde_json::Value {
 #[test]
 fn try_a_change_compares_before_and_after() {
     let drop = "stage.drop {\n\t\texpression = \"two\"\n\t}";
-    let answer = run_trial("", drop);
+    let trial = run_trial("", drop);
     let (one, two) = (r#"{job="a"} one"#, r#"{job="a"} two"#);
     assert_eq!(
-        answer["before"]["Ok"],
+        trial["before"]["Ok"],
         serde_json::json!([one, two]),
-        "{answer}"
+        "{trial}"
     );
-    assert_eq!(answer["after"]["Ok"], serde_json::json!([one]), "{answer}");
+    assert_eq!(trial["after"]["Ok"], serde_json::json!([one]), "{trial}");
 
-    let answer = run_trial("", "stage.dorp { }");
-    assert_eq!(answer["found"][0]["line"], 3, "{answer}");
-    assert!(answer["after"].is_null(), "{answer}");
+    let trial = run_trial("", "stage.dorp { }");
+    assert_eq!(trial["found"][0]["line"], 3, "{trial}");
+    assert!(trial["after"].is_null(), "{trial}");
 }
 
 #[cfg(feature = "kafka")]

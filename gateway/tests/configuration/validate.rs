@@ -4,7 +4,7 @@ use corten::{alloy, app, graph::Stability};
 use syntax::{Severity, SourceFile};
 
 /// The diagnostics, each as `line severity message`.
-fn check(text: &str) -> Vec<String> {
+fn collect_diagnostics(text: &str) -> Vec<String> {
     let files = [SourceFile::new("t.alloy", text)];
     let found = app::check(Stability::GenerallyAvailable, &files);
     let line = |found: &syntax::Diagnostic| {
@@ -17,8 +17,8 @@ fn check(text: &str) -> Vec<String> {
 }
 
 /// Checks that the diagnostics match `expected` in order, with none left over.
-fn expect(text: &str, expected: &[&str]) {
-    let found = check(text);
+fn assert_diagnostics(text: &str, expected: &[&str]) {
+    let found = collect_diagnostics(text);
     assert_eq!(found.len(), expected.len(), "{text}\n{found:#?}");
     for (found, expected) in found.iter().zip(expected) {
         let words: Vec<&str> = expected.splitn(3, ' ').collect();
@@ -48,7 +48,7 @@ otelcol.receiver.otlp \"in\" {
 otelcol.exporter.datadgo \"e\" { }
 otelcol.exporter.debug \"f\" { verbos = 1 }
 ";
-    expect(
+    assert_diagnostics(
         text,
         &[
             "1 error otelcol.exporter.datadog is an Alloy component that Corten does not have yet",
@@ -58,12 +58,12 @@ otelcol.exporter.debug \"f\" { verbos = 1 }
             "12 error unknown attribute \"verbos\"",
         ],
     );
-    assert!(check(text)[0].contains("its stability is community"));
+    assert!(collect_diagnostics(text)[0].contains("its stability is community"));
 }
 
 #[test]
 fn renamed_component_suggests_new_name() {
-    expect(
+    assert_diagnostics(
         "otelcol.exporter.logging \"x\" { }\n",
         &["1 error did you mean \"otelcol.exporter.debug\"?"],
     );
@@ -80,13 +80,18 @@ fn references_to_invalid_component_add_no_errors() {
             "{refused}\notelcol.processor.batch \"b\" {{\n\toutput {{ \
              logs = [otelcol.exporter.otlp.x.input] }}\n}}\n"
         );
-        assert_eq!(check(&text).len(), 1, "{text}\n{:#?}", check(&text));
+        assert_eq!(
+            collect_diagnostics(&text).len(),
+            1,
+            "{text}\n{:#?}",
+            collect_diagnostics(&text)
+        );
     }
 }
 
 #[test]
 fn wrong_handle_type_is_found_even_if_not_built() {
-    let wrong = "capsule(otelcol.Consumer), got capsule(otelcol.Handler)";
+    let expected_type = "capsule(otelcol.Consumer), got capsule(otelcol.Handler)";
     for credentials in [
         // Built.
         "client_auth {\n\t\tusername = \"a\"\n\t\tpassword = \"b\"\n\t}",
@@ -98,15 +103,15 @@ fn wrong_handle_type_is_found_even_if_not_built() {
              {{\n\toutput {{\n\t\tlogs = [otelcol.exporter.debug.out.input, \
              otelcol.auth.basic.a.handler]\n\t}}\n}}\n"
         );
-        let found = check(&text);
+        let found = collect_diagnostics(&text);
         let errors = found
             .iter()
             .filter(|found| found.split(' ').nth(1) == Some("error"));
         let errors: Vec<_> = errors.collect();
         assert_eq!(errors.len(), 1, "{found:#?}");
-        assert!(errors[0].contains("logs[1] should be") && errors[0].contains(wrong));
+        assert!(errors[0].contains("logs[1] should be") && errors[0].contains(expected_type));
     }
-    expect(
+    assert_diagnostics(
         "otelcol.processor.batch \"b\" {\n\toutput {\n\t\tlogs = [\"out\"]\n\t}\n}\n",
         &["3 error should be capsule(otelcol.Consumer), got string"],
     );
@@ -128,18 +133,18 @@ otelcol.exporter.otlp \"x\" {
 	}
 }
 ";
-    expect(
+    assert_diagnostics(
         text,
         &[
             "1 warning cannot read /nonexistent/secret on this host",
             "9 warning cannot read /nonexistent/ca.crt on this host",
         ],
     );
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("secret");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("secret");
     std::fs::write(&path, "\u{1}").unwrap();
     let there = text.replace("/nonexistent/secret", path.to_str().unwrap());
-    let found = check(&there);
+    let found = collect_diagnostics(&there);
     assert!(
         found[0].starts_with("2 error failed to build otelcol.auth.bearer.b"),
         "{found:#?}"
@@ -148,13 +153,13 @@ otelcol.exporter.otlp \"x\" {
 
 #[test]
 fn build_errors_are_reported() {
-    expect(
+    assert_diagnostics(
         "otelcol.exporter.otlp \"x\" {\n\tclient { endpoint = \"tempo:x\" }\n}\n",
         &["1 error is not a valid address: expected host:port"],
     );
     let cycle = "local.file \"a\" { filename = local.file.b.content }\n\
                  local.file \"b\" { filename = local.file.a.content }\n";
-    expect(
+    assert_diagnostics(
         cycle,
         &["1 error cycle: local.file.a, local.file.b, local.file.a"],
     );
@@ -163,7 +168,7 @@ fn build_errors_are_reported() {
 #[test]
 fn deprecated_function_names_warn() {
     let text = "local.file \"a\" {\n\tfilename = env(\"PATH\") + \"/nonexistent\"\n}\n";
-    let found = check(text);
+    let found = collect_diagnostics(text);
     assert!(
         found.len() == 2 && found[0].contains("2 warning \"env\""),
         "{found:#?}"
@@ -188,7 +193,7 @@ otelcol.exporter.otlp \"x\" {
 	timeout = sys.env(\"PATH\")
 }
 ";
-    expect(
+    assert_diagnostics(
         text,
         &[
             "3 warning the variable CORTEN_TEST_ABSENT is not set on this host",
@@ -213,13 +218,13 @@ otelcol.processor.transform \"t\" {
 	output { }
 }
 ";
-    expect(text, &["5 error sett", "7 error bodi"]);
+    assert_diagnostics(text, &["5 error sett", "7 error bodi"]);
 }
 
 #[test]
 fn excluded_components_give_the_reason() {
     let text = "prometheus.exporter.windows \"w\" { }\nprometheus.exporter.snowflake \"s\" { }\n";
-    expect(
+    assert_diagnostics(
         text,
         &["1 error requires Windows", "2 error a paid service"],
     );
@@ -238,7 +243,7 @@ otelcol.receiver.otlp \"in\" {
 	}
 }
 ";
-    expect(text, &["1 warning cannot read /nonexistent/lib.alloy"]);
+    assert_diagnostics(text, &["1 warning cannot read /nonexistent/lib.alloy"]);
 }
 
 #[test]
@@ -269,7 +274,7 @@ a.pipe \"x\" {
 	anything = otelcol.exporter.debug.absent.input
 }
 ";
-    expect(
+    assert_diagnostics(
         text,
         &[
             "3 error poll_frequency must be at least \"10s\"",
@@ -329,7 +334,7 @@ fn ignored_arguments_warn_with_reason() {
             &["3 warning url is not a valid URL"],
         ),
     ] {
-        expect(&text, expected);
+        assert_diagnostics(&text, expected);
     }
 }
 
@@ -417,7 +422,7 @@ fn profiles_for_a_component_that_cannot_process_them_fail_the_load() {
 }
 otelcol.exporter.loki "out" { forward_to = [] }
 "#;
-    let found = check(text).join("\n");
+    let found = collect_diagnostics(text).join("\n");
     assert!(
         found.contains("otelcol.exporter.loki.out, which cannot process OTLP profiles"),
         "{found}"

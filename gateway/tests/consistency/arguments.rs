@@ -109,7 +109,7 @@ fn type_name(kind: &syn::Type) -> Option<String> {
 }
 
 /// Returns the identifiers in a token string, without the contents of string literals.
-fn identifiers(tokens: &str) -> Vec<String> {
+fn list_identifiers(tokens: &str) -> Vec<String> {
     let tokens = tokens.replace("\\\\", "").replace("\\\"", "");
     let code = tokens.split('"').step_by(2);
     code.flat_map(|code| code.split(|it: char| !it.is_alphanumeric() && it != '_'))
@@ -118,12 +118,12 @@ fn identifiers(tokens: &str) -> Vec<String> {
 }
 
 /// Whether there is an attribute `#[name(.., word, ..)]`.
-fn has(attributes: &[Attribute], name: &str, word: &str) -> bool {
+fn has_attribute(attributes: &[Attribute], name: &str, word: &str) -> bool {
     let lists = attributes
         .iter()
         .filter_map(|attribute| attribute.meta.require_list().ok());
     lists.filter(|list| list.path.is_ident(name)).any(|list| {
-        identifiers(&list.tokens.to_string())
+        list_identifiers(&list.tokens.to_string())
             .iter()
             .any(|it| it == word)
     })
@@ -131,19 +131,19 @@ fn has(attributes: &[Attribute], name: &str, word: &str) -> bool {
 
 impl<'a> Visit<'a> for SourceIndex {
     fn visit_item_mod(&mut self, item: &'a syn::ItemMod) {
-        if !has(&item.attrs, "cfg", "test") {
+        if !has_attribute(&item.attrs, "cfg", "test") {
             visit::visit_item_mod(self, item);
         }
     }
 
     fn visit_item_struct(&mut self, item: &'a syn::ItemStruct) {
-        if !has(&item.attrs, "derive", "Arguments") {
+        if !has_attribute(&item.attrs, "derive", "Arguments") {
             return;
         }
         for field in &item.fields {
             let must_be_read = |kind: &str| {
                 field.attrs.iter().any(|it| it.path().is_ident(kind))
-                    && !has(&field.attrs, kind, "unused")
+                    && !has_attribute(&field.attrs, kind, "unused")
             };
             if must_be_read("attr") || must_be_read("block") {
                 self.declared.push(Declaration {
@@ -157,7 +157,7 @@ impl<'a> Visit<'a> for SourceIndex {
     }
 
     fn visit_item_enum(&mut self, item: &'a syn::ItemEnum) {
-        if !has(&item.attrs, "derive", "Keyword") {
+        if !has_attribute(&item.attrs, "derive", "Keyword") {
             return;
         }
         let names: Vec<_> = item
@@ -256,7 +256,7 @@ impl<'a> Visit<'a> for SourceIndex {
         }
         match call.parse_body_with(Punctuated::<Expr, Token![,]>::parse_terminated) {
             Ok(arguments) => arguments.iter().for_each(|it| self.visit_expr(it)),
-            Err(_) => self.used.extend(identifiers(&call.tokens.to_string())),
+            Err(_) => self.used.extend(list_identifiers(&call.tokens.to_string())),
         }
     }
 }
@@ -276,7 +276,7 @@ fn matches_arguments(
     Ok((value, pattern, guard))
 }
 
-fn index(source: &str) -> SourceIndex {
+fn index_source(source: &str) -> SourceIndex {
     let mut index = SourceIndex::default();
     index.visit_file(&syn::parse_file(source).unwrap());
     index
@@ -293,14 +293,14 @@ fn index_directory(directory: &Path, files: &mut Vec<(PathBuf, SourceIndex)>) {
         if path.is_dir() {
             index_directory(&path, files);
         } else if path.extension().is_some_and(|it| it == "rs") {
-            let index = index(&fs::read_to_string(&path).unwrap());
+            let index = index_source(&fs::read_to_string(&path).unwrap());
             files.push((path, index));
         }
     }
 }
 
 /// Returns the path, without an extension, below which a declaration in `file` can be used.
-fn scope(file: &Path, is_private: bool) -> PathBuf {
+fn visibility_scope(file: &Path, is_private: bool) -> PathBuf {
     let source = file.ancestors().find(|it| it.ends_with("src")).unwrap();
     match (is_private, file.ends_with("mod.rs")) {
         (true, true) => file.parent().unwrap().to_owned(),
@@ -310,7 +310,7 @@ fn scope(file: &Path, is_private: bool) -> PathBuf {
     }
 }
 
-fn unread(files: &[(PathBuf, SourceIndex)]) -> Vec<String> {
+fn find_unread(files: &[(PathBuf, SourceIndex)]) -> Vec<String> {
     let mut unread = Vec::new();
     for (file, index) in files {
         for Declaration {
@@ -320,7 +320,7 @@ fn unread(files: &[(PathBuf, SourceIndex)]) -> Vec<String> {
             complement,
         } in &index.declared
         {
-            let scope = scope(file, *is_private);
+            let scope = visibility_scope(file, *is_private);
             let is_used = |name: &String| {
                 let typed = format!("{owner}.{name}");
                 files.iter().any(|(path, other)| {
@@ -355,7 +355,7 @@ fn every_argument_and_keyword_is_read() {
         declared > 1000,
         "found only {declared} arguments and keywords"
     );
-    let unread = unread(&files);
+    let unread = find_unread(&files);
     assert!(
         unread.is_empty(),
         "implement these, or add `unused = \"REASON\"` to their #[attr]: {unread:#?}"
@@ -387,11 +387,11 @@ fn unread_arguments_and_keywords_are_detected() {
     "#;
     let sibling = "fn read(other: Other) -> u8 { other.forgotten }";
     let files = [
-        ("src/a.rs".into(), index(source)),
-        ("src/b.rs".into(), index(sibling)),
+        ("src/a.rs".into(), index_source(source)),
+        ("src/b.rs".into(), index_source(sibling)),
     ];
     assert_eq!(
-        unread(&files),
+        find_unread(&files),
         ["src/a.rs Block.forgotten", "src/a.rs Mode.Ignored"]
     );
 }

@@ -120,7 +120,11 @@ fn list_flags(surface: &mut PublicSurface, path: &str, command: &clap::Command) 
             .into_iter()
             .chain(argument.get_all_aliases().unwrap_or_default());
         let mut names: Vec<_> = long_names.map(|name| format!("--{name}")).collect();
-        names.extend(argument.get_short().map(|letter| format!("-{letter}")));
+        names.extend(
+            argument
+                .get_short()
+                .map(|character| format!("-{character}")),
+        );
         let position = command
             .get_positionals()
             .position(|other| other == argument);

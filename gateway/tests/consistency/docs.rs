@@ -107,12 +107,12 @@ fn root() -> PathBuf {
     manifest.join("..").canonicalize().unwrap()
 }
 
-fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+fn list_files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files(&path, extension));
+            found.extend(list_files(&path, extension));
         } else if path.extension().is_some_and(|it| it == extension) {
             found.push(path);
         }
@@ -121,8 +121,8 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// The README and all pages under `docs`, by absolute path.
-fn manual() -> BTreeMap<PathBuf, MarkdownPage> {
-    let mut paths = files(&root().join("docs"), "md");
+fn read_manual() -> BTreeMap<PathBuf, MarkdownPage> {
+    let mut paths = list_files(&root().join("docs"), "md");
     paths.push(root().join("README.md"));
     let pages = paths.into_iter().map(|path| {
         let page = MarkdownPage::parse(&fs::read_to_string(&path).unwrap());
@@ -134,7 +134,7 @@ fn manual() -> BTreeMap<PathBuf, MarkdownPage> {
 /// The README and the pages for users, without the reference.
 fn load_user_guides() -> BTreeMap<PathBuf, MarkdownPage> {
     let excluded = ["docs/reference", "docs/contributing"].map(|path| root().join(path));
-    let mut pages = manual();
+    let mut pages = read_manual();
     pages.retain(|path, _| !excluded.iter().any(|prefix| path.starts_with(prefix)));
     pages
 }
@@ -157,7 +157,7 @@ fn find_commit_hashes(text: &str) -> Vec<&str> {
 }
 
 /// Resolves a relative link on the page `from` to a file, and checks its anchor.
-fn resolve(
+fn resolve_link(
     manual: &BTreeMap<PathBuf, MarkdownPage>,
     from: &Path,
     link: &str,
@@ -197,11 +197,11 @@ fn with_implied_exporters(config: &str) -> String {
 
 #[test]
 fn links_and_anchors_resolve() {
-    let manual = manual();
+    let manual = read_manual();
     let mut errors = Vec::new();
     for (path, page) in &manual {
         let relative = page.links.iter().filter(|link| !link.contains("://"));
-        errors.extend(relative.filter_map(|link| resolve(&manual, path, link).err()));
+        errors.extend(relative.filter_map(|link| resolve_link(&manual, path, link).err()));
     }
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
@@ -214,20 +214,20 @@ fn missing_files_and_headings_are_detected() {
     assert_eq!(page.links, ["z"]);
     let manual = BTreeMap::from([(path.clone(), page)]);
     for link in ["#ab-c", "#d", "README.md#d-1", "Cargo.toml"] {
-        resolve(&manual, &path, link).unwrap();
+        resolve_link(&manual, &path, link).unwrap();
     }
     for link in ["#e", "#d-2", "absent.md", "Cargo.toml#d"] {
-        resolve(&manual, &path, link).unwrap_err();
+        resolve_link(&manual, &path, link).unwrap_err();
     }
 }
 
 #[test]
 fn index_lists_every_guide() {
-    let manual = manual();
+    let manual = read_manual();
     let (docs, index) = (root().join("docs"), root().join("docs/README.md"));
     let links = manual[&index].links.iter();
     let listed: BTreeSet<_> = links
-        .filter_map(|link| resolve(&manual, &index, link).ok())
+        .filter_map(|link| resolve_link(&manual, &index, link).ok())
         .collect();
     let unlisted: Vec<_> = manual
         .iter()
@@ -247,9 +247,9 @@ fn configurations_in_guides_are_valid() {
     let file = directory.path().join("config.alloy");
 
     // The compliance tests run the examples in doc comments.
-    let mut pages = manual();
+    let mut pages = read_manual();
     pages.retain(|path, page| !is_generated(page) && !path.ends_with(TEST_FILES_PAGE));
-    for path in files(&root().join("gateway/reference"), "md") {
+    for path in list_files(&root().join("gateway/reference"), "md") {
         let page = MarkdownPage::parse(&fs::read_to_string(&path).unwrap());
         pages.insert(path, page);
     }
@@ -366,7 +366,7 @@ fn commit_hashes_appear_only_in_benchmarks_and_the_table_of_formats() {
         ["12ab34c"]
     );
 
-    for (path, page) in manual() {
+    for (path, page) in read_manual() {
         if is_generated(&page) || path.ends_with("docs/benchmarks.md") {
             continue;
         }
@@ -385,7 +385,7 @@ fn commit_hashes_appear_only_in_benchmarks_and_the_table_of_formats() {
 
 #[test]
 fn example_configurations_are_valid() {
-    let examples = files(&root().join("examples"), "alloy");
+    let examples = list_files(&root().join("examples"), "alloy");
     assert!(!examples.is_empty());
     for path in examples {
         validate(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -401,11 +401,11 @@ fn every_alert_links_to_its_runbook() {
         .flat_map(|group| group["rules"].as_array().unwrap())
         .collect();
     assert!(!rules.is_empty());
-    let manual = manual();
+    let manual = read_manual();
     for rule in rules {
         let anchor = rule["alert"].as_str().unwrap().to_lowercase();
         let link = format!("docs/troubleshoot/runbooks.md#{anchor}");
         assert_eq!(rule["annotations"]["runbook_url"], link);
-        resolve(&manual, &root().join("README.md"), &link).unwrap();
+        resolve_link(&manual, &root().join("README.md"), &link).unwrap();
     }
 }

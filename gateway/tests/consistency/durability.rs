@@ -12,18 +12,18 @@ const CRATES: [&str; 4] = ["wal", "gateway", "loadtest", "protos"];
 /// The heading of the column that names tests.
 const COLUMN: &str = "Tests";
 
-fn read(path: &Path) -> String {
+fn read_file(path: &Path) -> String {
     fs::read_to_string(path).expect("the file can be read")
 }
 
 /// Collects the names of all test functions under a directory.
-fn tests(folder: &Path, found: &mut BTreeSet<String>) {
-    for entry in fs::read_dir(folder).expect("the source directory exists") {
+fn collect_test_names(directory: &Path, found: &mut BTreeSet<String>) {
+    for entry in fs::read_dir(directory).expect("the source directory exists") {
         let path = entry.expect("the sources can be listed").path();
         if path.is_dir() {
-            tests(&path, found);
+            collect_test_names(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = read(&path);
+            let text = read_file(&path);
             let mut is_test = false;
             for line in text.lines().map(str::trim) {
                 if line.starts_with("#[test]") || line.starts_with("#[tokio::test") {
@@ -41,8 +41,8 @@ fn tests(folder: &Path, found: &mut BTreeSet<String>) {
 }
 
 /// The Makefile's targets.
-fn targets() -> BTreeSet<String> {
-    let makefile = read(&Path::new(ROOT).join("Makefile"));
+fn list_make_targets() -> BTreeSet<String> {
+    let makefile = read_file(&Path::new(ROOT).join("Makefile"));
     let mut found = BTreeSet::new();
     for line in makefile.lines() {
         if let Some(names) = line.strip_prefix(".PHONY:") {
@@ -56,12 +56,12 @@ fn targets() -> BTreeSet<String> {
 }
 
 /// The strings between backticks.
-fn quoted(text: &str) -> Vec<&str> {
+fn find_code_spans(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
 /// The first cell and the tests cell of each row, in all tables that have a tests column.
-fn rows(text: &str) -> Vec<(String, String)> {
+fn parse_rows(text: &str) -> Vec<(String, String)> {
     let (mut rows, mut column) = (Vec::new(), None);
     for line in text.lines() {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
@@ -82,18 +82,18 @@ fn rows(text: &str) -> Vec<(String, String)> {
 fn failure_matrix_names_existing_tests() {
     let mut known = BTreeSet::new();
     for name in CRATES {
-        tests(&Path::new(ROOT).join(name), &mut known);
+        collect_test_names(&Path::new(ROOT).join(name), &mut known);
     }
-    let targets = targets();
-    let rows = rows(&read(
+    let targets = list_make_targets();
+    let rows = parse_rows(&read_file(
         &Path::new(ROOT).join("docs/contributing/failure-tests.md"),
     ));
     assert!(rows.len() >= 30, "the matrix has only {} rows", rows.len());
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for (event, cell) in rows {
-        let names = quoted(&cell);
+        let names = find_code_spans(&cell);
         if names.is_empty() {
-            wrong.push(format!("{event}: no test is named"));
+            errors.push(format!("{event}: no test is named"));
         }
         for name in names {
             let exists = match name.strip_prefix("make ") {
@@ -101,21 +101,21 @@ fn failure_matrix_names_existing_tests() {
                 None => known.contains(name),
             };
             if !exists {
-                wrong.push(format!("{event}: {name:?} does not exist"));
+                errors.push(format!("{event}: {name:?} does not exist"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[test]
 fn parsers_find_only_tests_and_matrix_rows() {
     let mut known = BTreeSet::new();
-    tests(&Path::new(ROOT).join("gateway/tests"), &mut known);
+    collect_test_names(&Path::new(ROOT).join("gateway/tests"), &mut known);
     assert!(known.contains("parsers_find_only_tests_and_matrix_rows"));
     assert!(!known.contains("quoted"));
     let table = "| Event | Tests |\n|---|---|\n| a | `x`, `make y` |\n\n| b | `z` |\n";
     let cell = ("a".to_owned(), "`x`, `make y`".to_owned());
-    assert_eq!(rows(table), [cell]);
-    assert_eq!(quoted("`x`, `make y`"), ["x", "make y"]);
+    assert_eq!(parse_rows(table), [cell]);
+    assert_eq!(find_code_spans("`x`, `make y`"), ["x", "make y"]);
 }

@@ -126,7 +126,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 #[test]
 fn modules_depend_only_on_lower_layers() {
     let crates = ["src", "engine/src"].map(|root| Path::new(env!("CARGO_MANIFEST_DIR")).join(root));
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for (module, allowed) in LAYERS {
         let mut text = String::new();
         for root in &crates {
@@ -134,18 +134,18 @@ fn modules_depend_only_on_lower_layers() {
             if file.exists() {
                 text.push_str(&fs::read_to_string(&file).unwrap());
             }
-            read(&root.join(module), &mut text);
+            read_sources(&root.join(module), &mut text);
         }
         assert!(!text.is_empty(), "{module} does not exist");
-        for used in named(&text) {
+        for used in find_used_modules(&text) {
             // `boxed` is an attribute macro, and every layer returns errors.
             let is_shared = used == "boxed" || used == "error";
             if !is_shared && used != *module && !allowed.contains(&used.as_str()) {
-                wrong.push(format!("{module} uses {used}"));
+                violations.push(format!("{module} uses {used}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
@@ -189,14 +189,14 @@ fn every_module_has_its_layer() {
     }
 }
 
-fn read(folder: &Path, text: &mut String) {
-    let Ok(entries) = fs::read_dir(folder) else {
+fn read_sources(directory: &Path, text: &mut String) {
+    let Ok(entries) = fs::read_dir(directory) else {
         return;
     };
     for entry in entries {
         let path = entry.expect("the sources can be listed").path();
         if path.is_dir() {
-            read(&path, text);
+            read_sources(&path, text);
         } else if path.extension().is_some_and(|end| end == "rs")
             && path.file_stem().is_none_or(|stem| stem != "tests")
         {
@@ -206,7 +206,7 @@ fn read(folder: &Path, text: &mut String) {
 }
 
 /// The first path segment after each `crate::`, including inside braces.
-fn named(text: &str) -> BTreeSet<String> {
+fn find_used_modules(text: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for rest in text.split("crate::").skip(1) {
         if let Some(group) = rest.strip_prefix('{') {

@@ -11,8 +11,8 @@ use syntax::{FieldKind, Schema, SourceFile};
 
 #[test]
 fn reference_is_up_to_date() {
-    let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference"));
-    let files = fs::read_dir(folder).expect("docs/reference is missing: run `make docs`");
+    let directory = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference"));
+    let files = fs::read_dir(directory).expect("docs/reference is missing: run `make docs`");
     let found: BTreeMap<String, String> = files
         .map(|file| file.unwrap().path())
         // Topic pages are written by hand.
@@ -149,16 +149,17 @@ fn check_files(path: &str, schema: &Schema, depth: usize) {
 }
 
 /// The words in `text` that have this prefix.
-fn words(text: &str, beginning: &str) -> BTreeSet<String> {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-    let words = words.filter(|word| word.starts_with(beginning));
+fn find_words(text: &str, prefix: &str) -> BTreeSet<String> {
+    let words =
+        text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    let words = words.filter(|word| word.starts_with(prefix));
     words.map(str::to_owned).collect()
 }
 
 /// Collects the single-word string literals under a directory, excluding tests and deprecated
 /// metric names.
-fn literals(folder: &Path, found: &mut BTreeSet<String>) {
-    for path in fs::read_dir(folder)
+fn collect_literals(directory: &Path, found: &mut BTreeSet<String>) {
+    for path in fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
     {
@@ -169,13 +170,13 @@ fn literals(folder: &Path, found: &mut BTreeSet<String>) {
             continue;
         }
         if path.is_dir() {
-            literals(&path, found);
+            collect_literals(&path, found);
         } else if path.extension().is_some_and(|kind| kind == "rs") {
             let source = fs::read_to_string(path).unwrap();
             let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
             let is_word = |text: &&str| {
                 text.bytes()
-                    .all(|letter| letter.is_ascii_alphanumeric() || letter == b'_')
+                    .all(|character| character.is_ascii_alphanumeric() || character == b'_')
             };
             found.extend(source.split('"').filter(is_word).map(str::to_owned));
         }
@@ -188,8 +189,8 @@ fn monitoring_page_and_mixin_match_the_metrics() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |path: &str| fs::read_to_string(root.join("..").join(path)).unwrap();
     let mut named = BTreeSet::new();
-    for folder in ["src", "engine/src", "kafka_log/src", "components"] {
-        literals(&root.join(folder), &mut named);
+    for directory in ["src", "engine/src", "kafka_log/src", "components"] {
+        collect_literals(&root.join(directory), &mut named);
     }
     let page = read("docs/reference/topics/metrics.md");
     let (_, tables) = page.split_once("## Node metrics").unwrap();
@@ -219,7 +220,7 @@ fn monitoring_page_and_mixin_match_the_metrics() {
         "dashboards/delivery.json",
         "dashboards/nodes.json",
     ] {
-        for name in words(&read(&format!("examples/mixin/{file}")), "corten_") {
+        for name in find_words(&read(&format!("examples/mixin/{file}")), "corten_") {
             let family = name.trim_end_matches("_total").trim_end_matches("_bucket");
             assert!(
                 listed.contains(family),

@@ -8,7 +8,7 @@ use crate::graph::{MockServer, ReceivedRequest, TestGraph, json, redirect, statu
 const TARGETS: &str = r#"[{"targets": ["a:1"]}]"#;
 
 /// Runs `discovery.http` with this URL and these arguments until it has targets.
-async fn find(label: &str, url: &str, arguments: &str) -> TestGraph {
+async fn discover_over_http(label: &str, url: &str, arguments: &str) -> TestGraph {
     let graph = TestGraph::run(&format!(
         "discovery.http \"{label}\" {{\n url = \"{url}\"\n refresh_interval = \"20ms\"\n {arguments}\n}}\n\
          test.sink \"{label}\" {{\n targets = discovery.http.{label}.targets\n}}"
@@ -20,8 +20,8 @@ async fn find(label: &str, url: &str, arguments: &str) -> TestGraph {
 
 #[tokio::test]
 async fn sends_configured_credentials() {
-    let folder = tempfile::tempdir().unwrap();
-    let secret = folder.path().join("secret");
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
     std::fs::write(&secret, "s3cret\n").unwrap();
     let file = secret.display();
     let basic = format!("Basic {}", STANDARD.encode("me:s3cret"));
@@ -59,25 +59,25 @@ async fn sends_configured_credentials() {
     ];
     for (label, arguments, expected) in table {
         let server = MockServer::start(|_| json(TARGETS)).await;
-        let _graph = find(label, &server.url, &arguments).await;
-        let asked = &server.asked()[0];
-        assert_eq!(asked.header("authorization"), expected, "{label}");
+        let _graph = discover_over_http(label, &server.url, &arguments).await;
+        let request = &server.requests()[0];
+        assert_eq!(request.header("authorization"), expected, "{label}");
         let tenant = if label == "headers" { "a" } else { "" };
-        assert_eq!(asked.header("x-scope-orgid"), tenant);
+        assert_eq!(request.header("x-scope-orgid"), tenant);
     }
 }
 
 #[tokio::test]
 async fn credential_file_is_reloaded_and_missing_file_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let secret = folder.path().join("secret");
+    let directory = tempfile::tempdir().unwrap();
+    let secret = directory.path().join("secret");
     std::fs::write(&secret, "one").unwrap();
     let server = MockServer::start(|_| json(TARGETS)).await;
     let arguments = format!("bearer_token_file = \"{}\"", secret.display());
-    let graph = find("changed", &server.url, &arguments).await;
+    let graph = discover_over_http("changed", &server.url, &arguments).await;
     std::fs::write(&secret, "new-key").unwrap();
-    let is_new = |asked: &ReceivedRequest| asked.header("authorization") == "Bearer new-key";
-    eventually(async || server.asked().iter().any(is_new)).await;
+    let is_new = |request: &ReceivedRequest| request.header("authorization") == "Bearer new-key";
+    eventually(async || server.requests().iter().any(is_new)).await;
     std::fs::remove_file(&secret).unwrap();
     eventually(async || !graph.health("discovery.http.changed").await.0).await;
     let (_, message) = graph.health("discovery.http.changed").await;
@@ -91,22 +91,22 @@ async fn credential_file_is_reloaded_and_missing_file_is_reported() {
 async fn redirect_to_another_host_drops_credentials() {
     let other = MockServer::start(|_| json(TARGETS)).await;
     // The same server under another host name.
-    let place = format!("{}/elsewhere", other.url.replace("127.0.0.1", "localhost"));
-    let server = MockServer::start(move |asked| match asked.path.as_str() {
+    let location = format!("{}/elsewhere", other.url.replace("127.0.0.1", "localhost"));
+    let server = MockServer::start(move |request| match request.path.as_str() {
         "/" => redirect("/here"),
-        "/here" => redirect(&place),
+        "/here" => redirect(&location),
         path => panic!("{path}"),
     })
     .await;
     let arguments = "bearer_token = \"s3cret\"\n http_headers = {\"X-Key\" = [\"k\"]}";
-    let _graph = find("redirected", &server.url, arguments).await;
-    let first = server.asked();
+    let _graph = discover_over_http("redirected", &server.url, arguments).await;
+    let first = server.requests();
     assert_eq!(first[0].header("authorization"), "Bearer s3cret");
     assert_eq!(
         (first[1].path.as_str(), first[1].header("x-key")),
         ("/here", "k")
     );
-    let last = &other.asked()[0];
+    let last = &other.requests()[0];
     assert_eq!(
         (last.header("authorization"), last.header("x-key")),
         ("", "")
@@ -134,10 +134,10 @@ async fn redirects_are_limited_and_can_be_disabled() {
 #[tokio::test]
 async fn oauth_token_is_cached_and_renewed_when_rejected() {
     // The server accepts client credentials only in the form body, and its first token is invalid.
-    let given = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
-    let count = given.clone();
-    let tokens = MockServer::start(move |asked| {
-        if !asked.header("authorization").is_empty() {
+    let issued = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
+    let count = issued.clone();
+    let tokens = MockServer::start(move |request| {
+        if !request.header("authorization").is_empty() {
             return status(401);
         }
         let number = count.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
@@ -146,7 +146,7 @@ async fn oauth_token_is_cached_and_renewed_when_rejected() {
         ))
     })
     .await;
-    let server = MockServer::start(|asked| match asked.header("authorization") {
+    let server = MockServer::start(|request| match request.header("authorization") {
         "Bearer t1" => json(TARGETS),
         _ => status(401),
     })
@@ -156,17 +156,17 @@ async fn oauth_token_is_cached_and_renewed_when_rejected() {
          scopes = [\"a\", \"b\"]\n endpoint_params = {{\"audience\" = \"x&y\"}}\n}}",
         tokens.url
     );
-    let _graph = find("oauth", &server.url, &arguments).await;
-    let enough = server.asked().len() + 3;
-    eventually(async || server.asked().len() >= enough).await;
-    let asked = tokens.asked();
+    let _graph = discover_over_http("oauth", &server.url, &arguments).await;
+    let enough = server.requests().len() + 3;
+    eventually(async || server.requests().len() >= enough).await;
+    let requests = tokens.requests();
     assert_eq!(
-        asked.len(),
+        requests.len(),
         3,
-        "expected header auth, form auth and a renewal: {asked:?}"
+        "expected header auth, form auth and a renewal: {requests:?}"
     );
     assert_eq!(
-        asked[2].body,
+        requests[2].body,
         "audience=x%26y&client_id=me&client_secret=s%203&grant_type=client_credentials&scope=a%20b"
     );
 }
@@ -198,9 +198,9 @@ async fn empty_secrets_count_as_unset() {
         ),
     ] {
         let server = MockServer::start(|_| json(TARGETS)).await;
-        let _graph = find(label, &server.url, &arguments).await;
+        let _graph = discover_over_http(label, &server.url, &arguments).await;
         assert_eq!(
-            server.asked()[0].header("authorization"),
+            server.requests()[0].header("authorization"),
             expected,
             "{label}"
         );
@@ -211,9 +211,9 @@ async fn empty_secrets_count_as_unset() {
 async fn url_credentials_are_sent_and_not_exposed() {
     let server = MockServer::start(|_| json(TARGETS)).await;
     let url = server.url.replace("http://", "http://me:p%40ss@");
-    let _graph = find("account", &url, "").await;
+    let _graph = discover_over_http("account", &url, "").await;
     assert_eq!(
-        server.asked()[0].header("authorization"),
+        server.requests()[0].header("authorization"),
         "Basic bWU6cEBzcw=="
     );
     let label = &crate::graph::given("account")[0]["__meta_url"];
@@ -223,16 +223,16 @@ async fn url_credentials_are_sent_and_not_exposed() {
 #[tokio::test]
 async fn endpoint_params_override_token_request_defaults() {
     // This server returns 403 for header authentication, and 201 with the token.
-    let tokens = MockServer::start(|asked| match asked.header("authorization") {
+    let tokens = MockServer::start(|request| match request.header("authorization") {
         "" => {
-            let mut answer = json(r#"{"access_token": "t"}"#);
-            *answer.status_mut() = axum::http::StatusCode::CREATED;
-            answer
+            let mut response = json(r#"{"access_token": "t"}"#);
+            *response.status_mut() = axum::http::StatusCode::CREATED;
+            response
         }
         _ => status(403),
     })
     .await;
-    let server = MockServer::start(|asked| match asked.header("authorization") {
+    let server = MockServer::start(|request| match request.header("authorization") {
         "Bearer t" => json(TARGETS),
         _ => status(401),
     })
@@ -242,11 +242,11 @@ async fn endpoint_params_override_token_request_defaults() {
          endpoint_params = {{\"grant_type\" = \"password\"}}\n}}",
         tokens.url
     );
-    let _graph = find("grant", &server.url, &arguments).await;
-    let asked = tokens.asked();
-    assert_eq!(asked[0].body, "grant_type=password");
+    let _graph = discover_over_http("grant", &server.url, &arguments).await;
+    let requests = tokens.requests();
+    assert_eq!(requests[0].body, "grant_type=password");
     assert_eq!(
-        asked[1].body,
+        requests[1].body,
         "client_id=me&client_secret=s&grant_type=password"
     );
 }
@@ -258,31 +258,32 @@ async fn connects_through_socks_proxy() {
     let server = MockServer::start(|_| json(TARGETS)).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = listener.local_addr().unwrap();
-    let place = server.url.strip_prefix("http://").unwrap().to_owned();
-    let port: u16 = place.split(':').next_back().unwrap().parse().unwrap();
+    let address = server.url.strip_prefix("http://").unwrap().to_owned();
+    let port: u16 = address.split(':').next_back().unwrap().parse().unwrap();
     tokio::spawn(async move {
         // RFC 1928 and 1929: password authentication, and a destination given by host name.
-        let (mut near, _) = listener.accept().await.unwrap();
+        let (mut client, _) = listener.accept().await.unwrap();
         let mut greeting = [0; 3];
-        near.read_exact(&mut greeting).await.unwrap();
-        near.write_all(&[5, 2]).await.unwrap();
+        client.read_exact(&mut greeting).await.unwrap();
+        client.write_all(&[5, 2]).await.unwrap();
         let mut account = [0; 5];
-        near.read_exact(&mut account).await.unwrap();
+        client.read_exact(&mut account).await.unwrap();
         assert_eq!(&account, b"\x01\x01u\x01p");
-        near.write_all(&[1, 0]).await.unwrap();
+        client.write_all(&[1, 0]).await.unwrap();
         let mut wanted = vec![0; 5 + "elsewhere".len() + 2];
-        near.read_exact(&mut wanted).await.unwrap();
+        client.read_exact(&mut wanted).await.unwrap();
         let expected = [&[5, 1, 0, 3, 9][..], b"elsewhere", &port.to_be_bytes()].concat();
         assert_eq!(wanted, expected);
-        near.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])
+        client
+            .write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0])
             .await
             .unwrap();
-        let mut far = tokio::net::TcpStream::connect(&place).await.unwrap();
-        let _ = copy_bidirectional(&mut near, &mut far).await;
+        let mut upstream = tokio::net::TcpStream::connect(&address).await.unwrap();
+        let _ = copy_bidirectional(&mut client, &mut upstream).await;
     });
     let through = format!("proxy_url = \"socks5://u:p@{proxy}\"");
-    let _graph = find("socks", &format!("http://elsewhere:{port}/x"), &through).await;
-    assert_eq!(server.asked()[0].path, "/x");
+    let _graph = discover_over_http("socks", &format!("http://elsewhere:{port}/x"), &through).await;
+    assert_eq!(server.requests()[0].path, "/x");
 }
 
 #[tokio::test]
@@ -290,11 +291,11 @@ async fn proxy_is_used_except_for_no_proxy_hosts() {
     let server = MockServer::start(|_| json(TARGETS)).await;
     let proxy = MockServer::start(|_| json(TARGETS)).await;
     let through = format!("proxy_url = \"{}\"", proxy.url);
-    let _graph = find("proxied", &format!("{}/x", server.url), &through).await;
-    assert!(server.asked().is_empty());
-    assert!(proxy.asked()[0].path.ends_with("/x"));
-    let before = proxy.asked().len();
+    let _graph = discover_over_http("proxied", &format!("{}/x", server.url), &through).await;
+    assert!(server.requests().is_empty());
+    assert!(proxy.requests()[0].path.ends_with("/x"));
+    let before = proxy.requests().len();
     let around = format!("{through}\n no_proxy = \"127.0.0.1\"");
-    let _other = find("around", &server.url, &around).await;
-    assert!(!server.asked().is_empty() && before > 0);
+    let _other = discover_over_http("around", &server.url, &around).await;
+    assert!(!server.requests().is_empty() && before > 0);
 }

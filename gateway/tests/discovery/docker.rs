@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::graph::{MockServer, TestGraph, given, json, status, until_given};
 
 /// A container in the network `n`.
-fn container(id: &str, ip: &str) -> String {
+fn container_json(id: &str, ip: &str) -> String {
     format!(
         r#"{{"Id": "{id}", "Names": ["/{id}"], "Labels": {{"a": "b"}},
             "Ports": [{{"PrivatePort": 9100, "Type": "tcp"}}],
@@ -22,7 +22,7 @@ fn container(id: &str, ip: &str) -> String {
 /// The engine's status and body for the container list. Its networks do not change.
 type Containers = Arc<Mutex<(u16, String)>>;
 
-fn answer(path: &str, containers: &Containers) -> Response<Body> {
+fn respond_to(path: &str, containers: &Containers) -> Response<Body> {
     if path.starts_with("/networks") {
         return json(r#"[{"Id": "i", "Name": "n", "Scope": "local"}]"#);
     }
@@ -33,19 +33,19 @@ fn answer(path: &str, containers: &Containers) -> Response<Body> {
 }
 
 /// Listens on a socket until the tasks are dropped.
-fn listen(socket: &Path, containers: &Containers, tasks: &mut JoinSet<()>) {
+fn serve_socket(socket: &Path, containers: &Containers, tasks: &mut JoinSet<()>) {
     let listener = tokio::net::UnixListener::bind(socket).unwrap();
     let containers = containers.clone();
     let router = Router::new().fallback(async move |request: axum::extract::Request| {
-        answer(request.uri().path(), &containers)
+        respond_to(request.uri().path(), &containers)
     });
     tasks.spawn(async move { axum::serve(listener, router).await.unwrap() });
 }
 
 #[tokio::test]
 async fn targets_follow_socket_engine_and_survive_its_outage() {
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("d.sock");
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("d.sock");
     let graph = TestGraph::run(&format!(
         "discovery.docker \"socket\" {{\n host = \"unix://{}\"\n refresh_interval = \"20ms\"\n}}\n\
          test.sink \"socket\" {{\n targets = discovery.docker.socket.targets\n}}",
@@ -53,14 +53,14 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
     ))
     .await;
     let is_well = async || graph.health("discovery.docker.socket").await.0;
-    let says = async |words: &str| {
+    let health_contains = async |words: &str| {
         graph
             .health("discovery.docker.socket")
             .await
             .1
             .contains(words)
     };
-    eventually(async || says("cannot access the socket").await).await;
+    eventually(async || health_contains("cannot access the socket").await).await;
 
     let containers: Containers = Arc::default();
     let set = |code, body: String| *containers.lock() = (code, body);
@@ -68,12 +68,12 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
         200,
         format!(
             "[{}, {}]",
-            container("b", "10.0.0.2"),
-            container("a", "10.0.0.1")
+            container_json("b", "10.0.0.2"),
+            container_json("a", "10.0.0.1")
         ),
     );
     let mut tasks = JoinSet::new();
-    listen(&socket, &containers, &mut tasks);
+    serve_socket(&socket, &containers, &mut tasks);
     until_given("socket", "__address__", &["10.0.0.1:9100", "10.0.0.2:9100"]).await;
     let first = given("socket").remove(0);
     assert_eq!(first["__meta_docker_container_name"], "/a");
@@ -99,8 +99,8 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
     std::fs::remove_file(&socket).unwrap();
     eventually(async || !is_well().await).await;
     assert_eq!(given("socket").len(), 2);
-    set(200, format!("[{}]", container("c", "10.0.0.3")));
-    listen(&socket, &containers, &mut tasks);
+    set(200, format!("[{}]", container_json("c", "10.0.0.3")));
+    serve_socket(&socket, &containers, &mut tasks);
     until_given("socket", "__address__", &["10.0.0.3:9100"]).await;
     set(200, "[]".to_owned());
     until_given("socket", "__address__", &[]).await;
@@ -111,10 +111,10 @@ async fn targets_follow_socket_engine_and_survive_its_outage() {
 #[tokio::test]
 async fn http_engine_gets_credentials_and_filters() {
     let containers: Containers = Arc::default();
-    *containers.lock() = (200, format!("[{}]", container("a", "fd00::1")));
+    *containers.lock() = (200, format!("[{}]", container_json("a", "fd00::1")));
     let script = containers.clone();
-    let server = MockServer::start(move |asked| match asked.header("authorization") {
-        "Basic YTpi" => answer(&asked.path, &script),
+    let server = MockServer::start(move |request| match request.header("authorization") {
+        "Basic YTpi" => respond_to(&request.path, &script),
         _ => status(401),
     })
     .await;
@@ -144,8 +144,8 @@ async fn http_engine_gets_credentials_and_filters() {
     ))
     .await;
     until_given("docker_http", "__address__", &["[fd00::1]:9100"]).await;
-    let asked = server.asked();
-    let path = percent_encoding::percent_decode_str(&asked[0].path);
+    let requests = server.requests();
+    let path = percent_encoding::percent_decode_str(&requests[0].path);
     let path = path.decode_utf8_lossy();
     assert!(path.contains(r#"{"label":["x=y","z"]}"#), "{path}");
     // Without credentials in its own block, a TCP engine receives none.

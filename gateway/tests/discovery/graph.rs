@@ -175,7 +175,7 @@ impl ReceivedRequest {
 /// A scripted HTTP server on loopback that records its requests.
 pub(crate) struct MockServer {
     pub(crate) url: String,
-    asked: Arc<Mutex<Vec<ReceivedRequest>>>,
+    requests: Arc<Mutex<Vec<ReceivedRequest>>>,
     _tasks: JoinSet<()>,
 }
 
@@ -185,38 +185,38 @@ impl MockServer {
     ) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let asked: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
-        let log = asked.clone();
-        let answer = move |request: Request| {
+        let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
+        let log = requests.clone();
+        let handler = move |request: Request| {
             let (script, log) = (script.clone(), log.clone());
             async move {
                 let (head, body) = request.into_parts();
                 let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
-                let asked = ReceivedRequest {
+                let received = ReceivedRequest {
                     path: head.uri.to_string(),
                     headers: head.headers,
                     body: String::from_utf8(body.to_vec()).unwrap(),
                 };
-                log.lock().push(asked.clone());
-                script(&asked)
+                log.lock().push(received.clone());
+                script(&received)
             }
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
-            axum::serve(listener, Router::new().fallback(answer))
+            axum::serve(listener, Router::new().fallback(handler))
                 .await
                 .unwrap();
         });
         Self {
             url,
-            asked,
+            requests,
             _tasks: tasks,
         }
     }
 
     /// All requests so far.
-    pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
-        self.asked.lock().clone()
+    pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
+        self.requests.lock().clone()
     }
 }
 
@@ -237,10 +237,10 @@ pub(crate) fn status(code: u16) -> Response<Body> {
 }
 
 /// A redirect.
-pub(crate) fn redirect(place: &str) -> Response<Body> {
+pub(crate) fn redirect(location: &str) -> Response<Body> {
     Response::builder()
         .status(302)
-        .header(header::LOCATION, place)
+        .header(header::LOCATION, location)
         .body(Body::empty())
         .unwrap()
 }

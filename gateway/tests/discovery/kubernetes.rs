@@ -11,7 +11,7 @@ use crate::graph::{TestGraph, given, status, until_given};
 
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 
-fn pod(name: &str, ip: &str) -> Value {
+fn build_pod(name: &str, ip: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": { "name": name, "namespace": "shop" },
@@ -33,25 +33,25 @@ fn config(sink: &str, api: &MockApiServer, arguments: &str) -> String {
 #[tokio::test]
 async fn targets_follow_watch_and_survive_server_outage() {
     let mut api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
     let graph = TestGraph::run(&config("k8s_watch", &api, "bearer_token = \"t\"")).await;
     let id = "discovery.kubernetes.k8s_watch";
-    let is_well = async || graph.health(id).await.0;
-    let given_are =
+    let is_healthy = async || graph.health(id).await.0;
+    let wait_for_addresses =
         async |expected: &[&str]| until_given("k8s_watch", "__address__", expected).await;
-    given_are(&["10.0.0.1:80"]).await;
+    wait_for_addresses(&["10.0.0.1:80"]).await;
     assert_eq!(given("k8s_watch")[0]["__meta_kubernetes_pod_name"], "a");
     assert!(
-        api.asked(false)[0].2 == "Bearer t",
+        api.requests(false)[0].2 == "Bearer t",
         "{:?}",
-        api.asked(false)
+        api.requests(false)
     );
-    api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
-    given_are(&["10.0.0.1:80", "10.0.0.2:80"]).await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.9")));
-    given_are(&["10.0.0.2:80", "10.0.0.9:80"]).await;
+    api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
+    wait_for_addresses(&["10.0.0.1:80", "10.0.0.2:80"]).await;
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.9")));
+    wait_for_addresses(&["10.0.0.2:80", "10.0.0.9:80"]).await;
     api.set(PODS, "b", None);
-    given_are(&["10.0.0.9:80"]).await;
+    wait_for_addresses(&["10.0.0.9:80"]).await;
     let events = graph.metrics("prometheus_sd_kubernetes_events_total");
     for (event, count) in [("add", 2), ("update", 1), ("delete", 1)] {
         let line = format!("role=\"pod\",event=\"{event}\"}} {count}");
@@ -67,38 +67,41 @@ async fn targets_follow_watch_and_survive_server_outage() {
     });
     let bookmark = api.version();
     // Once a later event has arrived, the bookmark has been processed.
-    api.set(PODS, "c", Some(pod("c", "10.0.0.3")));
-    given_are(&["10.0.0.3:80", "10.0.0.9:80"]).await;
-    let lists = api.asked(false).len();
+    api.set(PODS, "c", Some(build_pod("c", "10.0.0.3")));
+    wait_for_addresses(&["10.0.0.3:80", "10.0.0.9:80"]).await;
+    let lists = api.requests(false).len();
     api.stop().await;
-    eventually(async || !is_well().await).await;
+    eventually(async || !is_healthy().await).await;
     assert_eq!(given("k8s_watch").len(), 2);
     api.restart().await;
     // Health recovers without any new event and without listing again.
-    eventually(async || is_well().await).await;
-    assert_eq!(api.asked(false).len(), lists);
-    let resumed = api.asked(true).pop().unwrap().1;
+    eventually(async || is_healthy().await).await;
+    assert_eq!(api.requests(false).len(), lists);
+    let resumed = api.requests(true).pop().unwrap().1;
     let version = format!("resourceVersion={}", bookmark + 1);
     assert!(resumed.contains(&version), "{resumed}");
     api.set(PODS, "c", None);
-    given_are(&["10.0.0.9:80"]).await;
+    wait_for_addresses(&["10.0.0.9:80"]).await;
 }
 
 #[tokio::test]
 async fn components_watching_the_same_pods_share_a_watch() {
     let mut api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
     let sinks = ["k8s_shared_a", "k8s_shared_b"];
     let both = sinks.map(|sink| config(sink, &api, "")).join("\n");
     let graph = TestGraph::run(&both).await;
     for sink in sinks {
         until_given(sink, "__address__", &["10.0.0.1:80"]).await;
     }
-    api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
+    api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
     for sink in sinks {
         until_given(sink, "__address__", &["10.0.0.1:80", "10.0.0.2:80"]).await;
     }
-    assert_eq!((api.asked(false).len(), api.asked(true).len()), (1, 1));
+    assert_eq!(
+        (api.requests(false).len(), api.requests(true).len()),
+        (1, 1)
+    );
     // Each component reports the outage.
     api.stop().await;
     for sink in sinks {
@@ -110,31 +113,31 @@ async fn components_watching_the_same_pods_share_a_watch() {
 #[tokio::test]
 async fn expired_resource_version_triggers_relist() {
     let mut api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
-    api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
+    api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
     let graph = TestGraph::run(&config("k8s_gone", &api, "")).await;
     until_given("k8s_gone", "__address__", &["10.0.0.1:80", "10.0.0.2:80"]).await;
     // Changes expire while the watch is down. The server reports this with an error event.
     api.stop().await;
     api.set(PODS, "a", None);
-    api.set(PODS, "c", Some(pod("c", "10.0.0.3")));
+    api.set(PODS, "c", Some(build_pod("c", "10.0.0.3")));
     api.forget();
     api.restart().await;
     until_given("k8s_gone", "__address__", &["10.0.0.2:80", "10.0.0.3:80"]).await;
-    let is_well = async || graph.health("discovery.kubernetes.k8s_gone").await.0;
-    eventually(async || is_well().await).await;
+    let is_healthy = async || graph.health("discovery.kubernetes.k8s_gone").await.0;
+    eventually(async || is_healthy().await).await;
     // The same, reported with an HTTP status.
     api.stop().await;
     api.set(PODS, "b", None);
     api.instead(Some(|query| {
         let status = gone()["object"].to_string();
-        let answer = Response::builder().status(410).body(Body::from(status));
-        query.contains("watch=true").then(|| answer.unwrap())
+        let response = Response::builder().status(410).body(Body::from(status));
+        query.contains("watch=true").then(|| response.unwrap())
     }));
     api.restart().await;
     until_given("k8s_gone", "__address__", &["10.0.0.3:80"]).await;
     api.instead(None);
-    api.set(PODS, "d", Some(pod("d", "10.0.0.4")));
+    api.set(PODS, "d", Some(build_pod("d", "10.0.0.4")));
     until_given("k8s_gone", "__address__", &["10.0.0.3:80", "10.0.0.4:80"]).await;
     let deleted = graph.metrics("prometheus_sd_kubernetes_events_total");
     assert!(deleted.contains("event=\"delete\"} 2"), "{deleted}");
@@ -143,13 +146,13 @@ async fn expired_resource_version_triggers_relist() {
 #[tokio::test]
 async fn expired_resource_version_is_not_a_failure() {
     let api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
     let graph = TestGraph::run(&config("k8s_expired", &api, "")).await;
     until_given("k8s_expired", "__address__", &["10.0.0.1:80"]).await;
-    let lists = api.asked(false).len();
+    let lists = api.requests(false).len();
     api.send_event(PODS, |_| gone());
-    eventually(async || api.asked(false).len() > lists).await;
-    api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
+    eventually(async || api.requests(false).len() > lists).await;
+    api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
     until_given(
         "k8s_expired",
         "__address__",
@@ -163,14 +166,14 @@ async fn expired_resource_version_is_not_a_failure() {
 #[tokio::test]
 async fn invalid_and_error_responses_keep_targets() {
     let api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
     api.instead(Some(|_| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
             "reason": "Forbidden", "message": "pods is forbidden: User \"x\" cannot list" });
-        let answer = Response::builder()
+        let response = Response::builder()
             .status(403)
             .body(Body::from(status.to_string()));
-        Some(answer.unwrap())
+        Some(response.unwrap())
     }));
     let graph = TestGraph::run(&config("k8s_rubbish", &api, "")).await;
     let id = "discovery.kubernetes.k8s_rubbish";
@@ -182,7 +185,7 @@ async fn invalid_and_error_responses_keep_targets() {
     until_given("k8s_rubbish", "__address__", &["10.0.0.1:80"]).await;
     // An invalid event does not affect the events around it.
     api.send_event(PODS, |_| json!("rubbish"));
-    api.set(PODS, "b", Some(pod("b", "10.0.0.2")));
+    api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
     until_given(
         "k8s_rubbish",
         "__address__",
@@ -222,8 +225,8 @@ async fn requests_use_namespaces_selectors_and_metadata() {
         "two",
         Some(object("Namespace", "two")),
     );
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("kubeconfig");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("kubeconfig");
     let file = format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
          contexts: [{{name: c, context: {{cluster: k, user: u}}}}]\n\
@@ -266,15 +269,17 @@ async fn requests_use_namespaces_selectors_and_metadata() {
     assert_eq!(found[0]["__meta_kubernetes_node_label_zone"], "a");
     assert_eq!(found[1]["__meta_kubernetes_namespace_label_zone"], "a");
     assert!(!found[0].contains_key("__meta_kubernetes_namespace_label_zone"));
-    let asked = api.asked(false);
+    let requests = api.requests(false);
     assert!(
-        asked.iter().all(|asked| asked.2 == "Bearer secret-token"),
-        "{asked:?}"
+        requests
+            .iter()
+            .all(|requests| requests.2 == "Bearer secret-token"),
+        "{requests:?}"
     );
     let query = |path: &str| {
-        let found = asked.iter().find(|asked| asked.0 == path);
+        let found = requests.iter().find(|request| request.0 == path);
         let query = &found
-            .unwrap_or_else(|| panic!("{path} is not in {asked:?}"))
+            .unwrap_or_else(|| panic!("{path} is not in {requests:?}"))
             .1;
         percent_encoding::percent_decode_str(query)
             .decode_utf8()
@@ -329,29 +334,34 @@ async fn invalid_kubernetes_arguments_are_rejected() {
 #[tokio::test]
 async fn ignored_arguments_are_accepted_and_last_selector_wins() {
     let api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
     let arguments = "enable_http2 = false\n selectors {\n role = \"pod\"\n label = \"a=1\"\n}\n\
                      selectors {\n role = \"pod\"\n label = \"b=2\"\n}\n\
                      selectors {\n role = \"service\"\n}\n attach_metadata {\n namespace = false\n}";
     let _graph = TestGraph::run(&config("k8s_selectors", &api, arguments)).await;
     until_given("k8s_selectors", "__address__", &["10.0.0.1:80"]).await;
-    let asked = api.asked(false);
-    assert!(asked[0].1.contains("labelSelector=b%3D2"), "{asked:?}");
-    assert!(asked.iter().all(|asked| asked.0 == PODS), "{asked:?}");
+    let requests = api.requests(false);
+    assert!(
+        requests[0].1.contains("labelSelector=b%3D2"),
+        "{requests:?}"
+    );
+    assert!(
+        requests.iter().all(|requests| requests.0 == PODS),
+        "{requests:?}"
+    );
 }
 
 #[tokio::test]
 async fn forbidden_namespace_affects_only_its_own_targets() {
     let api = MockApiServer::start().await;
-    api.set(PODS, "a", Some(pod("a", "10.0.0.1")));
-    api.instead(Some(|asked| {
+    api.set(PODS, "a", Some(build_pod("a", "10.0.0.1")));
+    api.instead(Some(|url| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
             "reason": "Forbidden", "message": "pods is forbidden in theirs" });
-        let answer = Response::builder().status(403);
-        let answer = answer.body(Body::from(status.to_string()));
-        asked
-            .contains("/namespaces/theirs/")
-            .then(|| answer.unwrap())
+        let response = Response::builder().status(403);
+        let response = response.body(Body::from(status.to_string()));
+        url.contains("/namespaces/theirs/")
+            .then(|| response.unwrap())
     }));
     let text = config("k8s_forbidden", &api, "").replace("[\"shop\"]", "[\"shop\", \"theirs\"]");
     let graph = TestGraph::run(&text).await;
@@ -360,7 +370,7 @@ async fn forbidden_namespace_affects_only_its_own_targets() {
     eventually(async || graph.health(id).await.1.contains("theirs")).await;
     // Its targets appear once access is granted.
     let theirs = PODS.replace("shop", "theirs");
-    let mut other = pod("b", "10.0.0.2");
+    let mut other = build_pod("b", "10.0.0.2");
     other["metadata"]["namespace"] = "theirs".into();
     api.set(&theirs, "b", Some(other));
     api.instead(None);

@@ -84,8 +84,12 @@ async fn kuma_keeps_unmodified_assignments() {
         server.url
     ))
     .await;
-    eventually(async || server.asked().len() > 2 && !given("kuma").is_empty()).await;
-    assert!(server.asked()[2].body.contains(r#""version_info":"first""#));
+    eventually(async || server.requests().len() > 2 && !given("kuma").is_empty()).await;
+    assert!(
+        server.requests()[2]
+            .body
+            .contains(r#""version_info":"first""#)
+    );
     assert_eq!(
         labels(&given("kuma")[0], "__meta_kuma_"),
         "dataplane=p mesh=m service=s"

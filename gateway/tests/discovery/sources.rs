@@ -19,9 +19,9 @@ pub(crate) async fn find(kind: &str, arguments: &str, addresses: &[&str]) -> Vec
 }
 
 /// A target's labels with this prefix, sorted by name and with the prefix removed.
-pub(crate) fn labels(target: &Target, beginning: &str) -> String {
+pub(crate) fn labels(target: &Target, prefix: &str) -> String {
     let own = target.iter().filter_map(|(name, value)| {
-        let name = name.strip_prefix(beginning)?;
+        let name = name.strip_prefix(prefix)?;
         Some(format!("{name}={value}"))
     });
     own.collect::<Vec<_>>().join(" ")
@@ -42,11 +42,11 @@ async fn consul_targets_have_tags_and_health() {
         instance("1", "", "passing"),
         instance("2", "10.0.0.2", "critical")
     ]);
-    let server = MockServer::start(move |asked: &ReceivedRequest| {
-        if asked.header("x-consul-token") != "t0ken" {
+    let server = MockServer::start(move |request: &ReceivedRequest| {
+        if request.header("x-consul-token") != "t0ken" {
             return status(403);
         }
-        let (path, query) = asked.path.split_once('?').unwrap();
+        let (path, query) = request.path.split_once('?').unwrap();
         assert!(
             query.contains("stale") && query.contains("node-meta=a%3Ab"),
             "{query}"
@@ -65,19 +65,19 @@ async fn consul_targets_have_tags_and_health() {
         "server = \"{}\"\n token = \"t0ken\"\n tags = [\"blue\"]\n node_meta = {{a = \"b\"}}",
         server.url.strip_prefix("http://").unwrap()
     );
-    let found = find("consul", &arguments, &["10.0.0.1:80", "10.0.0.2:80"]).await;
+    let targets = find("consul", &arguments, &["10.0.0.1:80", "10.0.0.2:80"]).await;
     assert_eq!(
-        labels(&found[1], "__meta_consul_"),
+        labels(&targets[1], "__meta_consul_"),
         "address=10.0.0.1 dc=dc1 health=critical metadata_a_b=c namespace= node=n1 partition= service=web \
          service_address=10.0.0.2 service_id=2 service_metadata_team=t service_port=80 \
          tagged_address_lan=10.0.0.9 tags=,blue,new,"
     );
-    assert_eq!(found[0]["__meta_consul_health"], "passing");
+    assert_eq!(targets[0]["__meta_consul_health"], "passing");
 }
 
 #[tokio::test]
 async fn discovers_nomad_services() {
-    let server = MockServer::start(|asked: &ReceivedRequest| match asked.path.as_str() {
+    let server = MockServer::start(|request: &ReceivedRequest| match request.path.as_str() {
         "/v1/services?namespace=default&region=global&stale=" => json(
             r#"[{"Namespace": "default", "Services": [{"ServiceName": "web", "Tags": ["a"]}]}]"#,
         ),
@@ -88,14 +88,14 @@ async fn discovers_nomad_services() {
         _ => status(404),
     })
     .await;
-    let found = find(
+    let targets = find(
         "nomad",
         &format!("server = \"{}/\"", server.url),
         &["10.0.0.1:8080"],
     )
     .await;
     assert_eq!(
-        labels(&found[0], "__meta_nomad_"),
+        labels(&targets[0], "__meta_nomad_"),
         "address=10.0.0.1 dc=dc namespace=default node_id=n service=web service_address=10.0.0.1 \
          service_id=i service_port=8080 tags=,a,b,"
     );
@@ -113,14 +113,16 @@ async fn discovers_kubelet_pods_in_selected_namespaces() {
     let pods = value!({ "kind": "PodList", "items": [
         pod("a", "shop", "10.0.0.1"), pod("b", "other", "10.0.0.2"),
     ] });
-    let server = MockServer::start(move |asked: &ReceivedRequest| match asked.path.as_str() {
-        "/pods" => json(pods.to_string()),
-        _ => status(404),
-    })
+    let server = MockServer::start(
+        move |request: &ReceivedRequest| match request.path.as_str() {
+            "/pods" => json(pods.to_string()),
+            _ => status(404),
+        },
+    )
     .await;
     let arguments = format!("url = \"{}\"\n namespaces = [\"shop\"]", server.url);
-    let found = find("kubelet", &arguments, &["10.0.0.1:80"]).await;
-    assert_eq!(found[0]["__meta_kubernetes_pod_label_app"], "a");
+    let targets = find("kubelet", &arguments, &["10.0.0.1:80"]).await;
+    assert_eq!(targets[0]["__meta_kubernetes_pod_label_app"], "a");
 }
 
 #[tokio::test]
@@ -136,7 +138,7 @@ async fn marathon_targets_use_application_ports() {
     ] });
     let server =
         MockServer::start(
-            move |asked: &ReceivedRequest| match asked.header("authorization") {
+            move |request: &ReceivedRequest| match request.header("authorization") {
                 "token=s3cret" => json(apps.to_string()),
                 _ => status(401),
             },
@@ -144,10 +146,10 @@ async fn marathon_targets_use_application_ports() {
         .await;
     let arguments = format!("servers = [\"{}\"]\n auth_token = \"s3cret\"", server.url);
     let expected = ["10.0.0.2:80", "h1:31000", "h1:9000", "h3:31002"];
-    let found = find("marathon", &arguments, &expected).await;
-    assert_eq!(server.asked()[0].path, "/v2/apps/?embed=apps.tasks");
+    let targets = find("marathon", &arguments, &expected).await;
+    assert_eq!(server.requests()[0].path, "/v2/apps/?embed=apps.tasks");
     assert_eq!(
-        labels(&found[1], "__meta_marathon_"),
+        labels(&targets[1], "__meta_marathon_"),
         "app=/mapped app_label_a_b=c image=i port_index=0 port_mapping_label_x=1 task=t1"
     );
 }
@@ -159,9 +161,9 @@ async fn discovers_puppetdb_resources_by_query() {
         "tags": ["a", "b"], "file": "f", "environment": "prod",
         "parameters": { "port": 80, "hosts": ["x", "y"], "deep": { "er": true }, "none": "" },
     }]);
-    let server = MockServer::start(move |asked: &ReceivedRequest| {
+    let server = MockServer::start(move |request: &ReceivedRequest| {
         assert_eq!(
-            (&*asked.path, &*asked.body),
+            (&*request.path, &*request.body),
             ("/pdb/query/v4", r#"{"query":"q"}"#)
         );
         json(resources.to_string())
@@ -171,9 +173,9 @@ async fn discovers_puppetdb_resources_by_query() {
         "url = \"{}\"\n query = \"q\"\n include_parameters = true",
         server.url
     );
-    let found = find("puppetdb", &arguments, &["edinburgh:80"]).await;
+    let targets = find("puppetdb", &arguments, &["edinburgh:80"]).await;
     assert_eq!(
-        labels(&found[0], "__meta_puppetdb_"),
+        labels(&targets[0], "__meta_puppetdb_"),
         "certname=edinburgh environment=prod exported=false file=f parameter_deep_er=true \
          parameter_hosts=x,y parameter_port=80 query=q resource=r tags=,a,b, title=T type=Class"
     );
@@ -186,20 +188,22 @@ async fn eureka_accepts_single_object_instead_of_list() {
         "port": { "$": 8080, "@enabled": "true" },
         "dataCenterInfo": { "@class": "x", "name": "MyOwn" }, "metadata": { "@class": "y", "a-b": "c" },
     } } } });
-    let server = MockServer::start(move |asked: &ReceivedRequest| match asked.path.as_str() {
-        "/eureka/apps" => json(apps.to_string()),
-        _ => status(404),
-    })
+    let server = MockServer::start(
+        move |request: &ReceivedRequest| match request.path.as_str() {
+            "/eureka/apps" => json(apps.to_string()),
+            _ => status(404),
+        },
+    )
     .await;
-    let found = find(
+    let targets = find(
         "eureka",
         &format!("server = \"{}/eureka\"", server.url),
         &["h:8080"],
     )
     .await;
-    assert_eq!(found[0]["instance"], "i");
+    assert_eq!(targets[0]["instance"], "i");
     assert_eq!(
-        labels(&found[0], "__meta_eureka_app_"),
+        labels(&targets[0], "__meta_eureka_app_"),
         "instance_country_id=1 instance_datacenterinfo_name=MyOwn instance_healthcheck_url= \
          instance_homepage_url= instance_hostname=h instance_id=i instance_ip_addr=10.0.0.1 \
          instance_metadata_a_b=c instance_port=8080 instance_port_enabled=true \
@@ -210,9 +214,9 @@ async fn eureka_accepts_single_object_instead_of_list() {
 
 #[tokio::test]
 async fn discovers_swarm_tasks_services_and_nodes() {
-    let server = MockServer::start(|asked: &ReceivedRequest| {
-        let (path, filters) = asked.path.split_once("?filters=").unwrap();
-        let answer = match path {
+    let server = MockServer::start(|request: &ReceivedRequest| {
+        let (path, filters) = request.path.split_once("?filters=").unwrap();
+        let response = match path {
             "/nodes" => value!([{ "ID": "n1",
                 "Spec": { "Role": "manager", "Availability": "active", "Labels": { "zone": "a" } },
                 "Description": { "Hostname": "h", "Platform": { "Architecture": "x86_64", "OS": "linux" },
@@ -235,7 +239,7 @@ async fn discovers_swarm_tasks_services_and_nodes() {
             "/networks" => value!([{ "Id": "net", "Name": "ingress", "Scope": "swarm", "Ingress": true }]),
             _ => return status(404),
         };
-        json(answer.to_string())
+        json(response.to_string())
     })
     .await;
     let filter = "filter {\n name = \"desired-state\"\n values = [\"running\"]\n}";
@@ -245,8 +249,8 @@ async fn discovers_swarm_tasks_services_and_nodes() {
         ("tasks", &["10.0.0.1:9000", "10.1.0.3:8080"]),
     ] {
         let arguments = format!("host = \"{}\"\n role = \"{role}\"\n {filter}", server.url);
-        let found = find("dockerswarm", &arguments, expected).await;
-        let all = labels(&found[found.len() - 1], "__meta_dockerswarm_");
+        let targets = find("dockerswarm", &arguments, expected).await;
+        let all = labels(&targets[targets.len() - 1], "__meta_dockerswarm_");
         let some = match role {
             "nodes" => "node_manager_leader=true node_manager_reachability=reachable node_platform",
             "services" => {
@@ -283,9 +287,9 @@ async fn ec2_discovery_follows_pagination() {
     const SECOND: &str = "<item><instancesSet><item><instanceId>i-3</instanceId><vpcId>v-1</vpcId><networkInterfaceSet>
         <item><subnetId>s-1</subnetId><ipv6AddressesSet><item><ipv6Address>fd00::3</ipv6Address></item></ipv6AddressesSet>
         </item></networkInterfaceSet></item></instancesSet></item>";
-    let server = MockServer::start(|asked: &ReceivedRequest| {
+    let server = MockServer::start(|request: &ReceivedRequest| {
         let credential = "AWS4-HMAC-SHA256 Credential=ME/";
-        let authorization = asked.header("authorization");
+        let authorization = request.header("authorization");
         if !authorization.starts_with(credential) || !authorization.contains("/eu-west-1/ec2/aws4_request") {
             return status(401);
         }
@@ -297,10 +301,10 @@ async fn ec2_discovery_follows_pagination() {
             ))
         };
         let instances = "Action=DescribeInstances&Version=2016-11-15&MaxResults=1000&";
-        match asked.body.strip_prefix(instances) {
+        match request.body.strip_prefix(instances) {
             Some(rest) if rest == filters => page(INSTANCES, "a/b"),
             Some(rest) if rest == format!("{filters}&NextToken=a%2Fb") => page(SECOND, ""),
-            None if asked.body == "Action=DescribeAvailabilityZones&Version=2016-11-15" => json(
+            None if request.body == "Action=DescribeAvailabilityZones&Version=2016-11-15" => json(
                 "<R><availabilityZoneInfo><item><zoneName>eu-west-1a</zoneName><zoneId>euw1-az2</zoneId></item>\
                  </availabilityZoneInfo></R>",
             ),
@@ -313,9 +317,9 @@ async fn ec2_discovery_follows_pagination() {
          filter {{\n name = \"tag:team\"\n values = [\"a\", \"b\"]\n}}",
         server.url
     );
-    let found = find("ec2", &arguments, &["10.0.0.1:9100", "[fd00::3]:9100"]).await;
+    let targets = find("ec2", &arguments, &["10.0.0.1:9100", "[fd00::3]:9100"]).await;
     assert_eq!(
-        labels(&found[0], "__meta_ec2_"),
+        labels(&targets[0], "__meta_ec2_"),
         "ami=ami-1 architecture=arm64 availability_zone=eu-west-1a availability_zone_id=euw1-az2 \
          default_ipv6_address=fd00::2 instance_id=i-1 instance_state=running instance_type=m7g.large \
          ipv6_addresses=,fd00::1,fd00::2, owner_id=42 primary_ipv6_addresses=,,fd00::2, primary_subnet_id=s-1 \
@@ -331,28 +335,28 @@ async fn lightsail_discovery_follows_pagination() {
         "bundleId": "nano", "supportCode": "1/i", "ipv6Addresses": ["fd00::1"], "state": { "code": 16, "name": "running" },
         "location": { "availabilityZone": "eu-west-1a" }, "tags": [{ "key": "a-b", "value": "c" }, { "key": "alone" }],
     }]);
-    let server = MockServer::start(move |asked: &ReceivedRequest| {
+    let server = MockServer::start(move |request: &ReceivedRequest| {
         assert_eq!(
-            asked.header("x-amz-target"),
+            request.header("x-amz-target"),
             "Lightsail_20161128.GetInstances"
         );
-        let answer = match asked.body.as_str() {
+        let response = match request.body.as_str() {
             "{}" => value!({ "instances": instances, "nextPageToken": "next" }),
             r#"{"pageToken":"next"}"# => {
                 value!({ "instances": [{ "privateIpAddress": "10.0.0.2" }] })
             }
             _ => return status(400),
         };
-        json(answer.to_string())
+        json(response.to_string())
     })
     .await;
     let arguments = format!(
         "endpoint = \"{}\"\n region = \"eu-west-1\"\n {KEYS}",
         server.url
     );
-    let found = find("lightsail", &arguments, &["10.0.0.1:80", "10.0.0.2:80"]).await;
+    let targets = find("lightsail", &arguments, &["10.0.0.1:80", "10.0.0.2:80"]).await;
     assert_eq!(
-        labels(&found[0], "__meta_lightsail_"),
+        labels(&targets[0], "__meta_lightsail_"),
         "availability_zone=eu-west-1a blueprint_id=debian bundle_id=nano instance_name=web instance_state=running \
          instance_support_code=1/i ipv6_addresses=,fd00::1, private_ip=10.0.0.1 public_ip=1.2.3.4 region=eu-west-1 \
          tag_a_b=c"
@@ -368,8 +372,8 @@ async fn discovers_own_process() {
     let own = std::process::id().to_string();
     let is_own = |target: &Target| target.get("__process_pid__") == Some(&own);
     eventually(async || given("process").iter().any(is_own)).await;
-    let found = given("process").into_iter().find(is_own).unwrap();
+    let targets = given("process").into_iter().find(is_own).unwrap();
     let program = std::env::current_exe().unwrap();
-    assert_eq!(found["__meta_process_exe"], program.display().to_string());
+    assert_eq!(targets["__meta_process_exe"], program.display().to_string());
     assert!(graph.health("discovery.process.x").await.0);
 }

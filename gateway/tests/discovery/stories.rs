@@ -9,23 +9,24 @@ use test_support::eventually;
 use crate::graph::{MockServer, TestGraph, given, json, status, until_given};
 
 /// A server whose response can be changed.
-async fn changing(first: &str) -> (MockServer, Arc<Mutex<(u16, String)>>) {
-    let answer = Arc::new(Mutex::new((200, first.to_owned())));
-    let script = answer.clone();
+async fn start_scripted_server(first: &str) -> (MockServer, Arc<Mutex<(u16, String)>>) {
+    let response = Arc::new(Mutex::new((200, first.to_owned())));
+    let script = response.clone();
     let server = MockServer::start(move |_| match &*script.lock() {
         (200, body) => json(body.clone()),
         (0, body) => Response::new(Body::from(body.clone())),
         (code, _) => status(*code),
     })
     .await;
-    (server, answer)
+    (server, response)
 }
 
 #[tokio::test]
 async fn http_targets_are_relabelled_and_survive_failures() {
-    let (server, answer) =
-        changing(r#"[{"targets": ["b:1", "a:1"], "labels": {"__meta_zone": "eu", "role": "db"}}]"#)
-            .await;
+    let (server, response) = start_scripted_server(
+        r#"[{"targets": ["b:1", "a:1"], "labels": {"__meta_zone": "eu", "role": "db"}}]"#,
+    )
+    .await;
     let graph = TestGraph::run(&format!(
         r#"
         discovery.http "story" {{
@@ -56,12 +57,12 @@ async fn http_targets_are_relabelled_and_survive_failures() {
     assert_eq!(target["zone"], "eu");
     assert_eq!(target["role"], "db");
     assert_eq!(target["__meta_url"], format!("{}/targets", server.url));
-    let asked = &server.asked()[0];
+    let request = &server.requests()[0];
     assert_eq!(
-        asked.header("x-prometheus-refresh-interval-seconds"),
+        request.header("x-prometheus-refresh-interval-seconds"),
         "0.02"
     );
-    assert!(asked.header("user-agent").starts_with("Corten/"));
+    assert!(request.header("user-agent").starts_with("Corten/"));
 
     for bad in [
         (500, String::new()),
@@ -71,21 +72,21 @@ async fn http_targets_are_relabelled_and_survive_failures() {
     ] {
         let failures = || graph.metrics("prometheus_sd_http_failures_total");
         let before = failures();
-        *answer.lock() = bad;
+        *response.lock() = bad;
         eventually(async || failures() != before).await;
         eventually(async || !graph.health("discovery.http.story").await.0).await;
         assert_eq!(given("http").len(), 2);
     }
-    *answer.lock() = (200, r#"[{"targets": ["c:1", "d:1"]}]"#.to_owned());
+    *response.lock() = (200, r#"[{"targets": ["c:1", "d:1"]}]"#.to_owned());
     until_given("http", "__address__", &["d:1"]).await;
     eventually(async || graph.health("discovery.http.story").await.0).await;
-    *answer.lock() = (200, "[]".to_owned());
+    *response.lock() = (200, "[]".to_owned());
     until_given("http", "__address__", &[]).await;
 }
 
 #[tokio::test]
 async fn targets_outlive_a_change_of_arguments() {
-    let server = MockServer::start(|asked| match asked.path.as_str() {
+    let server = MockServer::start(|request| match request.path.as_str() {
         "/good" => json(r#"[{"targets": ["a:1"]}]"#),
         _ => status(500),
     })
@@ -109,8 +110,8 @@ async fn targets_outlive_a_change_of_arguments() {
 
 #[tokio::test]
 async fn target_files_are_added_changed_corrupted_and_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let write = |name: &str, text: &str| {
         std::fs::write(path("new"), text).unwrap();
         std::fs::rename(path("new"), path(name)).unwrap();
@@ -130,7 +131,7 @@ async fn target_files_are_added_changed_corrupted_and_removed() {
             targets = discovery.file.story.targets
         }}
         "#,
-        folder.path().display()
+        directory.path().display()
     ))
     .await;
     until_given("file", "__address__", &["a:1"]).await;

@@ -210,16 +210,16 @@ impl ConnectProxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let heads = Arc::new(Mutex::new(Vec::new()));
-        let asked = heads.clone();
+        let recorded = heads.clone();
         let mut task = JoinSet::new();
         task.spawn(async move {
             loop {
                 let (mut client, _) = listener.accept().await.unwrap();
-                let asked = asked.clone();
+                let recorded = recorded.clone();
                 tokio::spawn(async move {
                     let head = read_head(&mut client).await;
                     let target = head.split(' ').nth(1).unwrap().to_owned();
-                    asked.lock().push(head);
+                    recorded.lock().push(head);
                     let mut server = tokio::net::TcpStream::connect(target).await.unwrap();
                     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
                     let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;

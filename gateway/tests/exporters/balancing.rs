@@ -91,7 +91,7 @@ fn spans(backend: &MockBackend) -> BTreeSet<u64> {
 
 #[tokio::test]
 async fn traces_stay_together_and_move_from_removed_backend() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let free = ports::free(2).unwrap();
     let [receiver, gone] = [0, 1].map(|number| free[number].to_string());
     let (one, two) = (
@@ -100,7 +100,7 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     );
     let [first, second] = [&one, &two].map(|backend| backend.address.to_string());
     let text = configuration(&receiver, &[first.clone(), second.clone(), gone]);
-    let gateway = Gateway::start(folder.path(), &text, &[]).await.unwrap();
+    let gateway = Gateway::start(directory.path(), &text, &[]).await.unwrap();
     let client = OtlpClient::new(ClientTarget::new(OtlpProtocol::Grpc, receiver.clone()));
     eventually(async || matches!(client.send(&request()).await, SendOutcome::Acked { .. })).await;
     until("both backends have their share", async || {
@@ -120,7 +120,7 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     assert!(waiting > 0, "nothing is queued for the third backend");
 
     let text = configuration(&receiver, &[first, second]);
-    std::fs::write(folder.path().join("config.alloy"), text).unwrap();
+    std::fs::write(directory.path().join("config.alloy"), text).unwrap();
     gateway.process.hang_up().unwrap();
     until("the backlog has reached the other backends", async || {
         spans(&one).len() + spans(&two).len() == 2 * TRACES as usize
@@ -146,13 +146,13 @@ async fn traces_stay_together_and_move_from_removed_backend() {
 
 #[tokio::test]
 async fn full_backend_queue_refuses_instead_of_dropping() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let free = ports::free(2).unwrap();
     let [receiver, gone] = [0, 1].map(|number| free[number].to_string());
     let well = MockBackend::start(grpc_ok).await;
     let text = configuration(&receiver, &[well.address.to_string(), gone]);
     let text = text.replace("client {", "queue { queue_size = 1 }\nclient {");
-    let _gateway = Gateway::start(folder.path(), &text, &[]).await.unwrap();
+    let _gateway = Gateway::start(directory.path(), &text, &[]).await.unwrap();
     let client = OtlpClient::new(ClientTarget::new(OtlpProtocol::Grpc, receiver));
     let is_taken = async || matches!(client.send(&request()).await, SendOutcome::Acked { .. });
     eventually(async || is_taken().await).await;

@@ -165,11 +165,11 @@ async fn partial_success_is_counted_even_if_compressed() {
     for codec in [Codec::Identity, Codec::Gzip] {
         let body = framed(codec != Codec::Identity, &codec.compress(&partial));
         let backend = MockBackend::start(move |_| {
-            let mut answer = grpc(Some(body.clone()), &Status::ok(""));
-            answer
+            let mut response = grpc(Some(body.clone()), &Status::ok(""));
+            response
                 .headers_mut()
                 .insert("grpc-encoding", codec.as_str().parse().unwrap());
-            answer
+            response
         })
         .await;
         let verdict = exporter(&backend, "")

@@ -204,14 +204,14 @@ async fn oversized_response_is_truncated() {
 }
 
 /// The verdict when a server reads the request and responds with these bytes.
-async fn raw(answer: &'static [u8]) -> DeliveryVerdict {
+async fn send_with_raw_response(response: &'static [u8]) -> DeliveryVerdict {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let _ = stream.read(&mut [0; 4096]).await;
-            stream.write_all(answer).await.unwrap();
+            stream.write_all(response).await.unwrap();
         }
     });
     let text = format!("client {{ endpoint = \"http://{address}\"\n timeout = \"2s\" }}");
@@ -223,17 +223,17 @@ async fn raw(answer: &'static [u8]) -> DeliveryVerdict {
 
 #[tokio::test]
 async fn truncated_response_is_retried() {
-    for answer in [
+    for response in [
         b"".as_slice(),
         b"HTTP/1.1 200",
         b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nx",
         b"not http at all\r\n\r\n",
     ] {
         assert_eq!(
-            word(&raw(answer).await),
+            word(&send_with_raw_response(response).await),
             "retry",
             "{}",
-            String::from_utf8_lossy(answer)
+            String::from_utf8_lossy(response)
         );
     }
 }

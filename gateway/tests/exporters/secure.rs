@@ -28,11 +28,11 @@ struct TlsIdentity {
 }
 
 impl TlsIdentity {
-    fn of(name: &str) -> Self {
-        let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
+    fn self_signed(name: &str) -> Self {
+        let certified = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
         Self {
-            certificate: made.cert.pem(),
-            key: made.signing_key.serialize_pem(),
+            certificate: certified.cert.pem(),
+            key: certified.signing_key.serialize_pem(),
         }
     }
 
@@ -89,7 +89,10 @@ async fn send_http(endpoint: &str, client: &str, tls: &str) -> DeliveryVerdict {
 
 #[tokio::test]
 async fn only_trusted_servers_receive_data() {
-    let (server, other) = (TlsIdentity::of("127.0.0.1"), TlsIdentity::of("127.0.0.1"));
+    let (server, other) = (
+        TlsIdentity::self_signed("127.0.0.1"),
+        TlsIdentity::self_signed("127.0.0.1"),
+    );
     let grpc = MockBackend::secure(server.serve(None), grpc_ok).await;
     let plain = MockBackend::secure(server.serve(None), ok).await;
     let (grpc_at, plain_at) = (grpc.address.to_string(), plain.address.to_string());
@@ -128,7 +131,7 @@ async fn only_trusted_servers_receive_data() {
 
 #[tokio::test]
 async fn server_name_defaults_to_endpoint_host() {
-    let server = TlsIdentity::of("tempo.example");
+    let server = TlsIdentity::self_signed("tempo.example");
     let backend = MockBackend::secure(server.serve(None), grpc_ok).await;
     let address = backend.address.to_string();
     let tls = trusting(&server);
@@ -142,7 +145,10 @@ async fn server_name_defaults_to_endpoint_host() {
 
 #[tokio::test]
 async fn client_presents_its_certificate() {
-    let (server, client) = (TlsIdentity::of("127.0.0.1"), TlsIdentity::of("client"));
+    let (server, client) = (
+        TlsIdentity::self_signed("127.0.0.1"),
+        TlsIdentity::self_signed("client"),
+    );
     let backend = MockBackend::secure(server.serve(Some(&client)), grpc_ok).await;
     let address = backend.address.to_string();
     let tls = trusting(&server);
@@ -152,13 +158,13 @@ async fn client_presents_its_certificate() {
         send_grpc(&address, &known).await,
         DeliveryVerdict::Delivered
     );
-    let stranger = format!("{tls}\n{}", TlsIdentity::of("client").shown());
-    assert_eq!(word(&send_grpc(&address, &stranger).await), "retry");
+    let untrusted = format!("{tls}\n{}", TlsIdentity::self_signed("client").shown());
+    assert_eq!(word(&send_grpc(&address, &untrusted).await), "retry");
 }
 
 #[tokio::test]
 async fn http2_is_used_if_offered_and_enabled() {
-    let server = TlsIdentity::of("127.0.0.1");
+    let server = TlsIdentity::self_signed("127.0.0.1");
     for (client, version) in [
         ("", Version::HTTP_2),
         ("force_attempt_http2 = false", Version::HTTP_11),
@@ -173,7 +179,7 @@ async fn http2_is_used_if_offered_and_enabled() {
 
 #[tokio::test]
 async fn tls_is_tunnelled_through_proxy() {
-    let server = TlsIdentity::of("127.0.0.1");
+    let server = TlsIdentity::self_signed("127.0.0.1");
     let backend = MockBackend::secure(server.serve(None), ok).await;
     let proxy = ConnectProxy::start().await;
     let client = format!("proxy_url = \"http://me:pass@{}\"", proxy.address);

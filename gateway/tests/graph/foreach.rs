@@ -31,7 +31,7 @@ async fn each_item_keeps_its_own_components() {
     let foreach = views.iter().find(|view| &*view.id == "foreach.f1").unwrap();
     assert_eq!(foreach.modules.len(), 2);
 
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let ctx = seen("test.text.f1").ctx.unwrap();
     let publish = |value: &str| {
         let value = value.to_owned();
@@ -40,8 +40,8 @@ async fn each_item_keeps_its_own_components() {
     publish("b,c");
     eventually(async || seen("foreach.f1/foreach_c_1/test.sink.s").running == 1).await;
     eventually(async || seen("foreach.f1/foreach_a_1/test.sink.s").stopped == 1).await;
-    let kept = seen("foreach.f1/foreach_b_1/test.sink.s");
-    assert_eq!((kept.built, kept.stopped), (1, 0));
+    let unchanged = seen("foreach.f1/foreach_b_1/test.sink.s");
+    assert_eq!((unchanged.built, unchanged.stopped), (1, 0));
     assert_eq!(seen("test.sink.f1").built, 1);
 
     engine.stop().await;
@@ -61,7 +61,7 @@ async fn invalid_collection_keeps_current_items() {
         }
     ";
     load(&engine, text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let ctx = seen("test.text.f2").ctx.unwrap();
     let publish = |value: &str| {
         let value = value.to_owned();
@@ -130,12 +130,12 @@ async fn nested_templates_see_enclosing_scopes() {
 
 #[tokio::test]
 async fn item_metrics_are_exposed_only_if_enabled() {
-    let text = |shown: bool| {
+    let text = |enabled: bool| {
         format!(
             "foreach \"f4\" {{
                 collection     = [1]
                 var            = \"each\"
-                enable_metrics = {shown}
+                enable_metrics = {enabled}
                 template {{
                     test.sink \"s\" {{ }}
                 }}
@@ -144,7 +144,7 @@ async fn item_metrics_are_exposed_only_if_enabled() {
     };
     let services = services();
     let engine = corten::graph::Engine::new(TABLE, Stability::Experimental, services.clone());
-    let shown = || {
+    let enabled = || {
         services
             .metrics()
             .encode()
@@ -152,13 +152,13 @@ async fn item_metrics_are_exposed_only_if_enabled() {
             .contains("foreach.f4/foreach_1_1/test.sink.s")
     };
     load(&engine, &text(false)).await;
-    assert!(!shown());
+    assert!(!enabled());
     let loaded = load(&engine, &text(true)).await;
     assert_eq!(
         names(&loaded.replaced),
         ["foreach.f4/foreach_1_1/test.sink.s"]
     );
-    assert!(shown());
+    assert!(enabled());
     engine.stop().await;
 }
 

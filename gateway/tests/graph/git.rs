@@ -14,9 +14,9 @@ use crate::{
 const FILE: &str = "modules/lib.alloy";
 
 /// An engine that stores fetched files in this directory.
-fn keeping(folder: &Path) -> Arc<Engine> {
+fn engine_with_storage(directory: &Path) -> Arc<Engine> {
     let services = services();
-    services.set_storage(folder.join("data"));
+    services.set_storage(directory.join("data"));
     let engine = Engine::new(TABLE, Stability::GenerallyAvailable, services);
     Arc::new(engine)
 }
@@ -37,26 +37,26 @@ fn text(repository: &str, revision: &str, path: &str, instance: &str, more: &str
 
 #[tokio::test]
 async fn follows_local_repository() {
-    let folder = tempfile::tempdir().unwrap();
-    let repository = BareRepository::new(&folder.path().join("repo"));
-    let place = repository.path.display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let repository = BareRepository::new(&directory.path().join("repo"));
+    let location = repository.path.display().to_string();
     let first = repository.commit("main", &[(FILE, &module("one"))]);
     repository.tag("v1", first);
-    let text = |revision: &str, path: &str| text(&place, revision, path, "g1", "");
-    let engine = keeping(folder.path());
+    let text = |revision: &str, path: &str| text(&location, revision, path, "g1", "");
+    let engine = engine_with_storage(directory.path());
     load(&engine, &text("main", FILE)).await;
     let id = "lib.pipe.g1/test.sink.s";
     assert_eq!(seen(id).notes, ["one"]);
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     repository.commit("main", &[(FILE, &module("two"))]);
     eventually(async || seen(id).running == 2).await;
     repository.commit("main", &[(FILE, "declare \"pipe\" {")]);
     let import = "import.git.lib";
-    let ill = HealthState::Unhealthy;
-    becomes(&engine, import, ill, "@main:modules/lib.alloy:1").await;
+    let unhealthy = HealthState::Unhealthy;
+    becomes(&engine, import, unhealthy, "@main:modules/lib.alloy:1").await;
     // A deleted file does not stop the running module either.
     repository.commit("main", &[("other", "")]);
-    becomes(&engine, import, ill, "cannot read").await;
+    becomes(&engine, import, unhealthy, "cannot read").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen(id).stopped, 1);
     // Tags and commits are fixed revisions, and a directory is a module.
@@ -71,16 +71,16 @@ async fn follows_local_repository() {
         ("1234567", "modules", "no tag, branch or commit \"1234567\""),
         ("main", "absent", "@main:absent"),
     ] {
-        let found = refused(&engine, &text(revision, path)).await;
-        assert!(found.contains(expected), "{found}");
+        let errors = refused(&engine, &text(revision, path)).await;
+        assert!(errors.contains(expected), "{errors}");
     }
     engine.stop().await;
 }
 
 #[tokio::test]
 async fn fetches_http_repository_with_credentials() {
-    let folder = tempfile::tempdir().unwrap();
-    let repository = BareRepository::new(&folder.path().join("repo"));
+    let directory = tempfile::tempdir().unwrap();
+    let repository = BareRepository::new(&directory.path().join("repo"));
     let nested = "import.file \"deep\" { filename = file.path_join(module_path, \"deep.alloy\") }
         declare \"pipe\" { deep.pipe \"d\" { } }";
     let files = |note: &str| [("deep.alloy", module(note)), (FILE, nested.to_owned())];
@@ -99,23 +99,23 @@ async fn fetches_http_repository_with_credentials() {
         text(&url, revision, "modules", "g2", &auth)
     };
     let text = |revision: &str, password: &str| with("repo.git", revision, password);
-    let engine = keeping(folder.path());
-    let found = refused(&engine, &text("main", "wrong")).await;
-    assert!(found.contains("check basic_auth"), "{found}");
-    let cause = found.lines().next().unwrap();
+    let engine = engine_with_storage(directory.path());
+    let errors = refused(&engine, &text("main", "wrong")).await;
+    assert!(errors.contains("check basic_auth"), "{errors}");
+    let cause = errors.lines().next().unwrap();
     assert!(
         !cause.contains("wrong"),
         "the error contains the password: {cause}"
     );
     load(&engine, &text("main", "p")).await;
-    let following = ExportPropagation::of(&engine);
+    let propagation = ExportPropagation::start(&engine);
     let id = "lib.pipe.g2/deep.pipe.d/test.sink.s";
     assert_eq!(seen(id).notes, ["deep"]);
     // Nested imports are read from the same commit, and are updated with it.
     commit("main", "deeper");
     eventually(async || seen(id).running == 2).await;
     assert_eq!(seen(id).notes, ["deep", "deeper"]);
-    drop(following);
+    drop(propagation);
     let number = first.to_string();
     for (path, revision, expected) in [
         ("repo.git", "release/1", "released"),
@@ -129,52 +129,52 @@ async fn fetches_http_repository_with_credentials() {
         assert_eq!(seen(id).notes.last().unwrap(), expected, "{revision}");
     }
     for revision in ["absent", "1234567"] {
-        let found = refused(&engine, &text(revision, "p")).await;
-        assert!(found.contains("no tag, branch or commit"), "{found}");
+        let errors = refused(&engine, &text(revision, "p")).await;
+        assert!(errors.contains("no tag, branch or commit"), "{errors}");
     }
     engine.stop().await;
 }
 
 #[tokio::test]
 async fn unreachable_repository_keeps_cached_module() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("repo");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("repo");
     let repository = BareRepository::new(&path);
     repository.commit("main", &[(FILE, &module("one"))]);
-    let place = path.display().to_string();
-    let text = text(&place, "main", "modules", "g3", "");
-    let engine = keeping(folder.path());
+    let location = path.display().to_string();
+    let text = text(&location, "main", "modules", "g3", "");
+    let engine = engine_with_storage(directory.path());
     load(&engine, &text).await;
-    let following = ExportPropagation::of(&engine);
-    let away = folder.path().join("away");
-    fs::rename(&path, &away).unwrap();
-    let (import, ill) = ("import.git.lib", HealthState::Unhealthy);
+    let propagation = ExportPropagation::start(&engine);
+    let moved = directory.path().join("away");
+    fs::rename(&path, &moved).unwrap();
+    let (import, unhealthy) = ("import.git.lib", HealthState::Unhealthy);
     becomes(
         &engine,
         import,
-        ill,
+        unhealthy,
         "the previous version of the module keeps running",
     )
     .await;
     assert_eq!(seen("lib.pipe.g3/test.sink.s").stopped, 0);
-    drop(following);
+    drop(propagation);
     engine.stop().await;
     // The last pulled files are available after a restart.
     let services = services();
-    services.set_storage(folder.path().join("data"));
+    services.set_storage(directory.path().join("data"));
     let engine = Arc::new(Engine::new(TABLE, Stability::GenerallyAvailable, services));
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     becomes(
         &engine,
         import,
-        ill,
+        unhealthy,
         "using the files from the last successful pull",
     )
     .await;
     let id = "lib.pipe.g3/test.sink.s";
     assert_eq!(seen(id).notes, ["one", "one"]);
-    fs::rename(&away, &path).unwrap();
+    fs::rename(&moved, &path).unwrap();
     repository.commit("main", &[(FILE, &module("two"))]);
     eventually(async || seen(id).notes.last().is_some_and(|note| note == "two")).await;
     becomes(&engine, import, HealthState::Healthy, "").await;
@@ -183,13 +183,13 @@ async fn unreachable_repository_keeps_cached_module() {
 
 #[tokio::test]
 async fn oversized_or_invalid_git_response_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let kind = (
         "Content-Type",
         "application/x-git-upload-pack-advertisement".to_owned(),
     );
-    let engine = keeping(folder.path());
-    let answers: [(&str, crate::server::HttpResponse); 5] = [
+    let engine = engine_with_storage(directory.path());
+    let cases: [(&str, crate::server::HttpResponse); 5] = [
         (
             "response has more than",
             (200, vec![kind.clone()], vec![b'0'; 65 << 20]),
@@ -199,12 +199,12 @@ async fn oversized_or_invalid_git_response_is_reported() {
         ("protocol", (200, Vec::new(), b"<html>".to_vec())),
         ("503", (503, Vec::new(), Vec::new())),
     ];
-    for (expected, answer) in answers {
-        let address = serve(move |_| answer.clone());
+    for (expected, response) in cases {
+        let address = serve(move |_| response.clone());
         let text = text(&format!("http://{address}/a.git"), "main", "a", "g4", "");
-        let found = refused(&engine, &text).await;
-        assert!(found.contains(expected), "{expected}: {found}");
-        assert!(found.contains("import.git.lib"), "{found}");
+        let errors = refused(&engine, &text).await;
+        assert!(errors.contains(expected), "{expected}: {errors}");
+        assert!(errors.contains("import.git.lib"), "{errors}");
     }
     engine.stop().await;
 }
@@ -237,12 +237,12 @@ fn invalid_git_arguments_are_reported() {
         ),
         ("repository = \"\"", "is empty"),
     ] {
-        let found = check(&format!(
+        let errors = check(&format!(
             "import.git \"lib\" {{\n path = \"a.alloy\"\n {text} }}"
         ));
-        assert!(found.contains(expected), "{text}\n{found}");
-        assert_eq!(found.is_empty(), expected.is_empty(), "{text}\n{found}");
+        assert!(errors.contains(expected), "{text}\n{errors}");
+        assert_eq!(errors.is_empty(), expected.is_empty(), "{text}\n{errors}");
     }
-    let found = check("import.git \"lib\" { repository = \"/srv/a\"\n path = \"../a\" }");
-    assert!(found.contains("path must be a path inside"), "{found}");
+    let errors = check("import.git \"lib\" { repository = \"/srv/a\"\n path = \"../a\" }");
+    assert!(errors.contains("path must be a path inside"), "{errors}");
 }

@@ -31,10 +31,10 @@ fn import(path: &Path) -> String {
     )
 }
 
-async fn becomes(engine: &Engine, id: &str, state: HealthState) -> String {
+async fn wait_for_health(engine: &Engine, id: &str, state: HealthState) -> String {
     for _ in 0..12_000 {
-        let (is, message) = health(engine, id).await;
-        if is == state {
+        let (current, message) = health(engine, id).await;
+        if current == state {
             return message;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -44,8 +44,8 @@ async fn becomes(engine: &Engine, id: &str, state: HealthState) -> String {
 
 #[tokio::test]
 async fn file_change_updates_module_under_traffic() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("lib.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("lib.alloy");
     fs::write(&path, module("one")).unwrap();
     let engine = Arc::new(engine());
     let text = format!(
@@ -53,7 +53,7 @@ async fn file_change_updates_module_under_traffic() {
         import(&path)
     );
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let id = "lib.pipe.i1/test.sink.s";
     assert_eq!(seen(id).notes, ["one"]);
     let port = engine.port(id).await.unwrap();
@@ -79,15 +79,15 @@ async fn file_change_updates_module_under_traffic() {
 
 #[tokio::test]
 async fn invalid_module_is_reported_and_not_applied() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("lib.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("lib.alloy");
     fs::write(&path, module("one")).unwrap();
     let engine = Arc::new(engine());
     let text = format!("{}\nlib.pipe \"i2\" {{ }}", import(&path));
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let import = "import.file.lib";
-    becomes(&engine, import, HealthState::Healthy).await;
+    wait_for_health(&engine, import, HealthState::Healthy).await;
     for (bad, reason) in [
         ("declare \"pipe\" {", "lib.alloy:1"),
         ("declare \"other\" { }", "component name \"lib.pipe\""),
@@ -102,7 +102,7 @@ async fn invalid_module_is_reported_and_not_applied() {
         ("test.sink \"s\" { }", "only declare and import blocks"),
     ] {
         fs::write(&path, bad).unwrap();
-        let mut message = becomes(&engine, import, HealthState::Unhealthy).await;
+        let mut message = wait_for_health(&engine, import, HealthState::Unhealthy).await;
         for _ in 0..12_000 {
             if message.contains(reason) {
                 break;
@@ -118,19 +118,19 @@ async fn invalid_module_is_reported_and_not_applied() {
     let loaded = load(&engine, &text).await;
     assert_eq!(loaded.unchanged, 3);
     fs::remove_file(&path).unwrap();
-    let gone = becomes(&engine, import, HealthState::Unhealthy).await;
+    let gone = wait_for_health(&engine, import, HealthState::Unhealthy).await;
     assert!(!gone.is_empty());
     fs::write(&path, module("three")).unwrap();
     eventually(async || seen("lib.pipe.i2/test.sink.s").running == 2).await;
-    becomes(&engine, import, HealthState::Healthy).await;
+    wait_for_health(&engine, import, HealthState::Healthy).await;
     assert_eq!(seen("lib.pipe.i2/test.sink.s").notes, ["one", "three"]);
     engine.stop().await;
 }
 
 #[tokio::test]
 async fn modules_import_sibling_modules() {
-    let folder = tempfile::tempdir().unwrap();
-    let inside = folder.path().join("lib");
+    let directory = tempfile::tempdir().unwrap();
+    let inside = directory.path().join("lib");
     fs::create_dir(&inside).unwrap();
     // All files in a directory form one module and can use each other.
     let a = "import.file \"deep\" { filename = file.path_join(module_path, \"deep\", \"x.alloy\") }
@@ -156,7 +156,7 @@ async fn modules_import_sibling_modules() {
             .iter()
             .any(|view| &*view.id == "import.file.lib/import.file.deep")
     );
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     fs::write(
         inside.join("deep").join("x.alloy"),
         c.replace("+ module_path", ""),
@@ -177,23 +177,23 @@ async fn string_import_follows_its_content() {
         module("one")
     );
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let ctx = seen("test.text.i4").ctx.unwrap();
     let publish = |value: String| ctx.publish(&TextExports { value });
     publish("declare \"pipe\" {".to_owned());
-    let message = becomes(&engine, "import.string.lib", HealthState::Unhealthy).await;
+    let message = wait_for_health(&engine, "import.string.lib", HealthState::Unhealthy).await;
     assert!(message.contains("import.string.lib:1"), "{message}");
     publish(module("two"));
     eventually(async || seen("lib.pipe.i4/test.sink.s").running == 2).await;
-    becomes(&engine, "import.string.lib", HealthState::Healthy).await;
+    wait_for_health(&engine, "import.string.lib", HealthState::Healthy).await;
     assert_eq!(seen("lib.pipe.i4/test.sink.s").notes, ["one", "two"]);
     engine.stop().await;
 }
 
 #[tokio::test]
 async fn unreadable_module_fails_the_load() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("absent.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("absent.alloy");
     let engine = engine();
     let text = format!(
         "{}\nlib.pipe \"i5\" {{ }}\ntest.snk \"x\" {{ }}",
@@ -213,8 +213,8 @@ async fn unreadable_module_fails_the_load() {
 
 #[tokio::test]
 async fn recursive_imports_and_too_many_files_are_rejected() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("self.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("self.alloy");
     let own = format!("import.file \"own\" {{ filename = {:?} }}", path.display());
     fs::write(&path, own).unwrap();
     let found = refused(&engine(), &import(&path)).await;
@@ -240,7 +240,7 @@ async fn recursive_imports_and_too_many_files_are_rejected() {
         "{found}"
     );
 
-    let many = folder.path().join("many");
+    let many = directory.path().join("many");
     fs::create_dir(&many).unwrap();
     for number in 0..257 {
         fs::write(many.join(format!("{number}.alloy")), "").unwrap();
@@ -253,7 +253,7 @@ async fn recursive_imports_and_too_many_files_are_rejected() {
     fs::remove_file(many.join("0.alloy")).unwrap();
     load(&engine(), &import(&many)).await;
 
-    let large = folder.path().join("large.alloy");
+    let large = directory.path().join("large.alloy");
     fs::write(&large, " ".repeat(syntax::FILE_BYTES_MAX + 1)).unwrap();
     let found = refused(&engine(), &import(&large)).await;
     assert!(found.contains("large.alloy"), "{found}");
@@ -261,8 +261,8 @@ async fn recursive_imports_and_too_many_files_are_rejected() {
 
 #[test]
 fn validation_checks_readable_imports() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("lib.alloy");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("lib.alloy");
     fs::write(
         &path,
         "declare \"good\" { argument \"x\" { } }

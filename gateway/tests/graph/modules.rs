@@ -64,12 +64,12 @@ async fn api_lists_custom_component_contents_as_module() {
     );
     load(&engine, &text).await;
     let views = engine.view().await;
-    let shown: Vec<_> = views
+    let listed: Vec<_> = views
         .iter()
         .map(|view| (view.module_id(), view.local_id(), view.name.as_str()))
         .collect();
     assert_eq!(
-        shown,
+        listed,
         [
             ("", "pipe.m2", "pipe"),
             ("pipe.m2", "test.sink.in", "test.sink"),
@@ -108,7 +108,7 @@ async fn values_propagate_through_arguments_and_exports() {
     ";
     load(&engine, text).await;
     assert_eq!(seen("test.sink.m3").notes, ["old?!."]);
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let value = "new".to_owned();
     seen("test.text.m3")
         .ctx
@@ -139,9 +139,9 @@ async fn sources_stop_before_downstream_custom_components() {
     let sinks = ["pipe.m4/test.sink.in", "test.sink.m4"];
     eventually(async || sinks.iter().all(|sink| seen(sink).running == 1)).await;
     engine.stop().await;
-    let told = sinks.map(|sink| seen(sink).told_at.unwrap());
-    assert!(seen("test.source.m4").stopped_at.unwrap() <= told[0]);
-    assert!(seen("pipe.m4/test.source.s").stopped_at.unwrap() <= told[1]);
+    let cancelled_at = sinks.map(|sink| seen(sink).cancelled_at.unwrap());
+    assert!(seen("test.source.m4").stopped_at.unwrap() <= cancelled_at[0]);
+    assert!(seen("pipe.m4/test.source.s").stopped_at.unwrap() <= cancelled_at[1]);
 }
 
 #[tokio::test]
@@ -294,17 +294,17 @@ fn custom_component_errors_are_reported() {
             "cycle: test.text.x, test.text.y, test.text.x",
         ),
     ] {
-        let found = check(text);
-        assert!(found.contains(expected), "{text}\n{found}");
-        assert_eq!(found.is_empty(), expected.is_empty(), "{text}\n{found}");
+        let errors = check(text);
+        assert!(errors.contains(expected), "{text}\n{errors}");
+        assert_eq!(errors.is_empty(), expected.is_empty(), "{text}\n{errors}");
     }
 }
 
 #[test]
 fn invalid_argument_is_not_reported_as_missing() {
-    let found = check("declare \"a\" { argument \"x\" { } }\na \"y\" { x = [1][4] }");
-    assert!(found.contains("out of range"), "{found}");
-    assert!(!found.contains("missing"), "{found}");
+    let errors = check("declare \"a\" { argument \"x\" { } }\na \"y\" { x = [1][4] }");
+    assert!(errors.contains("out of range"), "{errors}");
+    assert!(!errors.contains("missing"), "{errors}");
 }
 
 #[tokio::test]
@@ -313,16 +313,16 @@ async fn error_in_custom_component_fails_the_load() {
     let text = format!("{PIPELINE}\npipe \"m7\" {{ note = \"fine\" }}");
     load(&engine, &text).await;
     let bad = text.replace("note = argument.note.value", "broken = true");
-    let found = refused(&engine, &bad).await;
+    let errors = refused(&engine, &bad).await;
     assert!(
-        found.contains("failed to build pipe.m7/test.sink.in: it is broken"),
-        "{found}"
+        errors.contains("failed to build pipe.m7/test.sink.in: it is broken"),
+        "{errors}"
     );
-    assert!(found.contains("test.alloy:6"), "{found}");
-    let found = refused(&engine, &text.replace("note = \"fine\"", "")).await;
+    assert!(errors.contains("test.alloy:6"), "{errors}");
+    let errors = refused(&engine, &text.replace("note = \"fine\"", "")).await;
     assert!(
-        found.contains("missing required attribute \"note\""),
-        "{found}"
+        errors.contains("missing required attribute \"note\""),
+        "{errors}"
     );
     // As in Alloy, a load does not check unused declarations.
     let unused = format!("{text}\ndeclare \"other\" {{ test.snk \"x\" {{ }} }}");
@@ -339,10 +339,10 @@ async fn custom_component_count_and_depth_are_limited() {
         let inner = (0..10).map(|label| format!("d{} \"i{label}\" {{ }}\n", level + 1));
         text += &format!("declare \"d{level}\" {{ {} }}\n", inner.collect::<String>());
     }
-    let found = refused(&engine, &format!("{text}d0 \"x\" {{ }}")).await;
+    let errors = refused(&engine, &format!("{text}d0 \"x\" {{ }}")).await;
     assert!(
-        found.contains("more than 65536 components, arguments and exports"),
-        "{found}"
+        errors.contains("more than 65536 components, arguments and exports"),
+        "{errors}"
     );
 
     let deep =
@@ -351,9 +351,9 @@ async fn custom_component_count_and_depth_are_limited() {
         "{}declare \"d40\" {{ }}\nd0 \"x\" {{ }}",
         deep.collect::<String>()
     );
-    let found = refused(&engine, &deep).await;
+    let errors = refused(&engine, &deep).await;
     assert!(
-        found.contains("custom components are nested more than 32 levels deep"),
-        "{found}"
+        errors.contains("custom components are nested more than 32 levels deep"),
+        "{errors}"
     );
 }

@@ -54,7 +54,7 @@ pub(crate) struct ComponentLog {
     pub(crate) notes: Vec<String>,
     pub(crate) running: u64,
     pub(crate) stopped: u64,
-    pub(crate) told_at: Option<Instant>,
+    pub(crate) cancelled_at: Option<Instant>,
     pub(crate) stopped_at: Option<Instant>,
     pub(crate) items: u64,
     pub(crate) ctx: Option<ComponentContext>,
@@ -132,11 +132,11 @@ impl Component for TestSink {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         record(self.ctx.id(), |seen| seen.running += 1);
         stop.cancelled().await;
-        let told = Instant::now();
+        let cancelled_at = Instant::now();
         tokio::time::sleep(self.linger).await;
         record(self.ctx.id(), |seen| {
             seen.stopped += 1;
-            seen.told_at = Some(told);
+            seen.cancelled_at = Some(cancelled_at);
         });
         Ok(())
     }
@@ -330,7 +330,7 @@ pub(crate) async fn refused(engine: &Engine, text: &str) -> String {
 pub(crate) struct ExportPropagation(tokio::task::JoinHandle<()>);
 
 impl ExportPropagation {
-    pub(crate) fn of(engine: &Arc<Engine>) -> Self {
+    pub(crate) fn start(engine: &Arc<Engine>) -> Self {
         let engine = engine.clone();
         Self(tokio::spawn(async move { engine.follow().await }))
     }

@@ -56,12 +56,12 @@ async fn a_reload_touches_only_what_changed() {
 
 #[tokio::test]
 async fn component_starts_when_missing_file_appears() {
-    let folder = tempfile::tempdir().unwrap();
-    let place = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let path_of = |name: &str| directory.path().join(name).display().to_string();
     let text = |name: &str| {
         format!(
             "test.reader \"w\" {{ file = \"{}\" }}\ntest.sink \"w\" {{ }}",
-            place(name)
+            path_of(name)
         )
     };
     let engine = engine();
@@ -70,7 +70,7 @@ async fn component_starts_when_missing_file_appears() {
     let id = "test.reader.w";
     becomes(&engine, id, HealthState::Unhealthy, "cannot read").await;
     assert!(engine.not_started().await.is_empty());
-    std::fs::write(place("a"), "here").unwrap();
+    std::fs::write(path_of("a"), "here").unwrap();
     eventually(async || seen(id).running == 1).await;
     becomes(&engine, id, HealthState::Healthy, "").await;
     assert_eq!(seen(id).notes, ["here"]);
@@ -122,7 +122,7 @@ async fn changed_export_rebuilds_only_its_dependents() {
         test.source \"e\" { forward_to = [test.sink.e1.input] }
     ";
     load(&engine, text).await;
-    let following = tokio::spawn({
+    let propagation = tokio::spawn({
         let engine = engine.clone();
         async move { engine.follow().await }
     });
@@ -138,7 +138,7 @@ async fn changed_export_rebuilds_only_its_dependents() {
         (seen("test.sink.e2").built, seen("test.source.e").built),
         (1, 1)
     );
-    following.abort();
+    propagation.abort();
     engine.stop().await;
 }
 
@@ -154,7 +154,7 @@ async fn exports_of_replaced_instance_are_ignored() {
     load(&engine, &text.replace("first", "second")).await;
     let present = seen("test.text.s").ctx.unwrap();
     assert_eq!(seen("test.sink.s").built, 2);
-    let following = tokio::spawn({
+    let propagation = tokio::spawn({
         let engine = engine.clone();
         async move { engine.follow().await }
     });
@@ -166,7 +166,7 @@ async fn exports_of_replaced_instance_are_ignored() {
     eventually(async || seen("test.sink.s").built >= 3).await;
     let notes = seen("test.sink.s").notes;
     assert_eq!(notes, ["first", "second", "third"]);
-    following.abort();
+    propagation.abort();
     engine.stop().await;
 }
 
@@ -186,12 +186,12 @@ async fn sources_stop_first_and_all_others_at_once() {
     tokio::time::pause();
     let started = Instant::now();
     engine.stop().await;
-    let took = started.elapsed();
-    assert!(took < Duration::from_millis(800), "{took:?}");
+    let elapsed = started.elapsed();
+    assert!(elapsed < Duration::from_millis(800), "{elapsed:?}");
     let source = seen("test.source.t").stopped_at;
-    let told = sinks.map(|sink| seen(sink).told_at);
-    assert!(source.is_some() && told.iter().all(Option::is_some));
-    assert!(source <= told[0] && source <= told[1] && told[2] < source);
+    let cancelled_at = sinks.map(|sink| seen(sink).cancelled_at);
+    assert!(source.is_some() && cancelled_at.iter().all(Option::is_some));
+    assert!(source <= cancelled_at[0] && source <= cancelled_at[1] && cancelled_at[2] < source);
 }
 
 #[tokio::test]

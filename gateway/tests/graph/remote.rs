@@ -36,15 +36,15 @@ pub(crate) async fn becomes(engine: &Engine, id: &str, state: HealthState, words
 #[tokio::test]
 async fn http_module_is_polled() {
     let content = Arc::new(Mutex::new((200, module("one"))));
-    let asked = Arc::new(AtomicU64::new(0));
-    let (given, count) = (content.clone(), asked.clone());
-    let address = serve(move |asked: &ReceivedRequest| {
+    let requests = Arc::new(AtomicU64::new(0));
+    let (given, count) = (content.clone(), requests.clone());
+    let address = serve(move |request: &ReceivedRequest| {
         count.fetch_add(1, Ordering::Relaxed);
-        assert_eq!(asked.method, "PUT");
-        assert_eq!(asked.path, "/modules/lib.alloy");
-        assert_eq!(asked.header("x-team"), "a");
-        assert_eq!(asked.header("authorization"), "Bearer token");
-        assert_eq!(asked.body, b"which");
+        assert_eq!(request.method, "PUT");
+        assert_eq!(request.path, "/modules/lib.alloy");
+        assert_eq!(request.header("x-team"), "a");
+        assert_eq!(request.header("authorization"), "Bearer token");
+        assert_eq!(request.body, b"which");
         let (status, text) = given.lock().clone();
         (status, Vec::new(), text.into_bytes())
     });
@@ -64,7 +64,7 @@ async fn http_module_is_polled() {
     );
     let engine = Arc::new(engine());
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let (id, import) = ("lib.pipe.h1/test.sink.s", "import.http.lib");
     assert_eq!(seen(id).notes, ["one"]);
     *content.lock() = (503, "away".to_owned());
@@ -82,7 +82,7 @@ async fn http_module_is_polled() {
     eventually(async || seen(id).running == 2).await;
     becomes(&engine, import, HealthState::Healthy, "").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
-    assert!(asked.load(Ordering::Relaxed) >= 4);
+    assert!(requests.load(Ordering::Relaxed) >= 4);
     engine.stop().await;
 }
 

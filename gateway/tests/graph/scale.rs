@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::parts::*;
 
 /// A configuration with 100 plain components, and 100 custom components that contain four each.
-fn configuration(changed: &str) -> String {
+fn render_config(changed: &str) -> String {
     let mut text = String::from(
         "declare \"four\" {
             argument \"note\" { optional = true\n default = \"\" }
@@ -32,14 +32,14 @@ fn configuration(changed: &str) -> String {
 #[tokio::test]
 async fn large_reload_restarts_only_changed_components() {
     let engine = engine();
-    let began = Instant::now();
-    let loaded = load(&engine, &configuration("42")).await;
-    let first = began.elapsed();
+    let started_at = Instant::now();
+    let loaded = load(&engine, &render_config("42")).await;
+    let first = started_at.elapsed();
     assert_eq!((loaded.started.len(), loaded.unchanged), (500, 0));
 
-    let began = Instant::now();
-    let loaded = load(&engine, &configuration("other")).await;
-    let one = began.elapsed();
+    let started_at = Instant::now();
+    let loaded = load(&engine, &render_config("other")).await;
+    let one = started_at.elapsed();
     let changed = ["four.scale42/test.text.t", "four.scale42/test.sink.a"];
     assert_eq!(names(&loaded.replaced), changed);
     assert_eq!(
@@ -47,9 +47,9 @@ async fn large_reload_restarts_only_changed_components() {
         (0, 0, 498)
     );
 
-    let began = Instant::now();
-    let loaded = load(&engine, &configuration("other")).await;
-    let same = began.elapsed();
+    let started_at = Instant::now();
+    let loaded = load(&engine, &render_config("other")).await;
+    let same = started_at.elapsed();
     assert_eq!((loaded.replaced.len(), loaded.unchanged), (0, 500));
     eventually(async || seen("four.scale42/test.sink.a").running == 2).await;
     assert_eq!(seen("four.scale42/test.sink.b").built, 1);

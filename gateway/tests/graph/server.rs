@@ -40,13 +40,16 @@ pub(crate) fn serve(
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let script = script.clone();
-            std::thread::spawn(move || while exchange(&stream, &*script).is_some() {});
+            std::thread::spawn(move || while handle_request(&stream, &*script).is_some() {});
         }
     });
     address
 }
 
-fn exchange(stream: &TcpStream, script: &impl Fn(&ReceivedRequest) -> HttpResponse) -> Option<()> {
+fn handle_request(
+    stream: &TcpStream,
+    script: &impl Fn(&ReceivedRequest) -> HttpResponse,
+) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut line = || {
         let mut line = String::new();
@@ -64,16 +67,16 @@ fn exchange(stream: &TcpStream, script: &impl Fn(&ReceivedRequest) -> HttpRespon
         let (name, value) = next.split_once(':')?;
         headers.push(format!("{}:{value}", name.to_ascii_lowercase()));
     }
-    let mut asked = ReceivedRequest {
+    let mut request = ReceivedRequest {
         method,
         path,
         headers,
         body: Vec::new(),
     };
-    let length = asked.header("content-length").parse().unwrap_or(0);
-    asked.body = vec![0; length];
-    reader.read_exact(&mut asked.body).ok()?;
-    let (status, headers, body) = script(&asked);
+    let length = request.header("content-length").parse().unwrap_or(0);
+    request.body = vec![0; length];
+    reader.read_exact(&mut request.body).ok()?;
+    let (status, headers, body) = script(&request);
     let mut head = format!(
         "HTTP/1.1 {status} Answer\r\nContent-Length: {}\r\n",
         body.len()
@@ -89,46 +92,46 @@ fn exchange(stream: &TcpStream, script: &impl Fn(&ReceivedRequest) -> HttpRespon
 /// Serves a repository with `git upload-pack` and basic authentication. Paths outside `/repo.git`
 /// are redirected to it.
 pub(crate) fn serve_git(repository: PathBuf, authorization: &'static str) -> SocketAddr {
-    serve(move |asked| {
-        let Some(path) = asked.path.strip_prefix("/repo.git/") else {
-            let (_, rest) = asked.path.split_once("/info/").unwrap_or_default();
-            let place = ("Location", format!("/repo.git/info/{rest}"));
-            return (301, vec![place], Vec::new());
+    serve(move |request| {
+        let Some(path) = request.path.strip_prefix("/repo.git/") else {
+            let (_, rest) = request.path.split_once("/info/").unwrap_or_default();
+            let location = ("Location", format!("/repo.git/info/{rest}"));
+            return (301, vec![location], Vec::new());
         };
-        if asked.header("authorization") != authorization {
+        if request.header("authorization") != authorization {
             let realm = ("WWW-Authenticate", "Basic realm=\"git\"".to_owned());
             return (401, vec![realm], Vec::new());
         }
-        let kind = |what: &str| {
-            let kind = format!("application/x-git-upload-pack-{what}");
+        let kind = |suffix: &str| {
+            let kind = format!("application/x-git-upload-pack-{suffix}");
             vec![("Content-Type", kind)]
         };
-        match (asked.method.as_str(), path) {
+        match (request.method.as_str(), path) {
             ("GET", "info/refs?service=git-upload-pack") => {
                 let mut body = b"001e# service=git-upload-pack\n0000".to_vec();
-                body.extend(upload_pack(&repository, asked, &["--advertise-refs"]));
+                body.extend(upload_pack(&repository, request, &["--advertise-refs"]));
                 (200, kind("advertisement"), body)
             }
             ("POST", "git-upload-pack") => {
-                (200, kind("result"), upload_pack(&repository, asked, &[]))
+                (200, kind("result"), upload_pack(&repository, request, &[]))
             }
             _ => (404, Vec::new(), Vec::new()),
         }
     })
 }
 
-fn upload_pack(repository: &Path, asked: &ReceivedRequest, arguments: &[&str]) -> Vec<u8> {
+fn upload_pack(repository: &Path, request: &ReceivedRequest, arguments: &[&str]) -> Vec<u8> {
     let mut child = Command::new("git")
         .args(["upload-pack", "--stateless-rpc"])
         .args(arguments)
         .arg(repository)
-        .env("GIT_PROTOCOL", asked.header("git-protocol"))
+        .env("GIT_PROTOCOL", request.header("git-protocol"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .expect("this test needs git");
     let mut input = child.stdin.take().expect("stdin is piped");
-    input.write_all(&asked.body).expect("git reads its input");
+    input.write_all(&request.body).expect("git reads its input");
     drop(input);
     child.wait_with_output().expect("git exits").stdout
 }

@@ -17,14 +17,14 @@ use crate::{
 
 #[tokio::test]
 async fn dependents_wait_for_remote_value_and_follow_it() {
-    let answer = Arc::new(Mutex::new((200, " one\n")));
-    let given = answer.clone();
-    let address = serve(move |asked: &ReceivedRequest| {
-        let (status, text) = *given.lock();
+    let response = Arc::new(Mutex::new((200, " one\n")));
+    let scripted = response.clone();
+    let address = serve(move |request: &ReceivedRequest| {
+        let (status, text) = *scripted.lock();
         (
             status,
             Vec::new(),
-            format!("{text}{}", asked.path).into_bytes(),
+            format!("{text}{}", request.path).into_bytes(),
         )
     });
     let text = format!(
@@ -38,13 +38,13 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     );
     let engine = Arc::new(engine());
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     let (user, source) = ("test.sink.user1", "remote.http.v1");
     assert_eq!(seen(user).notes, ["one\n/a"]);
-    *answer.lock() = (503, "");
+    *response.lock() = (503, "");
     becomes(&engine, source, HealthState::Unhealthy, "returned 503").await;
     assert_eq!(seen(user).built, 1);
-    *answer.lock() = (200, "two");
+    *response.lock() = (200, "two");
     eventually(async || seen(user).notes.len() == 2).await;
     // A new URL is fetched before dependents are rebuilt.
     let path = TextExports {
@@ -65,9 +65,9 @@ async fn failed_fetch_fails_the_load() {
         "remote.http \"v2\" {{ url = \"http://{address}/x\" }}
         test.sink \"user2\" {{ note = remote.http.v2.content }}"
     );
-    let found = refused(&engine(), &text).await;
-    let is_said = found.contains("failed to fetch remote.http.v2") && found.contains("404");
-    assert!(is_said, "{found}");
+    let errors = refused(&engine(), &text).await;
+    let is_reported = errors.contains("failed to fetch remote.http.v2") && errors.contains("404");
+    assert!(is_reported, "{errors}");
     // Validation sends no requests.
     assert_eq!(check(&text), "");
 }
@@ -87,8 +87,8 @@ async fn s3_object_may_appear_after_startup() {
             }}"
         )
     };
-    let asked = AtomicU64::new(0);
-    let address = serve(move |_| match asked.fetch_add(1, Ordering::Relaxed) {
+    let requests = AtomicU64::new(0);
+    let address = serve(move |_| match requests.fetch_add(1, Ordering::Relaxed) {
         0 => (404, Vec::new(), Vec::new()),
         _ => (200, Vec::new(), b"one".to_vec()),
     });
@@ -97,7 +97,7 @@ async fn s3_object_may_appear_after_startup() {
     let engine = Arc::new(engine());
     let text = format!("{late}\n{missing}\ntest.sink \"s3\" {{ note = remote.s3.late.content }}");
     load(&engine, &text).await;
-    let _following = ExportPropagation::of(&engine);
+    let _propagation = ExportPropagation::start(&engine);
     eventually(async || seen("test.sink.s3").notes == ["", "one"]).await;
     let missing = "remote.s3.missing";
     becomes(&engine, missing, HealthState::Unhealthy, "404").await;
@@ -106,8 +106,8 @@ async fn s3_object_may_appear_after_startup() {
 
 #[tokio::test]
 async fn kubernetes_object_data_is_exported_by_key() {
-    let address = serve(|asked: &ReceivedRequest| {
-        let object = match asked.path.as_str() {
+    let address = serve(|request: &ReceivedRequest| {
+        let object = match request.path.as_str() {
             "/api/v1/namespaces/apps/secrets/loki" => {
                 r#"{"kind":"Secret","metadata":{"name":"loki"},"data":{"user":"YWRhbQ==","key":"c2VzYW1l"}}"#
             }
@@ -141,19 +141,19 @@ async fn kubernetes_object_data_is_exported_by_key() {
     let engine = engine();
     load(&engine, &text).await;
     assert_eq!(seen("test.sink.user3").notes, ["adam@http://loki"]);
-    let shown =
+    let leaking =
         format!("{secret}\ntest.sink \"u\" {{ note = remote.kubernetes.secret.k3.data.key }}");
-    assert!(refused(&engine, &shown).await.contains("secret"));
+    assert!(refused(&engine, &leaking).await.contains("secret"));
     assert_eq!(check(&text), "");
     engine.stop().await;
 }
 
 #[tokio::test]
 async fn vault_requests_use_the_login_token() {
-    let address = serve(|asked: &ReceivedRequest| {
-        let body = String::from_utf8_lossy(&asked.body).into_owned();
-        let (status, text) = match (asked.method.as_str(), asked.path.as_str()) {
-            ("PUT", "/v1/sys/wrapping/unwrap") if asked.header("x-vault-token") == "wrapped" => {
+    let address = serve(|request: &ReceivedRequest| {
+        let body = String::from_utf8_lossy(&request.body).into_owned();
+        let (status, text) = match (request.method.as_str(), request.path.as_str()) {
+            ("PUT", "/v1/sys/wrapping/unwrap") if request.header("x-vault-token") == "wrapped" => {
                 (200, r#"{"data":{"secret_id":"sesame"}}"#)
             }
             ("PUT", "/v1/auth/approle/login")
@@ -165,7 +165,7 @@ async fn vault_requests_use_the_login_token() {
                 (200, r#"{"auth":{"client_token":"t2"}}"#)
             }
             ("GET", "/v1/kv/data/loki/writer")
-                if asked.header("x-vault-token").starts_with('t') =>
+                if request.header("x-vault-token").starts_with('t') =>
             {
                 (
                     200,
@@ -206,8 +206,11 @@ async fn vault_requests_use_the_login_token() {
         engine.stop().await;
     }
     assert_eq!(seen("test.sink.user4").notes, ["me"; 3]);
-    let found = refused(&engine(), &vault(whole, "auth.token { token = \"x\" }")).await;
-    assert!(found.contains("403 Forbidden permission denied"), "{found}");
+    let errors = refused(&engine(), &vault(whole, "auth.token { token = \"x\" }")).await;
+    assert!(
+        errors.contains("403 Forbidden permission denied"),
+        "{errors}"
+    );
     assert!(check(&vault(whole, "")).contains("requires exactly one auth block"));
 }
 

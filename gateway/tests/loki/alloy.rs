@@ -9,15 +9,15 @@ use test_support::{ReceiverGateway, free_port, kubernetes::MockApiServer, loki::
 const POD: &str = "/api/v1/namespaces/shop/pods/web";
 
 /// A time this many milliseconds after the start of 2026-01-02.
-fn at(milliseconds: i64) -> Timestamp {
+fn time_at(milliseconds: i64) -> Timestamp {
     Timestamp::from_millisecond(1_767_312_000_000 + milliseconds).unwrap()
 }
 
-fn leave(storage: &Path, component: &str, positions: &str) {
-    let folder = storage.join(component);
-    fs::create_dir_all(&folder).unwrap();
+fn write_positions(storage: &Path, component: &str, positions: &str) {
+    let directory = storage.join(component);
+    fs::create_dir_all(&directory).unwrap();
     fs::write(
-        folder.join("positions.yml"),
+        directory.join("positions.yml"),
         format!("positions:\n{positions}"),
     )
     .unwrap();
@@ -25,25 +25,25 @@ fn leave(storage: &Path, component: &str, positions: &str) {
 
 #[tokio::test]
 async fn sources_resume_from_alloy_positions() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let storage = directory.path().join("data");
     let (loki, address) = Loki::start().await;
     let api = MockApiServer::start().await;
     api.begin(POD);
     for (milliseconds, line) in [(1000, "pod old"), (1200, "pod last"), (1201, "pod new")] {
-        api.write(POD, at(milliseconds), line);
+        api.write(POD, time_at(milliseconds), line);
     }
     for (name, second) in [("known", 5), ("fresh", 6)] {
         let event = json!({
             "metadata": { "name": name, "namespace": "shop" },
             "involvedObject": { "name": name, "namespace": "shop" },
-            "lastTimestamp": at(1000 * second).to_string(), "message": name,
+            "lastTimestamp": time_at(1000 * second).to_string(), "message": name,
         });
         api.set("/api/v1/namespaces/shop/events", name, Some(event));
     }
     let (old, late) = (
-        folder.path().join("old.log"),
-        folder.path().join("late.log"),
+        directory.path().join("old.log"),
+        directory.path().join("late.log"),
     );
     fs::write(&old, "file old\nfile new\n").unwrap();
 
@@ -54,16 +54,16 @@ async fn sources_resume_from_alloy_positions() {
         )
     };
     let left = position(&old) + &position(&late);
-    leave(&storage, "loki.source.file.in", &left);
-    let last = at(1200).as_microsecond();
+    write_positions(&storage, "loki.source.file.in", &left);
+    let last = time_at(1200).as_microsecond();
     let pod =
         format!("  ? path: cursor-shop/web:main:uid-web\n    labels: '{{}}'\n  : \"{last}\"\n");
-    leave(&storage, "loki.source.kubernetes.in", &pod);
+    write_positions(&storage, "loki.source.kubernetes.in", &pod);
     let event = format!(
         "  ? path: cursor-events-shop\n    labels: \"\"\n  : \"{}\"\n",
-        at(5000).as_microsecond()
+        time_at(5000).as_microsecond()
     );
-    leave(&storage, "loki.source.kubernetes_events.in", &event);
+    write_positions(&storage, "loki.source.kubernetes_events.in", &event);
 
     let client = format!("client {{\n api_server = \"http://{}\"\n}}", api.address);
     let configuration = format!(
@@ -95,7 +95,7 @@ async fn sources_resume_from_alloy_positions() {
         old.display(),
         late.display(),
     );
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     loki.until_lines(3).await;
     // A file that Alloy never read is read in full, even if a position exists for its path.
     fs::write(&late, "file of later\n").unwrap();

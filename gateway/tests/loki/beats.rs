@@ -10,17 +10,21 @@ use tokio::{
 
 use super::filelog::way;
 
-fn frame(kind: &[u8], number: usize, content: &[u8]) -> Vec<u8> {
+fn encode_frame(kind: &[u8], number: usize, content: &[u8]) -> Vec<u8> {
     [kind, &(number as u32).to_be_bytes(), content].concat()
 }
 
-fn event(sequence: usize, json: &str) -> Vec<u8> {
-    frame(&frame(b"2J", sequence, b""), json.len(), json.as_bytes())
+fn encode_event(sequence: usize, json: &str) -> Vec<u8> {
+    encode_frame(
+        &encode_frame(b"2J", sequence, b""),
+        json.len(),
+        json.as_bytes(),
+    )
 }
 
-fn compressed(frames: &[u8]) -> Vec<u8> {
+fn compress_frames(frames: &[u8]) -> Vec<u8> {
     let zlib = Codec::Deflate.compress(frames);
-    frame(b"2C", zlib.len(), &zlib)
+    encode_frame(b"2C", zlib.len(), &zlib)
 }
 
 /// Reads the number in a frame of this kind, or `None` if the connection was closed.
@@ -29,7 +33,7 @@ async fn read_frame(stream: &mut TcpStream, kind: &[u8]) -> Option<u32> {
     stream.read_u32().await.ok()
 }
 
-async fn acknowledged(stream: &mut TcpStream) -> Option<u32> {
+async fn read_ack(stream: &mut TcpStream) -> Option<u32> {
     loop {
         match read_frame(stream, b"2A").await {
             Some(0) => {}
@@ -38,7 +42,7 @@ async fn acknowledged(stream: &mut TcpStream) -> Option<u32> {
     }
 }
 
-async fn send(address: &str, bytes: &[u8]) -> TcpStream {
+async fn connect_and_send(address: &str, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     stream
@@ -68,14 +72,15 @@ async fn unusual_events_are_stored_and_oversized_ones_are_refused() {
     let deep = format!(r#"{{"message":"deep","nested":{nested}}}"#);
 
     let events = [
-        event(1, "{"),
-        event(2, &deep),
-        event(3, &large),
-        event(4, &large),
+        encode_event(1, "{"),
+        encode_event(2, &deep),
+        encode_event(3, &large),
+        encode_event(4, &large),
     ];
-    let mut stream = send(&gateway.api, &frame(b"2W", 4, &events.concat())).await;
-    assert_eq!(acknowledged(&mut stream).await, Some(2));
-    assert_eq!(acknowledged(&mut stream).await, None);
+    let mut stream =
+        connect_and_send(&gateway.api, &encode_frame(b"2W", 4, &events.concat())).await;
+    assert_eq!(read_ack(&mut stream).await, Some(2));
+    assert_eq!(read_ack(&mut stream).await, None);
 
     loki.until_lines(2).await;
     let (tenant, labels) = loki.names().remove(0);
@@ -105,12 +110,13 @@ async fn committed_part_of_a_broken_window_is_acknowledged() {
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let whole_batch = json!({ "message": "x".repeat(2 << 20) }).to_string();
 
-    let events = [event(1, &whole_batch), event(2, "{}")];
-    let mut stream = send(&gateway.api, &frame(b"2W", 3, &events.concat())).await;
+    let events = [encode_event(1, &whole_batch), encode_event(2, "{}")];
+    let mut stream =
+        connect_and_send(&gateway.api, &encode_frame(b"2W", 3, &events.concat())).await;
     stream.shutdown().await.unwrap();
 
-    assert_eq!(acknowledged(&mut stream).await, Some(1));
-    assert_eq!(acknowledged(&mut stream).await, None);
+    assert_eq!(read_ack(&mut stream).await, Some(1));
+    assert_eq!(read_ack(&mut stream).await, None);
 }
 
 #[tokio::test]
@@ -124,19 +130,31 @@ async fn acknowledged_events_survive_a_kill_and_invalid_ones_can_be_skipped() {
     );
     let holding = config.replace("batch_wait = \"20ms\"", "batch_wait = \"1h\"");
     let gateway = ReceiverGateway::start(directory.path(), &holding, free_port()).await;
-    let mut no_checksum = Codec::Deflate.compress(&event(1, "{}")).to_vec();
+    let mut no_checksum = Codec::Deflate.compress(&encode_event(1, "{}")).to_vec();
     no_checksum.truncate(no_checksum.len() - 4);
     for invalid in [
-        frame(b"2W", 1, &frame(b"2C", no_checksum.len(), &no_checksum)),
-        frame(b"2W", 1, &compressed(&event(1, "{}").repeat(2))),
+        encode_frame(
+            b"2W",
+            1,
+            &encode_frame(b"2C", no_checksum.len(), &no_checksum),
+        ),
+        encode_frame(b"2W", 1, &compress_frames(&encode_event(1, "{}").repeat(2))),
         b"GET / HTTP/1.1\r\n".to_vec(),
-        frame(b"1W", 1, b""),
-        frame(b"2W", 1, &frame(b"2C", 4, b"junk")),
-        frame(b"2W", 1, &compressed(&compressed(&event(1, "{}")))),
-        frame(b"2W", 1, &compressed(&event(1, &" ".repeat(300_000)))),
+        encode_frame(b"1W", 1, b""),
+        encode_frame(b"2W", 1, &encode_frame(b"2C", 4, b"junk")),
+        encode_frame(
+            b"2W",
+            1,
+            &compress_frames(&compress_frames(&encode_event(1, "{}"))),
+        ),
+        encode_frame(
+            b"2W",
+            1,
+            &compress_frames(&encode_event(1, &" ".repeat(300_000))),
+        ),
     ] {
         assert_eq!(
-            acknowledged(&mut send(&gateway.api, &invalid).await).await,
+            read_ack(&mut connect_and_send(&gateway.api, &invalid).await).await,
             None
         );
     }
@@ -144,17 +162,17 @@ async fn acknowledged_events_survive_a_kill_and_invalid_ones_can_be_skipped() {
     let deep = format!("{}1{}", "{\"a\":".repeat(100), "}".repeat(100));
     let large = json!({ "message": "x".repeat(100_000) }).to_string();
     let frames = [
-        event(1, &large),
-        event(2, "{"),
-        event(3, &timed.to_string()),
+        encode_event(1, &large),
+        encode_event(2, "{"),
+        encode_event(3, &timed.to_string()),
     ];
     let pipelined = [
-        frame(b"2W", 3, &compressed(&frames.concat())),
-        frame(b"2W", 1, &event(4, &deep)),
+        encode_frame(b"2W", 3, &compress_frames(&frames.concat())),
+        encode_frame(b"2W", 1, &encode_event(4, &deep)),
     ];
-    let mut stream = send(&gateway.api, &pipelined.concat()).await;
-    assert_eq!(acknowledged(&mut stream).await, Some(3));
-    assert_eq!(acknowledged(&mut stream).await, Some(4));
+    let mut stream = connect_and_send(&gateway.api, &pipelined.concat()).await;
+    assert_eq!(read_ack(&mut stream).await, Some(3));
+    assert_eq!(read_ack(&mut stream).await, Some(4));
     let counted = r#"outcome="refused",reason="invalid"} 1"#;
     assert!(gateway.says("/metrics", counted).await);
     gateway.kill().await;
@@ -182,11 +200,11 @@ async fn only_keep_alives_are_sent_until_the_pipeline_accepts() {
     );
     let config = receiver("exporter.logstash.out") + &exporter;
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
-    let sent = event(
+    let sent = encode_event(
         1,
         r#"{"@timestamp":"2026-01-02T03:04:05.500Z","a":[1.5],"@metadata":{"beat":"b"}}"#,
     );
-    let mut client = send(&gateway.api, &frame(b"2W", 1, &sent)).await;
+    let mut client = connect_and_send(&gateway.api, &encode_frame(b"2W", 1, &sent)).await;
     // The first server closes the connection after a keep-alive, and the second acknowledges.
     for sequence in [0, 1] {
         let (mut server, _) = logstash.accept().await.unwrap();
@@ -198,9 +216,9 @@ async fn only_keep_alives_are_sent_until_the_pipeline_accepts() {
             assert_eq!(read_frame(&mut client, b"2A").await, Some(0));
         }
         server
-            .write_all(&frame(b"2A", sequence, b""))
+            .write_all(&encode_frame(b"2A", sequence, b""))
             .await
             .unwrap();
     }
-    assert_eq!(acknowledged(&mut client).await, Some(1));
+    assert_eq!(read_ack(&mut client).await, Some(1));
 }

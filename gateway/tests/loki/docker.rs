@@ -20,7 +20,7 @@ struct MockContainer {
 }
 
 /// A timestamp in Docker's format, this many seconds into the day.
-fn time(seconds: u64) -> String {
+fn format_time(seconds: u64) -> String {
     let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
     format!(
         "2026-01-02T{hours:02}:{minutes:02}:{:02}.000000001Z",
@@ -40,7 +40,7 @@ impl MockContainer {
         let mut bytes = Vec::new();
         for (stream, seconds, line) in &*self.lines.lock() {
             if (DAY + seconds) as f64 >= since {
-                let text = format!("{} {line}\n", time(*seconds));
+                let text = format!("{} {line}\n", format_time(*seconds));
                 bytes.extend_from_slice(&[*stream, 0, 0, 0]);
                 bytes.extend_from_slice(&(text.len() as u32).to_be_bytes());
                 bytes.extend_from_slice(text.as_bytes());
@@ -68,15 +68,15 @@ impl MockContainer {
                 self.logs(since.unwrap().parse().unwrap()).into()
             }
             _ => {
-                let mut answer = Response::new(Body::from(r#"{"message": "no such container"}"#));
-                *answer.status_mut() = StatusCode::NOT_FOUND;
-                return answer;
+                let mut response = Response::new(Body::from(r#"{"message": "no such container"}"#));
+                *response.status_mut() = StatusCode::NOT_FOUND;
+                return response;
             }
         };
-        let mut answer = Response::new(Body::from(body));
+        let mut response = Response::new(Body::from(body));
         let kind = "application/json".parse().unwrap();
-        answer.headers_mut().insert("content-type", kind);
-        answer
+        response.headers_mut().insert("content-type", kind);
+        response
     }
 
     fn listen(&self, socket: &Path, tasks: &mut JoinSet<()>) {
@@ -99,9 +99,9 @@ async fn until_taken(gateway: &ReceiverGateway, count: u64) {
 
 #[tokio::test]
 async fn each_line_of_a_container_is_read_once_across_kills() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let socket = folder.path().join("d.sock");
+    let socket = directory.path().join("d.sock");
     let container = MockContainer::default();
     let mut tasks = JoinSet::new();
     container.listen(&socket, &mut tasks);
@@ -152,13 +152,13 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
         container.print(stream, seconds, line);
     }
     let ports = free_port();
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, 5).await;
     for round in 0..2 {
         gateway.kill().await;
         container.print(1, 40_000, &format!("same time {round}"));
         container.print(2, 40_001 + round, &format!("new {round}"));
-        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
         until_taken(&gateway, 7 + 2 * round).await;
     }
     loki.until_lines(8).await;

@@ -97,19 +97,19 @@ pub(super) async fn arrived(
 
 #[tokio::test]
 async fn container_lines_arrive_once_across_kills_and_rotations() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let pod = folder.path().join("pods/ns_app-1_c0ffee/main");
+    let pod = directory.path().join("pods/ns_app-1_c0ffee/main");
     fs::create_dir_all(&pod).unwrap();
     let path = pod.join("0.log");
-    let include = folder.path().join("pods/*/*/*.log");
+    let include = directory.path().join("pods/*/*/*.log");
     let operators = "operators = [{ type = \"container\" }]";
     let configuration = config(&address, &include, operators, "log.iostream");
     let ports = free_port();
     let line =
         |tag: &str, text: &str| format!("2026-01-07T10:00:00.000000001Z stdout {tag} {text}\n");
     let mut number = 0;
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     for round in 0..3 {
         let mut text = String::new();
         for _ in 0..200 {
@@ -128,7 +128,7 @@ async fn container_lines_arrive_once_across_kills_and_rotations() {
         }
         append(&path, &line("F", &format!("ne {number}")));
         number += 1;
-        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     }
     let bodies = arrived(&loki, number).await;
     for number in 0..number {
@@ -141,9 +141,9 @@ async fn container_lines_arrive_once_across_kills_and_rotations() {
 
 #[tokio::test]
 async fn multiline_entries_keep_header_and_record_number() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("app.log");
+    let path = directory.path().join("app.log");
     let more = "include_file_record_number = true
         force_flush_period = \"200ms\"
         operators = [{ type = \"add\", field = \"attributes.n\", value = \"EXPR(string(attributes['log.file.record_number']))\" }]
@@ -157,12 +157,12 @@ async fn multiline_entries_keep_header_and_record_number() {
     let configuration = config(&address, &path, more, "env,n");
     let ports = free_port();
     append(&path, "# env=prod\nSTART 1\n  at a\nSTART 2\n");
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     // The last entry is flushed after a period without new lines.
     arrived(&loki, 2).await;
     gateway.kill().await;
     append(&path, "START 3\n  at b\n  at c");
-    let _gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let _gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let bodies = arrived(&loki, 3).await;
     for (body, number) in [
         ("START 1\n  at a", "1"),
@@ -179,13 +179,13 @@ async fn multiline_entries_keep_header_and_record_number() {
 
 #[tokio::test]
 async fn file_is_deleted_after_it_is_accepted() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("once.log");
+    let path = directory.path().join("once.log");
     append(&path, "one\ntwo");
     loki.set(ResponseMode::Down);
     let configuration = config(&address, &path, "delete_after_read = true", "x");
-    let _gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let _gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     for _ in 0..1200 {
         if !path.exists() {
             break;

@@ -13,7 +13,7 @@ use test_support::{
     loki::{Loki, ResponseMode},
 };
 
-fn append(path: &Path, text: &str) {
+fn append_text(path: &Path, text: &str) {
     let mut file = OpenOptions::new()
         .create(true)
         .append(true)
@@ -22,7 +22,7 @@ fn append(path: &Path, text: &str) {
     file.write_all(text.as_bytes()).unwrap();
 }
 
-fn config(address: &str, targets: &str, more: &str, forward_to: &str) -> String {
+fn render_config(address: &str, targets: &str, more: &str, forward_to: &str) -> String {
     format!(
         "loki.source.file \"in\" {{
             targets = {targets}
@@ -52,7 +52,7 @@ fn config(address: &str, targets: &str, more: &str, forward_to: &str) -> String 
 }
 
 /// Each received line, with its timestamps.
-fn lines(loki: &Loki) -> BTreeMap<String, BTreeSet<i64>> {
+fn received_lines(loki: &Loki) -> BTreeMap<String, BTreeSet<i64>> {
     let mut lines: BTreeMap<String, BTreeSet<i64>> = BTreeMap::new();
     for (tenant, labels) in loki.names() {
         for (time, line, _) in loki.stream(&tenant, &labels) {
@@ -67,7 +67,7 @@ fn lines(loki: &Loki) -> BTreeMap<String, BTreeSet<i64>> {
 async fn until_each_once(loki: &Loki, count: usize) {
     loki.until_lines(count).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    let lines = lines(loki);
+    let lines = received_lines(loki);
     assert_eq!(lines.len(), count);
     for number in 0..count {
         let times = lines.get(&format!("line {number}"));
@@ -86,20 +86,20 @@ async fn until_taken(gateway: &ReceiverGateway, lines: usize) {
 
 #[tokio::test]
 async fn renamed_file_is_read_once_across_kills() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("app.log");
+    let path = directory.path().join("app.log");
     let targets = format!(
         "[{{ __path__ = \"{}\", job = \"a\", __hidden__ = \"x\" }}]",
         path.display()
     );
-    let configuration = config(&address, &targets, "", "loki.write.out.receiver");
+    let configuration = render_config(&address, &targets, "", "loki.write.out.receiver");
     let ports = free_port();
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let mut number = 0;
     let mut write = |count: usize| {
         for _ in 0..count {
-            append(&path, &format!("line {number}\n"));
+            append_text(&path, &format!("line {number}\n"));
             number += 1;
         }
         number
@@ -114,11 +114,11 @@ async fn renamed_file_is_read_once_across_kills() {
         }
         gateway.kill().await;
         write(50);
-        fs::rename(&path, folder.path().join(format!("app.log.{round}"))).unwrap();
+        fs::rename(&path, directory.path().join(format!("app.log.{round}"))).unwrap();
         write(50);
-        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
         until_taken(&gateway, write(100)).await;
-        fs::rename(&path, folder.path().join(format!("app.log.b{round}"))).unwrap();
+        fs::rename(&path, directory.path().join(format!("app.log.b{round}"))).unwrap();
         until_taken(&gateway, write(100)).await;
         loki.set(ResponseMode::Well);
     }
@@ -134,18 +134,18 @@ async fn renamed_file_is_read_once_across_kills() {
 
 #[tokio::test]
 async fn truncated_or_recreated_file_is_read_from_start() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("logs/app.log");
-    fs::create_dir(folder.path().join("logs")).unwrap();
-    append(&path, "line 0\nline 1\nlonger and longer\n");
+    let path = directory.path().join("logs/app.log");
+    fs::create_dir(directory.path().join("logs")).unwrap();
+    append_text(&path, "line 0\nline 1\nlonger and longer\n");
     let targets = format!(
         "[{{ __path__ = \"{}/logs/*.log\" }}]",
-        folder.path().display()
+        directory.path().display()
     );
     let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
-    let configuration = config(&address, &targets, more, "loki.write.out.receiver");
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     loki.until_lines(3).await;
     fs::File::options()
         .write(true)
@@ -153,16 +153,16 @@ async fn truncated_or_recreated_file_is_read_from_start() {
         .open(&path)
         .unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
-    append(&path, "line 2\n");
+    append_text(&path, "line 2\n");
     loki.until_lines(4).await;
     fs::remove_file(&path).unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
-    append(&path, "line 3\nhalf");
-    append(&folder.path().join("logs/other.log"), "line 4\n");
+    append_text(&path, "line 3\nhalf");
+    append_text(&directory.path().join("logs/other.log"), "line 4\n");
     loki.until_lines(6).await;
-    append(&path, " a line\n");
+    append_text(&path, " a line\n");
     loki.until_lines(7).await;
-    let found: Vec<String> = lines(&loki).into_keys().collect();
+    let found: Vec<String> = received_lines(&loki).into_keys().collect();
     let expected = [
         "half a line",
         "line 0",
@@ -178,60 +178,66 @@ async fn truncated_or_recreated_file_is_read_from_start() {
 
 #[tokio::test]
 async fn kill_repeats_no_block_that_shares_a_record_with_a_pending_one() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("app.log");
+    let path = directory.path().join("app.log");
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
-    let configuration = config(&address, &targets, "", "loki.process.blocks.receiver");
+    let configuration = render_config(&address, &targets, "", "loki.process.blocks.receiver");
     let configuration = configuration.replace("\"1s\"", "\"1h\"");
 
-    append(&path, "START 0\n");
+    append_text(&path, "START 0\n");
     for number in 1..=4 {
-        append(&path, &format!("  more\nSTART {number}\n"));
-        let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+        append_text(&path, &format!("  more\nSTART {number}\n"));
+        let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
         let block = format!("START {}\n  more", number - 1);
-        loki.until(|loki| lines(loki).contains_key(&block)).await;
+        loki.until(|loki| received_lines(loki).contains_key(&block))
+            .await;
         gateway.kill().await;
     }
 
-    assert_eq!(lines(&loki).len(), 4, "{:?}", lines(&loki));
+    assert_eq!(
+        received_lines(&loki).len(),
+        4,
+        "{:?}",
+        received_lines(&loki)
+    );
 }
 
 #[tokio::test]
 async fn multiline_blocks_survive_partial_writes() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("app.log");
+    let path = directory.path().join("app.log");
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
-    let configuration = config(&address, &targets, "", "loki.process.blocks.receiver");
+    let configuration = render_config(&address, &targets, "", "loki.process.blocks.receiver");
     let configuration = configuration.replace("\"1s\"", "\"1h\"");
     let ports = free_port();
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     for number in 0..20 {
-        append(&path, &format!("START {number}\n  more\n"));
+        append_text(&path, &format!("START {number}\n  more\n"));
         tokio::time::sleep(Duration::from_millis(30)).await;
-        append(&path, "  and m");
-        append(&path, "ore\n");
+        append_text(&path, "  and m");
+        append_text(&path, "ore\n");
         if number % 5 == 0 {
             gateway.kill().await;
-            gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+            gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
         }
     }
-    append(&path, "START of a block that stays pending\n");
+    append_text(&path, "START of a block that stays pending\n");
     loki.until_lines(20).await;
-    let found: BTreeSet<String> = lines(&loki).into_keys().collect();
+    let found: BTreeSet<String> = received_lines(&loki).into_keys().collect();
     let block = |number| format!("START {number}\n  more\n  and more");
     assert_eq!(found, (0..20).map(block).collect());
-    let times = lines(&loki).into_values().map(|times| times.len());
+    let times = received_lines(&loki).into_values().map(|times| times.len());
     assert_eq!(times.max(), Some(1), "each block must arrive once");
     drop(gateway);
 }
 
 #[tokio::test]
 async fn archives_and_encodings_are_read() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("app.log.gz");
+    let path = directory.path().join("app.log.gz");
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"line 0\nline 1\n").unwrap();
     let mut bytes = gzip.finish().unwrap();
@@ -241,33 +247,37 @@ async fn archives_and_encodings_are_read() {
     fs::write(&path, bytes).unwrap();
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
     let more = "decompression {\n enabled = true\n format = \"gz\"\n}";
-    let configuration = config(&address, &targets, more, "loki.write.out.receiver");
+    let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
     let ports = free_port();
     // `tail_from_end` skips the content that existed when the component first ran.
-    let text = folder.path().join("latin.log");
+    let text = directory.path().join("latin.log");
     fs::write(&text, b"old\ngr\xfc\xdfe").unwrap();
     for _ in 0..2 {
-        let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+        let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
         until_each_once(&loki, 3).await;
         gateway.kill().await;
     }
     let targets = format!("[{{ __path__ = \"{}\" }}]", text.display());
     let more = "encoding = \"windows-1252\"\ntail_from_end = true";
-    let configuration = config(&address, &targets, more, "loki.write.out.receiver");
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let opened = "loki_source_file_files_active_total{component_id=\"loki.source.file.in\"} 1\n";
     assert!(gateway.says("/metrics", opened).await);
-    append(&text, "\n");
+    append_text(&text, "\n");
     loki.until_lines(4).await;
-    assert!(lines(&loki).contains_key("grüße"), "{:?}", lines(&loki));
+    assert!(
+        received_lines(&loki).contains_key("grüße"),
+        "{:?}",
+        received_lines(&loki)
+    );
     drop(gateway);
 }
 
 #[tokio::test]
 async fn positions_follow_files_not_names_or_labels() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let logs = folder.path().join("logs");
+    let logs = directory.path().join("logs");
     fs::create_dir(&logs).unwrap();
     let (path, older) = (logs.join("app.log"), |ending| {
         logs.join(format!("app.log.{ending}"))
@@ -275,26 +285,28 @@ async fn positions_follow_files_not_names_or_labels() {
     let configuration = |labels: &str| {
         let targets = format!("[{{ __path__ = \"{}/*\", {labels} }}]", logs.display());
         let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
-        config(&address, &targets, more, "loki.write.out.receiver")
+        render_config(&address, &targets, more, "loki.write.out.receiver")
     };
     let mut number = 0;
     let mut write = |path: &Path| {
         (0..50).for_each(|_| {
-            append(path, &format!("line {number}\n"));
+            append_text(path, &format!("line {number}\n"));
             number += 1;
         });
         number
     };
     let ports = free_port();
     let lines = write(&path);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration("job = \"a\""), ports).await;
+    let gateway =
+        ReceiverGateway::start(directory.path(), &configuration("job = \"a\""), ports).await;
     until_taken(&gateway, lines).await;
     gateway.kill().await;
     write(&path);
     fs::rename(&path, older("2")).unwrap();
     write(&older("1"));
     let lines = write(&path);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration("job = \"b\""), ports).await;
+    let gateway =
+        ReceiverGateway::start(directory.path(), &configuration("job = \"b\""), ports).await;
     until_taken(&gateway, lines).await;
     fs::rename(&path, older("0")).unwrap();
     let lines = write(&path);
@@ -304,17 +316,17 @@ async fn positions_follow_files_not_names_or_labels() {
 
 #[tokio::test]
 async fn last_lines_of_deleted_file_arrive() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("app.log");
+    let path = directory.path().join("app.log");
     let targets = format!(
         "[{{ __path__ = \"{}\" }}]",
-        folder.path().join("*.log").display()
+        directory.path().join("*.log").display()
     );
     let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
-    let configuration = config(&address, &targets, more, "loki.process.blocks.receiver");
-    append(&path, "START\n");
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let configuration = render_config(&address, &targets, more, "loki.process.blocks.receiver");
+    append_text(&path, "START\n");
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     assert!(
         gateway
             .says(
@@ -323,9 +335,9 @@ async fn last_lines_of_deleted_file_arrive() {
             )
             .await
     );
-    append(&path, "START fatal\n  at main\n  at the end");
+    append_text(&path, "START fatal\n  at main\n  at the end");
     fs::remove_file(&path).unwrap();
     loki.until_lines(2).await;
-    assert!(lines(&loki).contains_key("START fatal\n  at main\n  at the end"));
+    assert!(received_lines(&loki).contains_key("START fatal\n  at main\n  at the end"));
     drop(gateway);
 }

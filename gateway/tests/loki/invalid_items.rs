@@ -19,7 +19,7 @@ fn loki_source(name: &str) -> String {
 }
 
 /// Checks that `send` results in two lines at the backend and `invalid` lost items in the ledger.
-async fn check(source: &str, invalid: u64, send: impl AsyncFnOnce(&ReceiverGateway)) {
+async fn check_source(source: &str, invalid: u64, send: impl AsyncFnOnce(&ReceiverGateway)) {
     let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = format!("{source}\n{}", way(&address, "none"));
@@ -36,7 +36,7 @@ async fn check(source: &str, invalid: u64, send: impl AsyncFnOnce(&ReceiverGatew
 }
 
 async fn check_post(source: &str, path: &str, body: &'static str, status: u16, invalid: u64) {
-    check(source, invalid, async |gateway| {
+    check_source(source, invalid, async |gateway| {
         let response = gateway
             .post(path, &[("content-type", "application/json")], body)
             .await;
@@ -110,7 +110,7 @@ async fn faro() {
 #[tokio::test]
 async fn fluent_forward() {
     let source = format!("otelcol.receiver.fluentforward \"in\" {{\n{ENDPOINT}\n{OUTPUT}\n}}");
-    check(&source, 7, async |gateway| {
+    check_source(&source, 7, async |gateway| {
         // Not an array, not MessagePack, and truncated. Each ends its connection.
         for event in [b"\x80", b"\xc1", b"\x93"] {
             let mut stream = TcpStream::connect(&gateway.api).await.unwrap();

@@ -38,7 +38,7 @@ discovery.kubernetes "pods" {
 
 #[tokio::test]
 async fn first_log_record_already_has_pod_metadata() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let api = MockApiServer::start().await;
     let file = format!(
@@ -46,13 +46,13 @@ async fn first_log_record_already_has_pod_metadata() {
          clusters: [{{name: k, cluster: {{server: 'http://{}'}}}}]\nusers: []\n",
         api.address
     );
-    std::fs::write(folder.path().join("kubeconfig"), file).unwrap();
+    std::fs::write(directory.path().join("kubeconfig"), file).unwrap();
     let write = format!(
         "loki.write \"out\" {{\nendpoint {{\nurl = \"http://{address}/loki/api/v1/push\"\nbatch_wait = \
          \"20ms\"\n}}\n}}"
     );
     let configuration = format!("{CONFIGURATION}{write}");
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{
         "timeUnixNano": "1767312000000000000", "body": { "stringValue": "hello" },
     }] }] }] });
@@ -60,7 +60,7 @@ async fn first_log_record_already_has_pod_metadata() {
     let sent = gateway.post("/v1/logs", &headers, body.to_string());
     // The client is on loopback, and its pod appears shortly after its first record.
     let known = async {
-        while api.asked(true).iter().all(|(path, ..)| path != PODS) {
+        while api.requests(true).iter().all(|(path, ..)| path != PODS) {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         let pod = json!({
@@ -71,8 +71,8 @@ async fn first_log_record_already_has_pod_metadata() {
         });
         api.set(PODS, "web", Some(pod));
     };
-    let ((status, answer), ()) = tokio::join!(sent, known);
-    assert_eq!(status, 200, "{answer}");
+    let ((status, response), ()) = tokio::join!(sent, known);
+    assert_eq!(status, 200, "{response}");
     loki.until_lines(1).await;
     let (_, line, _) = loki.stream("", "{exporter=\"OTLP\"}").remove(0);
     let line: serde_json::Value = serde_json::from_str(&line).unwrap();
@@ -88,6 +88,6 @@ async fn first_log_record_already_has_pod_metadata() {
     while api.watches() != 1 {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    let lists = api.asked(false).len();
+    let lists = api.requests(false).len();
     assert!(lists <= 2, "too many list requests: {lists}");
 }

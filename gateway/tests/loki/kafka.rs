@@ -13,7 +13,7 @@ use test_support::{
     loki::{Loki, ResponseMode},
 };
 
-fn config(address: &str, brokers: &str) -> String {
+fn render_config(address: &str, brokers: &str) -> String {
     format!(
         "loki.relabel \"kafka\" {{
             forward_to = []
@@ -42,7 +42,7 @@ fn config(address: &str, brokers: &str) -> String {
 }
 
 /// The lines of a partition. A record that was read twice appears twice.
-fn lines(loki: &Loki, partition: usize) -> Vec<String> {
+fn received_lines(loki: &Loki, partition: usize) -> Vec<String> {
     let labels = format!(r#"{{from="events;{partition}", job="kafka"}}"#);
     let mut entries = loki.stream("", &labels);
     entries.sort();
@@ -52,7 +52,7 @@ fn lines(loki: &Loki, partition: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn each_record_is_read_once_across_kills() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let mock = MockCluster::new(1).unwrap();
     mock.create_topic("events", 2, 1).unwrap();
@@ -72,9 +72,9 @@ async fn each_record_is_read_once_across_kills() {
     write("events", 0, "one").await;
     write("events", 0, "two").await;
     write("events", 1, "three").await;
-    let config = config(&address, &brokers);
+    let config = render_config(&address, &brokers);
     let ports = free_port();
-    let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, ports).await;
     loki.until_lines(3).await;
 
     // Records in the WAL are not read again after a kill, even if their offset was not committed to
@@ -87,10 +87,10 @@ async fn each_record_is_read_once_across_kills() {
     gateway.kill().await;
     write("events", 0, "five").await;
     loki.set(ResponseMode::Well);
-    let gateway = ReceiverGateway::start(folder.path(), &config, ports).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, ports).await;
     loki.until_lines(5).await;
-    assert_eq!(lines(&loki, 0), ["one", "two", "four", "five"]);
-    assert_eq!(lines(&loki, 1), ["three"]);
+    assert_eq!(received_lines(&loki, 0), ["one", "two", "four", "five"]);
+    assert_eq!(received_lines(&loki, 1), ["three"]);
     assert_eq!(loki.lines(), 5);
     drop(gateway);
 }
@@ -125,7 +125,7 @@ async fn record_header_names_the_tenant_under_the_tenancy_policy() {
             allowed_tenants = ["a", "rest"]
             default_tenant = "rest"
         }"#;
-    let config = config(&address, &brokers) + policy;
+    let config = render_config(&address, &brokers) + policy;
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     loki.until_lines(2).await;
     for (tenant, line) in [("a", "a"), ("rest", "b")] {
@@ -165,7 +165,7 @@ async fn limited_tenant_delays_only_its_own_partition() {
         producer.send(record, Duration::ZERO).await.unwrap();
     };
     let policy = "\ntenancy {\nlimits { queue_bytes = \"1B\" }\n}";
-    let config = config(&address, &brokers) + policy;
+    let config = render_config(&address, &brokers) + policy;
     loki.set(ResponseMode::Down);
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let has_counted = async |tenant: &str, outcome: &str| {

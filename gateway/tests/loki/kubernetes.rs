@@ -15,7 +15,7 @@ const POD: &str = "/api/v1/namespaces/shop/pods/web";
 const EVENTS: &str = "/api/v1/namespaces/shop/events";
 
 /// A time in tenths of a second. The API server resumes logs only at whole seconds.
-fn at(tenths: i64) -> Timestamp {
+fn time_at(tenths: i64) -> Timestamp {
     Timestamp::from_millisecond(1_767_312_000_000 + 100 * tenths).unwrap()
 }
 
@@ -26,7 +26,7 @@ fn configuration(source: &str, loki: &str) -> String {
     )
 }
 
-fn pods(api: &MockApiServer) -> String {
+fn pod_source(api: &MockApiServer) -> String {
     format!(
         r#"loki.source.kubernetes "in" {{
             client {{
@@ -57,7 +57,7 @@ async fn until_taken(gateway: &ReceiverGateway, component: &str, count: usize) {
 }
 
 /// The distinct lines of a stream. Requests in flight during a kill are delivered twice.
-fn lines(loki: &Loki, labels: &str) -> BTreeSet<(i64, String)> {
+fn received_lines(loki: &Loki, labels: &str) -> BTreeSet<(i64, String)> {
     let lines = loki.stream("", labels).into_iter();
     lines.map(|(time, line, _)| (time, line)).collect()
 }
@@ -65,13 +65,13 @@ fn lines(loki: &Loki, labels: &str) -> BTreeSet<(i64, String)> {
 #[tokio::test]
 async fn pod_lines_are_read_once_across_failures() {
     const IN: &str = "loki.source.kubernetes.in";
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let mut api = MockApiServer::start().await;
     let mut expected = BTreeSet::new();
     let mut write = |api: &MockApiServer, tenths: i64, line: &str| {
-        api.write(POD, at(tenths), line);
-        let time = at(tenths).as_nanosecond();
+        api.write(POD, time_at(tenths), line);
+        let time = time_at(tenths).as_nanosecond();
         expected.insert((i64::try_from(time).unwrap(), line.to_owned()));
     };
     api.begin(POD);
@@ -80,8 +80,8 @@ async fn pod_lines_are_read_once_across_failures() {
         write(&api, tenths, line);
     }
     let ports = free_port();
-    let configuration = configuration(&pods(&api), &address);
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let configuration = configuration(&pod_source(&api), &address);
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
     // New lines are followed.
     write(&api, 5, "same time");
@@ -98,7 +98,7 @@ async fn pod_lines_are_read_once_across_failures() {
     write(&api, 6, "last words");
     api.begin(POD);
     write(&api, 7, "first words");
-    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 9).await;
 
     // The log is rotated while the connection is down, so all remaining lines are new.
@@ -109,26 +109,26 @@ async fn pod_lines_are_read_once_across_failures() {
     until_taken(&gateway, IN, 10).await;
 
     // The server throttles, fails and returns unexpected errors.
-    let answers: [Instead; 4] = [
-        |_| Some(status(429)),
-        |_| Some(status(500)),
-        |query| query.contains("follow").then(|| status(400)),
-        |query| query.contains("follow").then(|| status(410)),
+    let overrides: [Instead; 4] = [
+        |_| Some(error_response(429)),
+        |_| Some(error_response(500)),
+        |query| query.contains("follow").then(|| error_response(400)),
+        |query| query.contains("follow").then(|| error_response(410)),
     ];
-    for (number, answer) in answers.into_iter().enumerate() {
-        let asked = api.asked(false).len();
-        api.instead(Some(answer));
+    for (number, respond) in overrides.into_iter().enumerate() {
+        let before = api.requests(false).len();
+        api.instead(Some(respond));
         api.stop().await;
         write(&api, 10, &format!("while it fails {number}"));
         api.restart().await;
         for _ in 0..600 {
-            if api.asked(false).len() > asked + 1 {
+            if api.requests(false).len() > before + 1 {
                 break;
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
         assert!(
-            api.asked(false).len() > asked,
+            api.requests(false).len() > before,
             "the request was not retried"
         );
         api.instead(None);
@@ -136,7 +136,7 @@ async fn pod_lines_are_read_once_across_failures() {
     }
     loki.until_lines(expected.len()).await;
     let labels = "{app=\"shop\", instance=\"shop/web:main\", job=\"loki.source.kubernetes.in\"}";
-    assert_eq!(lines(&loki, labels), expected);
+    assert_eq!(received_lines(&loki, labels), expected);
 
     // Deleting the pod ends its reader.
     api.set("/api/v1/namespaces/shop/pods", "web", None);
@@ -146,29 +146,30 @@ async fn pod_lines_are_read_once_across_failures() {
     assert!(gateway.page(&page).await.contains("shop/web:main"));
 }
 
-fn status(code: u16) -> Response<Body> {
-    let answer = Response::builder().status(code);
-    answer.body(Body::from("not now")).unwrap()
+fn error_response(code: u16) -> Response<Body> {
+    let response = Response::builder().status(code);
+    response.body(Body::from("not now")).unwrap()
 }
 
-fn event(object: &str, second: i64, message: &str) -> Value {
+fn build_event(object: &str, second: i64, message: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Event",
         "metadata": { "name": format!("{object}.{second}"), "namespace": "shop" },
         "involvedObject": { "name": object, "namespace": "shop" },
-        "lastTimestamp": at(10 * second).to_string(), "message": message,
+        "lastTimestamp": time_at(10 * second).to_string(), "message": message,
     })
 }
 
 #[tokio::test]
 async fn events_are_read_once_across_kills_and_expired_versions() {
     const IN: &str = "loki.source.kubernetes_events.in";
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let api = MockApiServer::start().await;
-    let say = |name: &str, second| api.set(EVENTS, name, Some(event(name, second, name)));
-    say("a", 5);
-    say("b", 3);
+    let emit_event =
+        |name: &str, second| api.set(EVENTS, name, Some(build_event(name, second, name)));
+    emit_event("a", 5);
+    emit_event("b", 3);
     let source = format!(
         r#"loki.source.kubernetes_events "in" {{
             client {{
@@ -181,40 +182,40 @@ async fn events_are_read_once_across_kills_and_expired_versions() {
     );
     let configuration = configuration(&source, &address);
     let ports = free_port();
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 2).await;
     // An event that is older than the last one, and one that recurs.
-    say("c", 1);
-    say("a", 6);
+    emit_event("c", 1);
+    emit_event("a", 6);
     until_taken(&gateway, IN, 4).await;
 
     // After a restart, the watch resumes from the stored resource version.
     gateway.kill().await;
-    say("d", 2);
-    let lists = api.asked(false).len();
-    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    emit_event("d", 2);
+    let lists = api.requests(false).len();
+    gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 5).await;
     assert_eq!(
-        api.asked(false).len(),
+        api.requests(false).len(),
         lists,
         "the events were listed again"
     );
 
     // If that version has expired, the events are listed again without duplicates.
     gateway.kill().await;
-    say("e", 2);
+    emit_event("e", 2);
     api.forget();
-    gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, IN, 6).await;
     // The version can also expire during a watch.
-    say("f", 7);
+    emit_event("f", 7);
     api.send_event(EVENTS, |_| gone());
-    say("g", 8);
+    emit_event("g", 8);
     until_taken(&gateway, IN, 8).await;
     loki.until_lines(8).await;
     let labels = "{instance=\"loki.source.kubernetes_events.in\", job=\"loki.source.kubernetes_events\", \
                   namespace=\"shop\"}";
-    let found = lines(&loki, labels);
+    let found = received_lines(&loki, labels);
     let found: Vec<&str> = found.iter().map(|(_, line)| &**line).collect();
     assert_eq!(found.len(), 8, "{found:?}");
     assert!(found[0].starts_with("name=c eventRV="), "{found:?}");
@@ -235,24 +236,24 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
             "tailing container logs",
         ),
     ];
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (_loki, address) = Loki::start().await;
     let api = MockApiServer::start().await;
-    api.set(EVENTS, "a", Some(event("a", 1, "a")));
+    api.set(EVENTS, "a", Some(build_event("a", 1, "a")));
     let theirs = EVENTS.replace("shop", "theirs");
-    api.set(&theirs, "b", Some(event("b", 1, "b")));
+    api.set(&theirs, "b", Some(build_event("b", 1, "b")));
     for pod in [POD, "/api/v1/namespaces/theirs/pods/web"] {
         api.begin(pod);
-        api.write(pod, at(1), "a line");
+        api.write(pod, time_at(1), "a line");
     }
-    api.instead(Some(|asked| {
+    api.instead(Some(|url| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
             "reason": "Forbidden", "message": "forbidden here" });
-        let answer = Response::builder().status(403);
-        let answer = answer.body(Body::from(status.to_string())).unwrap();
-        asked.contains("/namespaces/theirs/").then_some(answer)
+        let response = Response::builder().status(403);
+        let response = response.body(Body::from(status.to_string())).unwrap();
+        url.contains("/namespaces/theirs/").then_some(response)
     }));
-    let pods = pods(&api);
+    let pods = pod_source(&api);
     let target = &pods[pods.find("[{").unwrap() + 1..=pods.find("}]").unwrap()];
     let both = format!("{target}, {}", target.replace("\"shop\",", "\"theirs\","));
     let source = format!(
@@ -268,11 +269,11 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
-    for (id, what, _) in SOURCES {
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
+    for (id, kind, _) in SOURCES {
         until_taken(&gateway, id, 1).await;
         let page = format!("/api/v0/web/components/{id}");
-        let problem = format!("failed to read {what} in namespace theirs: forbidden here");
+        let problem = format!("failed to read {kind} in namespace theirs: forbidden here");
         assert!(
             gateway.says(&page, &problem).await,
             "{}",
@@ -281,23 +282,23 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     }
     // Its data arrives once access is granted.
     api.instead(None);
-    for (id, _, fine) in SOURCES {
+    for (id, _, healthy_message) in SOURCES {
         until_taken(&gateway, id, 2).await;
         let page = format!("/api/v0/web/components/{id}");
-        assert!(gateway.says(&page, fine).await, "{id}");
+        assert!(gateway.says(&page, healthy_message).await, "{id}");
     }
 }
 
 #[tokio::test]
 async fn podlogs_resources_select_pods() {
     const IN: &str = "loki.source.podlogs.in";
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let api = MockApiServer::start().await;
     for name in ["web", "db"] {
         let path = format!("/api/v1/namespaces/shop/pods/{name}");
         api.begin(&path);
-        api.write(&path, at(1), name);
+        api.write(&path, time_at(1), name);
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {
@@ -331,18 +332,18 @@ async fn podlogs_resources_select_pods() {
         api.address
     );
     let configuration = configuration(&source, &address);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     until_taken(&gateway, IN, 1).await;
     // The resource now selects another pod.
     api.set(resources, "some", Some(resource("db")));
     until_taken(&gateway, IN, 2).await;
     // The deselected pod keeps writing, but is no longer read.
-    api.write("/api/v1/namespaces/shop/pods/web", at(2), "unheard");
-    api.write("/api/v1/namespaces/shop/pods/db", at(2), "heard");
+    api.write("/api/v1/namespaces/shop/pods/web", time_at(2), "unheard");
+    api.write("/api/v1/namespaces/shop/pods/db", time_at(2), "heard");
     until_taken(&gateway, IN, 3).await;
     loki.until_lines(3).await;
     let labels =
         |app| format!("{{app=\"{app}\", instance=\"shop/{app}:main\", job=\"shop/some\"}}");
-    assert_eq!(lines(&loki, &labels("web")).len(), 1);
-    assert_eq!(lines(&loki, &labels("db")).len(), 2);
+    assert_eq!(received_lines(&loki, &labels("web")).len(), 1);
+    assert_eq!(received_lines(&loki, &labels("db")).len(), 2);
 }

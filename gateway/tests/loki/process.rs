@@ -8,7 +8,7 @@ use test_support::{
     loki::{Loki, ResponseMode},
 };
 
-fn config(address: &str, source: &str, stages: &str) -> String {
+fn render_config(address: &str, source: &str, stages: &str) -> String {
     format!(
         "{source}
         loki.process \"blocks\" {{
@@ -26,7 +26,7 @@ fn config(address: &str, source: &str, stages: &str) -> String {
     )
 }
 
-fn file(path: &Path) -> String {
+fn file_source(path: &Path) -> String {
     format!(
         "loki.source.file \"in\" {{
             targets = [{{ __path__ = \"{}\" }}]
@@ -40,7 +40,7 @@ fn file(path: &Path) -> String {
     )
 }
 
-fn append(path: &Path, text: &str) {
+fn append_text(path: &Path, text: &str) {
     let file = OpenOptions::new().create(true).append(true).open(path);
     file.unwrap().write_all(text.as_bytes()).unwrap();
 }
@@ -48,12 +48,12 @@ fn append(path: &Path, text: &str) {
 /// Sends a push request and returns the status.
 async fn push(gateway: &ReceiverGateway, body: String) -> u16 {
     let headers = [("content-type", "application/json")];
-    let answer = gateway.post("/loki/api/v1/push", &headers, body);
-    answer.await.0.as_u16()
+    let response = gateway.post("/loki/api/v1/push", &headers, body);
+    response.await.0.as_u16()
 }
 
 /// The distinct lines that have arrived.
-fn lines(loki: &Loki) -> BTreeSet<String> {
+fn received_lines(loki: &Loki) -> BTreeSet<String> {
     let names = loki.names().into_iter();
     let lines = names.flat_map(|(tenant, labels)| loki.stream(&tenant, &labels));
     lines.map(|(_, line, _)| line).collect()
@@ -61,19 +61,19 @@ fn lines(loki: &Loki) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn pending_block_does_not_delay_other_streams() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("0.log");
+    let path = directory.path().join("0.log");
     let stages = "stage.cri { }
         stage.multiline {
             firstline = \"^START\"
             max_wait_time = \"1h\"
         }";
-    append(&path, "2026-01-07T10:00:00Z stdout F START quiet\n");
-    let configuration = config(&address, &file(&path), stages);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    append_text(&path, "2026-01-07T10:00:00Z stdout F START quiet\n");
+    let configuration = render_config(&address, &file_source(&path), stages);
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     for number in 0..20 {
-        append(
+        append_text(
             &path,
             &format!("2026-01-07T10:00:01Z stderr F START {number}\n"),
         );
@@ -81,31 +81,31 @@ async fn pending_block_does_not_delay_other_streams() {
     }
     // All stderr blocks but the last are complete, while the stdout block is still pending.
     loki.until_lines(19).await;
-    assert!(!lines(&loki).contains("START quiet"));
+    assert!(!received_lines(&loki).contains("START quiet"));
     drop(gateway);
 }
 
 #[tokio::test]
 async fn shutdown_flushes_pending_blocks() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let path = folder.path().join("0.log");
+    let path = directory.path().join("0.log");
     let stages = "stage.multiline {
         firstline = \"^START\"
         max_wait_time = \"1h\"
     }";
-    append(&path, "START one\nSTART two\n  at a\n");
-    let configuration = config(&address, &file(&path), stages);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    append_text(&path, "START one\nSTART two\n  at a\n");
+    let configuration = render_config(&address, &file_source(&path), stages);
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     loki.until_lines(1).await;
     gateway.end().await;
     let expected = ["START one", "START two\n  at a"].map(str::to_owned);
-    assert_eq!(lines(&loki), expected.into());
+    assert_eq!(received_lines(&loki), expected.into());
 }
 
 #[tokio::test]
 async fn block_spans_pushes_reloads_and_kills() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let source = "loki.source.api \"in\" {
         http {
@@ -118,9 +118,9 @@ async fn block_spans_pushes_reloads_and_kills() {
         firstline = \"^START\"
         max_wait_time = \"6s\"
     }";
-    let configuration = config(&address, source, stages);
+    let configuration = render_config(&address, source, stages);
     let ports = free_port();
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let mut time = 1_767_780_000_000_000_000_u64;
     let mut body = |stream: &str, line: &str| {
         time += 1;
@@ -145,7 +145,7 @@ async fn block_spans_pushes_reloads_and_kills() {
             }
             if line.ends_with('a') {
                 gateway.kill().await;
-                gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+                gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
             }
         }
     }
@@ -155,17 +155,17 @@ async fn block_spans_pushes_reloads_and_kills() {
     // A kill can leave lines of a delivered block unacknowledged, so they can arrive again
     // individually.
     let has_all = async || {
-        while !lines(&loki).is_superset(&blocks) {
+        while !received_lines(&loki).is_superset(&blocks) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     let arrived = tokio::time::timeout(Duration::from_secs(60), has_all()).await;
-    assert!(arrived.is_ok(), "{:?}", lines(&loki));
+    assert!(arrived.is_ok(), "{:?}", received_lines(&loki));
 }
 
 #[tokio::test]
 async fn dropped_lines_are_counted_once() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let source = "loki.relabel \"rules\" {
             forward_to = [loki.process.blocks.receiver]
@@ -186,8 +186,8 @@ async fn dropped_lines_are_counted_once() {
         expression = \"debug\"
         drop_counter_reason = \"too/loud\"
     }";
-    let configuration = config(&address, source, stages);
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let configuration = render_config(&address, source, stages);
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     for (app, line) in [("noise", "a"), ("shop", "debug"), ("shop", "kept")] {
         let body = format!(
             r#"{{"streams": [{{"stream": {{"app": "{app}"}}, "values": [["1", "{line}"]]}}]}}"#
@@ -213,7 +213,7 @@ async fn dropped_lines_are_counted_once() {
 
 #[tokio::test]
 async fn open_block_too_large_to_requeue_does_not_stall() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let api = format!("127.0.0.1:{}", free_port());
     let (host, port) = api.split_once(':').unwrap();
@@ -230,8 +230,11 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
         firstline = \"^START\"
         max_wait_time = \"1s\"
     }";
-    let (configuration, flags) = (config(&address, &source, stages), ["--storage.budget=4MiB"]);
-    let gateway = test_support::Gateway::start(folder.path(), &configuration, &flags);
+    let (configuration, flags) = (
+        render_config(&address, &source, stages),
+        ["--storage.budget=4MiB"],
+    );
+    let gateway = test_support::Gateway::start(directory.path(), &configuration, &flags);
     let _gateway = gateway.await.unwrap();
     // The first line is complete, so the second is written to the queue again. Both copies together
     // exceed half of the budget.
@@ -243,16 +246,16 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
     let body = serde_json::json!({ "streams": [{ "stream": { "app": "a" }, "values": values }] });
     let json = [("content-type", "application/json")];
     let push = async || {
-        let answer = test_support::http_request(
+        let response = test_support::http_request(
             &api,
             Method::POST,
             "/loki/api/v1/push",
             &json,
             body.to_string(),
         );
-        answer.await.is_ok_and(|(status, _)| status == 204)
+        response.await.is_ok_and(|(status, _)| status == 204)
     };
     test_support::eventually(push).await;
     loki.until_lines(2).await;
-    assert!(lines(&loki) == wanted.into());
+    assert!(received_lines(&loki) == wanted.into());
 }

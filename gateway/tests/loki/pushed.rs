@@ -19,18 +19,18 @@ const OUTPUT: &str = "output {
 async fn send_request(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
-    let mut answer = vec![0; 4096];
-    let length = stream.read(&mut answer).await.unwrap();
-    answer.truncate(length);
-    answer
+    let mut response = vec![0; 4096];
+    let length = stream.read(&mut response).await.unwrap();
+    response.truncate(length);
+    response
 }
 
 #[tokio::test]
 async fn tcp_lines_and_syslog_messages_become_records() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
-    let places = ports::free(2).unwrap();
-    let [messages, datagrams] = [places[0], places[1]];
+    let addresses = ports::free(2).unwrap();
+    let [messages, datagrams] = [addresses[0], addresses[1]];
     let config = format!(
         "otelcol.receiver.tcplog \"in\" {{
             listen_address = \"127.0.0.1:PORT\"
@@ -50,7 +50,7 @@ async fn tcp_lines_and_syslog_messages_become_records() {
         {}",
         way(&address, "net.peer.ip, hostname, appname")
     );
-    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let mut lines = TcpStream::connect(&gateway.api).await.unwrap();
     lines.write_all(b"one line\nand half").await.unwrap();
     lines.write_all(b" another\n").await.unwrap();
@@ -77,7 +77,7 @@ async fn tcp_lines_and_syslog_messages_become_records() {
 
 #[tokio::test]
 async fn fluent_forward_chunks_are_acknowledged() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = format!(
         "otelcol.receiver.fluentforward \"in\" {{
@@ -87,7 +87,7 @@ async fn fluent_forward_chunks_are_acknowledged() {
         {}",
         way(&address, "fluent.tag")
     );
-    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     // ["t", [[1700000000, {"log": "line"}]], {"chunk": "c"}]
     let mut event = b"\x93\xa1t\x91\x92\xce".to_vec();
     event.extend(1_700_000_000_u32.to_be_bytes());
@@ -110,7 +110,7 @@ async fn fluent_forward_chunks_are_acknowledged() {
 
 #[tokio::test]
 async fn splunk_hec_responses_match_splunk() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = format!(
         "otelcol.receiver.splunkhec \"in\" {{
@@ -120,12 +120,13 @@ async fn splunk_hec_responses_match_splunk() {
         {}",
         way(&address, "field")
     );
-    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let post = async |path: &str, body: &'static str| {
         let path = format!("/services/collector{path}");
-        let (status, said) = gateway.post(&path, &[], body).await;
-        let said: BTreeMap<String, serde_json::Value> = serde_json::from_str(&said).unwrap();
-        format!("{} {}", status.as_u16(), serde_json::json!(said))
+        let (status, response) = gateway.post(&path, &[], body).await;
+        let response: BTreeMap<String, serde_json::Value> =
+            serde_json::from_str(&response).unwrap();
+        format!("{} {}", status.as_u16(), serde_json::json!(response))
     };
     let event =
         r#"{"time": 1700000000.5, "event": "one", "fields": {"field": "x"}}{"event": "two"}"#;

@@ -15,10 +15,10 @@ const UID: &str = "00000000-0000-0000-0000-000000000001";
 type Groups = Arc<Mutex<BTreeMap<String, Value>>>;
 
 /// A mock ruler that stores rule groups.
-async fn ruler(groups: Groups) -> (String, JoinSet<()>) {
+async fn start_ruler(groups: Groups) -> (String, JoinSet<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let answer = move |request: Request| {
+    let handler = move |request: Request| {
         let groups = groups.clone();
         async move {
             let (head, body) = request.into_parts();
@@ -49,13 +49,13 @@ async fn ruler(groups: Groups) -> (String, JoinSet<()>) {
     };
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
-        let router = Router::new().fallback(answer);
+        let router = Router::new().fallback(handler);
         axum::serve(listener, router).await.unwrap();
     });
     (url, tasks)
 }
 
-fn resource(groups: &Value) -> Value {
+fn build_rule_resource(groups: &Value) -> Value {
     json!({
         "apiVersion": "monitoring.coreos.com/v1", "kind": "PrometheusRule",
         "metadata": { "name": "web", "namespace": "shop", "uid": UID },
@@ -63,7 +63,7 @@ fn resource(groups: &Value) -> Value {
     })
 }
 
-async fn until(groups: &Groups, expected: &[&str]) {
+async fn wait_for_groups(groups: &Groups, expected: &[&str]) {
     let names = || groups.lock().keys().cloned().collect::<Vec<_>>();
     assert!(
         wait_until(async || names() == expected).await,
@@ -74,14 +74,14 @@ async fn until(groups: &Groups, expected: &[&str]) {
 
 #[tokio::test]
 async fn rules_are_synced_and_unmanaged_groups_are_kept() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let api = MockApiServer::start().await;
     let kubeconfig = format!(
         "current-context: c\ncontexts: [{{name: c, context: {{cluster: k}}}}]\n\
          clusters: [{{name: k, cluster: {{server: 'http://{}'}}}}]\n",
         api.address
     );
-    std::fs::write(folder.path().join("kubeconfig"), kubeconfig).unwrap();
+    std::fs::write(directory.path().join("kubeconfig"), kubeconfig).unwrap();
     let namespace =
         json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "shop" } });
     api.set("/api/v1/namespaces", "shop", Some(namespace));
@@ -92,31 +92,39 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
     api.set(
         RESOURCES,
         "web",
-        Some(resource(&json!([group("a"), group("b")]))),
+        Some(build_rule_resource(&json!([group("a"), group("b")]))),
     );
     let groups = Groups::default();
     groups.lock().insert("/by-hand/x".to_owned(), group("x"));
-    let (url, _tasks) = ruler(groups.clone()).await;
+    let (url, _tasks) = start_ruler(groups.clone()).await;
     let configuration = format!(
         "mimir.rules.kubernetes \"all\" {{\n address = \"{url}\"\n tenant_id = \"team\"\n\
          extra_query_matchers {{\n matcher {{\n name = \"c\"\n match_type = \"=\"\n value = \"k\"\n}}\n}}\n}}"
     );
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     let path = |name: &str| format!("/alloy%2Fshop%2Fweb%2F{UID}/{name}");
     let (a, b) = (path("a"), path("b"));
-    until(&groups, &[&a, &b, "/by-hand/x"]).await;
+    wait_for_groups(&groups, &[&a, &b, "/by-hand/x"]).await;
     let rule = groups.lock()[&a]["rules"][0].clone();
     let expected = json!({ "alert": "Down", "expr": "up{c=\"k\"} == 0", "for": "1m" });
     assert_eq!(rule, expected);
 
     // An invalid resource keeps its previous rules, and is reported.
-    api.set(RESOURCES, "web", Some(resource(&json!([{ "rules": [] }]))));
+    api.set(
+        RESOURCES,
+        "web",
+        Some(build_rule_resource(&json!([{ "rules": [] }]))),
+    );
     let page = "/api/v0/web/components/mimir.rules.kubernetes.all";
     assert!(gateway.says(page, "groups[0] has no name").await);
     assert_eq!(groups.lock().len(), 3);
-    api.set(RESOURCES, "web", Some(resource(&json!([group("b")]))));
-    until(&groups, &[&b, "/by-hand/x"]).await;
+    api.set(
+        RESOURCES,
+        "web",
+        Some(build_rule_resource(&json!([group("b")]))),
+    );
+    wait_for_groups(&groups, &[&b, "/by-hand/x"]).await;
     api.set(RESOURCES, "web", None);
-    until(&groups, &["/by-hand/x"]).await;
+    wait_for_groups(&groups, &["/by-hand/x"]).await;
     gateway.kill().await;
 }

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 /// A configuration with these listeners, of which the first is at `PORT`.
-fn config(address: &str, listeners: &str) -> String {
+fn render_config(address: &str, listeners: &str) -> String {
     format!(
         "loki.relabel \"syslog\" {{
             forward_to = []
@@ -41,7 +41,7 @@ fn config(address: &str, listeners: &str) -> String {
 }
 
 /// The lines of a stream, without their times.
-fn lines(loki: &Loki, labels: &str) -> Vec<String> {
+fn received_lines(loki: &Loki, labels: &str) -> Vec<String> {
     let lines = loki.stream("", labels).into_iter();
     lines.map(|(_, line, _)| line).collect()
 }
@@ -57,7 +57,7 @@ async fn until_taken(gateway: &ReceiverGateway, count: usize) {
 
 #[tokio::test]
 async fn messages_become_lines_with_relabelled_labels() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let udp = free_address();
     let listeners = format!(
@@ -74,8 +74,12 @@ async fn messages_become_lines_with_relabelled_labels() {
             labels = {{ way = \"udp\" }}
         }}"
     );
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&address, &listeners), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &render_config(&address, &listeners),
+        free_port(),
+    )
+    .await;
     let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
     let one = "<165>1 2026-01-02T03:04:05.5Z h app - - [x@1 k=\"v\"] counted\nlines";
     let counted = format!("{} {one}", one.len());
@@ -100,14 +104,14 @@ async fn messages_become_lines_with_relabelled_labels() {
     );
     assert_eq!(entries, [expected]);
     let bare = r#"{app_name="app", hostname="h", severity="notice", way="tcp"}"#;
-    assert_eq!(lines(&loki, bare), ["half"]);
+    assert_eq!(received_lines(&loki, bare), ["half"]);
     let of_udp = r#"{app_name="app", hostname="h", severity="notice", way="udp"}"#;
-    assert_eq!(lines(&loki, of_udp), ["datagram"]);
+    assert_eq!(received_lines(&loki, of_udp), ["datagram"]);
 }
 
 #[tokio::test]
 async fn malformed_messages_still_become_lines() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let udp = free_address();
     let listeners = format!(
@@ -122,8 +126,12 @@ async fn malformed_messages_still_become_lines() {
             labels = {{ way = \"udp\" }}
         }}"
     );
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&address, &listeners), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &render_config(&address, &listeners),
+        free_port(),
+    )
+    .await;
     let send = async |bytes: &[u8]| {
         let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
         tcp.write_all(bytes).await.unwrap();
@@ -149,7 +157,7 @@ async fn malformed_messages_still_become_lines() {
         .unwrap();
 
     loki.until_lines(10).await;
-    let mut found = lines(&loki, r#"{severity="notice", way="tcp"}"#);
+    let mut found = received_lines(&loki, r#"{severity="notice", way="tcp"}"#);
     found.sort();
     let cut = "x".repeat(82);
     let expected = [
@@ -162,9 +170,9 @@ async fn malformed_messages_still_become_lines() {
         "\u{fffd}binary",
     ];
     assert_eq!(found, expected);
-    let bare = lines(&loki, r#"{way="tcp"}"#);
+    let bare = received_lines(&loki, r#"{way="tcp"}"#);
     assert_eq!(bare, ["GET / HTTP/1.1", "<999>1 - - - - - - x"]);
-    let of_udp = lines(&loki, r#"{way="udp"}"#);
+    let of_udp = received_lines(&loki, r#"{way="udp"}"#);
     assert_eq!(of_udp, ["no priority\nand two lines"]);
     let row = "loki_source_syslog_parsing_errors_total{component_id=\"loki.source.syslog.in\"} 5\n";
     assert!(gateway.says("/metrics", row).await, "{row}");
@@ -173,15 +181,15 @@ async fn malformed_messages_still_become_lines() {
 #[tokio::test]
 async fn tcp_messages_are_durable_and_survive_a_kill() {
     const COUNT: usize = 20_000;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(ResponseMode::Down);
     let listeners = "listener {
         address = \"127.0.0.1:PORT\"
         labels = { way = \"tcp\" }
     }";
-    let (configuration, ports) = (config(&address, listeners), free_port());
-    let gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let (configuration, ports) = (render_config(&address, listeners), free_port());
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
     let messages = (0..COUNT).map(|number| format!("<13>1 - - - - - - line {number}\n"));
     let messages: String = messages.collect();
@@ -189,9 +197,9 @@ async fn tcp_messages_are_durable_and_survive_a_kill() {
     until_taken(&gateway, COUNT).await;
     gateway.kill().await;
     loki.set(ResponseMode::Well);
-    let _gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let _gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     loki.until_lines(COUNT).await;
-    let lines = lines(&loki, r#"{severity="notice", way="tcp"}"#);
+    let lines = received_lines(&loki, r#"{severity="notice", way="tcp"}"#);
     let expected = (0..COUNT).map(|number| format!("line {number}"));
     assert!(
         lines.into_iter().eq(expected),

@@ -58,11 +58,11 @@ fn config(write: &str) -> String {
 
 #[tokio::test]
 async fn pushed_lines_reach_every_endpoint() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (one, first) = Loki::start().await;
     let (two, second) = Loki::start().await;
-    let ends = write(&first, "") + &write(&second, "name = \"two\"\ntenant_id = \"fallback\"");
-    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
+    let endpoints = write(&first, "") + &write(&second, "name = \"two\"\ntenant_id = \"fallback\"");
+    let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
 
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(numbered(r#"{"job":"json"}"#, 0..3).as_bytes())
@@ -72,10 +72,10 @@ async fn pushed_lines_reach_every_endpoint() {
         ("content-encoding", "gzip"),
         ("x-scope-orgid", "team"),
     ];
-    let answer = gateway
+    let response = gateway
         .post("/loki/api/v1/push", &headers, gzip.finish().unwrap())
         .await;
-    assert_eq!(answer, (StatusCode::NO_CONTENT, String::new()));
+    assert_eq!(response, (StatusCode::NO_CONTENT, String::new()));
 
     let mut writer = Writer::default();
     writer.entry(7, "seven \"x\"", [("trace", "abc")].into_iter());
@@ -83,13 +83,13 @@ async fn pushed_lines_reach_every_endpoint() {
     let body = snap::raw::Encoder::new()
         .compress_vec(&writer.finish().0)
         .unwrap();
-    let answer = gateway.post("/api/prom/push", &[], body).await;
-    assert_eq!(answer.0, StatusCode::NO_CONTENT);
+    let response = gateway.post("/api/prom/push", &[], body).await;
+    assert_eq!(response.0, StatusCode::NO_CONTENT);
 
-    let answer = gateway
+    let response = gateway
         .post("/loki/api/v1/raw", &[], "raw one\r\n\nraw two")
         .await;
-    assert_eq!(answer.0, StatusCode::NO_CONTENT);
+    assert_eq!(response.0, StatusCode::NO_CONTENT);
 
     for (loki, fallback) in [(&one, ""), (&two, "fallback")] {
         loki.until_lines(6).await;
@@ -115,20 +115,20 @@ async fn pushed_lines_reach_every_endpoint() {
 /// label name for which Loki would reject a merged request.
 #[tokio::test]
 async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let gateway =
-        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
+        ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
     let push = "/loki/api/v1/push";
     let mut deflate = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::fast());
     deflate
         .write_all(numbered(r#"{"level":30,"ok":true}"#, 0..1).as_bytes())
         .unwrap();
     let headers = [JSON, ("content-encoding", "deflate")];
-    let answer = gateway
+    let response = gateway
         .post(push, &headers, deflate.finish().unwrap())
         .await;
-    assert_eq!(answer, (StatusCode::NO_CONTENT, String::new()));
+    assert_eq!(response, (StatusCode::NO_CONTENT, String::new()));
     let both = r#"{"streams":[{"stream":{"app.name":"a"},"values":[["1","bad"]]},
         {"stream":{"app":"a"},"values":[["2","good"]]}]}"#;
     let (status, text) = gateway.post(push, &[JSON], both).await;
@@ -151,21 +151,21 @@ async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
 
 #[tokio::test]
 async fn acknowledged_lines_survive_kills_and_outages_in_order() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(ResponseMode::Down);
     let configuration = config(&write(&address, "batch_size = \"4KiB\""));
     let ports = free_port();
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     for round in 0..3 {
         for part in 0..10 {
             let start = (round * 10 + part) * 20;
             let body = numbered(r#"{"job":"a"}"#, start..start + 20);
-            let answer = gateway.post("/loki/api/v1/push", &[JSON], body).await;
-            assert_eq!(answer.0, StatusCode::NO_CONTENT);
+            let response = gateway.post("/loki/api/v1/push", &[JSON], body).await;
+            assert_eq!(response.0, StatusCode::NO_CONTENT);
         }
         gateway.kill().await;
-        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     }
     loki.until(|loki| loki.answered(503) > 0).await;
     loki.set(ResponseMode::Well);
@@ -189,15 +189,15 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
 
 #[tokio::test]
 async fn rejected_line_is_dead_lettered_alone() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(ResponseMode::Strict);
     let gateway =
-        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
+        ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
     let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["1","one"],["2","poison"],["3","three"]]},
         {"stream":{"job":"b"},"values":[["4","four"]]}]}"#;
-    let answer = gateway.post("/loki/api/v1/push", &[JSON], body).await;
-    assert_eq!(answer.0, StatusCode::NO_CONTENT);
+    let response = gateway.post("/loki/api/v1/push", &[JSON], body).await;
+    assert_eq!(response.0, StatusCode::NO_CONTENT);
     loki.until_lines(3).await;
     assert!(loki.answered(400) > 0);
     let dropped = "reason=\"too_far_behind\"} 1";
@@ -206,8 +206,8 @@ async fn rejected_line_is_dead_lettered_alone() {
         "{}",
         gateway.page("/metrics").await
     );
-    let letters = gateway.page("/api/v0/dead-letters").await;
-    assert!(letters.contains("too far behind"), "{letters}");
+    let dead_letters = gateway.page("/api/v0/dead-letters").await;
+    assert!(dead_letters.contains("too far behind"), "{dead_letters}");
     let mut lines: Vec<String> = loki
         .stream("", r#"{cluster="eu", job="a", via="corten"}"#)
         .into_iter()
@@ -219,36 +219,36 @@ async fn rejected_line_is_dead_lettered_alone() {
 
 #[tokio::test]
 async fn rate_limited_lines_are_retried_unless_disabled() {
-    let folder = tempfile::tempdir().unwrap();
-    let (patient, first) = Loki::start().await;
-    let (hasty, second) = Loki::start().await;
-    for loki in [&patient, &hasty] {
+    let directory = tempfile::tempdir().unwrap();
+    let (retrying, first) = Loki::start().await;
+    let (dropping, second) = Loki::start().await;
+    for loki in [&retrying, &dropping] {
         loki.set(ResponseMode::Busy);
     }
-    let ends = write(&first, "") + &write(&second, "retry_on_http_429 = false");
-    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
+    let endpoints = write(&first, "") + &write(&second, "retry_on_http_429 = false");
+    let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
     let body = numbered(r#"{"job":"a"}"#, 0..2);
-    let answer = gateway.post("/loki/api/v1/push", &[JSON], body).await;
-    assert_eq!(answer.0, StatusCode::NO_CONTENT);
+    let response = gateway.post("/loki/api/v1/push", &[JSON], body).await;
+    assert_eq!(response.0, StatusCode::NO_CONTENT);
     assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
     // The endpoints are independent, so this one may not have had a request yet.
-    patient.until(|loki| loki.answered(429) > 0).await;
-    patient.set(ResponseMode::Well);
-    hasty.set(ResponseMode::Well);
-    patient.until_lines(2).await;
-    assert!(patient.answered(429) > 0);
-    assert_eq!((hasty.lines(), hasty.answered(429)), (0, 1));
+    retrying.until(|loki| loki.answered(429) > 0).await;
+    retrying.set(ResponseMode::Well);
+    dropping.set(ResponseMode::Well);
+    retrying.until_lines(2).await;
+    assert!(retrying.answered(429) > 0);
+    assert_eq!((dropping.lines(), dropping.answered(429)), (0, 1));
 }
 
 #[tokio::test]
 async fn invalid_push_is_refused_with_reason() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let gateway =
-        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
+        ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
     let push = "/loki/api/v1/push";
     let snappy = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain).unwrap();
-    for (path, headers, body, status, words) in [
+    for (path, headers, body, status, message) in [
         (
             push,
             &[JSON][..],
@@ -276,7 +276,7 @@ async fn invalid_push_is_refused_with_reason() {
     ] {
         let (found, text) = gateway.post(path, headers, body).await;
         assert_eq!(found.as_u16(), status, "{text}");
-        assert!(text.contains(words), "{text}");
+        assert!(text.contains(message), "{text}");
     }
     // Valid streams in the same request are accepted.
     let body = r#"{"streams":[{"labels":"{oops","entries":[]},
@@ -294,33 +294,33 @@ async fn invalid_push_is_refused_with_reason() {
 
 #[tokio::test]
 async fn stream_without_labels_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let config = config(&write(&address, "")).replace("labels = { via = \"corten\" }", "");
-    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let body = r#"{"streams": [{"stream": {}, "values": [["1", "lost"]]},
         {"stream": {"job": "a"}, "values": [["2", "kept"]]}]}"#;
-    let (status, words) = gateway.post("/loki/api/v1/push", &[JSON], body).await;
+    let (status, message) = gateway.post("/loki/api/v1/push", &[JSON], body).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert!(words.contains("no labels"), "{words}");
+    assert!(message.contains("no labels"), "{message}");
     loki.until_lines(1).await;
-    let kept = loki.stream("", r#"{cluster="eu", job="a"}"#);
-    assert_eq!(kept, [(2, "kept".to_owned(), Vec::new())]);
+    let stored = loki.stream("", r#"{cluster="eu", job="a"}"#);
+    assert_eq!(stored, [(2, "kept".to_owned(), Vec::new())]);
 }
 
 #[tokio::test]
 async fn otlp_logs_are_mapped_as_loki_maps_them() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     let gateway =
-        ReceiverGateway::start(folder.path(), &config(&write(&address, "")), free_port()).await;
+        ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
     let body = r#"{"resourceLogs": [{
         "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}},
             {"key": "host.name", "value": {"stringValue": "h"}}]},
         "scopeLogs": [{"logRecords": [{"timeUnixNano": "1700000000000000007", "severityText": "Info",
             "body": {"stringValue": "hello"}}]}]}]}"#;
-    let answer = gateway.post("/otlp/v1/logs", &[JSON], body).await;
-    assert_eq!(answer, (StatusCode::NO_CONTENT, String::new()));
+    let response = gateway.post("/otlp/v1/logs", &[JSON], body).await;
+    assert_eq!(response, (StatusCode::NO_CONTENT, String::new()));
     loki.until_lines(1).await;
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let metadata = vec![pair("severity_text", "Info"), pair("host_name", "h")];
@@ -329,12 +329,12 @@ async fn otlp_logs_are_mapped_as_loki_maps_them() {
     assert_eq!(loki.stream("", labels), [expected]);
 
     // An OTLP client gets the error as a protobuf status.
-    let (status, words) = gateway.post("/otlp/v1/logs", &[JSON], "[]").await;
+    let (status, message) = gateway.post("/otlp/v1/logs", &[JSON], "[]").await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    let status = protos::status::Status::decode(words.as_bytes()).unwrap();
+    let status = protos::status::Status::decode(message.as_bytes()).unwrap();
     assert!(!status.message.is_empty());
     let headers = [JSON, ("content-encoding", "snappy")];
-    let (status, words) = gateway.post("/otlp/v1/logs", &headers, body).await;
+    let (status, message) = gateway.post("/otlp/v1/logs", &headers, body).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert!(words.contains("use gzip, zstd or lz4"), "{words}");
+    assert!(message.contains("use gzip, zstd or lz4"), "{message}");
 }

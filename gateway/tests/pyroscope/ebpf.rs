@@ -24,7 +24,7 @@ fn hum(stop: &AtomicBool) {
 
 #[tokio::test]
 async fn process_samples_arrive_with_target_labels() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     let pid = std::process::id();
     let config = format!(
@@ -46,7 +46,7 @@ async fn process_samples_arrive_with_target_labels() {
     let stop = Arc::new(AtomicBool::new(false));
     let work = stop.clone();
     let working = std::thread::spawn(move || hum(&work));
-    let gateway = ReceiverGateway::start(folder.path(), &config, free_port()).await;
+    let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let labels = format!(
         "__name__=process_cpu,otel.scope.name=corten/pyroscope.ebpf,otel.scope.version={},\
          service_name=bee",

@@ -82,22 +82,22 @@ const SHOP: &str = "__name__=process_cpu,app_name=process_cpu,cluster=eu,service
 
 #[tokio::test]
 async fn pushed_profiles_reach_every_endpoint() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (one, first) = Pyroscope::start().await;
     let (two, second) = Pyroscope::start().await;
     let own = "headers = {\"X-Scope-OrgID\" = \"own\"}";
-    let ends = endpoint(&first, "") + &endpoint(&second, own);
-    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
+    let endpoints = endpoint(&first, "") + &endpoint(&second, own);
+    let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
 
     let headers = [
         PROTO,
         ("content-encoding", "gzip"),
         ("x-scope-orgid", "team"),
     ];
-    let answer = gateway
+    let response = gateway
         .post(PUSH, &headers, gzip(&request(&CPU, [1])))
         .await;
-    assert_eq!(answer, (StatusCode::OK, String::new()));
+    assert_eq!(response, (StatusCode::OK, String::new()));
 
     let bytes = PprofProfile::allocations(2, 3, 4).packed();
     let text = base64::engine::general_purpose::STANDARD.encode(&bytes);
@@ -107,20 +107,20 @@ async fn pushed_profiles_reach_every_endpoint() {
             {{"labels": [{{"name": "env", "value": "test"}}], "samples": [{{"rawProfile": "{text}"}}]}}
         ]}}"#
     );
-    let answer = gateway.post(PUSH, &[JSON], json).await;
-    assert_eq!(answer, (StatusCode::OK, "{}".to_owned()));
+    let response = gateway.post(PUSH, &[JSON], json).await;
+    assert_eq!(response, (StatusCode::OK, "{}".to_owned()));
 
     let path = "/ingest?name=folded%7Bpod%3Dx%2Cregion%3Dus%7D&format=folded&sampleRate=99";
-    let answer = gateway
+    let response = gateway
         .post(path, &[("content-type", "text/plain")], "main;work 7\n")
         .await;
-    assert_eq!(answer, (StatusCode::OK, String::new()));
+    assert_eq!(response, (StatusCode::OK, String::new()));
 
-    for (pyroscope, team, nobody) in [(&one, "team", ""), (&two, "own", "own")] {
+    for (pyroscope, team, default_tenant) in [(&one, "team", ""), (&two, "own", "own")] {
         pyroscope.until(|pyroscope| pyroscope.count() >= 3).await;
         let pushed = ReceivedProfile::Pushed(PprofProfile::allocations(1, 1, 2));
         assert_eq!(pyroscope.stream(team, SHOP), [pushed]);
-        let json = pyroscope.stream(nobody, "cluster=eu,service_name=json");
+        let json = pyroscope.stream(default_tenant, "cluster=eu,service_name=json");
         assert_eq!(
             json,
             [ReceivedProfile::Pushed(PprofProfile::allocations(2, 3, 4))]
@@ -132,7 +132,7 @@ async fn pushed_profiles_reach_every_endpoint() {
             b"main;work 7\n".to_vec(),
         );
         assert_eq!(
-            pyroscope.stream(nobody, folded),
+            pyroscope.stream(default_tenant, folded),
             [ingested],
             "{:?}",
             pyroscope.names()
@@ -148,7 +148,7 @@ async fn pushed_profiles_reach_every_endpoint() {
 }
 
 /// Calls the push API over gRPC.
-async fn call(
+async fn call_grpc(
     gateway: &ReceiverGateway,
     compressed: bool,
     bytes: Vec<u8>,
@@ -162,35 +162,39 @@ async fn call(
     let request = Request::post(format!("http://{}{PUSH}", gateway.api))
         .header("content-type", "application/grpc")
         .header("grpc-encoding", "gzip");
-    let message = framed(compressed, bytes);
+    let message = frame_message(compressed, bytes);
     let request = request.body(Full::new(message)).unwrap();
-    let answer = sender.send_request(request).await.unwrap();
-    grpc::read_response(answer, 1024, None).await
+    let response = sender.send_request(request).await.unwrap();
+    grpc::read_response(response, 1024, None).await
 }
 
-fn framed(compressed: bool, bytes: Vec<u8>) -> Bytes {
+fn frame_message(compressed: bool, bytes: Vec<u8>) -> Bytes {
     let bytes = bytes.into();
     grpc::frame(&GrpcMessage { compressed, bytes })
 }
 
 #[tokio::test]
 async fn push_api_supports_grpc() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &config(&endpoint(&address, "")),
+        free_port(),
+    )
+    .await;
     for (time, compressed) in [(1, false), (2, true)] {
         let request = request(&CPU, [time]);
         let message = if compressed { gzip(&request) } else { request };
-        let answer = call(&gateway, compressed, message).await.unwrap();
-        assert!(answer.bytes.is_empty());
+        let response = call_grpc(&gateway, compressed, message).await.unwrap();
+        assert!(response.bytes.is_empty());
     }
-    let refused = call(&gateway, false, Vec::new()).await.unwrap_err();
+    let refused = call_grpc(&gateway, false, Vec::new()).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     assert!(refused.message().contains("no profiles"), "{refused}");
 
     let web = ("content-type", "application/grpc-web+proto");
-    let body = framed(false, request(&CPU, [3]));
+    let body = frame_message(false, request(&CPU, [3]));
     let (status, text) = gateway.post(PUSH, &[web], body).await;
     assert_eq!(status, StatusCode::OK);
     assert!(text.ends_with("grpc-status: 0\r\n"), "{text:?}");
@@ -201,23 +205,23 @@ async fn push_api_supports_grpc() {
 
 #[tokio::test]
 async fn acknowledged_profiles_survive_kills_and_outages() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(ResponseMode::Down);
     let (configuration, ports) = (config(&endpoint(&address, "")), free_port());
-    let mut gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+    let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     for round in 0..3 {
         for part in 0..10 {
             let start = (round * 10 + part) * 10;
             let body = request(&CPU, start..start + 10);
-            let answer = gateway.post(PUSH, &[PROTO], body).await;
-            assert_eq!(answer.0, StatusCode::OK);
+            let response = gateway.post(PUSH, &[PROTO], body).await;
+            assert_eq!(response.0, StatusCode::OK);
         }
         let path = format!("/ingest?name=app.{round}&format=jfr");
-        let answer = gateway.post(&path, &[], format!("jfr {round}")).await;
-        assert_eq!(answer.0, StatusCode::OK);
+        let response = gateway.post(&path, &[], format!("jfr {round}")).await;
+        assert_eq!(response.0, StatusCode::OK);
         gateway.kill().await;
-        gateway = ReceiverGateway::start(folder.path(), &configuration, ports).await;
+        gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     }
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 0)
@@ -231,22 +235,29 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
         let name = format!("app.{round}{{cluster=eu,service_name=app.{round}}}");
         let expected = format!("jfr {round}").into_bytes();
         let found = pyroscope.stream("", &name);
-        let is_it = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Ingested(_, _, body) if *body == expected);
-        assert!(!found.is_empty() && found.iter().all(is_it), "{found:?}");
+        let is_expected = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Ingested(_, _, body) if *body == expected);
+        assert!(
+            !found.is_empty() && found.iter().all(is_expected),
+            "{found:?}"
+        );
     }
 }
 
 /// Pyroscope returns 422 for every error on `/ingest`.
 #[tokio::test]
 async fn failing_profile_is_parked_when_others_succeed() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(ResponseMode::Down);
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &config(&endpoint(&address, "")),
+        free_port(),
+    )
+    .await;
     let ingest = async |body: Vec<u8>| {
-        let answer = gateway.post("/ingest?name=a&format=jfr", &[], body).await;
-        assert_eq!(answer.0, StatusCode::OK);
+        let response = gateway.post("/ingest?name=a&format=jfr", &[], body).await;
+        assert_eq!(response.0, StatusCode::OK);
     };
     ingest(b"0".to_vec()).await;
     pyroscope
@@ -271,10 +282,10 @@ async fn failing_profile_is_parked_when_others_succeed() {
             .says("/api/v0/queues?parked=true", "\"items\":1,")
             .await
     );
-    let letters = gateway.page("/api/v0/dead-letters").await;
+    let dead_letters = gateway.page("/api/v0/dead-letters").await;
     assert!(
-        !letters.contains("cannot make a profile of it"),
-        "{letters}"
+        !dead_letters.contains("cannot make a profile of it"),
+        "{dead_letters}"
     );
     let arrived = pyroscope.stream("", "a{cluster=eu,service_name=a}");
     let bodies = arrived.into_iter().map(|arrived| match arrived {
@@ -287,15 +298,19 @@ async fn failing_profile_is_parked_when_others_succeed() {
 
 #[tokio::test]
 async fn rejected_profile_is_dead_lettered_alone() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(ResponseMode::Strict);
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
-    let answer = gateway
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &config(&endpoint(&address, "")),
+        free_port(),
+    )
+    .await;
+    let response = gateway
         .post(PUSH, &[PROTO], request(&CPU, [1, -5, 2]))
         .await;
-    assert_eq!(answer.0, StatusCode::OK);
+    assert_eq!(response.0, StatusCode::OK);
     pyroscope
         .until(|pyroscope| pyroscope.times(SHOP) == [1, 2])
         .await;
@@ -305,21 +320,28 @@ async fn rejected_profile_is_dead_lettered_alone() {
         "{}",
         gateway.page("/metrics").await
     );
-    let letters = gateway.page("/api/v0/dead-letters").await;
-    assert!(letters.contains("outside of ingestion window"), "{letters}");
+    let dead_letters = gateway.page("/api/v0/dead-letters").await;
+    assert!(
+        dead_letters.contains("outside of ingestion window"),
+        "{dead_letters}"
+    );
     assert_eq!(pyroscope.count(), 2, "no profile may be duplicated");
 }
 
 #[tokio::test]
 async fn expired_backlog_does_not_pause_delivery() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(ResponseMode::Strict);
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &config(&endpoint(&address, "")),
+        free_port(),
+    )
+    .await;
     for time in -40..0 {
-        let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [time])).await;
-        assert_eq!(answer.0, StatusCode::OK);
+        let response = gateway.post(PUSH, &[PROTO], request(&CPU, [time])).await;
+        assert_eq!(response.0, StatusCode::OK);
     }
     let lost = "outcome=\"dead_lettered\",reason=\"not_in_ingestion_window\"} 40";
     assert!(
@@ -331,22 +353,26 @@ async fn expired_backlog_does_not_pause_delivery() {
 
 #[tokio::test]
 async fn retried_push_is_deduplicated() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &config(&endpoint(&address, "")),
+        free_port(),
+    )
+    .await;
     for _ in 0..3 {
-        let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [1])).await;
-        assert_eq!(answer.0, StatusCode::OK);
+        let response = gateway.post(PUSH, &[PROTO], request(&CPU, [1])).await;
+        assert_eq!(response.0, StatusCode::OK);
     }
     let repeated = "outcome=\"repeated\",reason=\"\"} 2";
     assert!(gateway.says("/metrics", repeated).await);
     // Profiles without timestamps can be identical by coincidence, so they are not deduplicated.
     for _ in 0..2 {
-        let answer = gateway
+        let response = gateway
             .post("/ingest?name=a&format=lines", &[], "main\n")
             .await;
-        assert_eq!(answer.0, StatusCode::OK);
+        assert_eq!(response.0, StatusCode::OK);
     }
     pyroscope.until(|pyroscope| pyroscope.count() == 3).await;
     assert_eq!(pyroscope.times(SHOP), [1]);
@@ -354,29 +380,35 @@ async fn retried_push_is_deduplicated() {
 
 #[tokio::test]
 async fn rate_limited_profiles_are_retried_unless_disabled() {
-    let folder = tempfile::tempdir().unwrap();
-    let (patient, first) = Pyroscope::start().await;
-    let (hasty, second) = Pyroscope::start().await;
-    for pyroscope in [&patient, &hasty] {
+    let directory = tempfile::tempdir().unwrap();
+    let (retrying, first) = Pyroscope::start().await;
+    let (dropping, second) = Pyroscope::start().await;
+    for pyroscope in [&retrying, &dropping] {
         pyroscope.set(ResponseMode::Busy);
     }
-    let ends = endpoint(&first, "") + &endpoint(&second, "retry_on_http_429 = false");
-    let gateway = ReceiverGateway::start(folder.path(), &config(&ends), free_port()).await;
-    let answer = gateway.post(PUSH, &[PROTO], request(&CPU, [1, 2])).await;
-    assert_eq!(answer.0, StatusCode::OK);
+    let endpoints = endpoint(&first, "") + &endpoint(&second, "retry_on_http_429 = false");
+    let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
+    let response = gateway.post(PUSH, &[PROTO], request(&CPU, [1, 2])).await;
+    assert_eq!(response.0, StatusCode::OK);
     assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
-    patient.set(ResponseMode::Well);
-    patient.until(|patient| patient.times(SHOP) == [1, 2]).await;
-    assert!(patient.answered(429) > 0);
-    assert_eq!((hasty.count(), hasty.answered(429)), (0, 2));
+    retrying.set(ResponseMode::Well);
+    retrying
+        .until(|retrying| retrying.times(SHOP) == [1, 2])
+        .await;
+    assert!(retrying.answered(429) > 0);
+    assert_eq!((dropping.count(), dropping.answered(429)), (0, 2));
 }
 
 #[tokio::test]
 async fn invalid_profiles_are_refused_and_counted() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let gateway =
-        ReceiverGateway::start(folder.path(), &config(&endpoint(&address, "")), free_port()).await;
+    let gateway = ReceiverGateway::start(
+        directory.path(),
+        &config(&endpoint(&address, "")),
+        free_port(),
+    )
+    .await;
     let push = |profile: &[u8], labels: &[(&str, &str)]| {
         let profile = protos::pyroscope::Profile {
             id: "",

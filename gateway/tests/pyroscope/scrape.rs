@@ -18,26 +18,26 @@ use test_support::{
 };
 
 /// A target whose allocations grow by ten with each scrape.
-async fn target() -> String {
-    let looks = Arc::new(AtomicI64::new(0));
+async fn start_target() -> String {
+    let scrapes = Arc::new(AtomicI64::new(0));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let router = Router::new()
-        .route("/debug/pprof/{kind}", get(answer))
-        .with_state(looks);
+        .route("/debug/pprof/{kind}", get(serve_profile))
+        .with_state(scrapes);
     tokio::spawn(async move { axum::serve(listener, router).await });
     address
 }
 
-async fn answer(
-    State(looks): State<Arc<AtomicI64>>,
+async fn serve_profile(
+    State(scrapes): State<Arc<AtomicI64>>,
     Path(kind): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let profile = match kind.as_str() {
         "allocs" => {
-            let look = looks.fetch_add(1, Ordering::Relaxed) + 1;
-            PprofProfile::allocations(look, 1000 + 10 * look, 5000 + 100 * look)
+            let scrape = scrapes.fetch_add(1, Ordering::Relaxed) + 1;
+            PprofProfile::allocations(scrape, 1000 + 10 * scrape, 5000 + 100 * scrape)
         }
         "profile" => {
             assert_eq!(query.as_deref(), Some("seconds=1"));
@@ -71,12 +71,12 @@ fn config(target: &str, pyroscope: &str) -> String {
 
 #[tokio::test]
 async fn scrapes_each_profile_type_and_sends_deltas_once() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
-    let target = target().await;
+    let target = start_target().await;
     pyroscope.set(ResponseMode::Down);
     let gateway =
-        ReceiverGateway::start(folder.path(), &config(&target, &address), free_port()).await;
+        ReceiverGateway::start(directory.path(), &config(&target, &address), free_port()).await;
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 4)
         .await;
@@ -114,7 +114,7 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
     assert_eq!(profile.values(), [7, 8]);
     assert_eq!(pyroscope.names().len(), 2, "{:?}", pyroscope.names());
 
-    let shown = gateway
+    let page = gateway
         .page("/api/v0/web/components/pyroscope.scrape.all")
         .await;
     for words in [
@@ -122,7 +122,7 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
         "the profile is truncated",
         "up",
     ] {
-        assert!(shown.contains(words), "{words}: {shown}");
+        assert!(page.contains(words), "{words}: {page}");
     }
     assert!(
         gateway

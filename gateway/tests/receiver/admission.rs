@@ -25,15 +25,15 @@ async fn malicious_bodies_are_refused_permanently() {
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("hostile", setup).await;
-    let honest = request(Signal::Traces, 10);
+    let valid = request(Signal::Traces, 10);
     let zeros = vec![0; 80 << 20];
-    let truncated = Codec::Gzip.compress(&honest);
+    let truncated = Codec::Gzip.compress(&valid);
     let truncated = truncated.slice(..truncated.len() - 9);
     let bomb = |codec: Codec| (codec, codec.compress(&zeros), Code::ResourceExhausted, 413);
     let bad = |codec: Codec, body: Vec<u8>| (codec, body.into(), Code::InvalidArgument, 400);
     let mut cases = vec![
         bad(Codec::Identity, b"\x0a\xff".to_vec()),
-        bad(Codec::Identity, honest[..honest.len() - 1].to_vec()),
+        bad(Codec::Identity, valid[..valid.len() - 1].to_vec()),
         bad(Codec::Identity, element_bomb()),
         bad(
             Codec::Gzip,
@@ -45,7 +45,7 @@ async fn malicious_bodies_are_refused_permanently() {
         bad(Codec::Gzip, b"not gzip".to_vec()),
         bad(
             Codec::Zstd,
-            [&Codec::Zstd.compress(&honest)[..], b"tail"].concat(),
+            [&Codec::Zstd.compress(&valid)[..], b"tail"].concat(),
         ),
         (
             Codec::Identity,
@@ -57,9 +57,9 @@ async fn malicious_bodies_are_refused_permanently() {
     cases.extend([Codec::Gzip, Codec::Zstd, Codec::Deflate, Codec::Lz4].map(bomb));
     for (at, (codec, body, expected, status)) in cases.into_iter().enumerate() {
         let headers = [("content-encoding", codec.as_str())];
-        let answer = post(gateway.http, "/v1/traces", &headers, body.clone()).await;
-        assert_eq!(answer.status, status, "case {at}: {codec}");
-        assert_eq!(answer.header("retry-after"), None);
+        let response = post(gateway.http, "/v1/traces", &headers, body.clone()).await;
+        assert_eq!(response.status, status, "case {at}: {codec}");
+        assert_eq!(response.header("retry-after"), None);
         let encoding = codec.grpc_encoding().unwrap();
         let compressed = codec != Codec::Identity;
         let headers = [("grpc-encoding", encoding)];
@@ -68,7 +68,7 @@ async fn malicious_bodies_are_refused_permanently() {
         assert_eq!(refused.code(), expected, "case {at}: {refused:?}");
         assert!(refused.get_details_retry_info().is_none(), "case {at}");
         assert!(refused.message().len() <= 1024);
-        let result = call(gateway.grpc, Signal::Traces, &[], false, honest.clone()).await;
+        let result = call(gateway.grpc, Signal::Traces, &[], false, valid.clone()).await;
         assert_eq!(code(&result), Code::Ok);
         assert_eq!(gateway.memory.used(), 0, "case {at}");
     }
@@ -94,15 +94,15 @@ async fn exhausted_memory_is_a_retryable_error() {
     let free = gateway.memory.limit() - gateway.memory.used();
     let held = gateway.memory.reserve(free - 100).unwrap();
     let body = request(Signal::Logs, 100);
-    let packed = Codec::Gzip.compress(&vec![0; 100_000]);
-    assert!(packed.len() < 2_000);
+    let encoded = Codec::Gzip.compress(&vec![0; 100_000]);
+    assert!(encoded.len() < 2_000);
     for (body, headers) in [
         (&body[..], ("x", "y")),
-        (&packed[..], ("content-encoding", "gzip")),
+        (&encoded[..], ("content-encoding", "gzip")),
     ] {
-        let answer = post(gateway.http, "/v1/logs", &[headers], body.to_vec()).await;
+        let response = post(gateway.http, "/v1/logs", &[headers], body.to_vec()).await;
         assert_eq!(
-            (answer.status.as_u16(), answer.header("retry-after")),
+            (response.status.as_u16(), response.header("retry-after")),
             (503, Some("1"))
         );
     }
@@ -126,15 +126,15 @@ async fn request_larger_than_the_budget_is_refused_permanently() {
     let gateway = Gateway::start("never_fits", setup).await;
     gateway.memory.set_limit(1 << 20);
     // The second body fits while compressed, but not after decompression.
-    let packed = Codec::Gzip.compress(&vec![0; 8 << 20]);
+    let encoded = Codec::Gzip.compress(&vec![0; 8 << 20]);
     for (body, encoding) in [
         (Bytes::from(vec![0; 2 << 20]), "identity"),
-        (packed, "gzip"),
+        (encoded, "gzip"),
     ] {
         let headers = [("content-encoding", encoding)];
-        let answer = post(gateway.http, "/v1/logs", &headers, body.clone()).await;
-        assert_eq!(answer.status.as_u16(), 413, "{encoding}");
-        assert_eq!(answer.header("retry-after"), None);
+        let response = post(gateway.http, "/v1/logs", &headers, body.clone()).await;
+        assert_eq!(response.status.as_u16(), 413, "{encoding}");
+        assert_eq!(response.header("retry-after"), None);
         let headers = [("grpc-encoding", encoding)];
         let compressed = encoding != "identity";
         let result = call(gateway.grpc, Signal::Logs, &headers, compressed, body).await;
@@ -203,8 +203,8 @@ async fn refusals_before_decoding_are_counted() {
 
 #[tokio::test]
 async fn debug_exporter_failure_does_not_fail_the_request() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("absent/console");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("absent/console");
     let components = format!(
         "otelcol.exporter.debug \"{{name}}\" {{\nuse_internal_logger = false\n\
          output_paths = [\"{}\"]\n}}",
@@ -219,15 +219,18 @@ async fn debug_exporter_failure_does_not_fail_the_request() {
     let _log = gateway.open_log();
     let count = |component, outcome| gateway.count(component, Signal::Logs, "", outcome);
     let send = async || {
-        let answer = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 3)).await;
-        assert_eq!((answer.status.as_u16(), answer.body), (200, Bytes::new()));
+        let response = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 3)).await;
+        assert_eq!(
+            (response.status.as_u16(), response.body),
+            (200, Bytes::new())
+        );
     };
     send().await;
     let debug = "otelcol.exporter.debug";
     let counts =
         || ["accepted", "dropped/not_written", "delivered"].map(|outcome| count(debug, outcome));
     assert_eq!(counts(), [3, 3, 0]);
-    std::fs::create_dir(folder.path().join("absent")).unwrap();
+    std::fs::create_dir(directory.path().join("absent")).unwrap();
     send().await;
     assert_eq!(counts(), [6, 3, 3]);
     assert_eq!(count("otelcol.receiver.otlp", "accepted"), 6);
@@ -249,18 +252,21 @@ async fn signal_without_consumer_is_refused_as_in_the_collector() {
     let _log = gateway.open_log();
     for signal in Signal::ALL {
         let body = request(signal, 1);
-        let answer = post(gateway.http, &format!("/v1/{signal}"), &[], body.clone()).await;
-        let said = String::from_utf8(answer.body.to_vec()).unwrap();
+        let response = post(gateway.http, &format!("/v1/{signal}"), &[], body.clone()).await;
+        let message = String::from_utf8(response.body.to_vec()).unwrap();
         let missing = format!("output has no consumer of {signal}");
-        assert_eq!(answer.status.as_u16(), 404, "{said}");
-        assert!(said.contains(&missing), "{said}");
+        assert_eq!(response.status.as_u16(), 404, "{message}");
+        assert!(message.contains(&missing), "{message}");
         let status = call(gateway.grpc, signal, &[], false, body)
             .await
             .unwrap_err();
         assert_eq!(status.code(), Code::Unimplemented);
-        let said = status.message();
-        assert!(said.starts_with("unknown service opentelemetry."), "{said}");
-        assert!(said.contains(&missing), "{said}");
+        let message = status.message();
+        assert!(
+            message.starts_with("unknown service opentelemetry."),
+            "{message}"
+        );
+        assert!(message.contains(&missing), "{message}");
         let counted = gateway.count("otelcol.receiver.otlp", signal, "", "refused/no_consumer");
         assert_eq!(counted, 2);
     }
@@ -291,9 +297,9 @@ async fn batch_and_memory_limiter_apply_to_requests() {
         (2000, 3000, 50)
     );
     let held = gateway.memory.reserve(9 << 20).unwrap();
-    let answer = post(gateway.http, "/v1/logs", &[], body.clone()).await;
+    let response = post(gateway.http, "/v1/logs", &[], body.clone()).await;
     assert_eq!(
-        (answer.status.as_u16(), answer.header("retry-after")),
+        (response.status.as_u16(), response.header("retry-after")),
         (503, Some("1"))
     );
     drop(held);

@@ -69,10 +69,10 @@ async fn silent_and_slow_clients_are_closed_and_others_served() {
 
     assert!(rest(&mut silent).await.is_empty());
     rest(&mut headers).await;
-    let answer = String::from_utf8(rest(&mut body).await).unwrap();
+    let response = String::from_utf8(rest(&mut body).await).unwrap();
     assert!(
-        answer.starts_with("HTTP/1.1 503 ") && answer.contains("retry-after: 1"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 503 ") && response.contains("retry-after: 1"),
+        "{response}"
     );
     assert!(rest(&mut idle).await.starts_with(b"HTTP/1.1 404 "));
     assert!(sends(&gateway).await);
@@ -82,7 +82,7 @@ async fn silent_and_slow_clients_are_closed_and_others_served() {
 #[tokio::test]
 async fn disconnect_during_a_request_releases_its_memory() {
     let setup = GatewaySetup {
-        answer: "never",
+        outcome: "never",
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("leaving", setup).await;
@@ -206,8 +206,8 @@ async fn clients_that_ping_too_much_are_closed() {
         let end = timeout(limit, stream.read_to_end(&mut bytes)).await;
         assert_eq!(end.is_ok(), closed, "{pings} pings");
         let reason = b"too_many_pings";
-        let is_told = bytes.windows(reason.len()).any(|part| part == reason);
-        assert_eq!(is_told, closed, "{pings} pings");
+        let has_reason = bytes.windows(reason.len()).any(|part| part == reason);
+        assert_eq!(has_reason, closed, "{pings} pings");
     }
 }
 
@@ -236,11 +236,11 @@ async fn reload_refuses_no_connections() {
     assert_eq!(client.await.unwrap(), 200);
     assert_eq!(gateway.arrived().len(), 200);
     // An invalid configuration changes nothing.
-    let wrong = GatewaySetup {
+    let invalid = GatewaySetup {
         http: "max_request_body_size = \"lots\"",
         ..GatewaySetup::default()
     };
-    assert!(gateway.load(wrong).await.is_err());
+    assert!(gateway.load(invalid).await.is_err());
     assert!(sends(&gateway).await);
 }
 

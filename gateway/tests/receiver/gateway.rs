@@ -81,7 +81,7 @@ impl Gateway {
             http,
             receiver,
             components,
-            answer,
+            outcome,
             to,
         } = setup;
         let (name, grpc_endpoint, http_endpoint) = (self.name, self.grpc, self.http);
@@ -93,7 +93,7 @@ impl Gateway {
              {receiver}\n\
              output {{ logs = [{to}]\nmetrics = [{to}]\ntraces = [{to}] }}\n}}\n\
              {components}\n\
-             test.sink \"{name}\" {{ answer = \"{answer}\" }}\n",
+             test.sink \"{name}\" {{ outcome = \"{outcome}\" }}\n",
             components = components.replace("{name}", name),
         );
         let files = [SourceFile::new("test.alloy", text)];
@@ -110,10 +110,10 @@ impl Gateway {
 
     /// Opens a WAL, which the ledger needs in order to count.
     pub(crate) fn open_log(&self) -> tempfile::TempDir {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         self.services
-            .open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
-        folder
+            .open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
+        directory
     }
 
     /// Returns a tenant's item count for an outcome such as `refused/memory`.
@@ -184,7 +184,7 @@ pub(crate) struct GatewaySetup<'a> {
     pub(crate) http: &'a str,
     pub(crate) receiver: &'a str,
     pub(crate) components: &'a str,
-    pub(crate) answer: &'a str,
+    pub(crate) outcome: &'a str,
     pub(crate) to: &'a str,
 }
 
@@ -196,7 +196,7 @@ impl Default for GatewaySetup<'_> {
             http: "",
             receiver: "",
             components: "",
-            answer: "taken",
+            outcome: "taken",
             to,
         }
     }
@@ -210,7 +210,7 @@ static ARRIVED: LazyLock<Mutex<HashMap<String, Vec<Batch>>>> = LazyLock::new(Mut
 pub(crate) struct Arguments {
     /// How the sink responds.
     #[attr]
-    answer: String,
+    outcome: String,
 }
 
 #[derive(syntax::Exports, Clone, Debug)]
@@ -222,7 +222,7 @@ pub(crate) struct Exports {
 
 pub(crate) struct TestSink {
     ctx: ComponentContext,
-    answer: String,
+    outcome: String,
 }
 
 impl Component for TestSink {
@@ -232,7 +232,7 @@ impl Component for TestSink {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             ctx,
-            answer: arguments.answer,
+            outcome: arguments.outcome,
         })
     }
 
@@ -253,7 +253,7 @@ impl Consumer for TestSink {
         batch.context.reservation = None;
         Box::pin(async move {
             let retry_after = Duration::from_millis(2500);
-            let kind = match self.answer.as_str() {
+            let kind = match self.outcome.as_str() {
                 "taken" => None,
                 "partial" => {
                     let rejection = Some("one is too old".to_owned());
@@ -269,10 +269,10 @@ impl Consumer for TestSink {
                 "too_large" => Some(RefusalKind::TooLarge),
                 "denied" => Some(RefusalKind::Denied),
                 "never" => std::future::pending().await,
-                other => panic!("unknown answer {other}"),
+                other => panic!("unknown outcome {other}"),
             };
             if let Some(kind) = kind {
-                let message = format!("the sink is {}", self.answer).into();
+                let message = format!("the sink is {}", self.outcome).into();
                 return Err(Refusal {
                     kind,
                     reason: "test",

@@ -46,20 +46,20 @@ async fn compressed_frame_is_forwarded_unchanged() {
         let Some(encoding) = codec.grpc_encoding() else {
             continue;
         };
-        let (packed, compressed) = (codec.compress(&body), codec != Codec::Identity);
+        let (encoded, compressed) = (codec.compress(&body), codec != Codec::Identity);
         let headers = [("grpc-encoding", encoding)];
         let result = call(
             gateway.grpc,
             Signal::Traces,
             &headers,
             compressed,
-            packed.clone(),
+            encoded.clone(),
         )
         .await;
         assert_eq!(code(&result), Code::Ok, "{codec}: {result:?}");
         let arrived = gateway.arrived();
         let otlp = arrived[0].payload.otlp().unwrap();
-        assert_eq!((otlp.frame().codec, &otlp.frame().bytes), (codec, &packed));
+        assert_eq!((otlp.frame().codec, &otlp.frame().bytes), (codec, &encoded));
         assert_eq!(otlp.bytes().unwrap(), body);
         assert_eq!(otlp.frame().plain_length, body.len() as u64);
     }
@@ -71,7 +71,7 @@ async fn compressed_frame_is_forwarded_unchanged() {
 
 #[tokio::test]
 async fn refusals_use_the_otlp_status_codes() {
-    for (answer, expected, delay) in [
+    for (outcome, expected, delay) in [
         ("unavailable", Code::Unavailable, true),
         ("throttled", Code::ResourceExhausted, true),
         ("invalid", Code::InvalidArgument, false),
@@ -81,7 +81,7 @@ async fn refusals_use_the_otlp_status_codes() {
         let gateway = Gateway::start(
             "grpc_refusals",
             GatewaySetup {
-                answer,
+                outcome,
                 ..GatewaySetup::default()
             },
         )
@@ -97,7 +97,7 @@ async fn refusals_use_the_otlp_status_codes() {
         let status = result.unwrap_err();
         assert_eq!(
             (status.code(), status.message()),
-            (expected, &*format!("the sink is {answer}"))
+            (expected, &*format!("the sink is {outcome}"))
         );
         let retry = status
             .get_details_retry_info()
@@ -105,11 +105,11 @@ async fn refusals_use_the_otlp_status_codes() {
         assert_eq!(
             retry,
             delay.then_some(Duration::from_millis(2500)),
-            "{answer}"
+            "{outcome}"
         );
         assert_eq!(
             status.get_details_bad_request().is_some(),
-            answer == "invalid"
+            outcome == "invalid"
         );
         gateway.stop().await;
     }
@@ -118,7 +118,7 @@ async fn refusals_use_the_otlp_status_codes() {
 #[tokio::test]
 async fn partial_success_is_reported() {
     let setup = GatewaySetup {
-        answer: "partial",
+        outcome: "partial",
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("grpc_partial", setup).await;
@@ -237,7 +237,7 @@ async fn malformed_calls_get_specific_errors() {
 #[tokio::test]
 async fn grpc_timeout_is_honoured() {
     let setup = GatewaySetup {
-        answer: "never",
+        outcome: "never",
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("grpc_deadline", setup).await;

@@ -23,16 +23,16 @@ async fn routes_each_signal_and_keeps_its_compression() {
     ] {
         let body = request(signal, 3);
         for codec in Codec::ALL {
-            let packed = codec.compress(&body);
+            let encoded = codec.compress(&body);
             let name = if codec == Codec::SnappyFramed {
                 "snappy"
             } else {
                 codec.as_str()
             };
             let headers = [("content-encoding", name)];
-            let answer = post(gateway.http, path, &headers, packed.clone()).await;
+            let response = post(gateway.http, path, &headers, encoded.clone()).await;
             assert_eq!(
-                (answer.status, answer.body),
+                (response.status, response.body),
                 (StatusCode::OK, Bytes::new()),
                 "{codec}"
             );
@@ -41,7 +41,7 @@ async fn routes_each_signal_and_keeps_its_compression() {
             };
             assert_eq!((batch.signal(), batch.items()), (signal.into(), 3));
             let otlp = batch.payload.otlp().unwrap();
-            assert_eq!((otlp.frame().codec, &otlp.frame().bytes), (codec, &packed));
+            assert_eq!((otlp.frame().codec, &otlp.frame().bytes), (codec, &encoded));
         }
     }
     assert_eq!(gateway.memory.used(), 0);
@@ -50,7 +50,7 @@ async fn routes_each_signal_and_keeps_its_compression() {
 #[tokio::test]
 async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
     let gateway = Gateway::start("http_json", GatewaySetup::default()).await;
-    let packed = Codec::Gzip.compress(JSON_LOGS.as_bytes());
+    let encoded = Codec::Gzip.compress(JSON_LOGS.as_bytes());
     for (headers, body) in [
         (&[JSON][..], Bytes::from_static(JSON_LOGS.as_bytes())),
         (
@@ -58,15 +58,15 @@ async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
                 ("content-type", "application/json; charset=utf-8"),
                 ("content-encoding", "gzip"),
             ],
-            packed,
+            encoded,
         ),
     ] {
-        let answer = post(gateway.http, "/v1/logs", headers, body).await;
+        let response = post(gateway.http, "/v1/logs", headers, body).await;
         assert_eq!(
-            (answer.status, &answer.body[..]),
+            (response.status, &response.body[..]),
             (StatusCode::OK, &b"{}"[..])
         );
-        assert_eq!(answer.header("content-type"), Some("application/json"));
+        assert_eq!(response.header("content-type"), Some("application/json"));
         let arrived = gateway.arrived();
         let otlp = arrived[0].payload.otlp().unwrap();
         assert_eq!((otlp.items(), otlp.frame().codec), (1, Codec::Identity));
@@ -79,9 +79,9 @@ async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
             .is_ok()
         );
     }
-    let answer = post(gateway.http, "/v1/logs", &[JSON], "{\"resourceLogs\":7}").await;
-    assert_eq!(answer.status, StatusCode::BAD_REQUEST);
-    assert_eq!(Status::decode_json(&answer.body).unwrap().code, 3);
+    let response = post(gateway.http, "/v1/logs", &[JSON], "{\"resourceLogs\":7}").await;
+    assert_eq!(response.status, StatusCode::BAD_REQUEST);
+    assert_eq!(Status::decode_json(&response.body).unwrap().code, 3);
     assert_eq!(gateway.memory.used(), 0);
 }
 
@@ -97,7 +97,7 @@ fn with_a_valid_span(span: &[u8]) -> Bytes {
 async fn invalid_spans_are_rejected_as_partial_success() {
     let gateway = Gateway::start("http_invalid", GatewaySetup::default()).await;
     let trace = [&[0x0a, 16][..], &[7; 16]].concat();
-    for (span, words) in [
+    for (span, expected) in [
         (&b""[..], "no trace id"),
         (
             &b"\x0a\x08abcdefgh\x12\x08abcdefgh"[..],
@@ -105,28 +105,28 @@ async fn invalid_spans_are_rejected_as_partial_success() {
         ),
         (&trace[..], "no span id"),
     ] {
-        let packed = Codec::Gzip.compress(&with_a_valid_span(span));
+        let encoded = Codec::Gzip.compress(&with_a_valid_span(span));
         let headers = [("content-encoding", "gzip")];
-        let answer = post(gateway.http, "/v1/traces", &headers, packed).await;
-        assert_eq!(answer.status, StatusCode::OK);
-        let partial = PartialSuccess::decode(&answer.body).unwrap();
+        let response = post(gateway.http, "/v1/traces", &headers, encoded).await;
+        assert_eq!(response.status, StatusCode::OK);
+        let partial = PartialSuccess::decode(&response.body).unwrap();
         assert_eq!(partial.rejected, 1);
-        assert!(partial.message.contains(words), "{}", partial.message);
+        assert!(partial.message.contains(expected), "{}", partial.message);
         let arrived = gateway.arrived();
         let otlp = arrived[0].payload.otlp().unwrap();
         assert_eq!((otlp.items(), otlp.frame().codec), (1, Codec::Identity));
         assert_eq!(otlp.bytes().unwrap(), request(Signal::Traces, 1));
     }
     // A request with only an invalid span.
-    let answer = post(
+    let response = post(
         gateway.http,
         "/v1/traces",
         &[],
         b"\x0a\x04\x12\x02\x12\x00".to_vec(),
     )
     .await;
-    assert_eq!(answer.status, StatusCode::OK);
-    let partial = PartialSuccess::decode(&answer.body).unwrap();
+    assert_eq!(response.status, StatusCode::OK);
+    let partial = PartialSuccess::decode(&response.body).unwrap();
     assert_eq!(partial.rejected, 1);
     assert!(
         partial.message.contains("no trace id"),
@@ -143,8 +143,11 @@ async fn invalid_utf8_is_accepted() {
     let gateway = Gateway::start("http_text", GatewaySetup::default()).await;
     // A log record with an invalid byte in its severity text.
     let body = b"\x0a\x09\x12\x07\x12\x05\x1a\x03a\xffb".to_vec();
-    let answer = post(gateway.http, "/v1/logs", &[], body).await;
-    assert_eq!((answer.status, answer.body), (StatusCode::OK, Bytes::new()));
+    let response = post(gateway.http, "/v1/logs", &[], body).await;
+    assert_eq!(
+        (response.status, response.body),
+        (StatusCode::OK, Bytes::new())
+    );
     let arrived = gateway.arrived();
     let bytes = arrived[0].payload.otlp().unwrap().bytes().unwrap();
     assert!(bytes.ends_with(b"a?b"), "{bytes:?}");
@@ -152,7 +155,7 @@ async fn invalid_utf8_is_accepted() {
 
 #[tokio::test]
 async fn refusals_use_the_otlp_status_codes() {
-    for (answer, http, code, delay) in [
+    for (outcome, http, code, delay) in [
         ("unavailable", 503, 14, true),
         ("throttled", 429, 8, true),
         ("invalid", 400, 3, false),
@@ -162,21 +165,21 @@ async fn refusals_use_the_otlp_status_codes() {
         let gateway = Gateway::start(
             "http_refusals",
             GatewaySetup {
-                answer,
+                outcome,
                 ..GatewaySetup::default()
             },
         )
         .await;
         let protobuf = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 1)).await;
         let json = post(gateway.http, "/v1/logs", &[JSON], JSON_LOGS).await;
-        for (answer, content_type) in [
+        for (response, content_type) in [
             (&protobuf, "application/x-protobuf"),
             (&json, "application/json"),
         ] {
-            assert_eq!(answer.status, http);
-            assert_eq!(answer.header("content-type"), Some(content_type));
+            assert_eq!(response.status, http);
+            assert_eq!(response.header("content-type"), Some(content_type));
             // 2.5 s, rounded up.
-            assert_eq!(answer.header("retry-after"), delay.then_some("3"));
+            assert_eq!(response.header("retry-after"), delay.then_some("3"));
         }
         let decoded = [
             Status::decode(&protobuf.body).unwrap(),
@@ -185,7 +188,7 @@ async fn refusals_use_the_otlp_status_codes() {
         for status in decoded {
             assert_eq!(
                 (status.code, &*status.message),
-                (code, &*format!("the sink is {answer}"))
+                (code, &*format!("the sink is {outcome}"))
             );
             assert_eq!(status.delay().is_some(), delay);
         }
@@ -196,7 +199,7 @@ async fn refusals_use_the_otlp_status_codes() {
 #[tokio::test]
 async fn partial_success_is_reported() {
     let setup = GatewaySetup {
-        answer: "partial",
+        outcome: "partial",
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http_partial", setup).await;
@@ -204,12 +207,12 @@ async fn partial_success_is_reported() {
         rejected: 1,
         message: "one is too old".to_owned(),
     };
-    let answer = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 5)).await;
-    assert_eq!(answer.status, StatusCode::OK);
-    assert_eq!(PartialSuccess::decode(&answer.body).unwrap(), expected);
-    let answer = post(gateway.http, "/v1/logs", &[JSON], JSON_LOGS).await;
+    let response = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 5)).await;
+    assert_eq!(response.status, StatusCode::OK);
+    assert_eq!(PartialSuccess::decode(&response.body).unwrap(), expected);
+    let response = post(gateway.http, "/v1/logs", &[JSON], JSON_LOGS).await;
     assert_eq!(
-        PartialSuccess::decode_json(Signal::Logs, &answer.body).unwrap(),
+        PartialSuccess::decode_json(Signal::Logs, &response.body).unwrap(),
         expected
     );
 }
@@ -250,12 +253,12 @@ async fn malformed_requests_get_specific_errors() {
         ),
     ];
     for (method, path, headers, status) in cases {
-        let answer = send(gateway.http, method.clone(), path, headers, "").await;
-        assert_eq!(answer.status, status, "{method} {path} {headers:?}");
-        assert_eq!(answer.header("allow"), (status == 405).then_some("POST"));
+        let response = send(gateway.http, method.clone(), path, headers, "").await;
+        assert_eq!(response.status, status, "{method} {path} {headers:?}");
+        assert_eq!(response.header("allow"), (status == 405).then_some("POST"));
         let encodings = headers.iter().any(|(name, _)| *name == "content-encoding");
-        assert_eq!(answer.header("accept-encoding").is_some(), encodings);
-        assert!(!answer.body.is_empty());
+        assert_eq!(response.header("accept-encoding").is_some(), encodings);
+        assert!(!response.body.is_empty());
     }
     let empty = post(gateway.http, logs, &[], "").await;
     assert_eq!(empty.status, StatusCode::OK);
@@ -288,26 +291,26 @@ async fn paths_and_encodings_are_as_configured() {
     );
     for (codec, status) in [(Codec::Zstd, 200), (Codec::Gzip, 415)] {
         let headers = [("content-encoding", codec.as_str())];
-        let answer = post(gateway.http, "/otlp/logs", &headers, codec.compress(&body)).await;
-        assert_eq!(answer.status, status, "{codec}");
+        let response = post(gateway.http, "/otlp/logs", &headers, codec.compress(&body)).await;
+        assert_eq!(response.status, status, "{codec}");
     }
 }
 
 #[tokio::test]
 async fn write_timeout_returns_a_retryable_error() {
-    let (http, answer) = ("write_timeout = \"30ms\"", "never");
+    let (http, outcome) = ("write_timeout = \"30ms\"", "never");
     let gateway = Gateway::start(
         "http_late",
         GatewaySetup {
             http,
-            answer,
+            outcome,
             ..GatewaySetup::default()
         },
     )
     .await;
-    let answer = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 1)).await;
-    assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(answer.header("retry-after"), Some("1"));
+    let response = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 1)).await;
+    assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(response.header("retry-after"), Some("1"));
     assert_eq!(gateway.memory.used(), 0);
 }
 
@@ -328,19 +331,19 @@ async fn cors_allows_only_configured_origins() {
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "content-type"),
         ];
-        let answer = send(gateway.http, Method::OPTIONS, "/v1/traces", &headers, "").await;
-        assert_eq!(answer.status, StatusCode::NO_CONTENT);
+        let response = send(gateway.http, Method::OPTIONS, "/v1/traces", &headers, "").await;
+        assert_eq!(response.status, StatusCode::NO_CONTENT);
         let expected = allowed.then_some(origin);
-        assert_eq!(answer.header("access-control-allow-origin"), expected);
+        assert_eq!(response.header("access-control-allow-origin"), expected);
         let headers = [("origin", origin)];
-        let answer = post(
+        let response = post(
             gateway.http,
             "/v1/traces",
             &headers,
             request(Signal::Traces, 1),
         )
         .await;
-        assert_eq!(answer.status, StatusCode::OK);
-        assert_eq!(answer.header("access-control-allow-origin"), expected);
+        assert_eq!(response.status, StatusCode::OK);
+        assert_eq!(response.header("access-control-allow-origin"), expected);
     }
 }

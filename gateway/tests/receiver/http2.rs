@@ -96,7 +96,7 @@ async fn messages_of_all_sizes_survive_flow_control() {
 #[tokio::test]
 async fn cancelled_call_releases_its_memory() {
     let setup = GatewaySetup {
-        answer: "never",
+        outcome: "never",
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("http2_reset", setup).await;
@@ -119,13 +119,13 @@ async fn idle_clients_stay_connected_only_if_they_answer_pings() {
     let gateway = Gateway::start("http2_pings", setup).await;
     let client = connect(&gateway).await;
     for _ in 0..2 {
-        let (mut stream, mut heard) = (mute(&gateway).await, Vec::new());
-        let closed = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut heard)).await;
+        let (mut stream, mut received) = (mute(&gateway).await, Vec::new());
+        let closed = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut received)).await;
         closed.unwrap().unwrap();
         let is_ping = |header: &&[u8]| *header == b"\0\0\x08\x06\0\0\0\0\0";
-        assert_eq!(heard.windows(9).filter(is_ping).count(), 1);
+        assert_eq!(received.windows(9).filter(is_ping).count(), 1);
         let go_away = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\0";
-        assert!(heard.ends_with(go_away), "{heard:?}");
+        assert!(received.ends_with(go_away), "{received:?}");
     }
     export(&client, request(Signal::Logs, 1).into()).await;
 }
@@ -149,9 +149,9 @@ async fn slow_frame_does_not_cause_a_ping_timeout() {
         .write_all(b"\0\0\x08\x06\0\0\0\0\0is alive")
         .await
         .unwrap();
-    let mut heard = Vec::new();
-    while !heard.windows(8).any(|bytes| bytes == b"is alive") {
-        let read = timeout(WAIT_TIMEOUT, stream.read_buf(&mut heard)).await;
+    let mut received = Vec::new();
+    while !received.windows(8).any(|bytes| bytes == b"is alive") {
+        let read = timeout(WAIT_TIMEOUT, stream.read_buf(&mut received)).await;
         assert_ne!(read.unwrap().unwrap(), 0);
     }
 }

@@ -40,14 +40,14 @@ async fn requires_valid_credentials() {
         let body = request(Signal::Logs, 1);
         for (authorization, known) in [(good, true), ("Bearer no", false), ("", false)] {
             let headers = [("authorization", authorization)];
-            let answer = post(gateway.http, "/v1/logs", &headers, body.clone()).await;
+            let response = post(gateway.http, "/v1/logs", &headers, body.clone()).await;
             assert_eq!(
-                answer.status,
+                response.status,
                 if known { 200 } else { 401 },
                 "{authorization}"
             );
             assert_eq!(
-                answer.header("www-authenticate"),
+                response.header("www-authenticate"),
                 (!known).then_some(challenge)
             );
             let result = call(gateway.grpc, Signal::Logs, &headers, false, body.clone()).await;
@@ -130,8 +130,8 @@ async fn an_invalid_tenant_is_refused() {
     .await;
     for name in ["a/../b", "..", "a|b"] {
         let headers = [("x-scope-orgid", name)];
-        let answer = post(gateway.http, "/v1/logs", &headers, request(Signal::Logs, 1)).await;
-        assert_eq!(answer.status, 400);
+        let response = post(gateway.http, "/v1/logs", &headers, request(Signal::Logs, 1)).await;
+        assert_eq!(response.status, 400);
         let result = call(
             gateway.grpc,
             Signal::Logs,

@@ -81,8 +81,8 @@ async fn sends(address: SocketAddr, tls: &ClientTls) -> bool {
 #[tokio::test]
 async fn server_and_client_certificates_are_verified() {
     let (ours, others) = (Arc::new(TestAuthority::new()), TestAuthority::new());
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let (certificate, key) = ours.issue("localhost");
     fs::write(path("cert"), certificate).unwrap();
     fs::write(path("key"), key).unwrap();
@@ -128,9 +128,9 @@ async fn server_and_client_certificates_are_verified() {
         !sends(gateway.grpc, &client(&ours, None)).await,
         "no certificate"
     );
-    let stranger = client(&ours, Some(others.issue("client")));
+    let untrusted = client(&ours, Some(others.issue("client")));
     assert!(
-        !sends(gateway.grpc, &stranger).await,
+        !sends(gateway.grpc, &untrusted).await,
         "a certificate from another authority"
     );
 }

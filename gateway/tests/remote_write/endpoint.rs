@@ -49,7 +49,7 @@ impl ScriptedResponse {
 pub(crate) struct ReceivedItem {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) timestamp: i64,
-    pub(crate) what: ItemValue,
+    pub(crate) value: ItemValue,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -87,7 +87,7 @@ struct EndpointState {
     /// All requests, including rejected ones.
     seen: Mutex<Vec<DecodedRequest>>,
     delay: Mutex<Duration>,
-    under_way: Mutex<(usize, usize)>,
+    in_flight: Mutex<(usize, usize)>,
     knows_v2: Mutex<bool>,
     /// Violations of the specification.
     faults: Mutex<Vec<String>>,
@@ -120,7 +120,9 @@ impl MockEndpoint {
         let address = listener.local_addr().unwrap();
         let shared = Arc::new(EndpointState::default());
         *shared.knows_v2.lock() = true;
-        let router = Router::new().fallback(receive).with_state(shared.clone());
+        let router = Router::new()
+            .fallback(handle_write)
+            .with_state(shared.clone());
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         Self {
             address,
@@ -140,8 +142,8 @@ impl MockEndpoint {
     }
 
     /// Sets the next responses.
-    pub(crate) fn respond(&self, answers: impl IntoIterator<Item = ScriptedResponse>) {
-        self.shared.script.lock().extend(answers);
+    pub(crate) fn respond(&self, responses: impl IntoIterator<Item = ScriptedResponse>) {
+        self.shared.script.lock().extend(responses);
     }
 
     /// Sets the function that decides all further responses.
@@ -167,12 +169,12 @@ impl MockEndpoint {
 
     /// The highest number of concurrent requests.
     pub(crate) fn max_concurrent_requests(&self) -> usize {
-        self.shared.under_way.lock().1
+        self.shared.in_flight.lock().1
     }
 
     pub(crate) fn arrived(&self) -> Vec<ReceivedItem> {
-        let taken = self.taken().into_iter();
-        taken.flat_map(|taken| taken.arrived).collect()
+        let request = self.taken().into_iter();
+        request.flat_map(|request| request.arrived).collect()
     }
 
     /// Waits for exactly this many samples, histograms and exemplars.
@@ -184,7 +186,7 @@ impl MockEndpoint {
     }
 }
 
-async fn receive(
+async fn handle_write(
     State(shared): State<Arc<EndpointState>>,
     headers: HeaderMap,
     body: Bytes,
@@ -194,55 +196,58 @@ async fn receive(
     if content_type.contains("v2.Request") && !knows_v2 {
         return StatusCode::UNSUPPORTED_MEDIA_TYPE.into_response();
     }
-    let taken = match read(&headers, &content_type, &body) {
-        Ok(taken) => taken,
+    let request = match decode_request(&headers, &content_type, &body) {
+        Ok(request) => request,
         Err(fault) => {
             shared.faults.lock().push(fault);
             return StatusCode::IM_A_TEAPOT.into_response();
         }
     };
-    shared.seen.lock().push(taken.clone());
+    shared.seen.lock().push(request.clone());
     {
-        let mut under_way = shared.under_way.lock();
-        under_way.0 += 1;
-        under_way.1 = under_way.1.max(under_way.0);
+        let mut in_flight = shared.in_flight.lock();
+        in_flight.0 += 1;
+        in_flight.1 = in_flight.1.max(in_flight.0);
     }
     let delay = *shared.delay.lock();
     tokio::time::sleep(delay).await;
-    shared.under_way.lock().0 -= 1;
+    shared.in_flight.lock().0 -= 1;
     let scripted = shared.script.lock().pop_front();
     let judged = || {
         shared
             .responder
             .lock()
             .as_ref()
-            .map(|responder| responder(&taken))
+            .map(|responder| responder(&request))
     };
-    let answer = scripted
+    let reply = scripted
         .or_else(judged)
         .unwrap_or_else(|| ScriptedResponse {
             keeps: true,
             ..ScriptedResponse::status(204)
         });
-    let mut response = (StatusCode::from_u16(answer.status).unwrap(), answer.body).into_response();
-    if answer.keeps {
-        let counts = |is: fn(&ItemValue) -> bool| {
-            let of = taken.arrived.iter().filter(|arrived| is(&arrived.what));
-            of.count().to_string()
+    let mut response = (StatusCode::from_u16(reply.status).unwrap(), reply.body).into_response();
+    if reply.keeps {
+        let counts = |predicate: fn(&ItemValue) -> bool| {
+            let matching = request
+                .arrived
+                .iter()
+                .filter(|arrived| predicate(&arrived.value));
+            matching.count().to_string()
         };
         if knows_v2 {
             for (name, count) in [
                 (
                     "samples",
-                    counts(|what| matches!(what, ItemValue::Sample { .. })),
+                    counts(|value| matches!(value, ItemValue::Sample { .. })),
                 ),
                 (
                     "histograms",
-                    counts(|what| matches!(what, ItemValue::Histogram(_))),
+                    counts(|value| matches!(value, ItemValue::Histogram(_))),
                 ),
                 (
                     "exemplars",
-                    counts(|what| matches!(what, ItemValue::Exemplar { .. })),
+                    counts(|value| matches!(value, ItemValue::Exemplar { .. })),
                 ),
             ] {
                 let name = format!("x-prometheus-remote-write-{name}-written");
@@ -250,21 +255,21 @@ async fn receive(
                 response.headers_mut().insert(name, count.parse().unwrap());
             }
         }
-        keep(&shared, taken);
+        store_request(&shared, request);
     }
-    for (name, value) in answer.headers {
+    for (name, value) in reply.headers {
         response.headers_mut().insert(name, value.parse().unwrap());
     }
     response
 }
 
 /// Stores a request, and checks that each series is still in order.
-fn keep(shared: &EndpointState, taken: DecodedRequest) {
+fn store_request(shared: &EndpointState, request: DecodedRequest) {
     let mut all = shared.taken.lock();
-    all.push(taken);
+    all.push(request);
     let mut last: HashMap<_, i64> = HashMap::new();
-    let arrived = all.iter().flat_map(|taken| &taken.arrived);
-    for sample in arrived.filter(|arrived| !matches!(arrived.what, ItemValue::Exemplar { .. })) {
+    let arrived = all.iter().flat_map(|request| &request.arrived);
+    for sample in arrived.filter(|arrived| !matches!(arrived.value, ItemValue::Exemplar { .. })) {
         let before = last.insert(sample.labels.clone(), sample.timestamp);
         if before.is_some_and(|before| before > sample.timestamp) {
             let fault = format!("{:?} is out of order", sample.labels);
@@ -273,7 +278,11 @@ fn keep(shared: &EndpointState, taken: DecodedRequest) {
     }
 }
 
-fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<DecodedRequest, String> {
+fn decode_request(
+    headers: &HeaderMap,
+    content_type: &str,
+    body: &[u8],
+) -> Result<DecodedRequest, String> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let is_v2 = content_type == "application/x-protobuf;proto=io.prometheus.write.v2.Request";
     if !is_v2 && content_type != "application/x-protobuf" {
@@ -291,9 +300,9 @@ fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<DecodedR
         .decompress_vec(body)
         .map_err(|error| error.to_string())?;
     let (arrived, metadata) = if !is_v2 {
-        first(&v1::WriteRequest::decode(&*plain).map_err(|error| error.to_string())?)?
+        decode_v1(&v1::WriteRequest::decode(&*plain).map_err(|error| error.to_string())?)?
     } else {
-        second(&v2::Request::decode(&*plain).map_err(|error| error.to_string())?)?
+        decode_v2(&v2::Request::decode(&*plain).map_err(|error| error.to_string())?)?
     };
     Ok(DecodedRequest {
         headers: headers.clone(),
@@ -305,14 +314,14 @@ fn read(headers: &HeaderMap, content_type: &str, body: &[u8]) -> Result<DecodedR
 
 type Read = (Vec<ReceivedItem>, BTreeMap<String, (i32, String)>);
 
-fn first(request: &v1::WriteRequest) -> Result<Read, String> {
+fn decode_v1(request: &v1::WriteRequest) -> Result<Read, String> {
     let mut arrived = Vec::new();
     for series in &request.timeseries {
         let labels = series
             .labels
             .iter()
             .map(|l| (l.name.as_str(), l.value.as_str()));
-        let labels = checked(labels)?;
+        let labels = check_labels(labels)?;
         let exemplars = series.exemplars.iter().map(|exemplar| {
             let own = exemplar
                 .labels
@@ -320,7 +329,7 @@ fn first(request: &v1::WriteRequest) -> Result<Read, String> {
                 .map(|l| (l.name.clone(), l.value.clone()));
             (own.collect(), exemplar.value, exemplar.timestamp)
         });
-        put(
+        push_items(
             &mut arrived,
             &labels,
             &series.samples,
@@ -335,7 +344,7 @@ fn first(request: &v1::WriteRequest) -> Result<Read, String> {
     Ok((arrived, metadata.collect()))
 }
 
-fn second(request: &v2::Request) -> Result<Read, String> {
+fn decode_v2(request: &v2::Request) -> Result<Read, String> {
     let symbols = &request.symbols;
     let mut sorted: Vec<_> = symbols.iter().collect();
     sorted.sort();
@@ -343,14 +352,14 @@ fn second(request: &v2::Request) -> Result<Read, String> {
     if symbols.first().map(String::as_str) != Some("") || sorted.len() != symbols.len() {
         return Err(format!("symbols {symbols:?}"));
     }
-    let text = |place: u32| {
+    let text = |index: u32| {
         symbols
-            .get(place as usize)
+            .get(index as usize)
             .map(String::as_str)
             .ok_or("no symbol")
     };
-    let pairs = |places: &[u32]| -> Result<Vec<(String, String)>, &str> {
-        let pairs = places.chunks(2).map(|pair| match pair {
+    let pairs = |indexes: &[u32]| -> Result<Vec<(String, String)>, &str> {
+        let pairs = indexes.chunks(2).map(|pair| match pair {
             [name, value] => Ok((text(*name)?.to_owned(), text(*value)?.to_owned())),
             _ => Err("odd references"),
         });
@@ -359,7 +368,7 @@ fn second(request: &v2::Request) -> Result<Read, String> {
     let (mut arrived, mut metadata) = (Vec::new(), BTreeMap::new());
     for series in &request.timeseries {
         let own = pairs(&series.labels_refs)?;
-        let labels = checked(
+        let labels = check_labels(
             own.iter()
                 .map(|(name, value)| (name.as_str(), value.as_str())),
         )?;
@@ -368,23 +377,23 @@ fn second(request: &v2::Request) -> Result<Read, String> {
             let own = pairs(&exemplar.labels_refs)?.into_iter().collect();
             exemplars.push((own, exemplar.value, exemplar.timestamp));
         }
-        put(
+        push_items(
             &mut arrived,
             &labels,
             &series.samples,
             &series.histograms,
             exemplars.into_iter(),
         );
-        if let Some(said) = &series.metadata {
-            let said = (said.kind, text(said.help_ref)?.to_owned());
-            metadata.insert(labels["__name__"].clone(), said);
+        if let Some(entry) = &series.metadata {
+            let entry = (entry.kind, text(entry.help_ref)?.to_owned());
+            metadata.insert(labels["__name__"].clone(), entry);
         }
     }
     Ok((arrived, metadata))
 }
 
 /// Checks that labels are sorted, unique and non-empty.
-fn checked<'a>(
+fn check_labels<'a>(
     labels: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<BTreeMap<String, String>, String> {
     let labels: Vec<_> = labels.collect();
@@ -402,18 +411,18 @@ fn checked<'a>(
     }
 }
 
-fn put(
+fn push_items(
     arrived: &mut Vec<ReceivedItem>,
     labels: &BTreeMap<String, String>,
     samples: &[v1::Sample],
     histograms: &[protos::prometheus::messages::Histogram],
     exemplars: impl Iterator<Item = (BTreeMap<String, String>, f64, i64)>,
 ) {
-    let mut one = |timestamp, what| {
+    let mut one = |timestamp, value| {
         arrived.push(ReceivedItem {
             labels: labels.clone(),
             timestamp,
-            what,
+            value,
         });
     };
     for sample in samples {

@@ -40,24 +40,24 @@ pub(crate) struct WriteResponse {
 
 impl Gateway {
     /// Starts a gateway with these `prometheus.remote_write` arguments and its WAL in `folder`.
-    pub(crate) async fn start(folder: &Path, remote_write: &str) -> Self {
-        Self::with(folder, remote_write, "").await
+    pub(crate) async fn start(directory: &Path, remote_write: &str) -> Self {
+        Self::with(directory, remote_write, "").await
     }
 
     /// Like `start`, with additional receiver arguments.
-    pub(crate) async fn with(folder: &Path, remote_write: &str, receiver: &str) -> Self {
-        Self::labelled("out", folder, remote_write, receiver).await
+    pub(crate) async fn with(directory: &Path, remote_write: &str, receiver: &str) -> Self {
+        Self::labelled("out", directory, remote_write, receiver).await
     }
 
     /// Like `with`, and sets the label of `prometheus.remote_write`.
     pub(crate) async fn labelled(
         label: &str,
-        folder: &Path,
+        directory: &Path,
         remote_write: &str,
         receiver: &str,
     ) -> Self {
         let services = Services::new(MemoryBudget::new(256 << 20), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(folder)).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(directory)).unwrap());
         let address = free_address();
         let text = format!(
             "prometheus.receive_http \"in\" {{
@@ -93,14 +93,14 @@ impl Gateway {
 
     /// Sends a 1.0 request that must succeed.
     pub(crate) async fn send(&self, request: &WriteRequest) {
-        let answer = self.post(&request.encode_to_vec(), &[]).await;
-        assert_eq!(answer.status, 204, "{answer:?}");
+        let response = self.post(&request.encode_to_vec(), &[]).await;
+        assert_eq!(response.status, 204, "{response:?}");
     }
 
     /// Sends a body. `headers` add to or override those of 1.0.
     pub(crate) async fn post(&self, plain: &[u8], headers: &[(&str, &str)]) -> WriteResponse {
-        let packed = snap::raw::Encoder::new().compress_vec(plain).unwrap();
-        self.post_raw("POST", PATH, &packed, headers).await
+        let compressed = snap::raw::Encoder::new().compress_vec(plain).unwrap();
+        self.post_raw("POST", PATH, &compressed, headers).await
     }
 
     pub(crate) async fn post_raw(
@@ -182,11 +182,11 @@ pub(crate) async fn post(
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body).await?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await?;
-    let answer = String::from_utf8(answer).unwrap();
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await?;
+    let response = String::from_utf8(response).unwrap();
     let cut = || std::io::Error::other("incomplete response");
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(cut)?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or_else(cut)?;
     let mut lines = head.split("\r\n");
     let status = lines
         .next()

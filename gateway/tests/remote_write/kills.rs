@@ -31,7 +31,7 @@ struct GatewayProcess {
 }
 
 impl GatewayProcess {
-    async fn start(folder: &Path, receiver: &str, backend: &str) -> Self {
+    async fn start(directory: &Path, receiver: &str, backend: &str) -> Self {
         let (host, port) = receiver.split_once(':').unwrap();
         let text = format!(
             "prometheus.receive_http \"in\" {{
@@ -51,7 +51,7 @@ impl GatewayProcess {
                 }}
             }}"
         );
-        let gateway = Gateway::start(folder, &text, &[]).await.unwrap();
+        let gateway = Gateway::start(directory, &text, &[]).await.unwrap();
         eventually(async || TcpStream::connect(receiver).await.is_ok()).await;
         Self {
             receiver: receiver.to_owned(),
@@ -61,11 +61,11 @@ impl GatewayProcess {
 
     /// Sends one sample per series, and returns whether the request was acknowledged.
     async fn send(&self, moment: i64) -> bool {
-        let packed = snap::raw::Encoder::new()
+        let compressed = snap::raw::Encoder::new()
             .compress_vec(&scrape(SERIES, moment).encode_to_vec())
             .unwrap();
-        let answer = gateway::post(&self.receiver, "POST", gateway::PATH, &packed, &[]).await;
-        answer.is_ok_and(|answer| answer.status == 204)
+        let response = gateway::post(&self.receiver, "POST", gateway::PATH, &compressed, &[]).await;
+        response.is_ok_and(|response| response.status == 204)
     }
 }
 
@@ -101,12 +101,12 @@ fn enforce_order(endpoint: &MockEndpoint) {
 
 #[tokio::test]
 async fn acknowledged_samples_survive_kills() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let endpoint = MockEndpoint::start().await;
     endpoint.slow(Duration::from_millis(3));
     enforce_order(&endpoint);
     let receiver = free_address().to_string();
-    let mut process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
+    let mut process = GatewayProcess::start(directory.path(), &receiver, &endpoint.url()).await;
     let mut moment = 0;
     for kill in 0..=KILLS {
         for _ in 0..MOMENTS {
@@ -117,7 +117,7 @@ async fn acknowledged_samples_survive_kills() {
         if kill < KILLS {
             tokio::time::sleep(Duration::from_millis(u64::from(kill) * 7)).await;
             process.gateway.kill().await.unwrap();
-            process = GatewayProcess::start(folder.path(), &receiver, &endpoint.url()).await;
+            process = GatewayProcess::start(directory.path(), &receiver, &endpoint.url()).await;
         }
     }
     let samples = || {
@@ -133,7 +133,7 @@ async fn acknowledged_samples_survive_kills() {
     }
     assert_eq!(arrived(&endpoint).len(), SERIES);
     process.gateway.kill().await.unwrap();
-    let log = wal::Wal::open(wal::Options::new(folder.path().join("data"))).unwrap();
+    let log = wal::Wal::open(wal::Options::new(directory.path().join("data"))).unwrap();
     let queues = log.queues().into_iter();
     // A stored sample that is sent again is rejected, and kept in case it was not stored.
     let reasons: Vec<_> = queues.flat_map(|queue| queue.dropped.into_keys()).collect();
@@ -150,7 +150,7 @@ async fn acknowledged_samples_survive_kills() {
 fn arrived(endpoint: &MockEndpoint) -> BTreeMap<String, BTreeMap<i64, u64>> {
     let mut all: BTreeMap<String, BTreeMap<i64, u64>> = BTreeMap::new();
     for one in endpoint.arrived() {
-        let crate::endpoint::ItemValue::Sample { bits, .. } = one.what else {
+        let crate::endpoint::ItemValue::Sample { bits, .. } = one.value else {
             panic!("{one:?}");
         };
         let series = all.entry(one.labels["instance"].clone()).or_default();

@@ -15,7 +15,7 @@ const V2: (&str, &str) = (
     "application/x-protobuf;proto=io.prometheus.write.v2.Request",
 );
 
-async fn start(folder: &std::path::Path, backend: &MockEndpoint, receiver: &str) -> Gateway {
+async fn start(directory: &std::path::Path, backend: &MockEndpoint, receiver: &str) -> Gateway {
     let text = format!(
         "endpoint {{
             url = \"{}\"
@@ -24,28 +24,34 @@ async fn start(folder: &std::path::Path, backend: &MockEndpoint, receiver: &str)
         }}",
         backend.url()
     );
-    Gateway::with(folder, &text, receiver).await
+    Gateway::with(directory, &text, receiver).await
 }
 
-fn written(answer: &crate::gateway::WriteResponse) -> [&str; 3] {
+fn written_counts(response: &crate::gateway::WriteResponse) -> [&str; 3] {
     ["samples", "histograms", "exemplars"].map(|kind| {
         let name = format!("x-prometheus-remote-write-{kind}-written");
-        answer.headers.get(&name).map_or("", String::as_str)
+        response.headers.get(&name).map_or("", String::as_str)
     })
 }
 
 #[tokio::test]
 async fn written_counts_are_returned_in_both_versions() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let gateway = start(folder.path(), &backend, "append_metadata = true").await;
+    let gateway = start(directory.path(), &backend, "append_metadata = true").await;
     let body = everything().encode_to_vec();
-    let answer = gateway.post(&body, &[]).await;
-    assert_eq!((answer.status, written(&answer)), (204, ["2", "1", "1"]));
+    let response = gateway.post(&body, &[]).await;
+    assert_eq!(
+        (response.status, written_counts(&response)),
+        (204, ["2", "1", "1"])
+    );
     let first = backend.until(4).await;
     let body = protos::prometheus::Translator::new().translate(&body);
-    let answer = gateway.post(&body, &[V2]).await;
-    assert_eq!((answer.status, written(&answer)), (204, ["2", "1", "1"]));
+    let response = gateway.post(&body, &[V2]).await;
+    assert_eq!(
+        (response.status, written_counts(&response)),
+        (204, ["2", "1", "1"])
+    );
     let both = backend.until(8).await;
     assert_eq!(both[4..], first);
     gateway.stop().await;
@@ -53,12 +59,12 @@ async fn written_counts_are_returned_in_both_versions() {
 
 #[tokio::test]
 async fn valid_series_are_accepted_and_invalid_ones_reported() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let gateway = start(folder.path(), &backend, "").await;
+    let gateway = start(directory.path(), &backend, "").await;
     let good = |moment| series(&[("__name__", "up"), ("n", "1")], &[(1.0, THEN + moment)]);
     let mut arrived = 0;
-    for (moment, bad, words) in [
+    for (moment, bad, expected) in [
         (1, series(&[("job", "x")], &[(1.0, THEN)]), "no name"),
         (
             2,
@@ -83,13 +89,13 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
     ] {
         let rejected = bad.samples.len();
         let body = request(vec![bad, good(moment)]).encode_to_vec();
-        let answer = gateway.post(&body, &[]).await;
+        let response = gateway.post(&body, &[]).await;
         arrived += 1;
         backend.until(arrived).await;
-        assert_eq!(written(&answer), ["1", "0", "0"]);
+        assert_eq!(written_counts(&response), ["1", "0", "0"]);
         if rejected > 0 {
-            assert_eq!(answer.status, 400, "{answer:?}");
-            assert!(answer.body.contains(words), "{answer:?}");
+            assert_eq!(response.status, 400, "{response:?}");
+            assert!(response.body.contains(expected), "{response:?}");
         }
     }
     // Unsorted and empty labels are normalised.
@@ -106,9 +112,9 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
 
 #[tokio::test]
 async fn invalid_v2_series_are_refused_individually() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let gateway = start(folder.path(), &backend, "").await;
+    let gateway = start(directory.path(), &backend, "").await;
     let sample = v1::Sample {
         value: 1.0,
         timestamp: THEN,
@@ -124,11 +130,14 @@ async fn invalid_v2_series_are_refused_individually() {
         symbols,
         timeseries: vec![one(&[1, 2]), one(&[1, 9]), one(&[1]), one(&[2, 1])],
     };
-    let answer = gateway.post(&request.encode_to_vec(), &[V2]).await;
-    assert_eq!((answer.status, written(&answer)), (400, ["1", "0", "0"]));
+    let response = gateway.post(&request.encode_to_vec(), &[V2]).await;
+    assert_eq!(
+        (response.status, written_counts(&response)),
+        (400, ["1", "0", "0"])
+    );
     assert!(
-        answer.body.starts_with("3 samples were not written: "),
-        "{answer:?}"
+        response.body.starts_with("3 samples were not written: "),
+        "{response:?}"
     );
     backend.until(1).await;
     gateway.stop().await;
@@ -136,10 +145,15 @@ async fn invalid_v2_series_are_refused_individually() {
 
 #[tokio::test]
 async fn invalid_requests_are_refused_with_reason() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     let only = "accepted_remote_write_protobuf_messages = [\"prometheus.WriteRequest\"]";
-    let gateway = start(folder.path(), &backend, &format!("{only}\n tenant {{ }}")).await;
+    let gateway = start(
+        directory.path(),
+        &backend,
+        &format!("{only}\n tenant {{ }}"),
+    )
+    .await;
     let good = snap::raw::Encoder::new()
         .compress_vec(&scrape(1, 1).encode_to_vec())
         .unwrap();
@@ -147,7 +161,7 @@ async fn invalid_requests_are_refused_with_reason() {
     let bomb = [0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
     let cut = &scrape(3, 1).encode_to_vec()[..50];
     let truncated = snap::raw::Encoder::new().compress_vec(cut).unwrap();
-    for (method, path, body, header, status, words) in [
+    for (method, path, body, header, status, expected) in [
         ("POST", "/api/v1/push", &good[..], ("x", "x"), 404, PATH),
         ("PUT", PATH, &good, ("x", "x"), 405, "POST"),
         (
@@ -172,32 +186,38 @@ async fn invalid_requests_are_refused_with_reason() {
         ("POST", PATH, &truncated, ("x", "x"), 400, ""),
         ("POST", PATH, &good, ("x-scope-orgid", "a|b"), 400, "tenant"),
     ] {
-        let answer = gateway.post_raw(method, path, body, &[header]).await;
+        let response = gateway.post_raw(method, path, body, &[header]).await;
         assert_eq!(
-            answer.status, status,
-            "{method} {path} {header:?}: {answer:?}"
+            response.status, status,
+            "{method} {path} {header:?}: {response:?}"
         );
-        assert!(answer.body.contains(words), "{answer:?}");
+        assert!(response.body.contains(expected), "{response:?}");
     }
     assert!(backend.seen().is_empty());
     let empty = gateway.post(&[], &[]).await;
-    assert_eq!((empty.status, written(&empty)), (204, ["0", "0", "0"]));
+    assert_eq!(
+        (empty.status, written_counts(&empty)),
+        (204, ["0", "0", "0"])
+    );
     gateway.stop().await;
 }
 
 #[tokio::test]
 async fn backpressure_uses_503() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let gateway = start(folder.path(), &backend, "").await;
+    let gateway = start(directory.path(), &backend, "").await;
     gateway.services.memory().set_limit(200);
-    let answer = gateway.post(&scrape(3, 1).encode_to_vec(), &[]).await;
+    let response = gateway.post(&scrape(3, 1).encode_to_vec(), &[]).await;
     // Prometheus drops the data after a 413 or 429 response.
-    assert!(matches!(answer.status, 413 | 503), "{answer:?}");
+    assert!(matches!(response.status, 413 | 503), "{response:?}");
     gateway.services.memory().set_limit(64 << 20);
     let held = gateway.services.memory().reserve(64 << 20).unwrap();
-    let answer = gateway.post(&scrape(3, 1).encode_to_vec(), &[]).await;
-    assert_eq!((answer.status, &*answer.headers["retry-after"]), (503, "1"));
+    let response = gateway.post(&scrape(3, 1).encode_to_vec(), &[]).await;
+    assert_eq!(
+        (response.status, &*response.headers["retry-after"]),
+        (503, "1")
+    );
     drop(held);
     gateway.send(&scrape(3, 1)).await;
     backend.until(3).await;
@@ -206,7 +226,7 @@ async fn backpressure_uses_503() {
 
 #[test]
 fn invalid_receiver_arguments_are_rejected() {
-    for (arguments, complaints) in [
+    for (arguments, expected) in [
         (
             "accepted_remote_write_protobuf_messages = []",
             "at least one",
@@ -220,9 +240,9 @@ fn invalid_receiver_arguments_are_rejected() {
         ("http { tls { } }", "cert_pem"),
         ("tenant { header = \"a b\" }", "header"),
     ] {
-        let said = complaint(&format!(
+        let diagnostics = complaint(&format!(
             "prometheus.receive_http \"x\" {{ forward_to = []\n {arguments} }}"
         ));
-        assert!(said.contains(complaints), "{arguments}: {said}");
+        assert!(diagnostics.contains(expected), "{arguments}: {diagnostics}");
     }
 }

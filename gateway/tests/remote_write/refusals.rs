@@ -28,10 +28,10 @@ const LETTERS: &str = "dead-letters/";
 #[tokio::test]
 async fn transient_errors_are_retried() {
     for status in [408, 425, 429, 500, 502, 503, 504, 507, 599] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         backend.respond([status, status].map(ScriptedResponse::status));
-        let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+        let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
         backend.until(3).await;
         assert_eq!(backend.seen().len(), 3, "{status}");
@@ -43,10 +43,10 @@ async fn transient_errors_are_retried() {
 #[tokio::test]
 async fn configuration_errors_keep_samples_queued() {
     for status in [301, 302, 401, 403, 404, 405, 410, 415, 501] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         backend.respond_with(move |_| ScriptedResponse::status(status));
-        let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+        let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(3, 1)).await;
         wait_until(async || !backend.seen().is_empty()).await;
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -55,19 +55,19 @@ async fn configuration_errors_keep_samples_queued() {
             1,
             "{status}: the next attempt is due only after 30 seconds"
         );
-        let (owed, dropped) = gateway.queue(QUEUE);
-        assert_eq!((owed, dropped.len()), (3, 0), "{status}");
+        let (pending, dropped) = gateway.queue(QUEUE);
+        assert_eq!((pending, dropped.len()), (3, 0), "{status}");
         gateway.stop().await;
     }
 }
 
 #[tokio::test]
 async fn component_health_follows_worst_endpoint() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
     one.respond_with(|_| ScriptedResponse::status(401));
     let text = endpoint(&one.url(), "") + "\n" + &endpoint(&other.url(), "");
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     other.until(3).await;
     wait_until(async || gateway.health().await.starts_with("Unhealthy")).await;
@@ -88,7 +88,7 @@ async fn rejected_series_does_not_affect_others() {
         (400, "out of order sample", "dead_lettered:out_of_order"),
         (422, "nonsense", "dead_lettered:refused"),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         backend.respond_with(move |taken| {
             let is_bad = taken
@@ -107,7 +107,7 @@ async fn rejected_series_does_not_affect_others() {
                 }
             }
         });
-        let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+        let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(40, 1)).await;
         backend.until(39).await;
         let dropped = gateway.drained().await;
@@ -120,11 +120,11 @@ async fn rejected_series_does_not_affect_others() {
 #[tokio::test]
 async fn exemplar_error_does_not_hide_rejected_series() {
     for (series, dead_letters) in [(7, 0), (10, 1)] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         // Mimir stores what is valid, and reports only the first error.
         backend.respond_with(|request| {
-            let errors = request.arrived.iter().filter_map(|one| match one.what {
+            let errors = request.arrived.iter().filter_map(|one| match one.value {
                 ItemValue::Exemplar { .. } => Some("(err-mimir-exemplar-labels-missing)"),
                 _ if one.labels["instance"] == "host-7" => Some("(err-mimir-label-value-too-long)"),
                 _ => None,
@@ -136,7 +136,7 @@ async fn exemplar_error_does_not_hide_rejected_series() {
                 ..ScriptedResponse::status(status)
             }
         });
-        let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+        let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
         let mut samples = scrape(series, 1);
         samples.timeseries[0].exemplars = vec![Exemplar {
             labels: samples.timeseries[0].labels[1..].to_vec(),
@@ -153,7 +153,7 @@ async fn exemplar_error_does_not_hide_rejected_series() {
 
 #[tokio::test]
 async fn duplicate_rejected_after_retry_counts_as_replayed() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     // The endpoint stores the samples but returns an error.
     backend.respond([ScriptedResponse {
@@ -174,7 +174,7 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
             }
         }
     });
-    let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+    let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(3, 1)).await;
     assert_eq!(
         gateway.drained().await,
@@ -188,11 +188,11 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
 
 #[tokio::test]
 async fn rate_limit_drops_samples_if_retries_are_disabled() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.respond([ScriptedResponse::status(429)]);
     let text = endpoint(&backend.url(), "retry_on_http_429 = false");
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     assert_eq!(
         gateway.drained().await,
@@ -205,7 +205,7 @@ async fn rate_limit_drops_samples_if_retries_are_disabled() {
 
 #[tokio::test]
 async fn oversized_request_is_split() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.respond_with(|taken| match taken.arrived.len() {
         0..=10 => ScriptedResponse {
@@ -214,7 +214,7 @@ async fn oversized_request_is_split() {
         },
         _ => ScriptedResponse::status(413),
     });
-    let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+    let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(100, 1)).await;
     backend.until(100).await;
     assert!(gateway.drained().await.is_empty());
@@ -223,10 +223,10 @@ async fn oversized_request_is_split() {
 
 #[tokio::test]
 async fn samples_above_age_limit_are_dropped() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     let text = endpoint(&backend.url(), "sample_age_limit = \"1h\"");
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap()
@@ -249,14 +249,14 @@ async fn samples_above_age_limit_are_dropped() {
 
 #[tokio::test]
 async fn success_status_counts_with_any_content_type() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.respond_with(|_| ScriptedResponse {
         keeps: true,
         headers: vec![("content-type", "text/html; charset=utf-8".to_owned())],
         ..ScriptedResponse::status(200)
     });
-    let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+    let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(3, 1)).await;
     backend.until(3).await;
     assert!(gateway.drained().await.is_empty());
@@ -265,14 +265,14 @@ async fn success_status_counts_with_any_content_type() {
 
 #[tokio::test]
 async fn too_old_after_rate_limit_is_dead_lettered() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.respond([ScriptedResponse::status(429)]);
     backend.respond_with(|_| ScriptedResponse {
         body: "its timestamp is too old (err-mimir-sample-timestamp-too-old)",
         ..ScriptedResponse::status(400)
     });
-    let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), "")).await;
+    let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(1, 1)).await;
     let expected = [("dead_lettered:out_of_order".to_owned(), 1)].into();
     assert_eq!(gateway.drained().await, expected);
@@ -282,9 +282,9 @@ async fn too_old_after_rate_limit_is_dead_lettered() {
 
 #[tokio::test]
 async fn missing_password_file_is_reported_and_data_waits() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let file = folder.path().join("password");
+    let file = directory.path().join("password");
     let text = format!(
         "endpoint {{
             url = \"{}\"
@@ -296,7 +296,7 @@ async fn missing_password_file_is_reported_and_data_waits() {
         backend.url(),
         file.display()
     );
-    let gateway = Gateway::start(&folder.path().join("data"), &text).await;
+    let gateway = Gateway::start(&directory.path().join("data"), &text).await;
     gateway.send(&scrape(3, 1)).await;
     wait_until(async || gateway.health().await.starts_with("Unhealthy")).await;
     let health = gateway.health().await;

@@ -32,14 +32,14 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         ("io.prometheus.write.v2.Request", true),
         ("io.prometheus.write.v2.Request", false),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = if knows_v2 {
             MockEndpoint::start().await
         } else {
             MockEndpoint::start().await.knows_v1_only()
         };
         let more = format!("protobuf_message = \"{message}\"\n send_native_histograms = true");
-        let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), &more)).await;
+        let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), &more)).await;
         let sent = everything();
         gateway.send(&sent).await;
         let arrived = backend.until(4).await;
@@ -50,7 +50,7 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         let is_v2 = knows_v2 && message.contains("v2");
         // Only 2.0 carries start timestamps.
         let (bits, start) = (7.0_f64.to_bits(), if is_v2 { THEN } else { 0 });
-        assert_eq!(counter.what, ItemValue::Sample { bits, start });
+        assert_eq!(counter.value, ItemValue::Sample { bits, start });
         assert_eq!(
             (counter.timestamp, exemplar.timestamp),
             (THEN + 2, THEN + 1)
@@ -58,12 +58,12 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         assert_eq!(counter.labels["path"], "/ü");
         let labels = [("trace_id".to_owned(), "4bf92f3577b34da6".to_owned())].into();
         let bits = 0.7_f64.to_bits();
-        assert_eq!(exemplar.what, ItemValue::Exemplar { bits, labels });
+        assert_eq!(exemplar.value, ItemValue::Exemplar { bits, labels });
         let (bits, start) = (protos::prometheus::STALE_NAN, 0);
-        assert_eq!(ended.what, ItemValue::Sample { bits, start });
+        assert_eq!(ended.value, ItemValue::Sample { bits, start });
         use protos::otlp::Message;
         let expected = sent.timeseries[2].histograms[0].encode_to_vec();
-        assert_eq!(histogram.what, ItemValue::Histogram(expected));
+        assert_eq!(histogram.value, ItemValue::Histogram(expected));
         let taken = &backend.taken()[0];
         assert_eq!(taken.is_v2, is_v2);
         assert_eq!(
@@ -76,13 +76,13 @@ async fn all_data_arrives_unchanged_in_both_versions() {
 
 #[tokio::test]
 async fn endpoint_that_ignores_content_type_falls_back_to_v1() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // The endpoint returns 204 for a 2.0 request that it did not understand, without written-count
     // headers.
     let backend = MockEndpoint::start().await;
     backend.respond([ScriptedResponse::status(204)]);
     let more = "protobuf_message = \"io.prometheus.write.v2.Request\"";
-    let gateway = Gateway::start(folder.path(), &endpoint(&backend.url(), more)).await;
+    let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), more)).await;
     gateway.send(&scrape(3, 1)).await;
     gateway.send(&scrape(3, 2)).await;
     backend.until(6).await;
@@ -96,7 +96,7 @@ async fn endpoint_that_ignores_content_type_falls_back_to_v1() {
 
 #[tokio::test]
 async fn small_requests_are_merged_and_large_ones_split() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     let text = format!(
         "endpoint {{
@@ -108,7 +108,7 @@ async fn small_requests_are_merged_and_large_ones_split() {
         }}",
         backend.url()
     );
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     for moment in 0..10 {
         gateway.send(&scrape(10, moment)).await;
     }
@@ -129,7 +129,7 @@ async fn small_requests_are_merged_and_large_ones_split() {
 
 #[tokio::test]
 async fn series_are_ordered_individually_and_sent_concurrently() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.slow(Duration::from_millis(20));
     let text = format!(
@@ -142,7 +142,7 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
         }}",
         backend.url()
     );
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     backend.respond([503, 200, 503].map(|status| ScriptedResponse {
         keeps: status == 200,
         ..ScriptedResponse::status(status)
@@ -164,21 +164,21 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
 
 #[tokio::test]
 async fn restart_during_outage_loses_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // An ephemeral port could be reused by another socket during the outage.
     let backend = MockEndpoint::at(free_address()).await;
     let address = backend.address;
     let text = endpoint(&backend.url(), "");
     drop(backend);
-    for life in 0..3 {
-        let gateway = Gateway::start(folder.path(), &text).await;
+    for run in 0..3 {
+        let gateway = Gateway::start(directory.path(), &text).await;
         for moment in 0..10 {
-            gateway.send(&scrape(20, life * 10 + moment)).await;
+            gateway.send(&scrape(20, run * 10 + moment)).await;
         }
         gateway.stop().await;
     }
     let backend = MockEndpoint::at(address).await;
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     let arrived = backend.until(600).await;
     for number in 0..20 {
         let times = times(&arrived, &format!("host-{number}"));
@@ -190,14 +190,14 @@ async fn restart_during_outage_loses_nothing() {
 
 #[tokio::test]
 async fn max_keepalive_time_drops_old_samples() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.respond_with(|_| ScriptedResponse::status(503));
     let wal = "wal {\n min_keepalive_time = \"1ms\"\n max_keepalive_time = \"3s\"\n }";
     // A long backoff would let the second scrape expire too.
     let backoff = "queue_config {\n max_backoff = \"100ms\"\n";
     let text = endpoint(&backend.url(), "").replace("queue_config {", backoff) + wal;
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     let dropped = gateway.drained().await;
     assert_eq!(dropped.values().sum::<u64>(), 3, "{dropped:?}");
@@ -212,7 +212,7 @@ async fn max_keepalive_time_drops_old_samples() {
 
 #[tokio::test]
 async fn each_endpoint_has_its_own_queue() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
     other.respond_with(|_| ScriptedResponse::status(503));
     let text = |names: &[(&str, &MockEndpoint)]| -> String {
@@ -221,7 +221,7 @@ async fn each_endpoint_has_its_own_queue() {
             .map(|(name, backend)| endpoint(&backend.url(), &format!("name = \"{name}\"")));
         blocks.collect()
     };
-    let gateway = Gateway::start(folder.path(), &text(&[("a", &one), ("b", &other)])).await;
+    let gateway = Gateway::start(directory.path(), &text(&[("a", &one), ("b", &other)])).await;
     for moment in 0..5 {
         gateway.send(&scrape(10, moment)).await;
     }
@@ -233,7 +233,7 @@ async fn each_endpoint_has_its_own_queue() {
         keeps: true,
         ..ScriptedResponse::status(204)
     });
-    let gateway = Gateway::start(folder.path(), &text(&[("b", &other), ("a", &one)])).await;
+    let gateway = Gateway::start(directory.path(), &text(&[("b", &other), ("a", &one)])).await;
     other.until(50).await;
     gateway.drained().await;
     assert_eq!(one.arrived().len(), 50);
@@ -242,15 +242,15 @@ async fn each_endpoint_has_its_own_queue() {
 
 #[tokio::test]
 async fn backlog_survives_endpoint_changes() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (first, second) = (MockEndpoint::start().await, MockEndpoint::start().await);
     first.respond_with(|_| ScriptedResponse::status(503));
     let (one, two) = (endpoint(&first.url(), ""), endpoint(&second.url(), ""));
-    let gateway = Gateway::start(folder.path(), &one).await;
+    let gateway = Gateway::start(directory.path(), &one).await;
     gateway.send(&scrape(10, 1)).await;
     gateway.stop().await;
     // An endpoint is added before it, and both receive new samples.
-    let gateway = Gateway::start(folder.path(), &(two.clone() + &one)).await;
+    let gateway = Gateway::start(directory.path(), &(two.clone() + &one)).await;
     gateway.send(&scrape(10, 2)).await;
     second.until(10).await;
     gateway.stop().await;
@@ -258,7 +258,7 @@ async fn backlog_survives_endpoint_changes() {
         keeps: true,
         ..ScriptedResponse::status(204)
     });
-    let gateway = Gateway::start(folder.path(), &(two.clone() + &one)).await;
+    let gateway = Gateway::start(directory.path(), &(two.clone() + &one)).await;
     let arrived = first.until(20).await;
     assert_eq!(times(&arrived, "host-3"), [1, 2]);
     // The first endpoint is removed. Its backlog goes to its replacement, before newer samples.
@@ -268,7 +268,7 @@ async fn backlog_survives_endpoint_changes() {
     gateway.stop().await;
     let third = MockEndpoint::start().await;
     let both = two + &endpoint(&third.url(), "");
-    let gateway = Gateway::start(folder.path(), &both).await;
+    let gateway = Gateway::start(directory.path(), &both).await;
     gateway.send(&scrape(10, 4)).await;
     let arrived = third.until(20).await;
     assert_eq!(times(&arrived, "host-3"), [3, 4]);
@@ -278,10 +278,10 @@ async fn backlog_survives_endpoint_changes() {
 
 #[tokio::test]
 async fn unnamed_endpoint_is_identified_by_url() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
     let text = endpoint(&one.url(), "") + &endpoint(&other.url(), "");
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;
     one.until(3).await;
     other.until(3).await;
@@ -290,14 +290,14 @@ async fn unnamed_endpoint_is_identified_by_url() {
 
 #[tokio::test]
 async fn endpoint_metrics_are_exposed() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     backend.respond([ScriptedResponse::status(503)]);
     let text = endpoint(
         &backend.url(),
         "name = \"mimir\"\n send_native_histograms = true",
     );
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     gateway.send(&everything()).await;
     gateway
         .send(&request(vec![series(

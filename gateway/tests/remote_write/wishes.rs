@@ -9,7 +9,7 @@ use crate::{
     gateway::{Gateway, THEN, complaint, everything, request, scrape, series},
 };
 
-fn with(url: &str, outer: &str, inner: &str) -> String {
+fn render_endpoint(url: &str, outer: &str, inner: &str) -> String {
     format!(
         "{outer}
         endpoint {{
@@ -22,9 +22,9 @@ fn with(url: &str, outer: &str, inner: &str) -> String {
 
 #[tokio::test]
 async fn external_labels_are_added_before_relabelling() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let text = with(
+    let text = render_endpoint(
         &backend.url(),
         "external_labels = { cluster = \"eu\", job = \"other\", zone = \"\" }",
         "write_relabel_config {
@@ -37,7 +37,7 @@ async fn external_labels_are_added_before_relabelling() {
             target_label  = \"app\"
         }",
     );
-    let gateway = Gateway::start(folder.path(), &text).await;
+    let gateway = Gateway::start(directory.path(), &text).await;
     gateway
         .send(&request(vec![
             series(&[("__name__", "up"), ("job", "node")], &[(1.0, THEN)]),
@@ -63,10 +63,14 @@ async fn external_labels_are_added_before_relabelling() {
 
 #[tokio::test]
 async fn external_labels_are_added_without_rules() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     let outer = "external_labels = { a = \"first\", cluster = \"eu\", zzz = \"last\" }";
-    let gateway = Gateway::start(folder.path(), &with(&backend.url(), outer, "")).await;
+    let gateway = Gateway::start(
+        directory.path(),
+        &render_endpoint(&backend.url(), outer, ""),
+    )
+    .await;
     let own = series(
         &[("__name__", "up"), ("cluster", "own"), ("job", "x")],
         &[(1.0, THEN)],
@@ -87,18 +91,18 @@ async fn disabled_exemplars_and_histograms_are_omitted() {
         ("send_exemplars = false\n send_native_histograms = true", 3),
         ("send_native_histograms = true", 4),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
-        let text = with(&backend.url(), "", arguments);
-        let gateway = Gateway::start(folder.path(), &text).await;
+        let text = render_endpoint(&backend.url(), "", arguments);
+        let gateway = Gateway::start(directory.path(), &text).await;
         gateway.send(&everything()).await;
         let arrived = backend.until(count).await;
         let exemplars = arrived
             .iter()
-            .any(|one| matches!(one.what, ItemValue::Exemplar { .. }));
+            .any(|one| matches!(one.value, ItemValue::Exemplar { .. }));
         let histograms = arrived
             .iter()
-            .any(|one| matches!(one.what, ItemValue::Histogram(_)));
+            .any(|one| matches!(one.value, ItemValue::Histogram(_)));
         assert_eq!(
             exemplars,
             !arguments.contains("send_exemplars"),
@@ -131,9 +135,13 @@ async fn metadata_is_sent_at_the_configured_interval() {
             vec![true, true, true],
         ),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
-        let gateway = Gateway::start(folder.path(), &with(&backend.url(), "", arguments)).await;
+        let gateway = Gateway::start(
+            directory.path(),
+            &render_endpoint(&backend.url(), "", arguments),
+        )
+        .await;
         for arrived in 1..=3 {
             gateway.send(&everything()).await;
             backend.until(3 * arrived).await;
@@ -150,9 +158,9 @@ async fn metadata_is_sent_at_the_configured_interval() {
 
 #[tokio::test]
 async fn metadata_only_request_is_delivered() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
-    let gateway = Gateway::start(folder.path(), &with(&backend.url(), "", "")).await;
+    let gateway = Gateway::start(directory.path(), &render_endpoint(&backend.url(), "", "")).await;
     let mut only = everything();
     only.timeseries.clear();
     gateway.send(&only).await;
@@ -175,10 +183,10 @@ async fn request_has_the_tenant_header() {
             &["fixed"],
         ),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
-        let text = with(&backend.url(), "", arguments);
-        let gateway = Gateway::with(folder.path(), &text, "tenant { }").await;
+        let text = render_endpoint(&backend.url(), "", arguments);
+        let gateway = Gateway::with(directory.path(), &text, "tenant { }").await;
         for tenant in ["", "a", "b"] {
             let body = protos::otlp::Message::encode_to_vec(&scrape(1, 1));
             let headers: &[(&str, &str)] = match tenant {
@@ -222,13 +230,13 @@ async fn request_has_the_configured_credentials() {
         // Credentials in the URL.
         ("", "Basic dTpwQA=="),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         let url = match arguments {
             "" => backend.url().replace("://", "://u:p%40@"),
             _ => backend.url(),
         };
-        let gateway = Gateway::start(folder.path(), &with(&url, "", arguments)).await;
+        let gateway = Gateway::start(directory.path(), &render_endpoint(&url, "", arguments)).await;
         gateway.send(&scrape(1, 1)).await;
         backend.until(1).await;
         let headers = &backend.taken()[0].headers;
@@ -298,9 +306,12 @@ fn invalid_remote_write_arguments_are_rejected() {
         let text = format!(
             "prometheus.remote_write \"x\" {{ endpoint {{ url = \"http://a/b\"\n {arguments} }} }}"
         );
-        let said = complaint(&text);
+        let diagnostics = complaint(&text);
         for complaint in complaints {
-            assert!(said.contains(complaint), "{arguments}: {said}");
+            assert!(
+                diagnostics.contains(complaint),
+                "{arguments}: {diagnostics}"
+            );
         }
     }
     for (outer, complaint) in [
@@ -315,9 +326,9 @@ fn invalid_remote_write_arguments_are_rejected() {
             "duplicated",
         ),
     ] {
-        let said =
+        let diagnostics =
             crate::gateway::complaint(&format!("prometheus.remote_write \"x\" {{ {outer} }}"));
-        assert!(said.contains(complaint), "{outer}: {said}");
+        assert!(diagnostics.contains(complaint), "{outer}: {diagnostics}");
     }
     let fine = "prometheus.remote_write \"x\" {
         endpoint { url = \"http://a\" }

@@ -2,7 +2,7 @@
 
 use test_support::eventually;
 
-use crate::graph::{MockTarget, TestGraph, answer, config, given, last};
+use crate::graph::{MockTarget, TestGraph, build_response, config, given, last};
 
 #[tokio::test]
 async fn series_survive_otlp_round_trip() {
@@ -61,9 +61,9 @@ async fn series_survive_otlp_round_trip() {
 
 #[tokio::test]
 async fn failed_scrapes_are_logged_to_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("failures.json");
-    let exposer = MockTarget::start(|_| answer("text/plain", "a b\n")).await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("failures.json");
+    let exposer = MockTarget::start(|_| build_response("text/plain", "a b\n")).await;
     let arguments = format!("scrape_failure_log_file = {file:?}\njob_name = \"j\"");
     let graph = TestGraph::run(&config("written", &[exposer.target("")], &arguments)).await;
     let lines = || std::fs::read_to_string(&file).unwrap_or_default();

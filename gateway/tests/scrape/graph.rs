@@ -222,7 +222,7 @@ pub(crate) struct ReceivedRequest {
 /// A scripted scrape target on loopback.
 pub(crate) struct MockTarget {
     pub(crate) address: String,
-    asked: Arc<Mutex<Vec<ReceivedRequest>>>,
+    requests: Arc<Mutex<Vec<ReceivedRequest>>>,
     _tasks: JoinSet<()>,
 }
 
@@ -232,28 +232,28 @@ impl MockTarget {
     ) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let asked: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
-        let log = asked.clone();
-        let answer = move |request: Request| {
+        let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
+        let log = requests.clone();
+        let handler = move |request: Request| {
             let (script, log) = (script.clone(), log.clone());
             async move {
-                let asked = ReceivedRequest {
+                let received = ReceivedRequest {
                     path: request.uri().to_string(),
                     headers: request.headers().clone(),
                 };
-                log.lock().push(asked.clone());
-                script(&asked)
+                log.lock().push(received.clone());
+                script(&received)
             }
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
-            axum::serve(listener, Router::new().fallback(answer))
+            axum::serve(listener, Router::new().fallback(handler))
                 .await
                 .unwrap();
         });
         Self {
             address,
-            asked,
+            requests,
             _tasks: tasks,
         }
     }
@@ -261,9 +261,9 @@ impl MockTarget {
     /// A target whose body can be changed. It returns 503 if the body is `None`.
     pub(crate) async fn changing(first: &str) -> (Self, Arc<Mutex<Option<String>>>) {
         let text = Arc::new(Mutex::new(Some(first.to_owned())));
-        let shown = text.clone();
-        let exposer = Self::start(move |_| match &*shown.lock() {
-            Some(text) => answer("text/plain; version=0.0.4", text.clone()),
+        let served = text.clone();
+        let exposer = Self::start(move |_| match &*served.lock() {
+            Some(text) => build_response("text/plain; version=0.0.4", text.clone()),
             None => Response::builder().status(503).body(Body::empty()).unwrap(),
         })
         .await;
@@ -271,8 +271,8 @@ impl MockTarget {
     }
 
     /// All requests so far.
-    pub(crate) fn asked(&self) -> Vec<ReceivedRequest> {
-        self.asked.lock().clone()
+    pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
+        self.requests.lock().clone()
     }
 
     /// This target as a configuration object, with additional labels.
@@ -282,7 +282,7 @@ impl MockTarget {
 }
 
 /// A response with this content type.
-pub(crate) fn answer(kind: &str, body: impl Into<Body>) -> Response<Body> {
+pub(crate) fn build_response(kind: &str, body: impl Into<Body>) -> Response<Body> {
     Response::builder()
         .header("content-type", kind)
         .body(body.into())

@@ -4,12 +4,12 @@ use axum::{body::Body, http::Response};
 use serde_json::{Value, json};
 use test_support::{eventually, kubernetes::MockApiServer};
 
-use crate::graph::{MockTarget, TestGraph, answer, given, last};
+use crate::graph::{MockTarget, TestGraph, build_response, given, last};
 
 const MONITORS: &str = "/apis/monitoring.coreos.com/v1/servicemonitors";
 const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
 
-fn monitor(name: &str, path: &str, more: &Value) -> Value {
+fn build_monitor(name: &str, path: &str, more: &Value) -> Value {
     let mut endpoint = json!({
         "port": "web", "path": path, "interval": "600ms", "scrapeTimeout": "500ms",
     });
@@ -23,7 +23,7 @@ fn monitor(name: &str, path: &str, more: &Value) -> Value {
 }
 
 /// A secret with a token, in base64.
-fn secret(token: &str) -> Value {
+fn build_secret(token: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Secret",
         "metadata": { "name": "login", "namespace": "shop" }, "data": { "token": token },
@@ -31,7 +31,7 @@ fn secret(token: &str) -> Value {
 }
 
 /// Creates two services with endpoints at this address.
-fn serve(api: &MockApiServer, address: &str) {
+fn create_services(api: &MockApiServer, address: &str) {
     let port: u16 = address.rsplit_once(':').unwrap().1.parse().unwrap();
     for app in ["web", "db"] {
         let metadata = json!({ "name": app, "namespace": "shop", "labels": { "app": app } });
@@ -59,36 +59,36 @@ fn config(label: &str, api: &MockApiServer) -> String {
 
 #[tokio::test]
 async fn follows_monitors_and_their_secrets() {
-    let exposer = MockTarget::start(|asked| {
-        let token = asked.headers.get("authorization");
+    let exposer = MockTarget::start(|request| {
+        let token = request.headers.get("authorization");
         let token = token.map_or("none", |token| token.to_str().unwrap());
-        answer(
+        build_response(
             "text/plain",
             format!("a{{token=\"{token}\"}} 1\nunwanted 1\n"),
         )
     })
     .await;
     let api = MockApiServer::start().await;
-    serve(&api, &exposer.address);
+    create_services(&api, &exposer.address);
     let metrics = json!({ "metricRelabelings": [{
         "action": "drop", "sourceLabels": ["__name__"], "regex": "unwanted",
     }] });
     api.set(
         MONITORS,
         "plain",
-        Some(monitor("plain", "/plain", &metrics)),
+        Some(build_monitor("plain", "/plain", &metrics)),
     );
     let token = json!({ "bearerTokenSecret": { "name": "login", "key": "token" } });
     api.set(
         MONITORS,
         "secured",
-        Some(monitor("secured", "/secured", &token)),
+        Some(build_monitor("secured", "/secured", &token)),
     );
     let broken = json!({ "relabelings": [{ "regex": "(", "targetLabel": "a" }] });
     api.set(
         MONITORS,
         "broken",
-        Some(monitor("broken", "/broken", &broken)),
+        Some(build_monitor("broken", "/broken", &broken)),
     );
     let graph = TestGraph::run(&config("operator", &api)).await;
     eventually(async || last("operator", "a") == Some(Some(1.0))).await;
@@ -121,9 +121,9 @@ async fn follows_monitors_and_their_secrets() {
         let mut samples = given("operator", "a").into_iter();
         samples.any(|sample| sample.labels["token"] == token)
     };
-    api.set(SECRETS, "login", Some(secret("b25l")));
+    api.set(SECRETS, "login", Some(build_secret("b25l")));
     eventually(async || has("Bearer one")).await;
-    api.set(SECRETS, "login", Some(secret("dHdv")));
+    api.set(SECRETS, "login", Some(build_secret("dHdv")));
     eventually(async || has("Bearer two")).await;
     let (health, info) = graph.detail(id).await;
     assert!(
@@ -151,61 +151,61 @@ async fn follows_monitors_and_their_secrets() {
 async fn crds_can_be_installed_later() {
     let (exposer, _) = MockTarget::changing("a 1\n").await;
     let api = MockApiServer::start().await;
-    serve(&api, &exposer.address);
-    api.instead(Some(|asked| {
+    create_services(&api, &exposer.address);
+    api.instead(Some(|url| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404,
             "reason": "NotFound", "message": "the server could not find the requested resource" });
-        let answer = Response::builder().status(404);
-        let answer = answer.body(Body::from(status.to_string()));
-        asked.starts_with(MONITORS).then(|| answer.unwrap())
+        let response = Response::builder().status(404);
+        let response = response.body(Body::from(status.to_string()));
+        url.starts_with(MONITORS).then(|| response.unwrap())
     }));
     let graph = TestGraph::run(&config("missing", &api)).await;
     let id = "prometheus.operator.servicemonitors.missing";
-    let says = async |words: &str| graph.detail(id).await.0.contains(words);
-    eventually(async || says("install the CustomResourceDefinition").await).await;
+    let health_contains = async |words: &str| graph.detail(id).await.0.contains(words);
+    eventually(async || health_contains("install the CustomResourceDefinition").await).await;
     api.instead(None);
     api.set(
         MONITORS,
         "new",
-        Some(monitor("new", "/metrics", &json!({}))),
+        Some(build_monitor("new", "/metrics", &json!({}))),
     );
     eventually(async || last("missing", "a") == Some(Some(1.0))).await;
-    eventually(async || says("1 resources have 1 targets").await).await;
+    eventually(async || health_contains("1 resources have 1 targets").await).await;
     graph.stop().await;
 }
 
 #[tokio::test]
 async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
-    let exposer = MockTarget::start(|_| answer("text/plain", "a 1\n".to_owned())).await;
+    let exposer = MockTarget::start(|_| build_response("text/plain", "a 1\n".to_owned())).await;
     for (label, is_allowed) in [("operator_all", true), ("operator_each", false)] {
         let api = MockApiServer::start().await;
-        serve(&api, &exposer.address);
-        for place in ["services", "endpoints"] {
-            let object = api.object(&format!("/api/v1/namespaces/shop/{place}"), "web");
-            api.set(&format!("/api/v1/{place}"), "web", Some(object));
+        create_services(&api, &exposer.address);
+        for resource in ["services", "endpoints"] {
+            let object = api.object(&format!("/api/v1/namespaces/shop/{resource}"), "web");
+            api.set(&format!("/api/v1/{resource}"), "web", Some(object));
         }
         for number in 0..30 {
-            let mut monitor = monitor("other", "/", &json!({}));
+            let mut monitor = build_monitor("other", "/", &json!({}));
             monitor["metadata"]["namespace"] = format!("other-{number}").into();
             api.set(MONITORS, &format!("other-{number}"), Some(monitor));
         }
-        api.set(MONITORS, "web", Some(monitor("web", "/", &json!({}))));
+        api.set(MONITORS, "web", Some(build_monitor("web", "/", &json!({}))));
         if !is_allowed {
-            api.instead(Some(|asked| {
+            api.instead(Some(|url| {
                 let mut all = ["pods", "services", "endpoints"].into_iter();
                 let status = json!({ "kind": "Status", "status": "Failure", "code": 403,
                     "reason": "Forbidden", "message": "not all of them" });
-                let answer = Response::builder().status(403);
-                let answer = answer.body(Body::from(status.to_string()));
-                all.any(|kind| asked.starts_with(&format!("/api/v1/{kind}?")))
-                    .then(|| answer.unwrap())
+                let response = Response::builder().status(403);
+                let response = response.body(Body::from(status.to_string()));
+                all.any(|kind| url.starts_with(&format!("/api/v1/{kind}?")))
+                    .then(|| response.unwrap())
             }));
         }
         let _graph = TestGraph::run(&config(label, &api)).await;
         eventually(async || last(label, "a") == Some(Some(1.0))).await;
         let expected = if is_allowed { 1 } else { 31 };
         eventually(async || {
-            let watched = api.asked(true).into_iter();
+            let watched = api.requests(true).into_iter();
             watched.filter(|(path, ..)| path.ends_with("/pods")).count() == expected
         })
         .await;

@@ -22,8 +22,8 @@ fn scraping(name: &str, exporter: &str, arguments: &str) -> String {
 #[tokio::test]
 async fn statsd_metrics_are_scraped() {
     let free = ports::free(2).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("statsd.sock");
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("statsd.sock");
     // Leave a stale socket file, as a killed process would.
     drop(UnixDatagram::bind(&socket).unwrap());
     let arguments = format!(

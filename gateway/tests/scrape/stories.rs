@@ -7,7 +7,7 @@ use protos::otlp::Message;
 use protos::prometheus::messages::client;
 use test_support::eventually;
 
-use crate::graph::{MockTarget, TestGraph, answer, config, given, last};
+use crate::graph::{MockTarget, TestGraph, build_response, config, given, last};
 
 #[tokio::test]
 async fn target_is_scraped_fails_and_recovers() {
@@ -37,9 +37,9 @@ async fn target_is_scraped_fails_and_recovers() {
     assert_eq!(up.timestamp, sample.timestamp);
     assert_eq!(up.labels.len(), 4);
     assert_eq!(last("life", "scrape_samples_scraped"), Some(Some(1.0)));
-    let asked = exposer.asked().remove(0);
-    assert_eq!(asked.path, "/metrics");
-    assert_eq!(asked.headers["accept-encoding"], "gzip");
+    let request = exposer.requests().remove(0);
+    assert_eq!(request.path, "/metrics");
+    assert_eq!(request.headers["accept-encoding"], "gzip");
 
     *text.lock() = Some("d 1\n".to_owned());
     eventually(async || last("life", "a") == Some(None)).await;
@@ -71,21 +71,21 @@ async fn all_exposition_formats_give_the_same_series() {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"a 7\n").unwrap();
     let gzip = gzip.finish().unwrap();
-    let exposer = MockTarget::start(move |asked| match asked.path.as_str() {
-        "/text" => answer("text/plain", "a 7\n"),
-        "/open" => answer(
+    let exposer = MockTarget::start(move |request| match request.path.as_str() {
+        "/text" => build_response("text/plain", "a 7\n"),
+        "/open" => build_response(
             "application/openmetrics-text; version=1.0.0",
             "a 7\n# EOF\n",
         ),
-        "/proto" => answer(
+        "/proto" => build_response(
             "application/vnd.google.protobuf; encoding=delimited",
             protobuf.clone(),
         ),
         "/gzip" => {
-            let mut answer = answer("text/plain", gzip.clone());
+            let mut response = build_response("text/plain", gzip.clone());
             let value = "gzip".parse().unwrap();
-            answer.headers_mut().insert("content-encoding", value);
-            answer
+            response.headers_mut().insert("content-encoding", value);
+            response
         }
         path => panic!("{path}"),
     })
@@ -143,15 +143,15 @@ async fn parameters_paths_and_credentials_are_sent() {
                      basic_auth {\n username = \"me\"\n password = \"p\"\n}";
     let graph = TestGraph::run(&config("sent", &[target], arguments)).await;
     eventually(async || last("sent", "a").is_some()).await;
-    let asked = exposer.asked().remove(0);
-    assert_eq!(asked.path, "/probe?module=x%20y&module=more&t=1");
-    assert_eq!(asked.headers["authorization"], "Basic bWU6cA==");
-    let accept = asked.headers["accept"].to_str().unwrap();
+    let request = exposer.requests().remove(0);
+    assert_eq!(request.path, "/probe?module=x%20y&module=more&t=1");
+    assert_eq!(request.headers["authorization"], "Basic bWU6cA==");
+    let accept = request.headers["accept"].to_str().unwrap();
     assert!(
         accept
             .starts_with("application/openmetrics-text;version=1.0.0;escaping=underscores;q=0.6,")
     );
-    let seconds = asked.headers["x-prometheus-scrape-timeout-seconds"]
+    let seconds = request.headers["x-prometheus-scrape-timeout-seconds"]
         .to_str()
         .unwrap();
     assert_eq!(seconds, "0.5");
@@ -168,15 +168,15 @@ async fn malicious_responses_fail_the_scrape() {
         }
         gzip.finish().unwrap()
     };
-    let exposer = MockTarget::start(move |asked| match asked.path.as_str() {
+    let exposer = MockTarget::start(move |request| match request.path.as_str() {
         "/bomb" => {
-            let mut answer = answer("text/plain", bomb.clone());
-            answer
+            let mut response = build_response("text/plain", bomb.clone());
+            response
                 .headers_mut()
                 .insert("content-encoding", "gzip".parse().unwrap());
-            answer
+            response
         }
-        "/long" => answer(
+        "/long" => build_response(
             "text/plain",
             format!("a{{b=\"{}\"}} 1\n", "x".repeat(2 << 20)),
         ),
@@ -185,8 +185,8 @@ async fn malicious_responses_fail_the_scrape() {
             .header("location", "/redirect")
             .body(Body::empty())
             .unwrap(),
-        "/many" => answer("text/plain", "a 1\nb 1\nc 1\n"),
-        _ => answer("text/plain", "a 1 # no exemplars here\n"),
+        "/many" => build_response("text/plain", "a 1\nb 1\nc 1\n"),
+        _ => build_response("text/plain", "a 1 # no exemplars here\n"),
     })
     .await;
     let cases = [
@@ -203,10 +203,10 @@ async fn malicious_responses_fail_the_scrape() {
         let graph = TestGraph::run(&config(label, &[target], &arguments)).await;
         eventually(async || last(label, "up").is_some()).await;
         assert_eq!(last(label, "up"), Some(Some(0.0)), "{label}");
-        let shown = last(label, "scrape_body_size_bytes").flatten();
+        let reported = last(label, "scrape_body_size_bytes").flatten();
         assert!(
-            shown.is_some_and(|shown| size.contains(&shown)),
-            "{label}: {shown:?}"
+            reported.is_some_and(|reported| size.contains(&reported)),
+            "{label}: {reported:?}"
         );
         assert_eq!(last(label, "a"), None, "{label}");
         graph.stop().await;
@@ -225,7 +225,7 @@ async fn refused_samples_are_retried() {
     let graph = TestGraph::run(&config).await;
     eventually(async || last("again", "a").is_some()).await;
     assert_eq!(
-        exposer.asked().len(),
+        exposer.requests().len(),
         1,
         "the samples are those of the first scrape"
     );
@@ -242,7 +242,7 @@ async fn target_limit_prevents_scraping() {
     let graph = TestGraph::run(&config("over", &targets, "target_limit = 1")).await;
     eventually(async || given("over", "up").len() > 1).await;
     assert_eq!(last("over", "up"), Some(Some(0.0)));
-    assert!(exposer.asked().is_empty());
+    assert!(exposer.requests().is_empty());
     graph.stop().await;
 }
 
@@ -279,7 +279,7 @@ async fn debug_info_shows_target_status() {
     let (exposer, text) = MockTarget::changing("a 1\n").await;
     let targets = [exposer.target("zone = \"b\"")];
     let graph = TestGraph::run(&config("shown", &targets, "")).await;
-    let shown = async || {
+    let reported = async || {
         let info = graph.debug_info("shown").await;
         assert_eq!(info[0]["name"], "target");
         let body = info[0]["body"].as_array().unwrap().clone();
@@ -289,8 +289,8 @@ async fn debug_info_shows_target_status() {
         };
         body.into_iter().map(pair).collect::<BTreeMap<_, _>>()
     };
-    eventually(async || shown().await["health"] == "up").await;
-    let up = shown().await;
+    eventually(async || reported().await["health"] == "up").await;
+    let up = reported().await;
     assert_eq!(up["job"], "prometheus.scrape.shown");
     assert_eq!(up["url"], format!("http://{}/metrics", exposer.address));
     assert!(!up.contains_key("last_error"), "{up:?}");
@@ -300,8 +300,8 @@ async fn debug_info_shows_target_status() {
         "{labels}"
     );
     *text.lock() = None;
-    eventually(async || shown().await["health"] == "down").await;
-    let error = shown().await["last_error"].to_string();
+    eventually(async || reported().await["health"] == "down").await;
+    let error = reported().await["last_error"].to_string();
     assert!(error.contains("503"), "{error}");
     graph.stop().await;
 }

@@ -64,7 +64,7 @@ struct Gateway {
 }
 
 impl Gateway {
-    async fn start(folder: &Path, backend: &str) -> Self {
+    async fn start(directory: &Path, backend: &str) -> Self {
         let http = free_address().to_string();
         let configuration = format!(
             "livedebugging {{ enabled = true }}
@@ -79,7 +79,7 @@ impl Gateway {
                 }}
             }}"
         );
-        let program = test_support::Gateway::start(folder, &configuration, &[]).await;
+        let program = test_support::Gateway::start(directory, &configuration, &[]).await;
         let program = program.unwrap();
         Self { program, http }
     }
@@ -106,8 +106,8 @@ async fn send_request(
     body: String,
 ) -> (u16, String) {
     let method = method.parse().unwrap();
-    let answer = test_support::http_request(address, method, path, headers, body).await;
-    answer.unwrap()
+    let response = test_support::http_request(address, method, path, headers, body).await;
+    response.unwrap()
 }
 
 fn logs(lines: &[&str]) -> String {
@@ -129,16 +129,16 @@ fn command(arguments: &[&str], data: &Path) -> (bool, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_items_are_kept_listed_and_replayed() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     let backend = RejectingBackend::default();
     let address = backend.start().await;
-    let gateway = Gateway::start(folder.path(), &address).await;
+    let gateway = Gateway::start(directory.path(), &address).await;
     let json = [("content-type", "application/json")];
     let lines = ["good 1", "poison 1", "good 2", "poison 2", "good 3"];
-    let (status, answer) =
+    let (status, response) =
         send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&lines)).await;
-    assert_eq!(status, 200, "{answer}");
+    assert_eq!(status, 200, "{response}");
     let labels = "component=\"otelcol.exporter.otlphttp.out\",signal=\"logs\",tenant=\"\"";
     let row = |outcome: &str, reason: &str, items: u32| {
         let outcome = format!("outcome=\"{outcome}\",reason=\"{reason}\"");
@@ -148,8 +148,8 @@ async fn rejected_items_are_kept_listed_and_replayed() {
         .until("/metrics", &row("dead_lettered", "invalid", 2))
         .await;
     gateway.until("/metrics", &row("delivered", "", 3)).await;
-    let kept = "corten_dead_letter_items{component=\"otelcol.exporter.otlphttp.out\"} 2";
-    gateway.until("/metrics", kept).await;
+    let stored_metric = "corten_dead_letter_items{component=\"otelcol.exporter.otlphttp.out\"} 2";
+    gateway.until("/metrics", stored_metric).await;
     assert!(*backend.refused.lock() >= 2, "nothing was refused");
 
     let (status, list) = gateway.admin("GET", "/api/v0/dead-letters?body=true").await;
@@ -165,8 +165,8 @@ async fn rejected_items_are_kept_listed_and_replayed() {
     let foreign = [("origin", "http://evil.example")];
     let path = "/api/v0/dead-letters/replay?all=true";
     let admin = &gateway.program.admin;
-    let answer = send_request(admin, "POST", path, &foreign, String::new()).await;
-    assert_eq!(answer.0, 403);
+    let response = send_request(admin, "POST", path, &foreign, String::new()).await;
+    assert_eq!(response.0, 403);
     assert_eq!(gateway.admin("GET", path).await.0, 405);
     assert_eq!(
         gateway
@@ -186,47 +186,49 @@ async fn rejected_items_are_kept_listed_and_replayed() {
     gateway
         .until("/metrics", &row("dead_lettered", "invalid", 3))
         .await;
-    gateway.until("/metrics", kept).await;
-    let (open, words) = command(&["list"], &data);
-    assert!(!open && words.contains("in use"), "{words}");
+    gateway.until("/metrics", stored_metric).await;
+    let (open, output) = command(&["list"], &data);
+    assert!(!open && output.contains("in use"), "{output}");
     gateway.end().await;
 
-    let (good, text) = command(&["list", "--signal=logs"], &data);
-    assert!(good && text.lines().count() == 2, "{text}");
-    let (good, text) = command(&["export"], &data);
+    let (succeeded, text) = command(&["list", "--signal=logs"], &data);
+    assert!(succeeded && text.lines().count() == 2, "{text}");
+    let (succeeded, text) = command(&["export"], &data);
     let first: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
-    assert!(good && first["body"].is_string(), "{text}");
+    assert!(succeeded && first["body"].is_string(), "{text}");
     let id = format!("--id={}", first["id"].as_str().unwrap());
-    let (good, text) = command(&["remove"], &data);
-    assert!(!good && text.contains("--all"), "{text}");
-    let (good, text) = command(&["remove", &id], &data);
-    assert!(good && text.starts_with("1 dead letters"), "{text}");
-    let (good, text) = command(&["replay", "--all"], &data);
-    assert!(good && text.starts_with("1 dead letters"), "{text}");
-    let (good, text) = command(&["list"], &folder.path().join("nowhere"));
-    assert!(!good && text.contains("no WAL"), "{text}");
+    let (succeeded, text) = command(&["remove"], &data);
+    assert!(!succeeded && text.contains("--all"), "{text}");
+    let (succeeded, text) = command(&["remove", &id], &data);
+    assert!(succeeded && text.starts_with("1 dead letters"), "{text}");
+    let (succeeded, text) = command(&["replay", "--all"], &data);
+    assert!(succeeded && text.starts_with("1 dead letters"), "{text}");
+    let (succeeded, text) = command(&["list"], &directory.path().join("nowhere"));
+    assert!(!succeeded && text.contains("no WAL"), "{text}");
 
     backend.lenient.store(true, Ordering::Relaxed);
-    let gateway = Gateway::start(folder.path(), &address).await;
+    let gateway = Gateway::start(directory.path(), &address).await;
     gateway.until("/metrics", &row("delivered", "", 4)).await;
-    gateway.until("/metrics", &kept.replace("} 2", "} 0")).await;
+    gateway
+        .until("/metrics", &stored_metric.replace("} 2", "} 0"))
+        .await;
     gateway.end().await;
     assert_eq!((backend.arrived("good"), backend.arrived("poison")), (3, 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replay_for_a_removed_destination_warns() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = RejectingBackend::default().start().await;
-    let gateway = Gateway::start(folder.path(), &address).await;
+    let gateway = Gateway::start(directory.path(), &address).await;
     let json = [("content-type", "application/json")];
-    let answer = send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&["poison"])).await;
-    assert_eq!(answer.0, 200, "{answer:?}");
+    let response = send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&["poison"])).await;
+    assert_eq!(response.0, 200, "{response:?}");
     let rejected = "outcome=\"dead_lettered\",reason=\"invalid\"} 1";
     gateway.until("/metrics", rejected).await;
     gateway.end().await;
 
-    let program = test_support::Gateway::start(folder.path(), "logging { }", &[]).await;
+    let program = test_support::Gateway::start(directory.path(), "logging { }", &[]).await;
     let (program, http) = (program.unwrap(), String::new());
     let gateway = Gateway { program, http };
     let path = "/api/v0/dead-letters/replay?all=true";
@@ -240,14 +242,14 @@ async fn replay_for_a_removed_destination_warns() {
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_destination_receives_nothing_until_resumed() {
     const DESTINATION: &str = "otelcol.exporter.otlphttp.out";
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let backend = RejectingBackend::default();
     let address = backend.start().await;
-    let gateway = Gateway::start(folder.path(), &address).await;
+    let gateway = Gateway::start(directory.path(), &address).await;
     let json = [("content-type", "application/json")];
     let send = async |gateway: &Gateway, line: &str| {
-        let answer = send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&[line])).await;
-        assert_eq!(answer.0, 200, "{}", answer.1);
+        let response = send_request(&gateway.http, "POST", "/v1/logs", &json, logs(&[line])).await;
+        assert_eq!(response.0, 200, "{}", response.1);
     };
     let row = |name: &str, more: &str, value: u32| {
         format!("{name}{{component=\"{DESTINATION}\",signal=\"logs\",tenant=\"\"{more}}} {value}")
@@ -267,7 +269,7 @@ async fn paused_destination_receives_nothing_until_resumed() {
     // GET requests and cross-site requests cannot pause a destination.
     let path = format!("/api/v0/queues/pause?component={DESTINATION}");
     let foreign = [("origin", "http://evil.example")];
-    let answer = send_request(
+    let response = send_request(
         &gateway.program.admin,
         "POST",
         &path,
@@ -275,10 +277,10 @@ async fn paused_destination_receives_nothing_until_resumed() {
         String::new(),
     )
     .await;
-    assert_eq!(answer.0, 403);
+    assert_eq!(response.0, 403);
     assert_eq!(gateway.admin("GET", &path).await.0, 405);
-    let (is_done, words) = remote(&["queue", "pause", "otelcol.exporter.otlp.out"], &gateway);
-    assert!(!is_done && words.contains(DESTINATION), "{words}");
+    let (is_done, output) = remote(&["queue", "pause", "otelcol.exporter.otlp.out"], &gateway);
+    assert!(!is_done && output.contains(DESTINATION), "{output}");
 
     let paused = remote(&["queue", "pause", DESTINATION], &gateway);
     assert_eq!(paused, (true, format!("paused: {DESTINATION}\n")));
@@ -286,11 +288,14 @@ async fn paused_destination_receives_nothing_until_resumed() {
     gateway
         .until("/metrics", &row("corten_queue_items", "", 1))
         .await;
-    let (is_well, words) = remote(&["status"], &gateway);
-    assert!(is_well && words.contains("corten queue resume"), "{words}");
+    let (is_healthy, output) = remote(&["status"], &gateway);
+    assert!(
+        is_healthy && output.contains("corten queue resume"),
+        "{output}"
+    );
     gateway.end().await;
 
-    let gateway = Gateway::start(folder.path(), &address).await;
+    let gateway = Gateway::start(directory.path(), &address).await;
     gateway
         .until("/metrics", &row("corten_queue_paused", "", 1))
         .await;
@@ -299,9 +304,9 @@ async fn paused_destination_receives_nothing_until_resumed() {
         .await;
     assert_eq!(backend.arrived("good"), 1);
     let endpoint = format!("{DESTINATION}#eu");
-    let (is_done, words) = remote(&["queue", "resume", &endpoint], &gateway);
+    let (is_done, output) = remote(&["queue", "resume", &endpoint], &gateway);
     let instead = format!("resume {DESTINATION}\n");
-    assert!(!is_done && words.ends_with(&instead), "{words}");
+    assert!(!is_done && output.ends_with(&instead), "{output}");
     let resumed = remote(&["queue", "resume", DESTINATION], &gateway);
     assert_eq!(resumed, (true, format!("resumed: {DESTINATION}\n")));
     gateway.until("/metrics", &delivered(2)).await;

@@ -61,7 +61,7 @@ fn configuration(receiver: SocketAddr, backend: SocketAddr) -> String {
 
 /// A gateway with its files.
 struct Gateway {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     program: test_support::Gateway,
     receiver: SocketAddr,
     backend: SocketAddr,
@@ -69,17 +69,17 @@ struct Gateway {
 
 impl Gateway {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let [receiver, backend] = ports::free(2).unwrap()[..] else {
             panic!("expected two ports");
         };
-        std::fs::create_dir(folder.path().join("lib")).unwrap();
-        std::fs::write(folder.path().join("lib/to.alloy"), LIBRARY).unwrap();
+        std::fs::create_dir(directory.path().join("lib")).unwrap();
+        std::fs::write(directory.path().join("lib/to.alloy"), LIBRARY).unwrap();
         let configuration = configuration(receiver, backend);
-        let program = test_support::Gateway::start(folder.path(), &configuration, &[]);
+        let program = test_support::Gateway::start(directory.path(), &configuration, &[]);
         Self {
             program: program.await.unwrap(),
-            folder,
+            directory,
             receiver,
             backend,
         }
@@ -102,26 +102,26 @@ impl Gateway {
         ] }] }] });
         let json = [("content-type", "application/json")];
         let (address, body) = (self.receiver.to_string(), body.to_string());
-        let answer =
+        let response =
             test_support::http_request(&address, Method::POST, "/v1/logs", &json, body).await;
-        answer.unwrap().0
+        response.unwrap().0
     }
 }
 
 /// Starts a backend that accepts everything, and returns the request bodies.
-fn backend(address: SocketAddr) -> mpsc::Receiver<Vec<u8>> {
+fn start_backend(address: SocketAddr) -> mpsc::Receiver<Vec<u8>> {
     let listener = TcpListener::bind(address).unwrap();
-    let (sender, taken) = mpsc::channel();
+    let (sender, bodies) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let sender = sender.clone();
-            std::thread::spawn(move || while serve(&stream, &sender).is_some() {});
+            std::thread::spawn(move || while handle_request(&stream, &sender).is_some() {});
         }
     });
-    taken
+    bodies
 }
 
-fn serve(stream: &TcpStream, taken: &mpsc::Sender<Vec<u8>>) -> Option<()> {
+fn handle_request(stream: &TcpStream, bodies: &mpsc::Sender<Vec<u8>>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut length = 0;
     loop {
@@ -139,14 +139,14 @@ fn serve(stream: &TcpStream, taken: &mpsc::Sender<Vec<u8>>) -> Option<()> {
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    taken.send(body).ok()?;
-    let answer =
+    bodies.send(body).ok()?;
+    let response =
         "HTTP/1.1 200 OK\r\nContent-Type: application/x-protobuf\r\nContent-Length: 0\r\n\r\n";
     let mut stream = stream;
-    stream.write_all(answer.as_bytes()).ok()
+    stream.write_all(response.as_bytes()).ok()
 }
 
-fn holds(body: &[u8], line: &str) -> bool {
+fn contains_line(body: &[u8], line: &str) -> bool {
     body.windows(line.len())
         .any(|window| window == line.as_bytes())
 }
@@ -155,18 +155,21 @@ fn holds(body: &[u8], line: &str) -> bool {
 async fn admin_api_lists_modules_as_alloy_does() {
     let gateway = Gateway::start().await;
     let all = gateway.json("/api/v0/web/components").await;
-    let shown: Vec<_> = all.as_array().unwrap().iter().collect();
+    let listed: Vec<_> = all.as_array().unwrap().iter().collect();
     assert_eq!(
-        shown.len(),
+        listed.len(),
         2,
         "imports and module contents must not be listed: {all}"
     );
-    assert_eq!(shown[0]["localID"], "lib.to.backend");
-    assert_eq!(shown[0]["moduleID"], "");
-    assert_eq!(shown[0]["name"], "lib.to");
-    assert_eq!(shown[0]["label"], "backend");
-    assert_eq!(shown[0]["createdModuleIDs"][0], "lib.to.backend");
-    assert_eq!(shown[0]["referencedBy"][0], "otelcol.receiver.otlp.default");
+    assert_eq!(listed[0]["localID"], "lib.to.backend");
+    assert_eq!(listed[0]["moduleID"], "");
+    assert_eq!(listed[0]["name"], "lib.to");
+    assert_eq!(listed[0]["label"], "backend");
+    assert_eq!(listed[0]["createdModuleIDs"][0], "lib.to.backend");
+    assert_eq!(
+        listed[0]["referencedBy"][0],
+        "otelcol.receiver.otlp.default"
+    );
     let inside = gateway
         .json("/api/v0/web/modules/lib.to.backend/components")
         .await;
@@ -189,7 +192,7 @@ async fn admin_api_lists_modules_as_alloy_does() {
     assert_eq!(gateway.get("/-/healthy").await.0, 200);
 
     // An invalid module update is reported, and its components keep running.
-    let library = gateway.folder.path().join("lib/to.alloy");
+    let library = gateway.directory.path().join("lib/to.alloy");
     std::fs::write(&library, "declare \"to\" {").unwrap();
     wait_until(async || gateway.get("/-/healthy").await.0 == 500).await;
     let healthy = gateway.get("/-/healthy").await;
@@ -215,12 +218,12 @@ async fn queue_in_a_module_survives_a_kill() {
     gateway.program.process.kill().await.unwrap();
     gateway.program.process.restart().unwrap();
     gateway.program.ready().await.unwrap();
-    let taken = backend(gateway.backend);
-    let body = taken.recv_timeout(TIMEOUT).unwrap();
-    assert!(holds(&body, "before the kill"));
+    let bodies = start_backend(gateway.backend);
+    let body = bodies.recv_timeout(TIMEOUT).unwrap();
+    assert!(contains_line(&body, "before the kill"));
     assert_eq!(gateway.send("after the kill").await, 200);
-    let body = taken.recv_timeout(TIMEOUT).unwrap();
-    assert!(holds(&body, "after the kill"));
+    let body = bodies.recv_timeout(TIMEOUT).unwrap();
+    assert!(contains_line(&body, "after the kill"));
     let log = gateway.program.log();
     assert!(!log.contains("not in the configuration"), "{log}");
 }
@@ -232,14 +235,14 @@ async fn backlog_of_renamed_component_is_delivered() {
     let renamed = configuration(gateway.receiver, gateway.backend)
         .replace("lib.to \"backend\"", "lib.to \"store\"")
         .replace("lib.to.backend.input", "lib.to.store.input");
-    std::fs::write(gateway.folder.path().join("config.alloy"), renamed).unwrap();
+    std::fs::write(gateway.directory.path().join("config.alloy"), renamed).unwrap();
     assert_eq!(gateway.get("/-/reload").await.0, 200);
     assert_eq!(gateway.send("after the reload").await, 200);
-    let taken = backend(gateway.backend);
+    let taken = start_backend(gateway.backend);
     // The lines can arrive in one request or in two.
     let mut bodies: Vec<u8> = Vec::new();
     for line in ["before the reload", "after the reload"] {
-        while !holds(&bodies, line) {
+        while !contains_line(&bodies, line) {
             bodies.extend(taken.recv_timeout(TIMEOUT).expect(line));
         }
     }
@@ -264,24 +267,27 @@ async fn late_commit_for_renamed_component_is_delivered() {
         let text = configuration(gateway.receiver, gateway.backend)
             .replace("lib.to \"backend\"", &format!("lib.to {name:?}"))
             .replace("lib.to.backend.input", &inputs);
-        let path = gateway.folder.path().join("config.alloy");
+        let path = gateway.directory.path().join("config.alloy");
         std::fs::write(path, unqueued.clone() + &text).unwrap();
         assert_eq!(gateway.get("/-/reload").await.0, 200);
     };
     load("backend").await;
-    let taken = backend(gateway.backend);
+    let bodies = start_backend(gateway.backend);
     let rename = async {
         let (mut stream, _) = slow.accept().await.unwrap();
-        let answer = async {
+        let response = async {
             tokio::time::sleep(Duration::from_millis(2500)).await;
-            let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
-            let written = tokio::io::AsyncWriteExt::write_all(&mut stream, answer);
+            let response = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+            let written = tokio::io::AsyncWriteExt::write_all(&mut stream, response);
             written.await.unwrap();
         };
-        tokio::join!(load("store"), answer);
+        tokio::join!(load("store"), response);
         stream
     };
     let (status, _open) = tokio::join!(gateway.send("under way"), rename);
     assert_eq!(status, 200);
-    assert!(holds(&taken.recv_timeout(TIMEOUT).unwrap(), "under way"));
+    assert!(contains_line(
+        &bodies.recv_timeout(TIMEOUT).unwrap(),
+        "under way"
+    ));
 }

@@ -24,7 +24,7 @@ struct QueueFixture {
 
 impl QueueFixture {
     /// `traces_to` is the input that receives traces, and `more` holds further components.
-    async fn start(folder: &Path, traces_to: &str, more: &str, flags: &[&str]) -> Self {
+    async fn start(directory: &Path, traces_to: &str, more: &str, flags: &[&str]) -> Self {
         let [receiver, down, up]: [SocketAddr; 3] = ports::free(3).unwrap().try_into().unwrap();
         let backend = MockBackend::start(BackendOptions {
             protocol: OtlpProtocol::Http,
@@ -52,7 +52,7 @@ impl QueueFixture {
             }}
             {more}"#
         );
-        let gateway = test_support::Gateway::start(folder, &configuration, flags)
+        let gateway = test_support::Gateway::start(directory, &configuration, flags)
             .await
             .unwrap();
         let receiver = receiver.to_string();
@@ -107,8 +107,8 @@ impl QueueFixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
-    let folder = tempfile::tempdir().unwrap();
-    let rig = QueueFixture::start(folder.path(), UP, "", &["--storage.budget=1MiB"]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let rig = QueueFixture::start(directory.path(), UP, "", &["--storage.budget=1MiB"]).await;
     let (line, mut accepted) = ("x".repeat(20_000), 0);
     while rig.send_log("noisy", &line).await == 200 {
         accepted += 1;
@@ -125,8 +125,8 @@ async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
-    let folder = tempfile::tempdir().unwrap();
-    let rig = QueueFixture::start(folder.path(), UP, "", &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let rig = QueueFixture::start(directory.path(), UP, "", &[]).await;
     for tenant in ["a", "a", "a", "b", "b", "c"] {
         assert_eq!(rig.send_log(tenant, "line").await, 200);
     }
@@ -170,9 +170,9 @@ async fn queue_commands_need_confirmation_and_affect_only_the_selection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn move_to_an_unknown_or_incompatible_destination_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let loki = r#"loki.write "l" { endpoint { url = "http://127.0.0.1:1/push" } }"#;
-    let rig = QueueFixture::start(folder.path(), UP, loki, &[]).await;
+    let rig = QueueFixture::start(directory.path(), UP, loki, &[]).await;
     assert_eq!(rig.send_log("a", "line").await, 200);
     for (target, error) in [
         (
@@ -190,7 +190,7 @@ async fn move_to_an_unknown_or_incompatible_destination_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_flushes_stateful_processors_and_reports_the_rest() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let slow = format!(
         r#"otelcol.processor.tail_sampling "s" {{
             decision_wait = "1h"
@@ -206,7 +206,7 @@ async fn shutdown_flushes_stateful_processors_and_reports_the_rest() {
         }}"#
     );
     let rig = QueueFixture::start(
-        folder.path(),
+        directory.path(),
         "otelcol.processor.tail_sampling.s",
         &slow,
         &[],
@@ -219,7 +219,7 @@ async fn shutdown_flushes_stateful_processors_and_reports_the_rest() {
     rig.gateway.end().await.unwrap();
 
     assert_eq!(rig.backend.counts().items, 1);
-    let log = std::fs::read_to_string(folder.path().join("log")).unwrap();
+    let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
     let last = log.lines().last().unwrap();
     assert!(
         last.contains("remains in the WAL") && last.contains(&format!("{DOWN}: 1")),

@@ -31,11 +31,11 @@ struct Gateway {
 }
 
 impl Gateway {
-    async fn start(folder: &Path) -> Self {
-        Self::start_with(folder, &[]).await
+    async fn start(directory: &Path) -> Self {
+        Self::start_with(directory, &[]).await
     }
 
-    async fn start_with(folder: &Path, flags: &[&str]) -> Self {
+    async fn start_with(directory: &Path, flags: &[&str]) -> Self {
         let free = ports::free(2).unwrap();
         let (http, away) = (free[0].to_string(), free[1]);
         let configuration = format!(
@@ -50,7 +50,7 @@ impl Gateway {
         );
         // The flag's old name.
         let flags = [&["--storage.repeat-window=10m"], flags].concat();
-        let program = test_support::Gateway::start(folder, &configuration, &flags);
+        let program = test_support::Gateway::start(directory, &configuration, &flags);
         Self {
             program: program.await.unwrap(),
             http,
@@ -64,8 +64,9 @@ impl Gateway {
         let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [record] }] }] });
         let json = [("content-type", "application/json")];
         let (method, body) = (Method::POST, body.to_string());
-        let answer = test_support::http_request(&self.http, method, "/v1/logs", &json, body).await;
-        assert_eq!(answer.unwrap().0, 200);
+        let response =
+            test_support::http_request(&self.http, method, "/v1/logs", &json, body).await;
+        assert_eq!(response.unwrap().0, 200);
     }
 
     async fn admin_get(&self, path: &str) -> (u16, String) {
@@ -85,13 +86,13 @@ fn wal(command: &str, data: &Path, more: &[&str]) -> (Option<i32>, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn progress_is_shown_only_on_a_terminal() {
-    let folder = tempfile::tempdir().unwrap();
-    let gateway = Gateway::start(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(directory.path()).await;
     gateway.send("one").await;
     gateway.kill().await;
-    let data = folder.path().join("data");
+    let data = directory.path().join("data");
     assert!(!wal("export", &data, &[]).1.contains("exporting"));
-    for (command, shown) in [
+    for (command, expected) in [
         ("export --storage.path=data >lines", "exporting"),
         ("repair --storage.path=data", "repairing"),
         ("adopt --storage.path=other --from=data", "adopting"),
@@ -104,13 +105,16 @@ async fn progress_is_shown_only_on_a_terminal() {
                 ("TERM", "xterm"),
                 ("SHELL", "/bin/sh"),
             ])
-            .current_dir(folder.path())
+            .current_dir(directory.path())
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && said.contains(shown), "{said}");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            output.status.success() && printed.contains(expected),
+            "{printed}"
+        );
     }
-    let lines = std::fs::read_to_string(folder.path().join("lines")).unwrap();
+    let lines = std::fs::read_to_string(directory.path().join("lines")).unwrap();
     assert_eq!(json_of(&lines)["queue"], QUEUE);
 }
 
@@ -120,10 +124,10 @@ fn json_of(text: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicate_request_is_stored_once_across_kills() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
-    for life in 1..=2 {
-        let gateway = Gateway::start(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    for run in 1..=2 {
+        let gateway = Gateway::start(directory.path()).await;
         for line in ["one", "two", "one"] {
             gateway.send(line).await;
         }
@@ -136,7 +140,7 @@ async fn duplicate_request_is_stored_once_across_kills() {
         };
         assert!(metrics.contains(&row("accepted", 2)), "{metrics}");
         assert!(
-            metrics.contains(&row("repeated", if life == 1 { 1 } else { 4 })),
+            metrics.contains(&row("repeated", if run == 1 { 1 } else { 4 })),
             "{metrics}"
         );
         assert!(
@@ -166,13 +170,13 @@ async fn duplicate_request_is_stored_once_across_kills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wal_is_listed_checked_exported_and_repaired() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     for command in ["list", "check", "export", "repair"] {
         let (code, words) = wal(command, &data, &[]);
         assert!(code == Some(1) && words.contains("no WAL found"), "{words}");
     }
-    let gateway = Gateway::start(folder.path()).await;
+    let gateway = Gateway::start(directory.path()).await;
     for number in 0..40 {
         gateway
             .send(&format!("line {number} {}", "x".repeat(2000)))
@@ -216,7 +220,7 @@ async fn wal_is_listed_checked_exported_and_repaired() {
     );
 
     // The gateway runs with the remaining data, and reports the corruption.
-    let gateway = Gateway::start(folder.path()).await;
+    let gateway = Gateway::start(directory.path()).await;
     let (status, words) = gateway.admin_get("/-/healthy").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(status == 500 && words.contains(name), "{status} {words}");
@@ -260,8 +264,8 @@ fn pending_items(data: &Path) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wal_adopt_delivers_pending_data_of_dead_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let [dead, alive] = ["dead", "alive"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().unwrap();
+    let [dead, alive] = ["dead", "alive"].map(|name| directory.path().join(name));
     for (path, lines) in [(&dead, 3), (&alive, 1)] {
         fs::create_dir(path).unwrap();
         let gateway = Gateway::start(path).await;
@@ -273,18 +277,18 @@ async fn wal_adopt_delivers_pending_data_of_dead_node() {
     let [dead, alive] = [dead, alive].map(|path| path.join("data"));
     let from = format!("--from={}", dead.display());
     for taken in [3, 0] {
-        let (code, said) = wal("adopt", &alive, &[&*from, "--output=json"]);
-        assert_eq!(code, Some(0), "{said}");
-        assert_eq!(json_of(&said)["takenOver"]["items"], taken, "{said}");
+        let (code, output) = wal("adopt", &alive, &[&*from, "--output=json"]);
+        assert_eq!(code, Some(0), "{output}");
+        assert_eq!(json_of(&output)["takenOver"]["items"], taken, "{output}");
         assert_eq!((pending_items(&dead), pending_items(&alive)), (0, 4));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_drains_backlog_within_timeout() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let flags = ["--storage.drain-timeout=60s"];
-    let mut gateway = Gateway::start_with(folder.path(), &flags).await;
+    let mut gateway = Gateway::start_with(directory.path(), &flags).await;
     for line in ["one", "two", "three"] {
         gateway.send(line).await;
     }
@@ -311,5 +315,5 @@ async fn shutdown_drains_backlog_within_timeout() {
     let backend = backend.await.unwrap();
     gateway.program.ended().await.unwrap();
     assert_eq!(backend.counts().items, 3);
-    assert_eq!(pending_items(&folder.path().join("data")), 0);
+    assert_eq!(pending_items(&directory.path().join("data")), 0);
 }

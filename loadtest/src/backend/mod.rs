@@ -86,9 +86,11 @@ struct FaultPlan {
 impl MockBackend {
     /// Starts listening.
     pub async fn start(options: BackendOptions) -> Result<Self, Error> {
-        let doing = || format!("listen on {}", options.address);
-        let listener = TcpListener::bind(options.address).await.context(doing)?;
-        let address = listener.local_addr().context(doing)?;
+        let operation = || format!("listen on {}", options.address);
+        let listener = TcpListener::bind(options.address)
+            .await
+            .context(operation)?;
+        let address = listener.local_addr().context(operation)?;
         let shared = Arc::new(BackendState {
             storage: Mutex::new(Storage::new(options.protocol)),
             options,
@@ -104,7 +106,7 @@ impl MockBackend {
         });
         let (wanted, wanting) = watch::channel(true);
         let (opened, listening) = watch::channel(true);
-        let task = tokio::spawn(listen(
+        let task = tokio::spawn(run_listener(
             Arc::clone(&shared),
             listener,
             address,
@@ -225,7 +227,7 @@ impl BackendState {
 
 /// Accepts connections while the listener should be open. Ends if the address cannot be bound
 /// again, which fails a pending injection.
-async fn listen(
+async fn run_listener(
     shared: Arc<BackendState>,
     listener: TcpListener,
     address: SocketAddr,
@@ -250,20 +252,20 @@ async fn listen(
                     return;
                 }
             }
-            stream = accept(listener.as_ref()) => {
+            stream = accept_connection(listener.as_ref()) => {
                 shared.counters.connections.add(1);
                 let refused = shared.plan().fault == BackendFault::RefuseConnections;
                 if stream.set_zero_linger().is_err() || refused {
                     shared.counters.connections_refused.add(u64::from(refused));
                     continue;
                 }
-                tokio::spawn(connection(Arc::clone(&shared), stream));
+                tokio::spawn(serve_connection(Arc::clone(&shared), stream));
             }
         }
     }
 }
 
-async fn accept(listener: Option<&TcpListener>) -> TcpStream {
+async fn accept_connection(listener: Option<&TcpListener>) -> TcpStream {
     let Some(listener) = listener else {
         return std::future::pending().await;
     };
@@ -277,7 +279,7 @@ async fn accept(listener: Option<&TcpListener>) -> TcpStream {
 }
 
 /// Serves a connection until the peer or a fault ends it.
-async fn connection(shared: Arc<BackendState>, stream: TcpStream) {
+async fn serve_connection(shared: Arc<BackendState>, stream: TcpStream) {
     // Otherwise small responses wait for the peer's delayed ACK.
     drop(stream.set_nodelay(true));
     let io = TokioIo::new(stream);
@@ -286,8 +288,8 @@ async fn connection(shared: Arc<BackendState>, stream: TcpStream) {
     let service = {
         let (shared, abort) = (Arc::clone(&shared), Arc::clone(&abort));
         service_fn(move |request| {
-            let answer = serve::serve(Arc::clone(&shared), Arc::clone(&abort), request);
-            async { Ok::<_, Infallible>(answer.await) }
+            let response = serve::handle_request(Arc::clone(&shared), Arc::clone(&abort), request);
+            async { Ok::<_, Infallible>(response.await) }
         })
     };
     let serving = async {

@@ -30,7 +30,7 @@ const MID_RESPONSE: Duration = Duration::from_millis(20);
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Responds to a request according to the current fault.
-pub(super) async fn serve(
+pub(super) async fn handle_request(
     shared: Arc<BackendState>,
     abort: Arc<Notify>,
     request: Request<Incoming>,
@@ -38,7 +38,7 @@ pub(super) async fn serve(
     let protocol = shared.options.protocol;
     let Some(signal) = Signal::of_path(request.uri().path()) else {
         let grpc = code::UNIMPLEMENTED;
-        return refusal(
+        return build_refusal(
             protocol,
             &ErrorStatus {
                 http: 404,
@@ -51,7 +51,7 @@ pub(super) async fn serve(
     let tenant = tenant
         .and_then(|value| value.to_str().ok())
         .map(String::from);
-    let delivery = match receive(&shared, signal, request).await {
+    let delivery = match read_items(&shared, signal, request).await {
         Ok(delivery) => delivery,
         Err(ReadFailure::Gone) => std::future::pending().await,
         Err(ReadFailure::Bad(refused)) => {
@@ -59,7 +59,7 @@ pub(super) async fn serve(
             if let Some(destination) = &shared.options.destination {
                 destination.undecodable();
             }
-            return refusal(protocol, &refused);
+            return build_refusal(protocol, &refused);
         }
     };
     let counters = &shared.counters;
@@ -78,11 +78,11 @@ pub(super) async fn serve(
             abort.notify_one();
             std::future::pending().await
         }
-        BackendFault::Healthy => accept(&shared, signal, tenant.as_deref(), delivery, 0),
+        BackendFault::Healthy => store_delivery(&shared, signal, tenant.as_deref(), delivery, 0),
         BackendFault::Slow(delay) => {
             counters.slowed.add(1);
             sleep(delay).await;
-            accept(&shared, signal, tenant.as_deref(), delivery, 0)
+            store_delivery(&shared, signal, tenant.as_deref(), delivery, 0)
         }
         BackendFault::Hang => {
             counters.hung.add(1);
@@ -95,33 +95,39 @@ pub(super) async fn serve(
             {
                 destination.refuse(signal, &delivery);
             }
-            refusal(protocol, &refused)
+            build_refusal(protocol, &refused)
         }
         BackendFault::RateLimit(rate) => {
             let name = tenant.as_deref().unwrap_or_default();
             if signal != Signal::Metrics || shared.limiter().admit(name, delivery.items, rate) {
-                return accept(&shared, signal, tenant.as_deref(), delivery, 0);
+                return store_delivery(&shared, signal, tenant.as_deref(), delivery, 0);
             }
             counters.refused.add(1);
             let status = ErrorStatus::throttled(RetryHint::Seconds(1.0));
-            refusal_with(protocol, &status, &rate_limit::error_message(rate))
+            build_refusal_with(protocol, &status, &rate_limit::error_message(rate))
         }
         BackendFault::LoseResponse => {
             counters.responses_lost.add(1);
-            drop(accept(&shared, signal, tenant.as_deref(), delivery, 0));
+            drop(store_delivery(
+                &shared,
+                signal,
+                tenant.as_deref(),
+                delivery,
+                0,
+            ));
             abort.notify_one();
             std::future::pending().await
         }
         BackendFault::ResetMidResponse => {
             counters.responses_lost.add(1);
-            cut(
-                accept(&shared, signal, tenant.as_deref(), delivery, 0),
+            reset_mid_response(
+                store_delivery(&shared, signal, tenant.as_deref(), delivery, 0),
                 abort,
             )
         }
         BackendFault::PartialSuccess { rejected } => {
             counters.partial.add(1);
-            accept(&shared, signal, tenant.as_deref(), delivery, rejected)
+            store_delivery(&shared, signal, tenant.as_deref(), delivery, rejected)
         }
     }
 }
@@ -135,7 +141,7 @@ enum ReadFailure {
 }
 
 /// Reads, decompresses and checks a request's body.
-async fn receive(
+async fn read_items(
     shared: &BackendState,
     signal: Signal,
     request: Request<Incoming>,
@@ -148,7 +154,7 @@ async fn receive(
     } else {
         "application/x-protobuf"
     };
-    if !text(&head.headers, header::CONTENT_TYPE.as_str()).starts_with(content_type) {
+    if !header_text(&head.headers, header::CONTENT_TYPE.as_str()).starts_with(content_type) {
         let grpc = code::INVALID_ARGUMENT;
         return Err(ReadFailure::Bad(ErrorStatus {
             http: 415,
@@ -172,9 +178,11 @@ async fn receive(
     } else {
         "content-encoding"
     };
-    let encoding: BodyEncoding = text(&head.headers, name).parse().map_err(|_| bad())?;
+    let encoding: BodyEncoding = header_text(&head.headers, name)
+        .parse()
+        .map_err(|_| bad())?;
     let (encoding, body) = if grpc {
-        unframe(encoding, &body).ok_or_else(bad)?
+        parse_grpc_frame(encoding, &body).ok_or_else(bad)?
     } else {
         (encoding, body)
     };
@@ -187,7 +195,7 @@ async fn receive(
 }
 
 /// The body and encoding of a gRPC frame, or `None` if the bytes are not exactly one frame.
-fn unframe(encoding: BodyEncoding, frame: &Bytes) -> Option<(BodyEncoding, Bytes)> {
+fn parse_grpc_frame(encoding: BodyEncoding, frame: &Bytes) -> Option<(BodyEncoding, Bytes)> {
     let header = frame.get(..HEADROOM)?;
     let length = u32::from_be_bytes([header[1], header[2], header[3], header[4]]);
     if length as usize != frame.len() - HEADROOM {
@@ -200,7 +208,7 @@ fn unframe(encoding: BodyEncoding, frame: &Bytes) -> Option<(BodyEncoding, Bytes
     }
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers
         .get(name)
         .and_then(|value| value.to_str().ok())
@@ -209,7 +217,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
 
 /// Stores a delivery except for its last `rejected` items and those that break the rules of the
 /// storage, and builds the response.
-fn accept(
+fn store_delivery(
     shared: &BackendState,
     signal: Signal,
     tenant: Option<&str>,
@@ -231,18 +239,21 @@ fn accept(
     }
     if let Some(message) = error {
         let invalid = ErrorStatus::of_http(400, RetryHint::None);
-        return refusal_with(shared.options.protocol, &invalid, message);
+        return build_refusal_with(shared.options.protocol, &invalid, message);
     }
     let partial_success = (refused.items > 0).then(|| PartialSuccess {
         rejected: refused.items as i64,
         error_message: "rejected on demand".into(),
     });
-    success(shared.options.protocol, &ExportResponse { partial_success })
+    build_success(shared.options.protocol, &ExportResponse { partial_success })
 }
 
-fn success(protocol: OtlpProtocol, response: &ExportResponse) -> Response<Body> {
+fn build_success(protocol: OtlpProtocol, response: &ExportResponse) -> Response<Body> {
     match protocol {
-        OtlpProtocol::Http => answer("application/x-protobuf", full(response.encode_to_vec())),
+        OtlpProtocol::Http => build_response(
+            "application/x-protobuf",
+            full_body(response.encode_to_vec()),
+        ),
         OtlpProtocol::Grpc => {
             let mut frame = BytesMut::with_capacity(HEADROOM + response.encoded_len());
             frame.put_u8(0);
@@ -252,44 +263,49 @@ fn success(protocol: OtlpProtocol, response: &ExportResponse) -> Response<Body> 
             trailers.insert("grpc-status", HeaderValue::from_static("0"));
             let frames = [Frame::data(frame.freeze()), Frame::trailers(trailers)];
             let body = StreamBody::new(stream::iter(frames.map(Ok)));
-            answer("application/grpc", body.boxed_unsync())
+            build_response("application/grpc", body.boxed_unsync())
         }
     }
 }
 
-fn refusal(protocol: OtlpProtocol, refused: &ErrorStatus) -> Response<Body> {
-    refusal_with(protocol, refused, "refused on demand")
+fn build_refusal(protocol: OtlpProtocol, refused: &ErrorStatus) -> Response<Body> {
+    build_refusal_with(protocol, refused, "refused on demand")
 }
 
-fn refusal_with(protocol: OtlpProtocol, refused: &ErrorStatus, message: &str) -> Response<Body> {
+fn build_refusal_with(
+    protocol: OtlpProtocol,
+    refused: &ErrorStatus,
+    message: &str,
+) -> Response<Body> {
     let seconds = refused.retry_seconds();
     let status = Status::new(refused.grpc, message, seconds);
     match protocol {
         OtlpProtocol::Http => {
-            let mut response = answer("application/x-protobuf", full(status.encode_to_vec()));
+            let mut response =
+                build_response("application/x-protobuf", full_body(status.encode_to_vec()));
             *response.status_mut() =
                 StatusCode::from_u16(refused.http).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            insert(&mut response, "retry-after", refused.retry_after());
+            insert_header(&mut response, "retry-after", refused.retry_after());
             response
         }
         OtlpProtocol::Grpc => {
-            let mut response = answer("application/grpc", full(Vec::new()));
-            insert(&mut response, "grpc-status", Some(refused.grpc.to_string()));
-            insert(&mut response, "grpc-message", Some(status.message.clone()));
+            let mut response = build_response("application/grpc", full_body(Vec::new()));
+            insert_header(&mut response, "grpc-status", Some(refused.grpc.to_string()));
+            insert_header(&mut response, "grpc-message", Some(status.message.clone()));
             let details = seconds.is_some().then(|| status.to_header());
-            insert(&mut response, "grpc-status-details-bin", details);
+            insert_header(&mut response, "grpc-status-details-bin", details);
             response
         }
     }
 }
 
-fn insert(response: &mut Response<Body>, name: &'static str, value: Option<String>) {
+fn insert_header(response: &mut Response<Body>, name: &'static str, value: Option<String>) {
     if let Some(value) = value.and_then(|value| HeaderValue::try_from(value).ok()) {
         response.headers_mut().insert(name, value);
     }
 }
 
-fn answer(content_type: &'static str, body: Body) -> Response<Body> {
+fn build_response(content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response
         .headers_mut()
@@ -297,12 +313,12 @@ fn answer(content_type: &'static str, body: Body) -> Response<Body> {
     response
 }
 
-fn full(bytes: Vec<u8>) -> Body {
+fn full_body(bytes: Vec<u8>) -> Body {
     Full::new(bytes.into()).boxed_unsync()
 }
 
 /// Sends the response head and one body byte, then resets the connection.
-fn cut(response: Response<Body>, abort: Arc<Notify>) -> Response<Body> {
+fn reset_mid_response(response: Response<Body>, abort: Arc<Notify>) -> Response<Body> {
     let first = stream::iter([Ok(Frame::data(Bytes::from_static(&[0])))]);
     let never = async move {
         sleep(MID_RESPONSE).await;

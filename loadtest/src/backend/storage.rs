@@ -114,7 +114,7 @@ mod tests {
     const NOW: u64 = 10 * LOKI_WINDOW;
 
     /// Appends entries, each a series, a time and a value. Returns the indexes of the stored ones.
-    fn append(
+    fn append_entries(
         storage: &mut Storage,
         signal: Signal,
         entries: &[(u64, u64, u64)],
@@ -154,8 +154,9 @@ mod tests {
         ];
         for (protocol, signal, time, value, expected, phrase) in cases {
             let mut storage = Storage::new(protocol);
-            append(&mut storage, signal, &[(1, NOW, 7)]);
-            let (stored, error) = append(&mut storage, signal, &[(1, time, value), (2, 0, 0)]);
+            append_entries(&mut storage, signal, &[(1, NOW, 7)]);
+            let (stored, error) =
+                append_entries(&mut storage, signal, &[(1, time, value), (2, 0, 0)]);
             let case = format!("{protocol} {signal} {time} {value}: {error}");
             assert_eq!(stored, expected, "{case}");
             assert!(error.contains(phrase), "{case}");
@@ -167,9 +168,19 @@ mod tests {
     fn rollback_leaves_no_trace_and_a_window_accepts_late_samples() {
         let mut storage = Storage::new(OtlpProtocol::Http);
         let swapped = [(1, 9, 0), (1, 8, 0)];
-        assert!(append(&mut storage, Signal::Metrics, &swapped).0.is_empty());
-        assert_eq!(append(&mut storage, Signal::Metrics, &[(1, 5, 0)]).0, [0]);
+        assert!(
+            append_entries(&mut storage, Signal::Metrics, &swapped)
+                .0
+                .is_empty()
+        );
+        assert_eq!(
+            append_entries(&mut storage, Signal::Metrics, &[(1, 5, 0)]).0,
+            [0]
+        );
         storage.accepts_late_samples = true;
-        assert_eq!(append(&mut storage, Signal::Metrics, &swapped).0, [0, 1]);
+        assert_eq!(
+            append_entries(&mut storage, Signal::Metrics, &swapped).0,
+            [0, 1]
+        );
     }
 }

@@ -58,12 +58,12 @@ impl BackendFixture {
     /// Sends a new request. If it is fully acknowledged, the oracle expects its items.
     async fn send(&self) -> SendOutcome {
         let (first, request) = self.request();
-        let answer = self.client.send(&request).await;
-        if answer == (SendOutcome::Acked { rejected: 0 }) {
+        let outcome = self.client.send(&request).await;
+        if outcome == (SendOutcome::Acked { rejected: 0 }) {
             self.stream
                 .acknowledged(self.stream.sending(), first, ITEMS);
         }
-        answer
+        outcome
     }
 
     fn total(&self) -> OutcomeCounts {
@@ -78,10 +78,10 @@ fn acked() -> SendOutcome {
 #[tokio::test]
 async fn every_signal_and_encoding_arrives_whole() {
     for protocol in PROTOCOLS {
-        let scene = BackendFixture::new(protocol).await;
+        let fixture = BackendFixture::new(protocol).await;
         for signal in Signal::ALL {
             let generator = RequestGenerator::new(RequestProfile::new(signal, 20));
-            let stream = scene.oracle.open_stream(signal, Some("red"));
+            let stream = fixture.oracle.open_stream(signal, Some("red"));
             for encoding in [
                 BodyEncoding::Identity,
                 BodyEncoding::Gzip,
@@ -91,31 +91,31 @@ async fn every_signal_and_encoding_arrives_whole() {
                 let body = generator.request(first, 0);
                 let request = PreparedBody::new(signal, encoding, body).unwrap();
                 assert_eq!(
-                    scene.client.send(&request).await,
+                    fixture.client.send(&request).await,
                     acked(),
                     "{protocol} {encoding}"
                 );
                 stream.acknowledged(stream.sending(), first, 20);
             }
         }
-        let total = scene.total();
+        let total = fixture.total();
         assert_eq!((total.acked, total.delivered, total.missing), (180, 180, 0));
-        assert!(scene.oracle.verdicts()[0].clean());
-        assert_eq!(scene.backend.counts().compressed, 6);
+        assert!(fixture.oracle.verdicts()[0].clean());
+        assert_eq!(fixture.backend.counts().compressed, 6);
     }
 }
 
 #[tokio::test]
 async fn overtaken_samples_are_rejected_and_missing() {
     for protocol in PROTOCOLS {
-        let scene = BackendFixture::new(protocol).await;
+        let fixture = BackendFixture::new(protocol).await;
         let shared = RequestGenerator::new(RequestProfile {
             continues_series: true,
             ..RequestProfile::new(Signal::Metrics, 20)
         });
         // Acknowledges requests on a new stream, and delivers them in this order.
         let deliver = async |order: &[usize]| {
-            let stream = scene.oracle.open_stream(Signal::Metrics, Some("red"));
+            let stream = fixture.oracle.open_stream(Signal::Metrics, Some("red"));
             let generator = shared.for_stream(stream.index()).unwrap();
             let request = |turn: u64| {
                 let first = stream.claim(20);
@@ -126,7 +126,7 @@ async fn overtaken_samples_are_rejected_and_missing() {
             let requests: Vec<PreparedBody> = (0..5).map(request).collect();
             let mut rejected = Vec::new();
             for index in order {
-                if scene.client.send(&requests[*index]).await != acked() {
+                if fixture.client.send(&requests[*index]).await != acked() {
                     rejected.push(*index);
                 }
             }
@@ -134,12 +134,12 @@ async fn overtaken_samples_are_rejected_and_missing() {
         };
         // Requests 0 and 4 have the same series.
         assert!(deliver(&[0, 0, 1, 2, 3, 4]).await.is_empty());
-        let total = scene.total();
+        let total = fixture.total();
         assert_eq!((total.missing, total.duplicates), (0, 0), "{protocol}");
         assert_eq!(deliver(&[4, 0, 1, 2, 3]).await, [0]);
-        let total = scene.total();
+        let total = fixture.total();
         assert_eq!((total.missing, total.corrupted), (20, 0), "{protocol}");
-        assert_eq!(scene.backend.counts().out_of_order, 20);
+        assert_eq!(fixture.backend.counts().out_of_order, 20);
     }
 }
 
@@ -204,44 +204,44 @@ async fn errors_carry_retry_delays_and_are_counted() {
         ),
     ];
     for protocol in PROTOCOLS {
-        let scene = BackendFixture::new(protocol).await;
+        let fixture = BackendFixture::new(protocol).await;
         for (index, (refusal, http, grpc)) in cases.iter().enumerate() {
             let expected = if protocol == OtlpProtocol::Http {
                 http
             } else {
                 grpc
             };
-            scene
+            fixture
                 .backend
                 .inject_times(BackendFault::Refuse(refusal.clone()), 1)
                 .await
                 .unwrap();
-            let found = match scene.send().await {
+            let actual = match fixture.send().await {
                 SendOutcome::Retryable {
                     delay, sent: true, ..
                 } => (true, delay),
                 SendOutcome::Refused { .. } => (false, None),
                 other => panic!("{protocol} {refusal:?}: {other:?}"),
             };
-            assert_eq!(found, *expected, "{protocol} {refusal:?}");
-            assert_eq!(scene.backend.counts().refused, index as u64 + 1);
-            assert_eq!(scene.send().await, acked(), "healthy after one request");
+            assert_eq!(actual, *expected, "{protocol} {refusal:?}");
+            assert_eq!(fixture.backend.counts().refused, index as u64 + 1);
+            assert_eq!(fixture.send().await, acked(), "healthy after one request");
         }
     }
 }
 
 #[tokio::test]
 async fn retry_after_date_is_parsed() {
-    let scene = BackendFixture::new(OtlpProtocol::Http).await;
+    let fixture = BackendFixture::new(OtlpProtocol::Http).await;
     let hint = RetryHint::Date(Duration::from_secs(100));
-    scene
+    fixture
         .backend
         .inject(BackendFault::Refuse(ErrorStatus::unavailable(hint)))
         .await
         .unwrap();
     let SendOutcome::Retryable {
         delay: Some(delay), ..
-    } = scene.send().await
+    } = fixture.send().await
     else {
         panic!()
     };
@@ -251,28 +251,28 @@ async fn retry_after_date_is_parsed() {
 #[tokio::test]
 async fn down_backend_is_unreachable_and_recovers() {
     for protocol in PROTOCOLS {
-        let scene = BackendFixture::new(protocol).await;
-        assert_eq!(scene.send().await, acked());
-        scene.backend.inject(BackendFault::Down).await.unwrap();
-        let mut answers = [scene.send().await, scene.send().await];
-        answers.sort_by_key(|answer| matches!(answer, SendOutcome::Lost { .. }));
+        let fixture = BackendFixture::new(protocol).await;
+        assert_eq!(fixture.send().await, acked());
+        fixture.backend.inject(BackendFault::Down).await.unwrap();
+        let mut outcomes = [fixture.send().await, fixture.send().await];
+        outcomes.sort_by_key(|outcome| matches!(outcome, SendOutcome::Lost { .. }));
         assert!(
-            matches!(answers[0], SendOutcome::Retryable { sent: false, .. }),
-            "{answers:?}"
+            matches!(outcomes[0], SendOutcome::Retryable { sent: false, .. }),
+            "{outcomes:?}"
         );
-        assert_eq!(scene.backend.counts().connections_reset, 1);
+        assert_eq!(fixture.backend.counts().connections_reset, 1);
 
-        scene
+        fixture
             .backend
             .inject(BackendFault::RefuseConnections)
             .await
             .unwrap();
-        assert_ne!(scene.send().await, acked());
-        assert!(scene.backend.counts().connections_refused >= 1);
+        assert_ne!(fixture.send().await, acked());
+        assert!(fixture.backend.counts().connections_refused >= 1);
 
-        scene.backend.inject(BackendFault::Healthy).await.unwrap();
-        while scene.send().await != acked() {}
-        let total = scene.total();
+        fixture.backend.inject(BackendFault::Healthy).await.unwrap();
+        while fixture.send().await != acked() {}
+        let total = fixture.total();
         assert_eq!((total.acked, total.delivered, total.missing), (20, 20, 0));
     }
 }
@@ -280,35 +280,39 @@ async fn down_backend_is_unreachable_and_recovers() {
 #[tokio::test]
 async fn lost_responses_keep_accepted_items() {
     for protocol in PROTOCOLS {
-        for (fault, taken) in [
+        for (fault, accepted) in [
             (BackendFault::Reset, 0),
             (BackendFault::LoseResponse, ITEMS),
             (BackendFault::ResetMidResponse, ITEMS),
         ] {
-            let scene = BackendFixture::new(protocol).await;
-            scene.backend.inject_times(fault.clone(), 1).await.unwrap();
-            let (first, request) = scene.request();
-            let answer = scene.client.send(&request).await;
+            let fixture = BackendFixture::new(protocol).await;
+            fixture
+                .backend
+                .inject_times(fault.clone(), 1)
+                .await
+                .unwrap();
+            let (first, request) = fixture.request();
+            let outcome = fixture.client.send(&request).await;
             assert!(
-                matches!(answer, SendOutcome::Lost { .. }),
-                "{protocol} {fault:?}: {answer:?}"
+                matches!(outcome, SendOutcome::Lost { .. }),
+                "{protocol} {fault:?}: {outcome:?}"
             );
-            assert_eq!(scene.total().delivered, taken, "{protocol} {fault:?}");
-            assert_eq!(scene.total().missing, 0, "nothing was acknowledged");
+            assert_eq!(fixture.total().delivered, accepted, "{protocol} {fault:?}");
+            assert_eq!(fixture.total().missing, 0, "nothing was acknowledged");
 
             assert_eq!(
-                scene.client.send(&request).await,
+                fixture.client.send(&request).await,
                 acked(),
                 "{protocol} {fault:?}"
             );
-            scene
+            fixture
                 .stream
-                .acknowledged(scene.stream.sending(), first, ITEMS);
-            let total = scene.total();
-            assert_eq!((total.delivered, total.duplicates), (ITEMS, taken));
-            let counts = scene.backend.counts();
+                .acknowledged(fixture.stream.sending(), first, ITEMS);
+            let total = fixture.total();
+            assert_eq!((total.delivered, total.duplicates), (ITEMS, accepted));
+            let counts = fixture.backend.counts();
             assert_eq!((counts.connections_reset, counts.connections), (1, 2));
-            assert_eq!(counts.responses_lost, u64::from(taken > 0));
+            assert_eq!(counts.responses_lost, u64::from(accepted > 0));
         }
     }
 }
@@ -316,31 +320,31 @@ async fn lost_responses_keep_accepted_items() {
 #[tokio::test]
 async fn hanging_and_slow_backends_delay_responses() {
     for protocol in PROTOCOLS {
-        let mut scene = BackendFixture::new(protocol).await;
-        scene.client = OtlpClient::new(ClientTarget {
+        let mut fixture = BackendFixture::new(protocol).await;
+        fixture.client = OtlpClient::new(ClientTarget {
             timeout: Duration::from_secs(1),
-            ..ClientTarget::new(protocol, scene.backend.address().to_string())
+            ..ClientTarget::new(protocol, fixture.backend.address().to_string())
         });
-        scene.stream = scene.oracle.open_stream(Signal::Logs, None);
-        scene
+        fixture.stream = fixture.oracle.open_stream(Signal::Logs, None);
+        fixture
             .backend
             .inject_times(BackendFault::Hang, 1)
             .await
             .unwrap();
-        assert!(matches!(scene.send().await, SendOutcome::Lost { .. }));
-        assert_eq!(scene.backend.counts().hung, 1);
+        assert!(matches!(fixture.send().await, SendOutcome::Lost { .. }));
+        assert_eq!(fixture.backend.counts().hung, 1);
 
         let before = tokio::time::Instant::now();
-        scene
+        fixture
             .backend
             .inject_times(BackendFault::Slow(Duration::from_millis(60)), 1)
             .await
             .unwrap();
-        assert_eq!(scene.send().await, acked());
+        assert_eq!(fixture.send().await, acked());
         assert!(before.elapsed() >= Duration::from_millis(60));
-        assert_eq!(scene.backend.counts().slowed, 1);
+        assert_eq!(fixture.backend.counts().slowed, 1);
         // The client's timeout started before its first request arrived.
-        let times = scene.backend.recent_requests();
+        let times = fixture.backend.recent_requests();
         assert!(times.len() == 2 && times[1] - times[0] >= Duration::from_millis(150));
     }
 }
@@ -348,41 +352,41 @@ async fn hanging_and_slow_backends_delay_responses() {
 #[tokio::test]
 async fn a_partial_success_excuses_only_what_it_rejects() {
     for protocol in PROTOCOLS {
-        let scene = BackendFixture::new(protocol).await;
-        scene
+        let fixture = BackendFixture::new(protocol).await;
+        fixture
             .backend
             .inject_times(BackendFault::PartialSuccess { rejected: 3 }, 1)
             .await
             .unwrap();
-        let (first, request) = scene.request();
+        let (first, request) = fixture.request();
         assert_eq!(
-            scene.client.send(&request).await,
+            fixture.client.send(&request).await,
             SendOutcome::Acked { rejected: 3 }
         );
         // A gateway would already have acknowledged the whole request.
-        scene
+        fixture
             .stream
-            .acknowledged(scene.stream.sending(), first, ITEMS);
-        let total = scene.total();
+            .acknowledged(fixture.stream.sending(), first, ITEMS);
+        let total = fixture.total();
         assert_eq!((total.delivered, total.excused, total.missing), (7, 3, 0));
-        assert_eq!(scene.backend.counts().partial, 1);
+        assert_eq!(fixture.backend.counts().partial, 1);
     }
 }
 
 #[tokio::test]
 async fn undecodable_request_is_rejected_and_reported() {
     for protocol in PROTOCOLS {
-        let scene = BackendFixture::new(protocol).await;
-        let (_, request) = scene.request();
+        let fixture = BackendFixture::new(protocol).await;
+        let (_, request) = fixture.request();
         let mut damaged = vec![0; HEADROOM];
         damaged.extend_from_slice(b"\x0a\xff\xff\xff\x7fnot a request");
         let damaged = PreparedBody::new(Signal::Logs, BodyEncoding::Identity, damaged).unwrap();
         assert!(matches!(
-            scene.client.send(&damaged).await,
+            fixture.client.send(&damaged).await,
             SendOutcome::Refused { .. }
         ));
-        assert_eq!(scene.client.send(&request).await, acked(), "{protocol}");
-        assert!(!scene.oracle.verdicts()[0].clean());
-        assert_eq!(scene.backend.counts().undecodable, 1);
+        assert_eq!(fixture.client.send(&request).await, acked(), "{protocol}");
+        assert!(!fixture.oracle.verdicts()[0].clean());
+        assert_eq!(fixture.backend.counts().undecodable, 1);
     }
 }

@@ -99,37 +99,41 @@ pub async fn backlog(
         .backend(OtlpProtocol::Grpc)?
         .inject(BackendFault::Down)
         .await?;
-    let mut found = BacklogResults::default();
-    fill(&mut test_bed, bytes, &mut found).await?;
+    let mut results = BacklogResults::default();
+    fill_queue(&mut test_bed, bytes, &mut results).await?;
     print_progress(
         progress,
-        &format!("{} MB are queued", found.bytes / 1_000_000),
+        &format!("{} MB are queued", results.bytes / 1_000_000),
     )?;
     test_bed.system().kill().await?;
-    found.filling = test_bed.usage();
-    forget(&storage, &mut found.on_disk);
+    results.filling = test_bed.usage();
+    evict_page_cache(&storage, &mut results.on_disk);
     test_bed
         .backend(OtlpProtocol::Grpc)?
         .inject(BackendFault::Healthy)
         .await?;
     test_bed.system().restart()?;
-    found.ready = test_bed.wait_ready(READY_LIMIT).await?;
+    results.ready = test_bed.wait_ready(READY_LIMIT).await?;
     let (start, gigabytes) = (Instant::now(), bytes.div_ceil(1_000_000_000));
     let limit = DRAIN_LIMIT * u32::try_from(gigabytes).unwrap_or(u32::MAX);
     while test_bed.outstanding() > 0 && start.elapsed() < limit {
         test_bed.check_alive()?;
         sleep(POLL_INTERVAL).await;
     }
-    found.drained = start.elapsed();
+    results.drained = start.elapsed();
     let usage = test_bed.usage();
-    found.draining_cpu = usage.cpu.saturating_sub(found.filling.cpu);
-    found.resident_peak = usage.resident_peak;
-    found.lost = test_bed.outstanding();
-    Ok(found)
+    results.draining_cpu = usage.cpu.saturating_sub(results.filling.cpu);
+    results.resident_peak = usage.resident_peak;
+    results.lost = test_bed.outstanding();
+    Ok(results)
 }
 
 /// Sends at the maximum rate until `bytes` are queued.
-async fn fill(test_bed: &mut TestBed, bytes: u64, found: &mut BacklogResults) -> Result<(), Error> {
+async fn fill_queue(
+    test_bed: &mut TestBed,
+    bytes: u64,
+    results: &mut BacklogResults,
+) -> Result<(), Error> {
     let generator = Arc::new(RequestGenerator::new(RequestProfile::new(
         Signal::Logs,
         ITEMS,
@@ -154,17 +158,17 @@ async fn fill(test_bed: &mut TestBed, bytes: u64, found: &mut BacklogResults) ->
     let (loaded, ()) = tokio::join!(load.run(&generator, &oracle, &gauge, &stopping), enough);
     loaded?;
     let sent = gauge.sent();
-    (found.filled, found.bytes, found.items) = (start.elapsed(), sent.bytes, sent.acked);
+    (results.filled, results.bytes, results.items) = (start.elapsed(), sent.bytes, sent.acked);
     test_bed.check_alive()
 }
 
 /// Sums the disk usage of all files, and evicts them from the page cache.
-fn forget(directory: &Path, on_disk: &mut u64) {
+fn evict_page_cache(directory: &Path, on_disk: &mut u64) {
     use std::os::unix::fs::MetadataExt;
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            forget(&path, on_disk);
+            evict_page_cache(&path, on_disk);
         } else if let Ok(file) = fs::File::open(&path) {
             *on_disk += entry
                 .metadata()

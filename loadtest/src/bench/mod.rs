@@ -133,7 +133,7 @@ pub async fn run(
             for encoding in &options.encodings {
                 let replay = match encoding {
                     BodyEncoding::Identity if !options.is_realistic => None,
-                    other => Some(compress(&generator, *other)?),
+                    other => Some(precompress_requests(&generator, *other)?),
                 };
                 let load = LoadConfig {
                     encoding: *encoding,
@@ -145,7 +145,7 @@ pub async fn run(
                 };
                 for repeat in 1..=options.repeats {
                     for system in options.systems.iter().filter(|one| one.accepts(*encoding)) {
-                        let sample = measure(options, system, &generator, &load).await?;
+                        let sample = measure_system(options, system, &generator, &load).await?;
                         let cell = MeasurementKey {
                             signal: *signal,
                             items: *items,
@@ -166,7 +166,7 @@ pub async fn run(
 }
 
 /// Precompresses distinct requests that no oracle tracks.
-fn compress(
+fn precompress_requests(
     generator: &RequestGenerator,
     encoding: BodyEncoding,
 ) -> Result<Arc<Vec<PreparedBody>>, Error> {
@@ -183,7 +183,7 @@ fn compress(
 }
 
 /// Measures one system once, in a new process.
-async fn measure(
+async fn measure_system(
     options: &BenchOptions,
     system: &BenchSystem,
     generator: &Arc<RequestGenerator>,
@@ -211,7 +211,7 @@ async fn measure(
         cluster::agree(&admins).await?;
     }
     let admin = test_bed.wiring().admin.to_string();
-    let sampling = sample(options, system, &mut test_bed, generator, load);
+    let sampling = sample_under_load(options, system, &mut test_bed, generator, load);
     let Some(visitor) = system.visitor else {
         return sampling.await;
     };
@@ -222,7 +222,7 @@ async fn measure(
 }
 
 /// Measures a running system under load.
-async fn sample(
+async fn sample_under_load(
     options: &BenchOptions,
     system: &BenchSystem,
     test_bed: &mut TestBed,
@@ -230,18 +230,18 @@ async fn sample(
     load: &LoadConfig,
 ) -> Result<BenchSample, Error> {
     let idle = test_bed.usage();
-    let warm_up = drive(test_bed, load, generator, options.duration / 5).await?;
-    drain(test_bed, &[warm_up.sent()]).await?;
+    let warm_up = send_load(test_bed, load, generator, options.duration / 5).await?;
+    wait_for_delivery(test_bed, &[warm_up.sent()]).await?;
     let (before, own_before) = (test_bed.usage(), own_usage());
     let start = Instant::now();
-    let gauge = drive(test_bed, load, generator, options.duration).await?;
+    let gauge = send_load(test_bed, load, generator, options.duration).await?;
     let wall = start.elapsed();
-    drain(test_bed, &[warm_up.sent(), gauge.sent()]).await?;
+    wait_for_delivery(test_bed, &[warm_up.sent(), gauge.sent()]).await?;
     let (after, own_after) = (test_bed.usage(), own_usage());
 
     let (sent, latency) = (gauge.sent(), gauge.latency());
     let arrived = test_bed.counts().items;
-    let owed = if system.delivers() {
+    let pending = if system.delivers() {
         sent.acked + warm_up.sent().acked
     } else {
         0
@@ -257,13 +257,13 @@ async fn sample(
         written: after.written - before.written,
         p50: latency.quantile(0.5),
         p99: latency.quantile(0.99),
-        lost: owed.saturating_sub(arrived).max(test_bed.outstanding())
+        lost: pending.saturating_sub(arrived).max(test_bed.outstanding())
             + sent.refused
             + sent.abandoned,
     })
 }
 
-async fn drive(
+async fn send_load(
     test_bed: &mut TestBed,
     load: &LoadConfig,
     generator: &Arc<RequestGenerator>,
@@ -298,7 +298,7 @@ async fn drive(
 
 /// Waits until all acknowledged items have arrived. Items still missing at the timeout count as
 /// lost.
-async fn drain(test_bed: &mut TestBed, sent: &[Sent]) -> Result<(), Error> {
+async fn wait_for_delivery(test_bed: &mut TestBed, sent: &[Sent]) -> Result<(), Error> {
     let acked: u64 = sent.iter().map(|sent| sent.acked).sum();
     let deadline = Instant::now() + DRAIN;
     while !test_bed.verdicts().is_empty()

@@ -30,8 +30,8 @@ impl PeerGateway {
     ) -> Value {
         let compression = (encoding != BodyEncoding::Identity).then(|| encoding.as_str());
         match self {
-            Self::Dataflow { .. } => dataflow(wiring, compression, durable),
-            Self::Collector => collector(wiring, compression, durable),
+            Self::Dataflow { .. } => dataflow_config(wiring, compression, durable),
+            Self::Collector => collector_config(wiring, compression, durable),
         }
     }
 
@@ -46,7 +46,7 @@ impl PeerGateway {
     }
 }
 
-fn dataflow(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> Value {
+fn dataflow_config(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> Value {
     let grpc = json!({ "listening_addr": wiring.grpc.to_string(), "wait_for_result": true });
     let backend = format!("http://{}", wiring.backend_grpc);
     let mut nodes = json!({
@@ -76,7 +76,7 @@ fn dataflow(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> 
     })
 }
 
-fn collector(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> Value {
+fn collector_config(wiring: &SutAddresses, compression: Option<&str>, durable: bool) -> Value {
     let pipeline = json!({ "receivers": ["otlp"], "exporters": ["otlp"] });
     let mut config = json!({
         "receivers": { "otlp": { "protocols": { "grpc": { "endpoint": wiring.grpc.to_string() } } } },

@@ -33,28 +33,28 @@ pub struct PlainFile {
 /// Writes groups to a file in `directory` for `duration`.
 pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<PlainFile, Error> {
     let path = directory.join("plain-file");
-    let doing = || format!("write {}", path.display());
+    let operation = || format!("write {}", path.display());
     if group == 0 || group > FILE_BYTES {
         return Err(Error::new(format!(
             "the group size must be 1 to {FILE_BYTES} bytes, got {group}"
         )));
     }
-    let file = File::create(&path).context(doing)?;
+    let file = File::create(&path).context(operation)?;
     let mut body = vec![0; group + size_of::<u64>()];
     StdRng::seed_from_u64(1).fill_bytes(&mut body);
     // Allocate all blocks first, as in a WAL that reuses its files.
-    let places = FILE_BYTES / body.len();
-    for place in 0..places {
-        write(&file, place, &mut body).context(doing)?;
+    let slots = FILE_BYTES / body.len();
+    for slot in 0..slots {
+        write_group(&file, slot, &mut body).context(operation)?;
     }
-    file.sync_all().context(doing)?;
+    file.sync_all().context(operation)?;
     let (latency, cpu) = (LatencyHistogram::default(), own_usage().cpu);
     let (start, mut groups) = (Instant::now(), 0);
     while start.elapsed() < duration {
-        let began = Instant::now();
-        write(&file, groups % places, &mut body).context(doing)?;
-        file.sync_data().context(doing)?;
-        latency.record(began.elapsed());
+        let started_at = Instant::now();
+        write_group(&file, groups % slots, &mut body).context(operation)?;
+        file.sync_data().context(operation)?;
+        latency.record(started_at.elapsed());
         groups += 1;
     }
     let wall = start.elapsed();
@@ -69,10 +69,10 @@ pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<
     })
 }
 
-fn write(file: &File, place: usize, body: &mut [u8]) -> std::io::Result<()> {
+fn write_group(file: &File, slot: usize, body: &mut [u8]) -> std::io::Result<()> {
     let (content, sum) = body.split_at_mut(body.len() - size_of::<u64>());
     sum.copy_from_slice(&xxh3_64(content).to_le_bytes());
-    file.write_all_at(body, (place * body.len()) as u64)
+    file.write_all_at(body, (slot * body.len()) as u64)
 }
 
 impl fmt::Display for PlainFile {
@@ -96,12 +96,12 @@ mod tests {
 
     #[test]
     fn writes_groups_and_removes_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let written = plain_file(folder.path(), 1 << 20, Duration::from_millis(1)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let written = plain_file(directory.path(), 1 << 20, Duration::from_millis(1)).unwrap();
         assert!(written.groups > 0 && written.wall >= Duration::from_millis(1));
         assert!(written.p50 <= written.p99);
-        assert!(plain_file(folder.path(), 0, Duration::ZERO).is_err());
-        let left = std::fs::read_dir(folder.path()).unwrap().count();
+        assert!(plain_file(directory.path(), 0, Duration::ZERO).is_err());
+        let left = std::fs::read_dir(directory.path()).unwrap().count();
         assert_eq!(left, 0, "the file is removed");
     }
 }

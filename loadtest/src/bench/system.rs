@@ -125,12 +125,16 @@ impl BenchSystem {
                 program,
                 durable,
                 clustered: true,
-            } => tier.prepare(program, wiring, &config(wiring, encoding, *durable, true)),
+            } => tier.prepare(
+                program,
+                wiring,
+                &render_config(wiring, encoding, *durable, true),
+            ),
             SystemKind::Gateway {
                 program, durable, ..
             } => {
                 let file = wiring.storage.with_extension("alloy");
-                std::fs::write(&file, config(wiring, encoding, *durable, false))
+                std::fs::write(&file, render_config(wiring, encoding, *durable, false))
                     .context(|| format!("write {}", file.display()))?;
                 let arguments = vec![
                     "run".into(),
@@ -159,7 +163,12 @@ impl BenchSystem {
 }
 
 /// The gateway's configuration, which forwards in the incoming encoding.
-fn config(wiring: &SutAddresses, encoding: BodyEncoding, durable: bool, clustered: bool) -> String {
+fn render_config(
+    wiring: &SutAddresses,
+    encoding: BodyEncoding,
+    durable: bool,
+    clustered: bool,
+) -> String {
     let compression = match encoding {
         BodyEncoding::Identity => "none",
         other => other.as_str(),

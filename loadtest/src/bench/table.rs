@@ -94,7 +94,7 @@ impl ResultTable {
             } else {
                 format!(
                     "| {signal} | {items} | {encoding} | {system} | {} |",
-                    row(samples)
+                    format_row(samples)
                 )
             };
             // Writing to a String cannot fail.
@@ -118,7 +118,7 @@ impl ResultTable {
     }
 }
 
-fn row(samples: &[BenchSample]) -> String {
+fn format_row(samples: &[BenchSample]) -> String {
     let per_core = |sample: &BenchSample| sample.rate_per_core();
     let least = samples.iter().map(per_core).fold(f64::INFINITY, f64::min);
     let most = samples.iter().map(per_core).fold(0.0, f64::max);
@@ -131,14 +131,14 @@ fn row(samples: &[BenchSample]) -> String {
          {:.2}",
         middle(&BenchSample::rate),
         middle(&BenchSample::rate_per_core),
-        middle(&|sample| sample.bytes as f64 / 1e6 / seconds(sample)),
+        middle(&|build_sample| build_sample.bytes as f64 / 1e6 / seconds(build_sample)),
         middle(&BenchSample::cpu_per_gigabyte),
-        middle(&|sample| sample.harness_cpu.as_secs_f64() / seconds(sample)),
-        middle(&|sample| millis(sample.p50)),
-        middle(&|sample| millis(sample.p99)),
-        middle(&|sample| mebibytes(sample.resident_idle)),
-        middle(&|sample| mebibytes(sample.resident_peak)),
-        middle(&|sample| sample.written as f64 / sample.bytes.max(1) as f64),
+        middle(&|build_sample| build_sample.harness_cpu.as_secs_f64() / seconds(build_sample)),
+        middle(&|build_sample| millis(build_sample.p50)),
+        middle(&|build_sample| millis(build_sample.p99)),
+        middle(&|build_sample| mebibytes(build_sample.resident_idle)),
+        middle(&|build_sample| mebibytes(build_sample.resident_peak)),
+        middle(&|build_sample| build_sample.written as f64 / build_sample.bytes.max(1) as f64),
     )
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
 mod tests {
     use super::*;
 
-    fn cell(system: &str) -> MeasurementKey {
+    fn build_key(system: &str) -> MeasurementKey {
         MeasurementKey {
             signal: Signal::Logs,
             items: 512,
@@ -183,7 +183,7 @@ mod tests {
         }
     }
 
-    fn sample(items: u64) -> BenchSample {
+    fn build_sample(items: u64) -> BenchSample {
         let (wall, cpu) = (Duration::from_secs(2), Duration::from_secs(1));
         BenchSample {
             items,
@@ -197,14 +197,14 @@ mod tests {
     fn table_shows_medians_and_voids_rows_with_loss() {
         let mut table = ResultTable::default();
         for items in [500, 100, 300] {
-            table.add(cell("a"), sample(items));
+            table.add(build_key("a"), build_sample(items));
         }
-        table.add(cell("b"), sample(400));
+        table.add(build_key("b"), build_sample(400));
         table.add(
-            cell("b"),
+            build_key("b"),
             BenchSample {
                 lost: 7,
-                ..sample(400)
+                ..build_sample(400)
             },
         );
         let text = table.to_markdown();

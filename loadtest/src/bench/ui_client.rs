@@ -33,11 +33,14 @@ impl UiClient {
     /// Fails if the page is unavailable or the stream ends, because the measurement would then be
     /// invalid.
     pub(super) async fn browse(self, admin: &str) -> Result<Infallible, Error> {
-        let doing = || format!("open the web UI at {admin}");
+        let operation = || format!("open the web UI at {admin}");
         if self == Self::Live {
-            let mut stream = TcpStream::connect(admin).await.context(doing)?;
-            stream.write_all(WATCH.as_bytes()).await.context(doing)?;
-            copy(&mut stream, &mut sink()).await.context(doing)?;
+            let mut stream = TcpStream::connect(admin).await.context(operation)?;
+            stream
+                .write_all(WATCH.as_bytes())
+                .await
+                .context(operation)?;
+            copy(&mut stream, &mut sink()).await.context(operation)?;
             return Err(Error::new("the live view has ended"));
         }
         loop {

@@ -8,7 +8,7 @@ use hyper::client::conn::http2::SendRequest;
 use super::{ClientTarget, HEADROOM, PreparedBody, RESPONSE_BYTES_MAX, SendOutcome, TENANT_HEADER};
 use crate::{BodyEncoding, Error};
 
-pub(super) async fn exchange(
+pub(super) async fn send_request(
     sender: &mut SendRequest<Full<Bytes>>,
     target: &ClientTarget,
     prepared: &PreparedBody,
@@ -30,7 +30,7 @@ pub(super) async fn exchange(
         Ok(request) => request,
         Err(error) => {
             return SendOutcome::Refused {
-                why: format!("build the request: {error}"),
+                reason: format!("build the request: {error}"),
             };
         }
     };
@@ -38,7 +38,7 @@ pub(super) async fn exchange(
         Ok(response) => response,
         Err(error) => {
             return SendOutcome::Lost {
-                why: format!("await the response: {error}"),
+                reason: format!("await the response: {error}"),
             };
         }
     };
@@ -47,7 +47,7 @@ pub(super) async fn exchange(
         Ok(body) => body,
         Err(error) => {
             return SendOutcome::Lost {
-                why: format!("read the response: {error}"),
+                reason: format!("read the response: {error}"),
             };
         }
     };
@@ -57,20 +57,20 @@ pub(super) async fn exchange(
         .find_map(|map| Some((status_of(map)?, map)))
     else {
         return SendOutcome::Lost {
-            why: format!("no grpc status, http status {}", head.status),
+            reason: format!("no grpc status, http status {}", head.status),
         };
     };
     let frame = body.to_bytes();
-    match message(&head.headers, &frame) {
-        Ok(message) => SendOutcome::of_grpc(status, headers, &message),
+    match decode_frame(&head.headers, &frame) {
+        Ok(message) => SendOutcome::from_grpc(status, headers, &message),
         Err(error) => SendOutcome::Lost {
-            why: format!("read the response: {error}"),
+            reason: format!("read the response: {error}"),
         },
     }
 }
 
 /// The decompressed message in a frame. Go servers respond in the request's encoding.
-fn message(headers: &HeaderMap, frame: &Bytes) -> Result<Bytes, Error> {
+fn decode_frame(headers: &HeaderMap, frame: &Bytes) -> Result<Bytes, Error> {
     let message = frame.slice(frame.len().min(HEADROOM)..);
     if frame.first() != Some(&1) {
         return Ok(message);
@@ -94,10 +94,10 @@ mod tests {
     fn decompresses_response() {
         let mut headers = HeaderMap::new();
         headers.insert("grpc-encoding", "gzip".parse().unwrap());
-        let packed = BodyEncoding::Gzip.compress(b"words").unwrap();
-        for (flag, body) in [(1, &packed[..]), (0, b"words")] {
+        let compressed = BodyEncoding::Gzip.compress(b"words").unwrap();
+        for (flag, body) in [(1, &compressed[..]), (0, b"words")] {
             let frame = [&[flag, 0, 0, 0, body.len() as u8], body].concat();
-            assert_eq!(message(&headers, &frame.into()).unwrap(), "words");
+            assert_eq!(decode_frame(&headers, &frame.into()).unwrap(), "words");
         }
     }
 }

@@ -8,7 +8,7 @@ use hyper::client::conn::http1::SendRequest;
 use super::{ClientTarget, PreparedBody, RESPONSE_BYTES_MAX, SendOutcome, TENANT_HEADER};
 use crate::BodyEncoding;
 
-pub(super) async fn exchange(
+pub(super) async fn send_request(
     sender: &mut SendRequest<Full<Bytes>>,
     target: &ClientTarget,
     prepared: &PreparedBody,
@@ -29,16 +29,16 @@ pub(super) async fn exchange(
         Ok(request) => request,
         Err(error) => {
             return SendOutcome::Refused {
-                why: format!("build the request: {error}"),
+                reason: format!("build the request: {error}"),
             };
         }
     };
     // The connection task may not have finished the previous exchange yet.
     if let Err(error) = sender.ready().await {
-        let why = format!("await the connection: {error}");
+        let reason = format!("await the connection: {error}");
         return SendOutcome::Retryable {
             delay: None,
-            why,
+            reason,
             sent: false,
         };
     }
@@ -46,15 +46,15 @@ pub(super) async fn exchange(
         Ok(response) => response,
         Err(error) => {
             return SendOutcome::Lost {
-                why: format!("await the response: {error}"),
+                reason: format!("await the response: {error}"),
             };
         }
     };
     let (head, body) = response.into_parts();
     match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
-        Ok(body) => SendOutcome::of_http(head.status.as_u16(), &head.headers, &body.to_bytes()),
+        Ok(body) => SendOutcome::from_http(head.status.as_u16(), &head.headers, &body.to_bytes()),
         Err(error) => SendOutcome::Lost {
-            why: format!("read the response: {error}"),
+            reason: format!("read the response: {error}"),
         },
     }
 }

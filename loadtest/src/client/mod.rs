@@ -199,9 +199,9 @@ impl OtlpClient {
 
     async fn send_to(&self, target: &ClientTarget, request: &PreparedBody) -> SendOutcome {
         match timeout(target.timeout, self.exchange(target, request)).await {
-            Ok(answer) => answer,
+            Ok(outcome) => outcome,
             Err(_) => SendOutcome::Lost {
-                why: format!("no response within {:?}", self.target.timeout),
+                reason: format!("no response within {:?}", self.target.timeout),
             },
         }
     }
@@ -210,12 +210,12 @@ impl OtlpClient {
         let mut guard = self.link.lock().await;
         if !guard.as_ref().is_some_and(HttpConnection::usable) {
             *guard = None;
-            match connect(&self.target).await {
+            match open_connection(&self.target).await {
                 Ok(link) => *guard = Some(link),
                 Err(error) => {
                     return SendOutcome::Retryable {
                         delay: None,
-                        why: error.to_string(),
+                        reason: error.to_string(),
                         sent: false,
                     };
                 }
@@ -225,19 +225,19 @@ impl OtlpClient {
             // Close the connection after a lost response, so that a late response is not matched to
             // another request.
             Some(HttpConnection::Http1(mut sender)) => {
-                let answer = http1::exchange(&mut sender, target, request).await;
-                if !matches!(answer, SendOutcome::Lost { .. }) {
+                let outcome = http1::send_request(&mut sender, target, request).await;
+                if !matches!(outcome, SendOutcome::Lost { .. }) {
                     *guard = Some(HttpConnection::Http1(sender));
                 }
-                answer
+                outcome
             }
             Some(HttpConnection::Http2(mut sender)) => {
                 *guard = Some(HttpConnection::Http2(sender.clone()));
                 drop(guard);
-                grpc::exchange(&mut sender, target, request).await
+                grpc::send_request(&mut sender, target, request).await
             }
             None => SendOutcome::Lost {
-                why: "the connection was closed".into(),
+                reason: "the connection was closed".into(),
             },
         }
     }
@@ -252,20 +252,20 @@ impl HttpConnection {
     }
 }
 
-async fn connect(target: &ClientTarget) -> Result<HttpConnection, Error> {
-    let doing = || format!("connect to {}", target.address);
+async fn open_connection(target: &ClientTarget) -> Result<HttpConnection, Error> {
+    let operation = || format!("connect to {}", target.address);
     let opening = TcpStream::connect(&target.address);
     let stream = timeout(CONNECT_TIMEOUT, opening)
         .await
-        .context(doing)?
-        .context(doing)?;
-    stream.set_nodelay(true).context(doing)?;
+        .context(operation)?
+        .context(operation)?;
+    stream.set_nodelay(true).context(operation)?;
     let io = TokioIo::new(stream);
     match target.protocol {
         OtlpProtocol::Http => {
             let (sender, connection) = hyper::client::conn::http1::handshake(io)
                 .await
-                .context(doing)?;
+                .context(operation)?;
             // Connection errors surface in the affected request.
             tokio::spawn(async move { drop(connection.await) });
             Ok(HttpConnection::Http1(sender))
@@ -276,7 +276,7 @@ async fn connect(target: &ClientTarget) -> Result<HttpConnection, Error> {
                 .initial_connection_window_size(WINDOW_BYTES)
                 .max_send_buf_size(WINDOW_BYTES as usize)
                 .handshake(io);
-            let (sender, connection) = handshake.await.context(doing)?;
+            let (sender, connection) = handshake.await.context(operation)?;
             tokio::spawn(async move { drop(connection.await) });
             Ok(HttpConnection::Http2(sender))
         }

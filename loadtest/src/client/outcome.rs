@@ -23,27 +23,27 @@ pub enum SendOutcome {
         /// The delay that the server requested.
         delay: Option<Duration>,
         /// A description of the status.
-        why: String,
+        reason: String,
         /// Whether the request was sent. It is false if no connection could be opened.
         sent: bool,
     },
     /// Refused permanently.
     Refused {
         /// A description of the status.
-        why: String,
+        reason: String,
     },
     /// Sent without a response, so it may have been accepted.
     Lost {
         /// A description of the failure.
-        why: String,
+        reason: String,
     },
 }
 
 impl SendOutcome {
     /// Classifies a gRPC status and its details.
-    pub(super) fn of_grpc(status: i32, headers: &HeaderMap, body: &[u8]) -> Self {
+    pub(super) fn from_grpc(status: i32, headers: &HeaderMap, body: &[u8]) -> Self {
         if status == 0 {
-            return Self::of_response(body);
+            return Self::from_response(body);
         }
         let delay = headers
             .get("grpc-status-details-bin")
@@ -53,7 +53,7 @@ impl SendOutcome {
         let message = headers
             .get("grpc-message")
             .and_then(|text| text.to_str().ok());
-        let why = format!("grpc status {status} {}", message.unwrap_or_default());
+        let reason = format!("grpc status {status} {}", message.unwrap_or_default());
         let retryable = match status {
             code::CANCELLED
             | code::DEADLINE_EXCEEDED
@@ -67,32 +67,32 @@ impl SendOutcome {
         if retryable {
             Self::Retryable {
                 delay,
-                why,
+                reason,
                 sent: true,
             }
         } else {
-            Self::Refused { why }
+            Self::Refused { reason }
         }
     }
 
     /// Classifies an HTTP status.
-    pub(super) fn of_http(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
+    pub(super) fn from_http(status: u16, headers: &HeaderMap, body: &[u8]) -> Self {
         match status {
-            200..=299 => Self::of_response(body),
+            200..=299 => Self::from_response(body),
             429 | 502 | 503 | 504 => Self::Retryable {
                 delay: headers
                     .get("retry-after")
                     .and_then(|text| retry_after(text.to_str().ok()?)),
-                why: format!("http status {status}"),
+                reason: format!("http status {status}"),
                 sent: true,
             },
             _ => Self::Refused {
-                why: format!("http status {status}"),
+                reason: format!("http status {status}"),
             },
         }
     }
 
-    fn of_response(body: &[u8]) -> Self {
+    fn from_response(body: &[u8]) -> Self {
         match ExportResponse::decode(body) {
             Ok(response) => {
                 let rejected = response
@@ -103,7 +103,7 @@ impl SendOutcome {
                 }
             }
             Err(_) => Self::Lost {
-                why: "the response cannot be decoded".into(),
+                reason: "the response cannot be decoded".into(),
             },
         }
     }
@@ -129,8 +129,8 @@ fn retry_after(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    fn kind(answer: &SendOutcome) -> (&'static str, Option<u64>) {
-        match answer {
+    fn classify_outcome(outcome: &SendOutcome) -> (&'static str, Option<u64>) {
+        match outcome {
             SendOutcome::Acked { rejected } => ("acked", Some(*rejected)),
             SendOutcome::Retryable { delay, .. } => ("retry", delay.map(|delay| delay.as_secs())),
             SendOutcome::Refused { .. } => ("refused", None),
@@ -171,8 +171,8 @@ mod tests {
             if let Some(after) = after {
                 headers.insert("retry-after", after.parse().unwrap());
             }
-            let answer = SendOutcome::of_http(status, &headers, &[]);
-            assert_eq!(kind(&answer), expected, "{status} {after:?}");
+            let outcome = SendOutcome::from_http(status, &headers, &[]);
+            assert_eq!(classify_outcome(&outcome), expected, "{status} {after:?}");
         }
     }
 
@@ -189,8 +189,8 @@ mod tests {
                     8 if delay.is_some() => ("retry", Some(2)),
                     _ => ("refused", None),
                 };
-                let answer = SendOutcome::of_grpc(status, &headers, &[]);
-                assert_eq!(kind(&answer), expected, "{status} {delay:?}");
+                let outcome = SendOutcome::from_grpc(status, &headers, &[]);
+                assert_eq!(classify_outcome(&outcome), expected, "{status} {delay:?}");
             }
         }
     }

@@ -70,13 +70,13 @@ impl Arguments {
                     interrupted.map_err(|error| Error::new(format!("wait: {error}")))?;
                     return Ok(true);
                 }
-                Some(order) = orders.recv() => {
-                    if let Err(error) = obey(&order, &backends).await {
+                Some(command) = orders.recv() => {
+                    if let Err(error) = apply_command(&command, &backends).await {
                         super::print(&error.to_string())?;
                     }
                 }
                 _ = second.tick() => {
-                    let lines: Vec<_> = backends.iter().map(line).collect();
+                    let lines: Vec<_> = backends.iter().map(format_counts).collect();
                     let lines = lines.join("\n");
                     if lines != before {
                         super::print(&lines)?;
@@ -102,10 +102,13 @@ fn read_orders() -> mpsc::Receiver<String> {
     receiver
 }
 
-async fn obey(order: &str, backends: &[(OtlpProtocol, MockBackend)]) -> Result<(), Error> {
-    let (protocol, fault) = order
+async fn apply_command(
+    command: &str,
+    backends: &[(OtlpProtocol, MockBackend)],
+) -> Result<(), Error> {
+    let (protocol, fault) = command
         .split_once(' ')
-        .ok_or_else(|| Error::new(format!("{order:?} is not a protocol and a fault")))?;
+        .ok_or_else(|| Error::new(format!("{command:?} is not a protocol and a fault")))?;
     let (protocol, fault): (OtlpProtocol, BackendFault) =
         (protocol.parse()?, fault.trim().parse()?);
     match backends.iter().find(|(known, _)| *known == protocol) {
@@ -114,7 +117,7 @@ async fn obey(order: &str, backends: &[(OtlpProtocol, MockBackend)]) -> Result<(
     }
 }
 
-fn line((protocol, backend): &(OtlpProtocol, MockBackend)) -> String {
+fn format_counts((protocol, backend): &(OtlpProtocol, MockBackend)) -> String {
     let counts = backend.counts();
     format!(
         "{protocol}: items {}  requests {}  bytes {}  undecodable {}  refused {}  hung {}  \

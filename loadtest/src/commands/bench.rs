@@ -83,9 +83,9 @@ impl Arguments {
     pub(crate) async fn run(self) -> Result<bool, Error> {
         if let (Some(gigabytes), Some(program)) = (self.backlog, &self.gateway) {
             let bytes = (gigabytes * 1e9) as u64;
-            let found = bench::backlog(program.clone(), bytes, &mut stdout()).await?;
-            super::print(&found.to_string())?;
-            return Ok(found.lost == 0);
+            let results = bench::backlog(program.clone(), bytes, &mut stdout()).await?;
+            super::print(&results.to_string())?;
+            return Ok(results.lost == 0);
         }
         if !self.plain_file.is_empty() {
             return self.write_plain_files();

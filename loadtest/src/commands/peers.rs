@@ -37,13 +37,13 @@ impl Arguments {
             .into_iter()
             .filter(|program| program.find(&self.folder).is_none());
         let missing: Vec<&str> = missing.map(PeerProgram::file).collect();
-        let (folder, names) = (self.folder.display(), missing.join(", "));
+        let (directory, names) = (self.folder.display(), missing.join(", "));
         if missing.len() == PeerProgram::ALL.len() {
-            return Err(Error::new(format!("{folder} has none of {names}")));
+            return Err(Error::new(format!("{directory} has none of {names}")));
         }
         if !missing.is_empty() {
             super::print(&format!(
-                "skipped because they are not in {folder}: {names}"
+                "skipped because they are not in {directory}: {names}"
             ))?;
         }
         let options = ComparisonOptions {

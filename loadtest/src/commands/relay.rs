@@ -54,7 +54,7 @@ impl Arguments {
             let listener = TcpListener::bind(address)
                 .await
                 .map_err(|error| Error::new(format!("listen on {address}: {error}")))?;
-            tokio::spawn(serve(Arc::clone(&relay), listener));
+            tokio::spawn(accept_connections(Arc::clone(&relay), listener));
         }
         let mut terminated =
             tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
@@ -74,7 +74,7 @@ struct TcpRelay {
     clients: Mutex<HashMap<Option<String>, Arc<Vec<OtlpClient>>>>,
 }
 
-async fn serve(relay: Arc<TcpRelay>, listener: TcpListener) {
+async fn accept_connections(relay: Arc<TcpRelay>, listener: TcpListener) {
     loop {
         // An accept error affects only one connection.
         let Ok((stream, _)) = listener.accept().await else {
@@ -102,8 +102,8 @@ impl TcpRelay {
             .get("content-type")
             .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         // INVALID_ARGUMENT and UNAVAILABLE.
-        let bad = || respond(grpc, StatusCode::BAD_REQUEST, 3);
-        let unavailable = || respond(grpc, StatusCode::SERVICE_UNAVAILABLE, 14);
+        let bad = || build_response(grpc, StatusCode::BAD_REQUEST, 3);
+        let unavailable = || build_response(grpc, StatusCode::SERVICE_UNAVAILABLE, 14);
         let Some(signal) = Signal::of_path(request.uri().path()) else {
             return bad();
         };
@@ -123,21 +123,21 @@ impl TcpRelay {
             .collect()
             .await;
         let Ok(body) = body else { return bad() };
-        let Some(request) = prepare(signal, encoding, grpc, &body.to_bytes()) else {
+        let Some(request) = prepare_body(signal, encoding, grpc, &body.to_bytes()) else {
             return bad();
         };
-        let answers = join_all(clients.iter().map(|client| client.send(&request))).await;
-        if answers
+        let outcomes = join_all(clients.iter().map(|client| client.send(&request))).await;
+        if outcomes
             .iter()
-            .any(|answer| matches!(answer, SendOutcome::Refused { .. }))
+            .any(|outcome| matches!(outcome, SendOutcome::Refused { .. }))
         {
             return bad();
         }
-        if answers
+        if outcomes
             .iter()
-            .all(|answer| *answer == SendOutcome::Acked { rejected: 0 })
+            .all(|outcome| *outcome == SendOutcome::Acked { rejected: 0 })
         {
-            return respond(grpc, StatusCode::OK, 0);
+            return build_response(grpc, StatusCode::OK, 0);
         }
         unavailable()
     }
@@ -166,7 +166,7 @@ impl TcpRelay {
 }
 
 /// Prepares the received body for forwarding, without re-encoding it.
-fn prepare(
+fn prepare_body(
     signal: Signal,
     encoding: BodyEncoding,
     grpc: bool,
@@ -181,7 +181,7 @@ fn prepare(
     PreparedBody::encoded(signal, encoding, body).ok()
 }
 
-fn respond(grpc: bool, status: StatusCode, code: u16) -> Response<Body> {
+fn build_response(grpc: bool, status: StatusCode, code: u16) -> Response<Body> {
     if !grpc {
         let mut response = Response::new(Empty::new().boxed_unsync());
         *response.status_mut() = status;

@@ -58,24 +58,24 @@ impl Arguments {
         for system in &self.system {
             let directory = self.directory.join(system.name().replace(' ', "-"));
             scrape::fresh(&directory)?;
-            let figures = scrape::measure(&options, system, &directory).await?;
-            is_good &= figures.samples > 0;
-            super::print(&row(system.name(), &figures))?;
+            let measurements = scrape::measure(&options, system, &directory).await?;
+            is_good &= measurements.samples > 0;
+            super::print(&format_row(system.name(), &measurements))?;
         }
         Ok(is_good)
     }
 }
 
-fn row(name: &str, figures: &ScrapeMeasurements) -> String {
+fn format_row(name: &str, measurements: &ScrapeMeasurements) -> String {
     let mib = |bytes: u64| bytes >> 20;
-    let [start, end] = figures.resident.map(mib);
+    let [start, end] = measurements.resident.map(mib);
     format!(
         "| {name} | {:.2} | {:.2} | {start} | {end} | {} | {} | {} | {} |",
-        figures.cpu_per_million(),
-        figures.bytes_per_sample(),
-        mib(figures.resident_peak),
-        figures.samples,
-        figures.shown,
-        figures.arrived,
+        measurements.cpu_per_million(),
+        measurements.bytes_per_sample(),
+        mib(measurements.resident_peak),
+        measurements.samples,
+        measurements.served,
+        measurements.arrived,
     )
 }

@@ -108,7 +108,7 @@ impl Arguments {
         while let Some(load) = loads.join_next().await {
             load.map_err(|error| Error::new(format!("a load task failed: {error}")))??;
         }
-        summary(&gauge)
+        print_summary(&gauge)
     }
 
     fn load(&self, target: ClientTarget) -> LoadConfig {
@@ -150,13 +150,13 @@ impl Arguments {
                     }
                     None => return Ok(()),
                 },
-                _ = second.tick() => super::print(&line(gauge))?,
+                _ = second.tick() => super::print(&format_progress(gauge))?,
             }
         }
     }
 }
 
-fn line(gauge: &LoadCounters) -> String {
+fn format_progress(gauge: &LoadCounters) -> String {
     let sent = gauge.sent();
     let latency = |share| gauge.latency().quantile(share);
     format!(
@@ -175,8 +175,8 @@ fn line(gauge: &LoadCounters) -> String {
 }
 
 /// Prints a summary, and returns whether all items were acknowledged.
-fn summary(gauge: &LoadCounters) -> Result<bool, Error> {
-    super::print(&line(gauge))?;
+fn print_summary(gauge: &LoadCounters) -> Result<bool, Error> {
+    super::print(&format_progress(gauge))?;
     if let Some(refusal) = gauge.refusal() {
         super::print(&format!("first permanent error: {refusal}"))?;
     }

@@ -47,9 +47,10 @@ impl Arguments {
                     let directory = self.directory.join(system.name().replace(' ', "-"));
                     scrape::fresh(&directory)?;
                     let bytes = self.megabytes as u64 * 1_000_000;
-                    let figures = throughput::measure(*work, bytes, system, &directory).await?;
-                    is_complete &= figures.arrived >= figures.given;
-                    super::print(&row(*work, system, &figures))?;
+                    let measurements =
+                        throughput::measure(*work, bytes, system, &directory).await?;
+                    is_complete &= measurements.arrived >= measurements.given;
+                    super::print(&format_row(*work, system, &measurements))?;
                 }
             }
         }
@@ -57,19 +58,23 @@ impl Arguments {
     }
 }
 
-fn row(work: Workload, system: &SystemUnderTest, figures: &ThroughputMeasurements) -> String {
-    let cpu = figures.usage.cpu.as_secs_f64().max(0.01);
-    let megabytes = figures.bytes as f64 / 1e6;
+fn format_row(
+    work: Workload,
+    system: &SystemUnderTest,
+    measurements: &ThroughputMeasurements,
+) -> String {
+    let cpu = measurements.usage.cpu.as_secs_f64().max(0.01);
+    let megabytes = measurements.bytes as f64 / 1e6;
     format!(
         "| {} | {} | {:.1} | {:.0} | {:.1} | {} | {:.1} | {} | {} |",
         work.name(),
         system.name(),
         megabytes / cpu,
-        figures.given as f64 / cpu,
-        megabytes / figures.time.as_secs_f64().max(0.01),
-        figures.usage.resident_peak >> 20,
-        figures.sent as f64 / 1e6,
-        figures.given,
-        figures.arrived,
+        measurements.given as f64 / cpu,
+        megabytes / measurements.time.as_secs_f64().max(0.01),
+        measurements.usage.resident_peak >> 20,
+        measurements.sent as f64 / 1e6,
+        measurements.given,
+        measurements.arrived,
     )
 }

@@ -11,7 +11,7 @@ pub(crate) const HTTP_EXPORTER: &str = "otelcol.exporter.otlphttp.http";
 /// The contents of `config.alloy`. Each `variant` has different limits that are never reached, so
 /// that a reload replaces the receiver and both exporters. Retries are unlimited, and only one
 /// exporter compresses.
-pub(crate) fn text(wiring: &SutAddresses, variant: u32) -> String {
+pub(crate) fn render_config(wiring: &SutAddresses, variant: u32) -> String {
     let (queue_size, request_mebibytes) = (1_000_000 + variant, 8 + variant);
     let SutAddresses {
         grpc,

@@ -10,13 +10,13 @@ use crate::{
 };
 
 /// Writes the configuration of an edge node that forwards to `gateway`, and returns its command.
-pub(super) fn prepare(
+pub(super) fn prepare_node(
     program: &Path,
     wiring: &SutAddresses,
     gateway: SocketAddr,
 ) -> Result<(ProcessCommand, ReadinessCheck), Error> {
     let file = wiring.directory().join("edge.alloy");
-    std::fs::write(&file, config(wiring, gateway))
+    std::fs::write(&file, render_config(wiring, gateway))
         .context(|| format!("write {}", file.display()))?;
     let command = ProcessCommand {
         program: program.to_owned(),
@@ -36,7 +36,7 @@ pub(super) fn prepare(
     Ok((command, ready))
 }
 
-fn config(wiring: &SutAddresses, gateway: SocketAddr) -> String {
+fn render_config(wiring: &SutAddresses, gateway: SocketAddr) -> String {
     let SutAddresses { grpc, http, .. } = wiring;
     format!(
         r#"otelcol.receiver.otlp "site" {{

@@ -102,8 +102,9 @@ pub async fn run(
 ) -> Result<TestReport, Error> {
     let destinations = [OtlpProtocol::Grpc, OtlpProtocol::Http];
     let mut tier = ClusterLauncher::default();
-    let mut prepare =
-        |wiring: &SutAddresses| tier.prepare(&options.gateway, wiring, &config::text(wiring, 0));
+    let mut prepare = |wiring: &SutAddresses| {
+        tier.prepare(&options.gateway, wiring, &config::render_config(wiring, 0))
+    };
     let mut test_bed = TestBed::set(
         options.seed as u32,
         &destinations,
@@ -122,14 +123,14 @@ pub async fn run(
     // Clients are assigned to the running nodes in order, so the last one uses the edge node.
     let wiring = test_bed.wiring().another("data-edge")?;
     let (edge, gateway) = (wiring.admin, test_bed.wiring().grpc);
-    let command = edge::prepare(&options.gateway, &wiring, gateway)?;
+    let command = edge::prepare_node(&options.gateway, &wiring, gateway)?;
     test_bed.add_peer(wiring, command, true).await?;
     let addresses = format!(
         "{}\nedge      the node at http://{edge}/ forwards to {gateway}",
         test_bed.addresses()
     );
     print_progress(progress, &format!("{addresses}\n"))?;
-    let report = match scenario(options).play(&mut test_bed, progress).await {
+    let report = match build_scenario(options).play(&mut test_bed, progress).await {
         Ok(report) => report,
         Err(error) => {
             let directory = test_bed.keep_directory();
@@ -159,7 +160,7 @@ pub async fn run(
     Ok(report)
 }
 
-fn scenario(options: &DemoOptions) -> Scenario {
+fn build_scenario(options: &DemoOptions) -> Scenario {
     let senders = SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
         protocol,
         tenant: Some(tenant.into()),

@@ -141,19 +141,19 @@ impl fmt::Display for ClusterFault {
 /// Applies `options.count` faults to the cluster, in an order determined by the seed.
 pub(super) async fn run(
     options: &FaultOptions,
-    acts: &[ClusterFault],
+    faults: &[ClusterFault],
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     // The other nodes overtake the undelivered samples of one that has crashed or is cut off.
-    let accepts_late_samples = acts != [ClusterFault::Roll];
+    let accepts_late_samples = faults != [ClusterFault::Roll];
     let mut cluster = TestCluster::set(options, accepts_late_samples).await?;
     if accepts_late_samples {
         for protocol in DESTINATIONS {
             cluster.test_bed.backend(protocol)?.accept_late_samples();
         }
     }
-    match cluster.play(options, acts, outcome, progress).await {
+    match cluster.play(options, faults, outcome, progress).await {
         Ok(disturbed) => cluster.finish(disturbed, outcome, progress).await,
         Err(error) => Err(cluster.keep(&error)),
     }
@@ -187,7 +187,7 @@ impl TestCluster {
         let sink = CountingSink::start((lan.here(), WRITTEN).into(), append).await?;
         let scraping = scrape::alloy(INTERVAL, &targets, sink.address(), true);
         let flooder = GossipFlooder::listen((lan.here(), ADMIN).into()).await?;
-        let place = |host: u8, storage: PathBuf| SutAddresses {
+        let addresses_for = |host: u8, storage: PathBuf| SutAddresses {
             grpc: (lan.address(host), 4317).into(),
             http: (lan.address(host), 4318).into(),
             admin: (lan.address(host), ADMIN).into(),
@@ -195,33 +195,39 @@ impl TestCluster {
             backend_http: (lan.here(), 14318).into(),
             storage,
         };
-        let prepare = |host: u8, folder: &Path, wiring: &SutAddresses| {
-            write_config(folder, host, wiring, 0, &scraping)?;
-            Ok(command(options, &lan, host, folder, wiring))
+        let prepare = |host: u8, directory: &Path, wiring: &SutAddresses| {
+            write_config(directory, host, wiring, 0, &scraping)?;
+            Ok(build_command(options, &lan, host, directory, wiring))
         };
         let first = |wiring: &SutAddresses| {
             cluster::make_key(&options.gateway, &wiring.directory().join("key"))?;
             prepare(1, wiring.directory(), wiring)
         };
         let run = options.seed as u32;
-        let at_first = |storage| Ok(place(1, storage));
-        let begun = TestBed::begin_at(at_first, run, &DESTINATIONS, CheckLevel::Store, first);
-        let mut test_bed = begun.await?;
-        let folder = test_bed.wiring().directory().to_owned();
+        let first_addresses = |storage| Ok(addresses_for(1, storage));
+        let starting = TestBed::begin_at(
+            first_addresses,
+            run,
+            &DESTINATIONS,
+            CheckLevel::Store,
+            first,
+        );
+        let mut test_bed = starting.await?;
+        let directory = test_bed.wiring().directory().to_owned();
         for host in 2..=NODES {
             let storage = match host {
                 SMALL => disk.path().join("data"),
-                _ => folder.join(format!("data-{host}")),
+                _ => directory.join(format!("data-{host}")),
             };
-            let wiring = place(host, storage);
-            let command = prepare(host, &folder, &wiring)?;
+            let wiring = addresses_for(host, storage);
+            let command = prepare(host, &directory, &wiring)?;
             test_bed.add_peer(wiring, command, false).await?;
         }
         test_bed.start_peers().await?;
         test_bed.wait_ready(READY_LIMIT).await?;
         let mut cluster = Self {
             test_bed,
-            scenario: harness::scenario(options, IN_FLIGHT),
+            scenario: harness::build_scenario(options, IN_FLIGHT),
             targets,
             watched: Instant::now(),
             sink,
@@ -243,7 +249,7 @@ impl TestCluster {
     async fn play(
         &mut self,
         options: &FaultOptions,
-        acts: &[ClusterFault],
+        faults: &[ClusterFault],
         outcome: &mut ScenarioOutcome,
         progress: &mut (dyn Write + Send),
     ) -> Result<u64, Error> {
@@ -251,18 +257,18 @@ impl TestCluster {
         let (mut left, mut disturbed, mut slowest) = (Vec::new(), 0, Duration::ZERO);
         for _ in 0..options.count {
             if left.is_empty() {
-                left = acts.to_vec();
+                left = faults.to_vec();
                 left.shuffle(&mut rng);
             }
-            let Some(act) = left.pop() else { break };
+            let Some(fault) = left.pop() else { break };
             let (sent, duplicates) = (self.test_bed.sent().items, self.duplicates());
-            let told = self
-                .perform(act, options.duration, &mut rng, outcome)
+            let summary = self
+                .perform(fault, options.duration, &mut rng, outcome)
                 .await?;
             let agreed = self.agree(&self.hosts()).await?;
             slowest = slowest.max(agreed);
             outcome.require(agreed <= AGREE_MAX, || {
-                format!("membership took {agreed:.1?} to converge after: {act}")
+                format!("membership took {agreed:.1?} to converge after: {fault}")
             });
             let (sent, duplicates) = (
                 self.test_bed.sent().items - sent,
@@ -270,7 +276,7 @@ impl TestCluster {
             );
             disturbed += sent;
             let line = format!(
-                "{act}: {told}; converged after {agreed:.1?}; {duplicates} duplicates in \
+                "{fault}: {summary}; converged after {agreed:.1?}; {duplicates} duplicates in \
                  {sent} items"
             );
             print_progress(progress, &line)?;
@@ -285,7 +291,7 @@ impl TestCluster {
 
     async fn perform(
         &mut self,
-        act: ClusterFault,
+        fault: ClusterFault,
         time: Duration,
         rng: &mut StdRng,
         outcome: &mut ScenarioOutcome,
@@ -293,7 +299,7 @@ impl TestCluster {
         let mut hosts = self.hosts();
         hosts.shuffle(rng);
         let (one, others) = hosts.split_at(1);
-        match act {
+        match fault {
             ClusterFault::Split => {
                 let (few, many) = hosts.split_at(rng.random_range(1..=2));
                 self.lan.cut(few, many).await?;
@@ -327,7 +333,7 @@ impl TestCluster {
                 Ok(format!("cut off {cuts} times"))
             }
             ClusterFault::Kill => {
-                self.test_bed.nodes()[index(one[0])].0.kill().await?;
+                self.test_bed.nodes()[node_index(one[0])].0.kill().await?;
                 let noticed = self.agree(others).await?;
                 self.start(one).await?;
                 Ok(format!("the other nodes detected it after {noticed:.1?}"))
@@ -354,20 +360,20 @@ impl TestCluster {
     }
 
     async fn roll(&mut self, outcome: &mut ScenarioOutcome) -> Result<String, Error> {
-        let (began, ends) = (Instant::now(), self.sink.ends());
+        let (started_at, ends) = (Instant::now(), self.sink.ends());
         for host in self.hosts() {
             self.end(&[host]).await?;
             self.start(&[host]).await?;
         }
-        let took = began.elapsed();
+        let elapsed = started_at.elapsed();
         // After one interval, the last target that moved has been scraped and its samples
         // delivered.
         sleep(INTERVAL).await;
-        let rhythm = self.targets.rhythm(INTERVAL, began);
-        outcome.require(rhythm.moved > 0, || "vacuous: no target moved".into());
+        let gaps = self.targets.measure_gaps(INTERVAL, started_at);
+        outcome.require(gaps.moved > 0, || "vacuous: no target moved".into());
         let ends = self.sink.ends() - ends;
         Ok(format!(
-            "took {took:.1?}; {rhythm}; {ends} live series were marked stale"
+            "took {elapsed:.1?}; {gaps}; {ends} live series were marked stale"
         ))
     }
 
@@ -377,17 +383,17 @@ impl TestCluster {
         outcome: &mut ScenarioOutcome,
     ) -> Result<String, Error> {
         self.disk.fill()?;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let admin = self.admin(SMALL);
         // The node reports itself unhealthy once it has used its reserve.
-        let mut is_said = false;
-        while began.elapsed() < time.max(NOTICE_LIMIT) && !is_said {
+        let mut is_reported = false;
+        while started_at.elapsed() < time.max(NOTICE_LIMIT) && !is_reported {
             let (status, _) = fetch::get(&admin, "/-/healthy").await?;
-            is_said = status >= 500;
+            is_reported = status >= 500;
             sleep(POLL_INTERVAL).await;
         }
-        let noticed = began.elapsed();
-        outcome.require(is_said, || "vacuous: no disk was full".into());
+        let noticed = started_at.elapsed();
+        outcome.require(is_reported, || "vacuous: no disk was full".into());
         sleep(time).await;
         self.disk.free()?;
         Ok(format!("reported unhealthy after {noticed:.1?}"))
@@ -395,26 +401,26 @@ impl TestCluster {
 
     async fn differ(&mut self, one: u8, other: u8) -> Result<String, Error> {
         let admin = self.admin(other);
-        let mut took = [Duration::ZERO; 2];
+        let mut elapsed = [Duration::ZERO; 2];
         for (variant, expected) in [(1, 2), (0, 0)] {
             self.configure(one, variant)?;
-            let began = Instant::now();
+            let started_at = Instant::now();
             loop {
                 let seen = cluster_status(&admin).await?;
                 let configurations = seen["configurations"].as_array().map_or(0, Vec::len);
                 if configurations == expected {
                     break;
                 }
-                if began.elapsed() > NOTICE_LIMIT {
+                if started_at.elapsed() > NOTICE_LIMIT {
                     return Err(Error::new(format!(
                         "{admin} sees {configurations} configurations instead of {expected}"
                     )));
                 }
                 sleep(POLL_INTERVAL).await;
             }
-            took[usize::from(expected == 0)] = began.elapsed();
+            elapsed[usize::from(expected == 0)] = started_at.elapsed();
         }
-        let [named, over] = took;
+        let [named, over] = elapsed;
         Ok(format!(
             "mismatch reported after {named:.1?}, cleared after {over:.1?}"
         ))
@@ -433,10 +439,10 @@ impl TestCluster {
             .collect();
         let dropped = self.dropped().await?;
         let before = self.test_bed.usage();
-        let (shouted, echoed) = self.flooder.flood(&ports, time, rng).await;
+        let (sent, replayed) = self.flooder.flood(&ports, time, rng).await;
         let after = self.test_bed.usage();
         let dropped = self.dropped().await? - dropped;
-        outcome.require(echoed > 0, || "vacuous: no datagram was captured".into());
+        outcome.require(replayed > 0, || "vacuous: no datagram was captured".into());
         outcome.require(dropped > 0.0, || "vacuous: nothing was dropped".into());
         for host in &hosts {
             let seen = cluster_status(&self.admin(*host)).await?;
@@ -446,7 +452,7 @@ impl TestCluster {
             });
         }
         Ok(format!(
-            "{shouted} datagrams in {time:?}, {echoed} of them replayed; {dropped} were dropped; \
+            "{sent} datagrams in {time:?}, {replayed} of them replayed; {dropped} were dropped; \
              all nodes took {:.2} cores with the load, and {} MiB more memory",
             (after.cpu - before.cpu).as_secs_f64() / time.as_secs_f64(),
             after.resident.saturating_sub(before.resident) >> 20
@@ -485,7 +491,7 @@ impl TestCluster {
     async fn end(&mut self, hosts: &[u8]) -> Result<(), Error> {
         for host in hosts {
             let mut nodes = self.test_bed.nodes();
-            let (process, _) = &mut nodes[index(*host)];
+            let (process, _) = &mut nodes[node_index(*host)];
             let status = process.terminate(END_LIMIT).await?;
             if !status.success() {
                 return Err(Error::new(format!("node-{host} exited with {status}")));
@@ -496,11 +502,11 @@ impl TestCluster {
 
     async fn start(&mut self, hosts: &[u8]) -> Result<(), Error> {
         for host in hosts {
-            self.test_bed.nodes()[index(*host)].0.restart()?;
+            self.test_bed.nodes()[node_index(*host)].0.restart()?;
         }
         for host in hosts {
             let mut nodes = self.test_bed.nodes();
-            let (process, ready) = &mut nodes[index(*host)];
+            let (process, ready) = &mut nodes[node_index(*host)];
             process.wait_ready(ready, READY_LIMIT).await?;
         }
         Ok(())
@@ -508,10 +514,10 @@ impl TestCluster {
 
     /// Reloads a node with a variant of the configuration.
     fn configure(&mut self, host: u8, variant: u32) -> Result<(), Error> {
-        let folder = self.test_bed.wiring().directory().to_owned();
-        let wiring = self.test_bed.wiring_of(index(host));
-        write_config(&folder, host, wiring, variant, &self.scraping)?;
-        self.test_bed.nodes()[index(host)].0.hang_up()
+        let directory = self.test_bed.wiring().directory().to_owned();
+        let wiring = self.test_bed.wiring_of(node_index(host));
+        write_config(&directory, host, wiring, variant, &self.scraping)?;
+        self.test_bed.nodes()[node_index(host)].0.hang_up()
     }
 
     /// Drains the queues and checks the counts.
@@ -521,13 +527,10 @@ impl TestCluster {
         outcome: &mut ScenarioOutcome,
         progress: &mut (dyn Write + Send),
     ) -> Result<(), Error> {
-        let rhythm = self.targets.rhythm(INTERVAL, self.watched);
-        outcome.figure(format!("{TARGETS} {rhythm}"));
-        outcome.require(rhythm.longest <= SCRAPE_GAP_MAX, || {
-            format!(
-                "a target was not scraped for {:.2} intervals",
-                rhythm.longest
-            )
+        let gaps = self.targets.measure_gaps(INTERVAL, self.watched);
+        outcome.figure(format!("{TARGETS} {gaps}"));
+        outcome.require(gaps.longest <= SCRAPE_GAP_MAX, || {
+            format!("a target was not scraped for {:.2} intervals", gaps.longest)
         });
         let report = match self.scenario.finish(&mut self.test_bed, progress).await {
             Ok(report) => report,
@@ -562,17 +565,17 @@ impl TestCluster {
 }
 
 /// The index of a host's node.
-fn index(host: u8) -> usize {
+fn node_index(host: u8) -> usize {
     usize::from(host) - 1
 }
 
-fn config_file(folder: &Path, host: u8) -> PathBuf {
-    folder.join(format!("config-{host}.alloy"))
+fn config_file(directory: &Path, host: u8) -> PathBuf {
+    directory.join(format!("config-{host}.alloy"))
 }
 
 /// Writes a node's configuration: the demo pipeline plus scrape targets.
 fn write_config(
-    folder: &Path,
+    directory: &Path,
     host: u8,
     wiring: &SutAddresses,
     variant: u32,
@@ -584,16 +587,16 @@ fn write_config(
         http: (Ipv4Addr::UNSPECIFIED, wiring.http.port()).into(),
         ..wiring.clone()
     };
-    let text = config::text(&everywhere, variant) + scraping;
-    let file = config_file(folder, host);
+    let text = config::render_config(&everywhere, variant) + scraping;
+    let file = config_file(directory, host);
     std::fs::write(&file, text).context(|| format!("write {}", file.display()))
 }
 
-fn command(
+fn build_command(
     options: &FaultOptions,
     lan: &VirtualNetwork,
     host: u8,
-    folder: &Path,
+    directory: &Path,
     wiring: &SutAddresses,
 ) -> (ProcessCommand, ReadinessCheck) {
     let members = (1..=NODES).map(|host| lan.address(host).to_string());
@@ -601,20 +604,20 @@ fn command(
     let members: Vec<String> = members.chain([lan.here().to_string()]).collect();
     let arguments = [
         "run".to_owned(),
-        config_file(folder, host).display().to_string(),
+        config_file(directory, host).display().to_string(),
         format!("--server.http.listen-addr={}", wiring.admin),
         format!("--storage.path={}", wiring.storage.display()),
         "--cluster.enabled".to_owned(),
         format!("--cluster.node-name=node-{host}"),
         format!("--cluster.advertise-address={}", wiring.admin),
         format!("--cluster.join-addresses={}", members.join(",")),
-        format!("--cluster.key-file={}", folder.join("key").display()),
+        format!("--cluster.key-file={}", directory.join("key").display()),
     ];
     let command = ProcessCommand {
         program: options.gateway.clone(),
         arguments: arguments.map(Into::into).into(),
         environment: Vec::new(),
-        log: folder.join(format!("gateway-{host}.log")),
+        log: directory.join(format!("gateway-{host}.log")),
     };
     let ready = ReadinessCheck::Http {
         address: wiring.admin.to_string(),

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How long the gateway runs under load before a crash, in milliseconds.
-const LIFE: std::ops::RangeInclusive<u64> = 50..=2000;
+const UPTIME: std::ops::RangeInclusive<u64> = 50..=2000;
 
 /// The maximum delay from a reload, SIGTERM or start until the crash. The delay shrinks if the
 /// operation had already finished and grows if not, so that crashes cover the whole operation on
@@ -42,16 +42,16 @@ const FIRST_STARTS_MAX: u64 = 8;
 const RETRIES_MAX: u64 = 8;
 
 /// The probability that a backend's fault changes between two crashes.
-const MEDDLE: f64 = 0.2;
+const BACKEND_FAULT_PROBABILITY: f64 = 0.2;
 
 /// The size of the disk for power cuts. Its backlog is drained periodically.
 const DISK_BYTES: u64 = 2 << 30;
 
 /// With this many restarts, at least one must have had requests in flight.
-const ASKED_MIN: u64 = 50;
+const REPLAY_CHECKS_MIN: u64 = 50;
 
 /// Progress is reported after every this many crashes.
-const TELL: u64 = 25;
+const PROGRESS_EVERY: u64 = 25;
 
 /// Concurrent requests in the burst that fills WAL segments.
 const SMALL_BURST: usize = 4;
@@ -172,7 +172,7 @@ struct CrashStats {
     /// Crashes during which an SST file was partly written.
     half_files: u64,
     /// Restarts after which the redelivery counter was read, and its total.
-    asked: u64,
+    replay_checks: u64,
     replayed: u64,
     /// Unsynced bytes lost in power cuts.
     lost_bytes: u64,
@@ -181,28 +181,28 @@ struct CrashStats {
     /// The time to readiness after each crash.
     ready: Vec<Duration>,
     /// Backend faults injected.
-    meddled: u64,
+    backend_faults: u64,
 }
 
 impl CrashStats {
     /// A random delay from the start of a phase until the crash.
-    fn short(&self, moment: CrashPhase, rng: &mut StdRng) -> Duration {
-        let most = SHORT_MAX.mul_f64(SOONER.powi(self.sooner[moment as usize]));
+    fn draw_delay(&self, phase: CrashPhase, rng: &mut StdRng) -> Duration {
+        let most = SHORT_MAX.mul_f64(SOONER.powi(self.sooner[phase as usize]));
         most.mul_f64(rng.random())
     }
 
     /// Counts a crash for its target phase or, if it was late, for the phase that followed.
-    fn record(&mut self, moment: CrashPhase, late: bool) {
-        let sooner = &mut self.sooner[moment as usize];
+    fn record(&mut self, phase: CrashPhase, late: bool) {
+        let sooner = &mut self.sooner[phase as usize];
         *sooner = if late {
             *sooner + 2
         } else {
             (*sooner - 1).max(0)
         };
-        match moment {
+        match phase {
             CrashPhase::Shutdown if late => self.ended += 1,
             _ if late => self.hits[CrashPhase::Load as usize] += 1,
-            _ => self.hits[moment as usize] += 1,
+            _ => self.hits[phase as usize] += 1,
         }
     }
 
@@ -220,28 +220,28 @@ pub(super) async fn run(
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
-    let mut tally = CrashStats::default();
+    let mut stats = CrashStats::default();
     let first_starts = options.count.div_ceil(FIRST_STARTS);
-    let mut rig = FaultHarness::set(options, parts(crash_kind).await?).await?;
+    let mut harness = FaultHarness::set(options, build_options(crash_kind).await?).await?;
     let rest = options.count - first_starts;
-    if let Err(error) = crash_repeatedly(&mut rig, rest, &mut rng, &mut tally, progress).await {
-        return Err(rig.keep(error));
+    if let Err(error) = crash_repeatedly(&mut harness, rest, &mut rng, &mut stats, progress).await {
+        return Err(harness.keep(error));
     }
-    tally.acked_without_storage += rig.test_bed.oracle().power().acked_without_storage();
-    rig.finish(outcome, progress).await?;
+    stats.acked_without_storage += harness.test_bed.oracle().power().acked_without_storage();
+    harness.finish(outcome, progress).await?;
     for number in 1.. {
-        let hit = tally.hits[CrashPhase::FirstStart as usize] > 0;
+        let hit = stats.hits[CrashPhase::FirstStart as usize] > 0;
         if number > first_starts && (hit || number > FIRST_STARTS_MAX) {
             break;
         }
         let is_retry = number > first_starts;
-        first_start(options, crash_kind, is_retry, &mut rng, &mut tally, outcome).await?;
+        first_start(options, crash_kind, is_retry, &mut rng, &mut stats, outcome).await?;
     }
-    evaluate(crash_kind, &tally, outcome);
+    evaluate_crashes(crash_kind, &stats, outcome);
     Ok(())
 }
 
-async fn parts(crash_kind: CrashKind) -> Result<HarnessOptions, Error> {
+async fn build_options(crash_kind: CrashKind) -> Result<HarnessOptions, Error> {
     let disk = match crash_kind {
         CrashKind::Kill => None,
         CrashKind::PowerCut => Some(TestDisk::make(DISK_BYTES).await?),
@@ -253,74 +253,75 @@ async fn parts(crash_kind: CrashKind) -> Result<HarnessOptions, Error> {
 }
 
 async fn crash_repeatedly(
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     count: u64,
     rng: &mut StdRng,
-    tally: &mut CrashStats,
+    stats: &mut CrashStats,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let start = Instant::now();
     for number in 1..=count + RETRIES_MAX {
-        let mut moments = CrashPhase::ALL.into_iter().map(|(moment, _)| moment);
+        let mut phases = CrashPhase::ALL.into_iter().map(|(phase, _)| phase);
         let missed =
-            moments.find(|it| *it != CrashPhase::FirstStart && tally.hits[*it as usize] == 0);
-        let moment = match missed {
+            phases.find(|it| *it != CrashPhase::FirstStart && stats.hits[*it as usize] == 0);
+        let phase = match missed {
             _ if number <= count => CrashPhase::draw(number, rng),
-            Some(moment) => moment,
+            Some(phase) => phase,
             None => break,
         };
-        let life = Duration::from_millis(rng.random_range(LIFE));
-        let short = tally.short(moment, rng);
+        let uptime = Duration::from_millis(rng.random_range(UPTIME));
+        let delay = stats.draw_delay(phase, rng);
         let mut is_late = false;
-        relieve(rig).await?;
-        meddle(rig, rng, tally).await?;
-        if moment != CrashPhase::Start {
-            let before = rig.acked();
-            tally
+        wait_for_small_backlog(harness).await?;
+        inject_backend_faults(harness, rng, stats).await?;
+        if phase != CrashPhase::Start {
+            let before = harness.acked();
+            stats
                 .ready
-                .push(rig.test_bed.wait_ready(READY_LIMIT).await?);
+                .push(harness.test_bed.wait_ready(READY_LIMIT).await?);
             // A crash proves something only if there was data to lose.
-            let taken = move |test_bed: &TestBed| test_bed.sent().acked > before;
-            if !rig.wait_until(READY_LIMIT, taken).await? {
+            let has_accepted = move |test_bed: &TestBed| test_bed.sent().acked > before;
+            if !harness.wait_until(READY_LIMIT, has_accepted).await? {
                 return Err(Error::new("the gateway is ready but accepts no data"));
             }
         }
-        match moment {
+        match phase {
             CrashPhase::Load => {
-                rig.wait(life).await?;
-                tally.asked += 1;
-                tally.replayed += probe::replayed(rig).await?;
+                harness.wait(uptime).await?;
+                stats.replay_checks += 1;
+                stats.replayed += probe::fetch_replayed(harness).await?;
             }
             CrashPhase::Reload => {
-                rig.wait(life / 4).await?;
-                rig.reload()?;
-                rig.wait(short).await?;
+                harness.wait(uptime / 4).await?;
+                harness.reload()?;
+                harness.wait(delay).await?;
             }
             CrashPhase::Shutdown => {
-                rig.wait(life / 4).await?;
-                rig.test_bed.system().ask_to_end()?;
-                tokio::time::sleep(short).await;
+                harness.wait(uptime / 4).await?;
+                harness.test_bed.system().ask_to_end()?;
+                tokio::time::sleep(delay).await;
             }
             CrashPhase::Start | CrashPhase::FirstStart => {
-                is_late = is_ready_within(rig, short).await?;
+                is_late = is_ready_within(harness, delay).await?;
             }
             CrashPhase::Rotation
             | CrashPhase::Checkpoint
             | CrashPhase::Flush
             | CrashPhase::Compaction
             | CrashPhase::HandOver => {
-                is_late = !reach(rig, moment, rng).await?;
+                is_late = !reach_phase(harness, phase, rng).await?;
             }
         }
-        strike(rig, moment, is_late, tally).await?;
-        if rig.end_burst() {
-            rig.inject(OtlpProtocol::Http, backend::BackendFault::Healthy)
+        crash_gateway(harness, phase, is_late, stats).await?;
+        if harness.end_burst() {
+            harness
+                .inject(OtlpProtocol::Http, backend::BackendFault::Healthy)
                 .await?;
         }
-        rig.test_bed.system().restart()?;
-        if number % TELL == 0 {
-            let sent = rig.test_bed.sent();
-            let queued = rig.test_bed.outstanding();
+        harness.test_bed.system().restart()?;
+        if number % PROGRESS_EVERY == 0 {
+            let sent = harness.test_bed.sent();
+            let queued = harness.test_bed.outstanding();
             print_progress(
                 progress,
                 &format!(
@@ -331,56 +332,59 @@ async fn crash_repeatedly(
             )?;
         }
     }
-    tally
+    stats
         .ready
-        .push(rig.test_bed.wait_ready(READY_LIMIT).await?);
+        .push(harness.test_bed.wait_ready(READY_LIMIT).await?);
     Ok(())
 }
 
 /// Waits for the backlog to shrink if it is too large.
-async fn relieve(rig: &mut FaultHarness) -> Result<(), Error> {
-    if rig.test_bed.outstanding() < BACKLOG_MAX {
+async fn wait_for_small_backlog(harness: &mut FaultHarness) -> Result<(), Error> {
+    if harness.test_bed.outstanding() < BACKLOG_MAX {
         return Ok(());
     }
-    rig.test_bed.wait_ready(READY_LIMIT).await?;
+    harness.test_bed.wait_ready(READY_LIMIT).await?;
     for protocol in DESTINATIONS {
-        rig.inject(protocol, backend::BackendFault::Healthy).await?;
+        harness
+            .inject(protocol, backend::BackendFault::Healthy)
+            .await?;
     }
     let less = |test_bed: &TestBed| test_bed.outstanding() < BACKLOG_MAX / 2;
-    if rig.wait_until(RELIEF_LIMIT, less).await? {
+    if harness.wait_until(RELIEF_LIMIT, less).await? {
         Ok(())
     } else {
         Err(Error::new(format!(
             "{} items are still queued after {RELIEF_LIMIT:?} without faults",
-            rig.test_bed.outstanding()
+            harness.test_bed.outstanding()
         )))
     }
 }
 
 /// Sends at the maximum rate with one backend down, until the WAL's files show the phase and for a
 /// short time after. Returns whether the phase was reached.
-async fn reach(
-    rig: &mut FaultHarness,
-    moment: CrashPhase,
+async fn reach_phase(
+    harness: &mut FaultHarness,
+    phase: CrashPhase,
     rng: &mut StdRng,
 ) -> Result<bool, Error> {
-    rig.inject(OtlpProtocol::Http, backend::BackendFault::Down)
+    harness
+        .inject(OtlpProtocol::Http, backend::BackendFault::Down)
         .await?;
-    rig.crashed();
-    let mut files = WalFileWatcher::of(rig.storage());
-    match moment {
-        CrashPhase::HandOver => rig.burst(1, LARGE_BURST),
-        CrashPhase::Flush | CrashPhase::Compaction => rig.burst(TENANTS, 1),
-        _ => rig.burst(1, SMALL_BURST),
+    harness.crashed();
+    let mut files = WalFileWatcher::new(harness.storage());
+    match phase {
+        CrashPhase::HandOver => harness.burst(1, LARGE_BURST),
+        CrashPhase::Flush | CrashPhase::Compaction => harness.burst(TENANTS, 1),
+        _ => harness.burst(1, SMALL_BURST),
     }
     let end = Instant::now() + BURST_LIMIT;
-    while !moment.is_in(files.scan()) {
+    while !phase.is_in(files.scan()) {
         if Instant::now() >= end {
             return Ok(false);
         }
-        rig.wait(POLL_INTERVAL).await?;
+        harness.wait(POLL_INTERVAL).await?;
     }
-    rig.wait(SEEN_MAX.mul_f64(rng.random())).await?;
+    harness.wait(SEEN_MAX.mul_f64(rng.random())).await?;
     Ok(true)
 }
 
@@ -390,100 +394,100 @@ async fn first_start(
     crash_kind: CrashKind,
     is_retry: bool,
     rng: &mut StdRng,
-    tally: &mut CrashStats,
+    stats: &mut CrashStats,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    let mut rig = FaultHarness::begin(options, parts(crash_kind).await?).await?;
+    let mut harness = FaultHarness::begin(options, build_options(crash_kind).await?).await?;
     // Preparing the load can take longer than the start, so a retry starts it after the crash.
     if !is_retry {
-        rig.start_load();
+        harness.start_load();
     }
-    let short = tally.short(CrashPhase::FirstStart, rng);
-    let struck = async {
-        let is_late = is_ready_within(&mut rig, short).await?;
-        strike(&mut rig, CrashPhase::FirstStart, is_late, tally).await?;
+    let delay = stats.draw_delay(CrashPhase::FirstStart, rng);
+    let crash_and_recover = async {
+        let is_late = is_ready_within(&mut harness, delay).await?;
+        crash_gateway(&mut harness, CrashPhase::FirstStart, is_late, stats).await?;
         if is_retry {
-            rig.start_load();
+            harness.start_load();
         }
-        rig.test_bed.system().restart()?;
-        tally
+        harness.test_bed.system().restart()?;
+        stats
             .ready
-            .push(rig.test_bed.wait_ready(READY_LIMIT).await?);
+            .push(harness.test_bed.wait_ready(READY_LIMIT).await?);
         let enough = |test_bed: &TestBed| {
             let signals = crate::Signal::ALL.iter();
             signals.map(|one| test_bed.gauge(*one).sent().acked).min() >= Some(FIRST_ITEMS)
         };
-        if rig.wait_until(READY_LIMIT, enough).await? {
+        if harness.wait_until(READY_LIMIT, enough).await? {
             Ok(())
         } else {
             Err(Error::new("no data is accepted after a first start"))
         }
     };
-    if let Err(error) = struck.await {
-        return Err(rig.keep(error));
+    if let Err(error) = crash_and_recover.await {
+        return Err(harness.keep(error));
     }
-    tally.acked_without_storage += rig.test_bed.oracle().power().acked_without_storage();
-    rig.finish(outcome, &mut std::io::sink()).await?;
+    stats.acked_without_storage += harness.test_bed.oracle().power().acked_without_storage();
+    harness.finish(outcome, &mut std::io::sink()).await?;
     Ok(())
 }
 
 /// Waits for up to `time`, and returns whether the gateway became ready.
-async fn is_ready_within(rig: &mut FaultHarness, time: Duration) -> Result<bool, Error> {
-    match timeout(time, rig.test_bed.wait_ready(READY_LIMIT)).await {
+async fn is_ready_within(harness: &mut FaultHarness, time: Duration) -> Result<bool, Error> {
+    match timeout(time, harness.test_bed.wait_ready(READY_LIMIT)).await {
         Ok(ready) => ready.map(|_| true),
         Err(_) => Ok(false),
     }
 }
 
 /// Crashes the gateway if it is still running, and restores its disk for the next start.
-async fn strike(
-    rig: &mut FaultHarness,
-    moment: CrashPhase,
+async fn crash_gateway(
+    harness: &mut FaultHarness,
+    phase: CrashPhase,
     is_late: bool,
-    tally: &mut CrashStats,
+    stats: &mut CrashStats,
 ) -> Result<(), Error> {
-    tally.half_files += u64::from(WalFileWatcher::of(rig.storage()).has_half_a_file());
-    let Ok(disk) = rig.disk() else {
-        let ended = end(rig, moment).await?;
-        tally.record(moment, is_late || ended);
-        rig.crashed();
+    stats.half_files += u64::from(WalFileWatcher::new(harness.storage()).has_half_a_file());
+    let Ok(disk) = harness.disk() else {
+        let ended = kill_gateway(harness, phase).await?;
+        stats.record(phase, is_late || ended);
+        harness.crashed();
         return Ok(());
     };
     disk.write_unsynced()?;
-    let power = rig.test_bed.oracle().power();
+    let power = harness.test_bed.oracle().power();
     power.fail();
     disk.cut().await?;
     power.failed();
-    let system = rig.test_bed.system();
+    let system = harness.test_bed.system();
     match system.exited()? {
-        Some(_) => tally.record(moment, is_late || moment == CrashPhase::Shutdown),
+        Some(_) => stats.record(phase, is_late || phase == CrashPhase::Shutdown),
         None => {
             // Ignore its exit status, because it may be about to fail on the disk error.
             system.kill().await?;
-            tally.record(moment, is_late);
+            stats.record(phase, is_late);
         }
     }
-    rig.crashed();
-    rig.disk()?.remount().await?;
-    let lost = rig.disk()?.unsynced_lost();
-    rig.test_bed.oracle().power().back();
+    harness.crashed();
+    harness.disk()?.remount().await?;
+    let lost = harness.disk()?.unsynced_lost();
+    harness.test_bed.oracle().power().back();
     if lost == 0 {
         return Err(Error::new("nothing was lost: the power was not cut"));
     }
-    tally.lost_bytes += lost;
+    stats.lost_bytes += lost;
     Ok(())
 }
 
 /// Kills the gateway. Returns true if it had already finished a requested shutdown.
-async fn end(rig: &mut FaultHarness, moment: CrashPhase) -> Result<bool, Error> {
-    let system = rig.test_bed.system();
+async fn kill_gateway(harness: &mut FaultHarness, phase: CrashPhase) -> Result<bool, Error> {
+    let system = harness.test_bed.system();
     let status = match system.exited()? {
         Some(status) => status,
         // It may exit by itself before the signal arrives.
         None => system.kill().await?,
     };
-    let (killed, asked) = (status.signal() == Some(9), moment == CrashPhase::Shutdown);
-    if killed || (asked && status.success()) {
+    let (killed, is_requested) = (status.signal() == Some(9), phase == CrashPhase::Shutdown);
+    if killed || (is_requested && status.success()) {
         return Ok(!killed);
     }
     Err(Error::new(format!(
@@ -492,13 +496,13 @@ async fn end(rig: &mut FaultHarness, moment: CrashPhase) -> Result<bool, Error> 
 }
 
 /// Randomly injects or clears backend faults, so that the gateway has a backlog when it crashes.
-async fn meddle(
-    rig: &mut FaultHarness,
+async fn inject_backend_faults(
+    harness: &mut FaultHarness,
     rng: &mut StdRng,
-    tally: &mut CrashStats,
+    stats: &mut CrashStats,
 ) -> Result<(), Error> {
     for protocol in DESTINATIONS {
-        if !rng.random_bool(MEDDLE) {
+        if !rng.random_bool(BACKEND_FAULT_PROBABILITY) {
             continue;
         }
         let fault = match rng.random_range(0..5) {
@@ -508,47 +512,47 @@ async fn meddle(
             _ => backend::BackendFault::Healthy,
         };
         let cuts_off = fault == backend::BackendFault::Down;
-        tally.meddled += u64::from(fault != backend::BackendFault::Healthy);
-        rig.inject(protocol, fault).await?;
+        stats.backend_faults += u64::from(fault != backend::BackendFault::Healthy);
+        harness.inject(protocol, fault).await?;
         if cuts_off {
             // Responses in flight are lost too.
-            rig.crashed();
+            harness.crashed();
         }
     }
     Ok(())
 }
 
-fn evaluate(crash_kind: CrashKind, tally: &CrashStats, outcome: &mut ScenarioOutcome) {
+fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut ScenarioOutcome) {
     let (name, names) = match crash_kind {
         CrashKind::Kill => ("kill", "kills"),
         CrashKind::PowerCut => ("power cut", "power cuts"),
     };
-    let struck = tally.struck(crash_kind);
+    let crashes = stats.struck(crash_kind);
     let mut parts = Vec::new();
-    for (moment, name) in CrashPhase::ALL {
-        let hits = tally.hits[moment as usize];
+    for (phase, name) in CrashPhase::ALL {
+        let hits = stats.hits[phase as usize];
         parts.push(format!("{hits} {name}"));
         outcome.require(hits > 0, || format!("vacuous: none {name}"));
     }
     outcome.figure(format!(
-        "{struck} {names}: {}; {} shutdowns finished first; {} backend faults",
+        "{crashes} {names}: {}; {} shutdowns finished first; {} backend faults",
         parts.join(", "),
-        tally.ended,
-        tally.meddled
+        stats.ended,
+        stats.backend_faults
     ));
     outcome.figure(format!(
         "an SST file was partly written in {} of them",
-        tally.half_files
+        stats.half_files
     ));
-    let (asked, replayed) = (tally.asked, tally.replayed);
+    let (replay_checks, replayed) = (stats.replay_checks, stats.replayed);
     outcome.figure(format!(
-        "the gateway reported {replayed} redelivered items in the {asked} runs that were \
+        "the gateway reported {replayed} redelivered items in the {replay_checks} runs that were \
          checked"
     ));
-    outcome.require(replayed > 0 || asked < ASKED_MIN, || {
+    outcome.require(replayed > 0 || replay_checks < REPLAY_CHECKS_MIN, || {
         "vacuous: the gateway reported no redeliveries".into()
     });
-    let mut ready = tally.ready.clone();
+    let mut ready = stats.ready.clone();
     ready.sort();
     let (middle, most) = (ready.get(ready.len() / 2), ready.last());
     outcome.figure(format!(
@@ -557,19 +561,19 @@ fn evaluate(crash_kind: CrashKind, tally: &CrashStats, outcome: &mut ScenarioOut
         most.copied().unwrap_or_default()
     ));
     if crash_kind == CrashKind::PowerCut {
-        let lost = tally.lost_bytes;
+        let lost = stats.lost_bytes;
         outcome.figure(format!("{lost} unsynced bytes were lost"));
     }
-    outcome.require(tally.acked_without_storage == 0, || {
+    outcome.require(stats.acked_without_storage == 0, || {
         format!(
             "{} items were acknowledged without a disk",
-            tally.acked_without_storage
+            stats.acked_without_storage
         )
     });
-    if outcome.total.missing == 0 && struck > 0 {
+    if outcome.total.missing == 0 && crashes > 0 {
         outcome.figure(format!(
-            "no loss in {struck}: below {:.1e} for each {name} with 95 % confidence",
-            3.0 / struck as f64
+            "no loss in {crashes}: below {:.1e} for each {name} with 95 % confidence",
+            3.0 / crashes as f64
         ));
     }
 }

@@ -18,7 +18,7 @@ use rustix::fs::FallocateFlags;
 use tempfile::TempDir;
 use tokio::{io::AsyncReadExt, process::Command, time::sleep};
 
-use super::shell::run;
+use super::shell::run_program;
 use crate::{Error, error::ErrorContext};
 
 /// Shuts down the file system named by the first argument, without flushing it.
@@ -60,8 +60,8 @@ pub(super) struct TestDisk {
 impl TestDisk {
     /// Checks that this host can create such a disk. The error names the missing requirement.
     pub(super) async fn probe() -> Result<(), Error> {
-        run("perl", ["-e1"]).await?;
-        run("fsfreeze", ["--version"]).await?;
+        run_program("perl", ["-e1"]).await?;
+        run_program("fsfreeze", ["--version"]).await?;
         Self::make(16 << 20).await.map(drop)
     }
 
@@ -82,7 +82,7 @@ impl TestDisk {
             .context(|| format!("make {}", image.display()))?;
         fs::create_dir(disk.path()).context(|| "make a mount point".into())?;
         let make = ["-q".as_ref(), "-m0".as_ref(), image.as_os_str()];
-        run("mkfs.ext4", make).await?;
+        run_program("mkfs.ext4", make).await?;
         disk.mount().await?;
         Ok(disk)
     }
@@ -101,11 +101,11 @@ impl TestDisk {
     async fn mount(&self) -> Result<(), Error> {
         let image = self.image();
         let attach = ["-f".as_ref(), "--show".as_ref(), image.as_os_str()];
-        let device = run("losetup", attach).await?;
+        let device = run_program("losetup", attach).await?;
         let device = OsStr::new(device.trim()).to_owned();
-        let mounted = run("mount", [device.as_os_str(), self.path().as_os_str()]).await;
+        let mounted = run_program("mount", [device.as_os_str(), self.path().as_os_str()]).await;
         // The device is released when its last user, the mount, is gone.
-        run("losetup", ["-d".as_ref(), device.as_os_str()]).await?;
+        run_program("losetup", ["-d".as_ref(), device.as_os_str()]).await?;
         mounted.map(drop)
     }
 
@@ -113,7 +113,7 @@ impl TestDisk {
     pub(super) async fn cut(&self) -> Result<(), Error> {
         let path = self.path();
         let script = ["-e".as_ref(), SHUT_DOWN.as_ref(), path.as_os_str()];
-        run("perl", script).await.map(drop)
+        run_program("perl", script).await.map(drop)
     }
 
     /// Writes a file without syncing it.
@@ -140,7 +140,7 @@ impl TestDisk {
     pub(super) async fn remount(&self) -> Result<(), Error> {
         let path = self.path();
         for attempt in 1.. {
-            match run("umount", [path.as_os_str()]).await {
+            match run_program("umount", [path.as_os_str()]).await {
                 Ok(_) => break,
                 Err(error) if attempt == UNMOUNT_TRIES => return Err(error),
                 Err(_) => sleep(UNMOUNT_WAIT).await,
@@ -176,7 +176,7 @@ impl TestDisk {
     async fn devices(&self) -> Result<Vec<String>, Error> {
         let image = self.image();
         let list = ["-nONAME".as_ref(), "-j".as_ref(), image.as_os_str()];
-        let names = run("losetup", list).await?;
+        let names = run_program("losetup", list).await?;
         Ok(names.split_whitespace().map(str::to_owned).collect())
     }
 
@@ -196,20 +196,20 @@ impl TestDisk {
 
     /// Blocks all writes and syncs while `meanwhile` runs. The freeze first flushes the file
     /// system, which can be slow on a busy host.
-    pub(super) async fn stall<T>(&self, meanwhile: impl Future<Output = T>) -> Result<T, Error> {
-        let doing = || "freeze the disk".to_owned();
+    pub(super) async fn stall<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        let operation = || "freeze the disk".to_owned();
         let mut freezer = Command::new("sh")
             .args(["-c".as_ref(), FREEZE.as_ref(), self.path().as_os_str()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .context(doing)?;
-        if let Some(said) = &mut freezer.stdout {
-            said.read_u8().await.context(doing)?;
+            .context(operation)?;
+        if let Some(stdout) = &mut freezer.stdout {
+            stdout.read_u8().await.context(operation)?;
         }
-        let result = meanwhile.await;
+        let result = work.await;
         // `wait` closes its standard input, which thaws the disk.
-        if freezer.wait().await.context(doing)?.success() {
+        if freezer.wait().await.context(operation)?.success() {
             Ok(result)
         } else {
             Err(Error::new("cannot thaw the disk"))

@@ -46,7 +46,7 @@ pub(super) struct WalFileWatcher {
 
 impl WalFileWatcher {
     /// Scans a storage path for the first time.
-    pub(super) fn of(storage: &Path) -> Self {
+    pub(super) fn new(storage: &Path) -> Self {
         let mut files = Self {
             store: storage.join("store"),
             outbox: storage.join("store.outbox"),
@@ -64,21 +64,21 @@ impl WalFileWatcher {
 
     /// Scans again and returns the changes.
     pub(super) fn scan(&mut self) -> FileChanges {
-        let logs = named(&self.store, "log");
-        let data = named(&self.store, "sst");
+        let logs = list_with_extension(&self.store, "log");
+        let data = list_with_extension(&self.store, "sst");
         let log = logs.difference(&self.logs).next().is_some();
-        let begun = data.difference(&self.data).count();
+        let new_files = data.difference(&self.data).count();
         let before = if log { Some(0) } else { self.flushed };
-        self.flushed = before.map(|files| files + begun);
+        self.flushed = before.map(|files| files + new_files);
         (self.logs, self.data) = (logs, data);
-        let newest = names(&self.segments).max();
+        let newest = list_files(&self.segments).max();
         let segment = newest > self.newest;
         self.newest = self.newest.take().max(newest);
         FileChanges {
             segment,
             log,
-            rewrite: begun > 0 && self.flushed.is_some_and(|files| files > FLUSH_FILES),
-            outbox: names(&self.outbox).next().is_some(),
+            rewrite: new_files > 0 && self.flushed.is_some_and(|files| files > FLUSH_FILES),
+            outbox: list_files(&self.outbox).next().is_some(),
         }
     }
 
@@ -90,13 +90,13 @@ impl WalFileWatcher {
     }
 }
 
-fn names(folder: &Path) -> impl Iterator<Item = OsString> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn list_files(directory: &Path) -> impl Iterator<Item = OsString> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name())
 }
 
-fn named(folder: &Path, extension: &str) -> BTreeSet<OsString> {
-    names(folder)
+fn list_with_extension(directory: &Path, extension: &str) -> BTreeSet<OsString> {
+    list_files(directory)
         .filter(|name| {
             Path::new(name)
                 .extension()
@@ -123,14 +123,14 @@ mod tests {
 
     #[test]
     fn detects_segment_flush_compaction_and_ingestion() {
-        let folder = tempfile::tempdir().unwrap();
-        let storage = folder.path();
+        let directory = tempfile::tempdir().unwrap();
+        let storage = directory.path();
         let (store, outbox) = (storage.join("store"), storage.join("store.outbox"));
         fs::create_dir(&store).unwrap();
         fs::create_dir(&outbox).unwrap();
         let write = |name: &str, bytes: &[u8]| fs::write(store.join(name), bytes).unwrap();
         write("000004.log", b"");
-        let mut files = WalFileWatcher::of(storage);
+        let mut files = WalFileWatcher::new(storage);
         assert_eq!(files.scan(), FileChanges::default());
 
         fs::create_dir(storage.join("segments")).unwrap();

@@ -19,7 +19,7 @@ use crate::{Error, error::ErrorContext};
 const DATAGRAMS_PER_SECOND: u32 = 10_000;
 
 /// Datagrams per timer tick, because timers are too coarse to pace single ones.
-const AT_ONCE: u32 = 50;
+const BURST: u32 = 50;
 
 /// The largest UDP payload over IPv4.
 const BYTES_MAX: usize = 65_507;
@@ -29,7 +29,7 @@ const CAPTURED_MAX: usize = 256;
 
 pub(super) struct GossipFlooder {
     socket: Arc<UdpSocket>,
-    heard: Arc<Mutex<Vec<Vec<u8>>>>,
+    received: Arc<Mutex<Vec<Vec<u8>>>>,
     listener: JoinHandle<()>,
 }
 
@@ -38,11 +38,11 @@ impl GossipFlooder {
     pub(super) async fn listen(address: SocketAddr) -> Result<Self, Error> {
         let socket = UdpSocket::bind(address).await;
         let socket = Arc::new(socket.context(|| format!("listen on {address}"))?);
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let listener = tokio::spawn(listen(Arc::clone(&socket), Arc::clone(&heard)));
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let listener = tokio::spawn(record_datagrams(Arc::clone(&socket), Arc::clone(&received)));
         Ok(Self {
             socket,
-            heard,
+            received,
             listener,
         })
     }
@@ -51,22 +51,22 @@ impl GossipFlooder {
     /// with a flipped bit. Returns the number of datagrams sent and how many of them were replays.
     pub(super) async fn flood(
         &self,
-        at: &[SocketAddr],
+        targets: &[SocketAddr],
         time: Duration,
         rng: &mut StdRng,
     ) -> (u64, u64) {
-        let heard = self.heard.lock().clone();
-        let (mut shouted, mut echoed) = (0, 0);
-        let mut ticks = interval(Duration::from_secs(1) * AT_ONCE / DATAGRAMS_PER_SECOND);
+        let received = self.received.lock().clone();
+        let (mut sent, mut replayed) = (0, 0);
+        let mut ticks = interval(Duration::from_secs(1) * BURST / DATAGRAMS_PER_SECOND);
         let end = Instant::now() + time;
         let mut rng = StdRng::seed_from_u64(rng.random());
-        while Instant::now() < end && !at.is_empty() {
+        while Instant::now() < end && !targets.is_empty() {
             ticks.tick().await;
-            for _ in 0..AT_ONCE {
-                let mut datagram = match heard.len() {
+            for _ in 0..BURST {
+                let mut datagram = match received.len() {
                     count if count > 0 && rng.random_bool(0.5) => {
-                        echoed += 1;
-                        heard[rng.random_range(0..count)].clone()
+                        replayed += 1;
+                        received[rng.random_range(0..count)].clone()
                     }
                     _ => {
                         // Mostly short datagrams: one machine cannot send maximum-size ones at this
@@ -82,15 +82,15 @@ impl GossipFlooder {
                     }
                 };
                 if !datagram.is_empty() && rng.random_bool(0.5) {
-                    let place = rng.random_range(0..datagram.len());
-                    datagram[place] ^= 1 << rng.random_range(0..8);
+                    let index = rng.random_range(0..datagram.len());
+                    datagram[index] ^= 1 << rng.random_range(0..8);
                 }
-                let to = at[rng.random_range(0..at.len())];
+                let to = targets[rng.random_range(0..targets.len())];
                 // Failed sends are not counted.
-                shouted += u64::from(self.socket.send_to(&datagram, to).await.is_ok());
+                sent += u64::from(self.socket.send_to(&datagram, to).await.is_ok());
             }
         }
-        (shouted, echoed)
+        (sent, replayed)
     }
 }
 
@@ -100,16 +100,16 @@ impl Drop for GossipFlooder {
     }
 }
 
-async fn listen(socket: Arc<UdpSocket>, heard: Arc<Mutex<Vec<Vec<u8>>>>) {
+async fn record_datagrams(socket: Arc<UdpSocket>, received: Arc<Mutex<Vec<Vec<u8>>>>) {
     let mut buffer = vec![0; BYTES_MAX];
     loop {
         // Sending to a node that is down makes the next receive fail.
         let Ok((length, _)) = socket.recv_from(&mut buffer).await else {
             continue;
         };
-        let mut heard = heard.lock();
-        if heard.len() < CAPTURED_MAX {
-            heard.push(buffer[..length].to_vec());
+        let mut received = received.lock();
+        if received.len() < CAPTURED_MAX {
+            received.push(buffer[..length].to_vec());
         }
     }
 }

@@ -59,121 +59,127 @@ pub(super) async fn run(
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let parts = HarnessOptions {
+    let harness_options = HarnessOptions {
         disk: Some(TestDisk::make(DISK_BYTES).await?),
         ..HarnessOptions::default()
     };
-    let mut rig = FaultHarness::set(options, parts).await?;
-    let mut tally = FullDiskStats::default();
+    let mut harness = FaultHarness::set(options, harness_options).await?;
+    let mut stats = FullDiskStats::default();
     for number in 1..=options.count {
-        if let Err(error) = cycle(&mut rig, &mut tally, outcome).await {
-            return Err(rig.keep(error));
+        if let Err(error) = fill_and_free_disk(&mut harness, &mut stats, outcome).await {
+            return Err(harness.keep(error));
         }
         if number % 10 == 0 {
-            let acked = rig.acked();
+            let acked = harness.acked();
             print_progress(
                 progress,
                 &format!("full {number} times, {acked} acknowledged"),
             )?;
         }
     }
-    let refused = rig.test_bed.sent().refusals;
-    rig.finish(outcome, progress).await?;
-    tally.resumed.sort();
+    let refused = harness.test_bed.sent().refusals;
+    harness.finish(outcome, progress).await?;
+    stats.resumed.sort();
     outcome.figure(format!(
         "the disk was full {} times; {refused} load requests and {} probes were throttled, the \
          slowest refusal took {:.2?}",
-        tally.cycles, tally.refusals, tally.slowest_refusal
+        stats.cycles, stats.refusals, stats.slowest_refusal
     ));
     outcome.figure(format!(
         "{} queued items were delivered while it was full; time to resume after space was \
          freed: median {:.2?}, maximum {:.2?}",
-        tally.drained,
-        tally
+        stats.drained,
+        stats
             .resumed
-            .get(tally.resumed.len() / 2)
+            .get(stats.resumed.len() / 2)
             .copied()
             .unwrap_or_default(),
-        tally.resumed.last().copied().unwrap_or_default()
+        stats.resumed.last().copied().unwrap_or_default()
     ));
-    let slowest = tally.slowest_refusal;
+    let slowest = stats.slowest_refusal;
     outcome.require(!options.checks_timing || slowest <= REFUSAL_LIMIT, || {
         format!("a refusal took {slowest:.2?} when the disk was full")
     });
     outcome.require(refused > 0, || {
         "vacuous: the load was never throttled".into()
     });
-    outcome.require(tally.drained > 0, || "vacuous: nothing was queued".into());
+    outcome.require(stats.drained > 0, || "vacuous: nothing was queued".into());
     Ok(())
 }
 
-async fn cycle(
-    rig: &mut FaultHarness,
-    tally: &mut FullDiskStats,
+async fn fill_and_free_disk(
+    harness: &mut FaultHarness,
+    stats: &mut FullDiskStats,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    rig.inject(OtlpProtocol::Http, BackendFault::Down).await?;
-    rig.crashed();
-    rig.wait_for_accepted(BACKLOG_ITEMS).await?;
-    rig.disk()?.fill()?;
-    let free = rig.disk()?.free_bytes()?;
+    harness
+        .inject(OtlpProtocol::Http, BackendFault::Down)
+        .await?;
+    harness.crashed();
+    harness.wait_for_accepted(BACKLOG_ITEMS).await?;
+    harness.disk()?.fill()?;
+    let free = harness.disk()?.free_bytes()?;
     outcome.require(free < FREE_MAX, || {
         format!("vacuous: {free} bytes are free")
     });
-    if probe::until_taken(rig, false, FULL_LIMIT).await?.is_none() {
+    if probe::wait_for_acceptance(harness, false, FULL_LIMIT)
+        .await?
+        .is_none()
+    {
         outcome.fail(format!(
             "data is still accepted {FULL_LIMIT:?} after the disk was filled"
         ));
     }
     for turn in 0..REFUSALS {
-        let (answer, took) = probe::answer(rig, turn).await?;
-        tally.refusals += 1;
-        tally.slowest_refusal = tally.slowest_refusal.max(took);
+        let (response, elapsed) = probe::send_probe(harness, turn).await?;
+        stats.refusals += 1;
+        stats.slowest_refusal = stats.slowest_refusal.max(elapsed);
         // Delivery would free space, but the backend is down.
-        if let Some(fault) = probe::fault_of_refusal(&answer) {
+        if let Some(fault) = probe::check_refusal(&response) {
             outcome.fail(format!("with the disk full, {fault}"));
         }
     }
-    let (status, words) = probe::health(rig).await?;
+    let (status, body) = probe::fetch_health(harness).await?;
     // The message comes from the WAL, or from the operating system if a write failed.
-    let says_why = words.contains("full") || words.contains("No space left");
-    outcome.require(status >= 500 && says_why, || {
-        format!("/-/healthy returned {status} {words:?} with the disk full")
+    let names_cause = body.contains("full") || body.contains("No space left");
+    outcome.require(status >= 500 && names_cause, || {
+        format!("/-/healthy returned {status} {body:?} with the disk full")
     });
-    drain(rig, tally, outcome).await?;
+    drain_queue(harness, stats, outcome).await?;
 
-    rig.disk()?.free()?;
-    match probe::until_taken(rig, true, RESUME_LIMIT).await? {
-        Some(took) => tally.resumed.push(took),
+    harness.disk()?.free()?;
+    match probe::wait_for_acceptance(harness, true, RESUME_LIMIT).await? {
+        Some(elapsed) => stats.resumed.push(elapsed),
         None => outcome.fail(format!(
             "no data is accepted {RESUME_LIMIT:?} after space was freed"
         )),
     }
-    tally.cycles += 1;
+    stats.cycles += 1;
     Ok(())
 }
 
 /// Restores the backend while the disk is still full, and checks that the backlog arrives.
-async fn drain(
-    rig: &mut FaultHarness,
-    tally: &mut FullDiskStats,
+async fn drain_queue(
+    harness: &mut FaultHarness,
+    stats: &mut FullDiskStats,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    let queued = rig.test_bed.outstanding();
-    rig.inject(OtlpProtocol::Http, BackendFault::Healthy)
+    let queued = harness.test_bed.outstanding();
+    harness
+        .inject(OtlpProtocol::Http, BackendFault::Healthy)
         .await?;
     let start = Instant::now();
-    let drained = rig
+    let drained = harness
         .wait_until(DRAIN_LIMIT, |test_bed| test_bed.outstanding() == 0)
         .await?;
     // Requests in flight can still add to the backlog.
-    tally.drained += queued;
+    stats.drained += queued;
     outcome.require(drained, || {
-        let left = rig.test_bed.outstanding();
+        let left = harness.test_bed.outstanding();
         format!("of {queued} queued items {left} did not arrive with the disk full")
     });
-    let (answer, _) = probe::answer(rig, 0).await?;
-    outcome.require(!matches!(answer, SendOutcome::Acked { .. }), || {
+    let (response, _) = probe::send_probe(harness, 0).await?;
+    outcome.require(!matches!(response, SendOutcome::Acked { .. }), || {
         format!("vacuous: data was accepted {:?} later", start.elapsed())
     });
     Ok(())

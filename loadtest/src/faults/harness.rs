@@ -70,7 +70,7 @@ pub(super) struct FaultHarness {
     /// The bodies of all bursts. Building them takes seconds in an unoptimised build.
     burst_generator: Option<Arc<RequestGenerator>>,
     /// Recent samples of the backends' item counts.
-    looks: VecDeque<(Instant, [u64; 2])>,
+    samples: VecDeque<(Instant, [u64; 2])>,
     /// Duplicates that crashes may have caused at each backend.
     allowed: [u64; 2],
 }
@@ -123,24 +123,24 @@ impl FaultHarness {
         let in_flight = parts.in_flight.unwrap_or(IN_FLIGHT);
         Ok(Self {
             test_bed,
-            scenario: scenario(options, in_flight),
+            scenario: build_scenario(options, in_flight),
             disk: parts.disk,
             storage,
             config,
             variant: 0,
             burst: Vec::new(),
             burst_generator: None,
-            looks: VecDeque::new(),
+            samples: VecDeque::new(),
             allowed: [0; 2],
         })
     }
 
     /// Starts the gateway, waits until it is ready, and starts the load.
     pub(super) async fn set(options: &FaultOptions, parts: HarnessOptions) -> Result<Self, Error> {
-        let mut rig = Self::begin(options, parts).await?;
-        rig.test_bed.wait_ready(READY_LIMIT).await?;
-        rig.start_load();
-        Ok(rig)
+        let mut harness = Self::begin(options, parts).await?;
+        harness.test_bed.wait_ready(READY_LIMIT).await?;
+        harness.start_load();
+        Ok(harness)
     }
 
     pub(super) fn start_load(&mut self) {
@@ -242,9 +242,13 @@ impl FaultHarness {
             let backend = self.test_bed.backend(one);
             backend.map_or(0, |backend| backend.counts().items)
         });
-        self.looks.push_back((now, taken));
-        while self.looks.get(1).is_some_and(|(at, _)| *at + UNNOTED < now) {
-            self.looks.pop_front();
+        self.samples.push_back((now, taken));
+        while self
+            .samples
+            .get(1)
+            .is_some_and(|(at, _)| *at + UNNOTED < now)
+        {
+            self.samples.pop_front();
         }
     }
 
@@ -255,7 +259,8 @@ impl FaultHarness {
         let sent = self.test_bed.sent();
         let settled = sent.acked + sent.rejected + sent.refused + sent.abandoned;
         let sending = sent.items - settled;
-        let (Some((_, before)), Some((_, now))) = (self.looks.front(), self.looks.back()) else {
+        let (Some((_, before)), Some((_, now))) = (self.samples.front(), self.samples.back())
+        else {
             return;
         };
         for index in 0..self.allowed.len() {
@@ -343,12 +348,12 @@ impl FaultHarness {
 }
 
 fn write_config(path: &PathBuf, wiring: &SutAddresses, variant: u32) -> Result<(), Error> {
-    std::fs::write(path, config::text(wiring, variant))
+    std::fs::write(path, config::render_config(wiring, variant))
         .context(|| format!("write {}", path.display()))
 }
 
 /// The traffic and final checks of every scenario.
-pub(super) fn scenario(options: &FaultOptions, in_flight: usize) -> Scenario {
+pub(super) fn build_scenario(options: &FaultOptions, in_flight: usize) -> Scenario {
     let senders = demo::SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
         protocol,
         tenant: Some(tenant.into()),

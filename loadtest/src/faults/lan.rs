@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicU8, Ordering::Relaxed},
 };
 
-use super::shell::run;
+use super::shell::run_program;
 use crate::{Error, process::ProcessCommand};
 
 /// A MAC address that no interface has.
@@ -48,24 +48,24 @@ impl VirtualNetwork {
             hosts,
         };
         let bridge = &lan.name;
-        ip(&format!("link add {bridge} type bridge")).await?;
-        ip(&format!("addr add {}/24 dev {bridge}", lan.here())).await?;
-        ip(&format!("link set {bridge} up")).await?;
+        run_ip(&format!("link add {bridge} type bridge")).await?;
+        run_ip(&format!("addr add {}/24 dev {bridge}", lan.here())).await?;
+        run_ip(&format!("link set {bridge} up")).await?;
         for host in 1..=hosts {
             let (space, cable) = (lan.space(host), lan.cable(host));
-            ip(&format!("netns add {space}")).await?;
-            ip(&format!(
+            run_ip(&format!("netns add {space}")).await?;
+            run_ip(&format!(
                 "link add {cable} type veth peer name eth0 netns {space}"
             ))
             .await?;
-            ip(&format!("link set {cable} master {bridge} up")).await?;
-            ip(&format!(
+            run_ip(&format!("link set {cable} master {bridge} up")).await?;
+            run_ip(&format!(
                 "-n {space} addr add {}/24 dev eth0",
                 lan.address(host)
             ))
             .await?;
-            ip(&format!("-n {space} link set eth0 up")).await?;
-            ip(&format!("-n {space} link set lo up")).await?;
+            run_ip(&format!("-n {space} link set eth0 up")).await?;
+            run_ip(&format!("-n {space} link set lo up")).await?;
         }
         Ok(lan)
     }
@@ -98,7 +98,7 @@ impl VirtualNetwork {
         for from in from {
             for to in to {
                 let (space, to) = (self.space(*from), self.address(*to));
-                ip(&format!(
+                run_ip(&format!(
                     "-n {space} neigh replace {to} lladdr {UNUSED_MAC} dev eth0 nud permanent"
                 ))
                 .await?;
@@ -111,7 +111,7 @@ impl VirtualNetwork {
     pub(super) async fn heal(&self) -> Result<(), Error> {
         for host in 1..=self.hosts {
             let space = self.space(host);
-            ip(&format!("-n {space} neigh flush dev eth0 nud permanent")).await?;
+            run_ip(&format!("-n {space} neigh flush dev eth0 nud permanent")).await?;
         }
         Ok(())
     }
@@ -124,16 +124,18 @@ impl VirtualNetwork {
             let words = [before, &queue[..], &SLOW[..]].concat();
             words.into_iter().map(str::to_owned).collect::<Vec<_>>()
         };
-        run("tc", slow(&[], &cable)).await?;
-        run("tc", slow(&["-n", &space], "eth0")).await.map(drop)
+        run_program("tc", slow(&[], &cable)).await?;
+        run_program("tc", slow(&["-n", &space], "eth0"))
+            .await
+            .map(drop)
     }
 
     /// Removes that limit.
     pub(super) async fn speed_up(&self, host: u8) -> Result<(), Error> {
         let (space, cable) = (self.space(host), self.cable(host));
-        run("tc", ["qdisc", "del", "dev", &cable, "root"]).await?;
+        run_program("tc", ["qdisc", "del", "dev", &cable, "root"]).await?;
         let within = ["-n", &space, "qdisc", "del", "dev", "eth0", "root"];
-        run("tc", within).await.map(drop)
+        run_program("tc", within).await.map(drop)
     }
 
     fn space(&self, host: u8) -> String {
@@ -159,6 +161,6 @@ impl Drop for VirtualNetwork {
     }
 }
 
-async fn ip(arguments: &str) -> Result<(), Error> {
-    run("ip", arguments.split(' ')).await.map(drop)
+async fn run_ip(arguments: &str) -> Result<(), Error> {
+    run_program("ip", arguments.split(' ')).await.map(drop)
 }

@@ -22,7 +22,7 @@ const DISK_BYTES: u64 = 1 << 30;
 const BEFORE: u64 = 1000;
 
 /// The minimum duration of the failure. Requests are sent throughout.
-const AWAY: Duration = Duration::from_secs(2);
+const OUTAGE: Duration = Duration::from_secs(2);
 
 /// The timeout for ingestion to resume after the disk is back.
 const RESUME_LIMIT: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ struct LostDiskStats {
     refusals: u64,
     resumed: Vec<Duration>,
     /// The last body of `/-/healthy`.
-    words: String,
+    health: String,
 }
 
 /// Runs the configured number of disk failures.
@@ -43,92 +43,92 @@ pub(super) async fn run(
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let parts = HarnessOptions {
+    let harness_options = HarnessOptions {
         disk: Some(TestDisk::make(DISK_BYTES).await?),
         ..HarnessOptions::default()
     };
-    let mut rig = FaultHarness::set(options, parts).await?;
-    let mut tally = LostDiskStats::default();
+    let mut harness = FaultHarness::set(options, harness_options).await?;
+    let mut stats = LostDiskStats::default();
     for number in 1..=options.count {
-        if let Err(error) = lose(&mut rig, &mut tally, outcome).await {
-            return Err(rig.keep(error));
+        if let Err(error) = lose_disk(&mut harness, &mut stats, outcome).await {
+            return Err(harness.keep(error));
         }
-        let acked = rig.acked();
+        let acked = harness.acked();
         print_progress(
             progress,
             &format!("lost the disk {number} times, {acked} acknowledged"),
         )?;
     }
-    let acked_without_storage = rig.test_bed.oracle().power().acked_without_storage();
-    rig.finish(outcome, progress).await?;
-    tally.resumed.sort();
+    let acked_without_storage = harness.test_bed.oracle().power().acked_without_storage();
+    harness.finish(outcome, progress).await?;
+    stats.resumed.sort();
     outcome.require(acked_without_storage == 0, || {
         format!("{acked_without_storage} items were acknowledged without a disk")
     });
     outcome.figure(format!(
         "the disk was lost {} times with {} unsynced bytes; in the meantime {} requests were \
          throttled and {acked_without_storage} items acknowledged",
-        tally.lost, tally.lost_bytes, tally.refusals
+        stats.lost, stats.lost_bytes, stats.refusals
     ));
-    outcome.figure(format!("/-/healthy returned: {}", tally.words.trim()));
+    outcome.figure(format!("/-/healthy returned: {}", stats.health.trim()));
     outcome.figure(format!(
         "time to resume after the disk was back: median {:.2?}, maximum {:.2?}",
-        tally
+        stats
             .resumed
-            .get(tally.resumed.len() / 2)
+            .get(stats.resumed.len() / 2)
             .copied()
             .unwrap_or_default(),
-        tally.resumed.last().copied().unwrap_or_default()
+        stats.resumed.last().copied().unwrap_or_default()
     ));
     Ok(())
 }
 
-async fn lose(
-    rig: &mut FaultHarness,
-    tally: &mut LostDiskStats,
+async fn lose_disk(
+    harness: &mut FaultHarness,
+    stats: &mut LostDiskStats,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    rig.wait_for_accepted(BEFORE).await?;
-    rig.disk()?.write_unsynced()?;
-    rig.test_bed.oracle().power().fail();
-    rig.disk()?.cut().await?;
-    rig.test_bed.oracle().power().failed();
+    harness.wait_for_accepted(BEFORE).await?;
+    harness.disk()?.write_unsynced()?;
+    harness.test_bed.oracle().power().fail();
+    harness.disk()?.cut().await?;
+    harness.test_bed.oracle().power().failed();
     // Deliveries that were not recorded on disk are repeated.
-    rig.crashed();
-    let end = Instant::now() + AWAY;
+    harness.crashed();
+    let end = Instant::now() + OUTAGE;
     let mut turn = 0;
     while Instant::now() < end {
-        let (answer, _) = probe::answer(rig, turn).await?;
-        match probe::fault_of_refusal(&answer) {
-            None => tally.refusals += 1,
+        let (response, _) = probe::send_probe(harness, turn).await?;
+        match probe::check_refusal(&response) {
+            None => stats.refusals += 1,
             // The oracle counts this as acknowledged without a disk.
-            Some(_) if matches!(answer, SendOutcome::Acked { .. }) => {}
+            Some(_) if matches!(response, SendOutcome::Acked { .. }) => {}
             Some(fault) => outcome.fail(format!("without a disk, {fault}")),
         }
-        rig.wait(Duration::from_millis(50)).await?;
+        harness.wait(Duration::from_millis(50)).await?;
         turn += 1;
     }
-    let (status, words) = probe::health(rig).await?;
+    let (status, health) = probe::fetch_health(harness).await?;
     outcome.require(status >= 500, || {
-        format!("/-/healthy returned {status} {words:?} without a disk")
+        format!("/-/healthy returned {status} {health:?} without a disk")
     });
-    tally.words = words;
-    rig.crashed();
-    rig.disk()?.replace().await?;
-    let lost = rig.disk()?.unsynced_lost();
+    stats.health = health;
+    harness.crashed();
+    harness.disk()?.replace().await?;
+    let lost = harness.disk()?.unsynced_lost();
     outcome.require(lost > 0, || {
         "vacuous: nothing was lost with the disk".into()
     });
-    tally.lost_bytes += lost;
-    tally.lost += 1;
-    rig.test_bed.oracle().power().back();
-    match probe::until_taken(rig, true, RESUME_LIMIT).await? {
-        Some(took) => tally.resumed.push(took),
+    stats.lost_bytes += lost;
+    stats.lost += 1;
+    harness.test_bed.oracle().power().back();
+    match probe::wait_for_acceptance(harness, true, RESUME_LIMIT).await? {
+        Some(elapsed) => stats.resumed.push(elapsed),
         None => {
-            let (_, words) = probe::health(rig).await?;
+            let (_, health) = probe::fetch_health(harness).await?;
             outcome.fail(format!(
                 "no data is accepted {RESUME_LIMIT:?} after the disk is back, and /-/healthy \
-                 returns {words:?}"
+                 returns {health:?}"
             ));
         }
     }

@@ -58,39 +58,41 @@ pub(super) async fn run(
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut rig = FaultHarness::set(options, HarnessOptions::default()).await?;
-    let played = play(options, &mut rig, outcome, progress).await;
+    let mut harness = FaultHarness::set(options, HarnessOptions::default()).await?;
+    let played = run_outage(options, &mut harness, outcome, progress).await;
     if let Err(error) = played {
-        return Err(rig.keep(error));
+        return Err(harness.keep(error));
     }
-    rig.finish(outcome, progress).await?;
+    harness.finish(outcome, progress).await?;
     Ok(())
 }
 
-async fn play(
+async fn run_outage(
     options: &FaultOptions,
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    rig.wait(BEFORE).await?;
-    let resident = rig.test_bed.usage().resident;
+    harness.wait(BEFORE).await?;
+    let resident = harness.test_bed.usage().resident;
     let (acked, sent, disk_before) = (
-        rig.acked(),
-        rig.test_bed.sent(),
-        disk::allocated_bytes(rig.storage()),
+        harness.acked(),
+        harness.test_bed.sent(),
+        disk::allocated_bytes(harness.storage()),
     );
-    rig.inject(OtlpProtocol::Http, BackendFault::Down).await?;
-    rig.crashed();
+    harness
+        .inject(OtlpProtocol::Http, BackendFault::Down)
+        .await?;
+    harness.crashed();
     let parts = options.count + 1;
     let part = options.duration / u32::try_from(parts).unwrap_or(u32::MAX);
-    let mut seen = watch(rig, part).await?;
+    let mut seen = sample_peaks(harness, part).await?;
     for _ in 1..parts {
-        rig.test_bed.system().kill().await?;
-        rig.crashed();
-        rig.test_bed.system().restart()?;
-        let ready = rig.test_bed.wait_ready(READY_LIMIT).await?;
-        let queued = rig
+        harness.test_bed.system().kill().await?;
+        harness.crashed();
+        harness.test_bed.system().restart()?;
+        let ready = harness.test_bed.wait_ready(READY_LIMIT).await?;
+        let queued = harness
             .test_bed
             .oracle()
             .outstanding(OtlpProtocol::Http.as_str());
@@ -99,71 +101,71 @@ async fn play(
             &format!("killed, and ready after {ready:.2?} with {queued} items queued"),
         )?;
         // Clients retry in a burst after the restart, which must not count as lag.
-        rig.wait(BEFORE.min(part / 2)).await?;
-        let later = watch(rig, part).await?;
+        harness.wait(BEFORE.min(part / 2)).await?;
+        let later = sample_peaks(harness, part).await?;
         seen = OutagePeaks {
             resident: seen.resident.max(later.resident),
             lag: seen.lag.max(later.lag),
             disk: later.disk,
         };
     }
-    let now = rig.test_bed.sent();
-    let (queued, bytes) = (rig.acked() - acked, now.bytes - sent.bytes);
+    let now = harness.test_bed.sent();
+    let (queued, bytes) = (harness.acked() - acked, now.bytes - sent.bytes);
     if bytes >= BACKLOG_MIN {
         for _ in 0..DISK_SAMPLES {
-            seen.disk = seen.disk.min(watch(rig, SAMPLE).await?.disk);
+            seen.disk = seen.disk.min(sample_peaks(harness, SAMPLE).await?.disk);
         }
     }
-    evaluate(
+    evaluate_outage(
         options,
         outcome,
         &seen,
         resident,
         (queued, bytes, disk_before),
     );
-    check_isolation(rig, outcome).await?;
-    catch_up(options, rig, outcome).await
+    check_isolation(harness, outcome).await?;
+    catch_up(options, harness, outcome).await
 }
 
 /// Checks that, while one backend is still down, new data is accepted and the other backend stores
 /// as many items as were acknowledged. It compares counts, so it also holds on a busy host.
 async fn check_isolation(
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
-    rig.wait_for_accepted(1).await?;
+    harness.wait_for_accepted(1).await?;
 
-    let goal = rig.acked();
+    let goal = harness.acked();
     let stored = |test_bed: &TestBed| {
         let acknowledged = test_bed.sent().acked;
         acknowledged.saturating_sub(test_bed.oracle().outstanding(OtlpProtocol::Grpc.as_str()))
     };
-    let is_isolated = rig
+    let is_isolated = harness
         .wait_until(READY_LIMIT, |test_bed| stored(test_bed) >= goal)
         .await?;
     outcome.require(is_isolated, || {
         format!(
             "the other backend stored {} of {goal} items during the outage",
-            stored(&rig.test_bed)
+            stored(&harness.test_bed)
         )
     });
     Ok(())
 }
 
 /// Samples memory, lag and disk usage for part of the outage.
-async fn watch(rig: &mut FaultHarness, time: Duration) -> Result<OutagePeaks, Error> {
+async fn sample_peaks(harness: &mut FaultHarness, time: Duration) -> Result<OutagePeaks, Error> {
     let end = Instant::now() + time;
     let (mut resident, mut lag) = (0, 0);
     while Instant::now() < end {
-        rig.wait(SAMPLE).await?;
-        resident = rig.test_bed.usage().resident.max(resident);
-        let behind = rig
+        harness.wait(SAMPLE).await?;
+        resident = harness.test_bed.usage().resident.max(resident);
+        let behind = harness
             .test_bed
             .oracle()
             .outstanding(OtlpProtocol::Grpc.as_str());
         lag = behind.max(lag);
     }
-    let disk = disk::allocated_bytes(rig.storage());
+    let disk = disk::allocated_bytes(harness.storage());
     Ok(OutagePeaks {
         resident,
         lag,
@@ -171,7 +173,7 @@ async fn watch(rig: &mut FaultHarness, time: Duration) -> Result<OutagePeaks, Er
     })
 }
 
-fn evaluate(
+fn evaluate_outage(
     options: &FaultOptions,
     outcome: &mut ScenarioOutcome,
     seen: &OutagePeaks,
@@ -212,29 +214,30 @@ fn evaluate(
 /// Restores the backend, and checks that the backlog drains while the load continues.
 async fn catch_up(
     options: &FaultOptions,
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     outcome: &mut ScenarioOutcome,
 ) -> Result<(), Error> {
     let name = OtlpProtocol::Http.as_str();
-    let backlog = rig.test_bed.oracle().outstanding(name);
-    let before = rig.test_bed.backend(OtlpProtocol::Http)?.counts().items;
-    let (start, acked) = (Instant::now(), rig.acked());
-    rig.inject(OtlpProtocol::Http, BackendFault::Healthy)
+    let backlog = harness.test_bed.oracle().outstanding(name);
+    let before = harness.test_bed.backend(OtlpProtocol::Http)?.counts().items;
+    let (start, acked) = (Instant::now(), harness.acked());
+    harness
+        .inject(OtlpProtocol::Http, BackendFault::Healthy)
         .await?;
     // The amount that is normally in flight.
     let little = (options.rate * 3.0 / 2.0) as u64;
     let caught_up = move |test_bed: &TestBed| test_bed.oracle().outstanding(name) <= little;
     let limit = options.duration * CATCH_UP + READY_LIMIT;
-    let caught_up = rig.wait_until(limit, caught_up).await?;
-    let took = start.elapsed().as_secs_f64();
-    let delivered = rig.test_bed.backend(OtlpProtocol::Http)?.counts().items - before;
-    let ingested = rig.acked() - acked;
+    let caught_up = harness.wait_until(limit, caught_up).await?;
+    let elapsed = start.elapsed().as_secs_f64();
+    let delivered = harness.test_bed.backend(OtlpProtocol::Http)?.counts().items - before;
+    let ingested = harness.acked() - acked;
     let ratio = delivered as f64 / (ingested as f64).max(1.0);
     outcome.figure(format!(
-        "caught up {backlog} items in {took:.1} s: delivered {:.0} items/s while {:.0} came in \
+        "caught up {backlog} items in {elapsed:.1} s: delivered {:.0} items/s while {:.0} came in \
          ({ratio:.1} times)",
-        delivered as f64 / took,
-        ingested as f64 / took
+        delivered as f64 / elapsed,
+        ingested as f64 / elapsed
     ));
     outcome.require(caught_up, || {
         format!("it did not catch up within {limit:?}")

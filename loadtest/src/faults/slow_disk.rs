@@ -53,48 +53,51 @@ pub(super) async fn run(
         arguments: vec![MEMORY_BUDGET.into()],
         in_flight: Some(IN_FLIGHT),
     };
-    let mut rig = FaultHarness::set(options, parts).await?;
-    let played = play(options, &mut rig, outcome, progress).await;
+    let mut harness = FaultHarness::set(options, parts).await?;
+    let played = run_stalls(options, &mut harness, outcome, progress).await;
     if let Err(error) = played {
-        return Err(rig.keep(error));
+        return Err(harness.keep(error));
     }
-    let refusals = rig.test_bed.sent().refusals;
-    rig.finish(outcome, progress).await?;
+    let refusals = harness.test_bed.sent().refusals;
+    harness.finish(outcome, progress).await?;
     outcome.figure(format!("{refusals} requests were throttled"));
     outcome.require(refusals > 0, || "vacuous: nothing was throttled".into());
     Ok(())
 }
 
-async fn play(
+async fn run_stalls(
     options: &FaultOptions,
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    rig.wait(BEFORE).await?;
-    let before = rig.test_bed.usage();
+    harness.wait(BEFORE).await?;
+    let before = harness.test_bed.usage();
     let (mut stalls, mut stalled, mut longest) = (0u64, Duration::ZERO, Duration::ZERO);
     for number in 1..=options.count {
         let end = Instant::now() + options.duration;
         while Instant::now() < end {
-            stalled += stall(rig, STALL).await?;
+            stalled += stall_disk(harness, STALL).await?;
             stalls += 1;
-            rig.wait(PAUSE).await?;
+            harness.wait(PAUSE).await?;
         }
-        let (took, meanwhile) = long_stall(rig).await?;
-        (stalls, stalled, longest) = (stalls + 1, stalled + took, longest.max(took));
+        let (elapsed, meanwhile) = long_stall(harness).await?;
+        (stalls, stalled, longest) = (stalls + 1, stalled + elapsed, longest.max(elapsed));
         outcome.require(meanwhile == 0, || {
             format!("{meanwhile} items were acknowledged while nothing could be written")
         });
-        print_progress(progress, &format!("stall {number} of {took:.2?} is over"))?;
-        rig.wait_for_accepted(1).await?;
+        print_progress(
+            progress,
+            &format!("stall {number} of {elapsed:.2?} is over"),
+        )?;
+        harness.wait_for_accepted(1).await?;
     }
-    let after = rig.test_bed.usage();
+    let after = harness.test_bed.usage();
     let growth = after.resident.saturating_sub(before.resident) >> 20;
     let latency = |share| {
-        let gauges = rig.scenario.traffic.signals.iter();
+        let gauges = harness.scenario.traffic.signals.iter();
         gauges
-            .map(|signal| rig.test_bed.gauge(*signal).latency().quantile(share))
+            .map(|signal| harness.test_bed.gauge(*signal).latency().quantile(share))
             .max()
             .unwrap_or_default()
     };
@@ -121,26 +124,26 @@ async fn play(
 
 /// Runs the long stall, and returns its duration and the items acknowledged during it. Fails if the
 /// admin server stops responding.
-async fn long_stall(rig: &FaultHarness) -> Result<(Duration, u64), Error> {
+async fn long_stall(harness: &FaultHarness) -> Result<(Duration, u64), Error> {
     let meanwhile = async {
-        let (start, refusals) = (Instant::now(), rig.test_bed.sent().refusals);
+        let (start, refusals) = (Instant::now(), harness.test_bed.sent().refusals);
         // Data that was synced before the stall can still be acknowledged.
         sleep(SETTLED).await;
-        let acked = rig.acked();
+        let acked = harness.acked();
         sleep(LONG_STALL - SETTLED).await;
-        fetch::get(&rig.test_bed.wiring().admin.to_string(), "/metrics").await?;
-        while rig.test_bed.sent().refusals == refusals && start.elapsed() < STALL_MAX {
+        fetch::get(&harness.test_bed.wiring().admin.to_string(), "/metrics").await?;
+        while harness.test_bed.sent().refusals == refusals && start.elapsed() < STALL_MAX {
             sleep(PAUSE).await;
         }
-        Ok((start.elapsed(), rig.acked() - acked))
+        Ok((start.elapsed(), harness.acked() - acked))
     };
-    rig.disk()?.stall(meanwhile).await?
+    harness.disk()?.stall(meanwhile).await?
 }
 
 /// Stalls the disk for `time`, and returns the actual duration.
-async fn stall(rig: &mut FaultHarness, time: Duration) -> Result<Duration, Error> {
+async fn stall_disk(harness: &mut FaultHarness, time: Duration) -> Result<Duration, Error> {
     let start = Instant::now();
-    rig.disk()?.stall(sleep(time)).await?;
-    rig.wait(Duration::ZERO).await?;
+    harness.disk()?.stall(sleep(time)).await?;
+    harness.wait(Duration::ZERO).await?;
     Ok(start.elapsed())
 }

@@ -16,16 +16,16 @@ use crate::{
 };
 
 /// The duration of each fault, in milliseconds.
-const SPELL: std::ops::RangeInclusive<u64> = 500..=3000;
+const FAULT_MILLIS: std::ops::RangeInclusive<u64> = 500..=3000;
 
 /// The interval at which the allowance for duplicates is updated.
-const PIECE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The probability that a period starts with a reload.
 const RELOADS: f64 = 0.5;
 
 /// The fault-free time before files and threads are counted, at the start and the end.
-const PEACE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The allowed increase in files and threads, because the number of backend connections varies.
 const HOLDINGS_SLACK: u64 = 32;
@@ -58,51 +58,51 @@ pub(super) async fn run(
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut rig = FaultHarness::set(options, HarnessOptions::default()).await?;
-    let played = play(options, &mut rig, outcome, progress).await;
+    let mut harness = FaultHarness::set(options, HarnessOptions::default()).await?;
+    let played = run_faults(options, &mut harness, outcome, progress).await;
     if let Err(error) = played {
-        return Err(rig.keep(error));
+        return Err(harness.keep(error));
     }
-    rig.finish(outcome, progress).await?;
+    harness.finish(outcome, progress).await?;
     Ok(())
 }
 
-async fn play(
+async fn run_faults(
     options: &FaultOptions,
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
     let mut rng = StdRng::seed_from_u64(options.seed);
-    rig.wait(PEACE).await?;
-    let before = HandleCounts::of(rig.test_bed.system().id());
+    harness.wait(SETTLE_TIME).await?;
+    let before = HandleCounts::read(harness.test_bed.system().id());
     let (start, mut samples) = (Instant::now(), Vec::new());
-    let (mut spells, mut reloads, mut told) = (0u64, 0u64, 0);
+    let (mut periods, mut reloads, mut reported_minute) = (0u64, 0u64, 0);
     while start.elapsed() < options.duration {
         for protocol in DESTINATIONS {
-            let fault = draw(&mut rng);
-            rig.inject(protocol, fault).await?;
-            rig.crashed();
+            let fault = draw_fault(&mut rng);
+            harness.inject(protocol, fault).await?;
+            harness.crashed();
         }
         if rng.random_bool(RELOADS) {
-            rig.reload()?;
+            harness.reload()?;
             reloads += 1;
         }
-        let spell = Instant::now() + Duration::from_millis(rng.random_range(SPELL));
-        while Instant::now() < spell {
-            rig.wait(PIECE).await?;
+        let period_end = Instant::now() + Duration::from_millis(rng.random_range(FAULT_MILLIS));
+        while Instant::now() < period_end {
+            harness.wait(POLL_INTERVAL).await?;
             // Lost responses cause duplicates.
-            rig.crashed();
+            harness.crashed();
         }
-        spells += 1;
+        periods += 1;
         samples.push(MemorySample {
             at: start.elapsed(),
-            resident: rig.test_bed.usage().resident,
+            resident: harness.test_bed.usage().resident,
         });
         let minute = start.elapsed().as_secs() / 60;
-        if minute > told {
-            told = minute;
-            let (acked, queued) = (rig.acked(), rig.test_bed.outstanding());
+        if minute > reported_minute {
+            reported_minute = minute;
+            let (acked, queued) = (harness.acked(), harness.test_bed.outstanding());
             print_progress(
                 progress,
                 &format!("{minute:>4} min  {acked} acknowledged, {queued} queued"),
@@ -110,24 +110,25 @@ async fn play(
         }
     }
     for protocol in DESTINATIONS {
-        rig.inject(protocol, BackendFault::Healthy).await?;
+        harness.inject(protocol, BackendFault::Healthy).await?;
     }
     let drained = |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() < 5000;
-    rig.wait_until(Duration::from_secs(60), drained).await?;
+    harness.wait_until(Duration::from_secs(60), drained).await?;
 
-    let resident = rig.test_bed.usage().resident;
+    let resident = harness.test_bed.usage().resident;
     for _ in 0..LEAK_ROUNDS {
         for protocol in DESTINATIONS {
-            rig.inject(protocol, BackendFault::RefuseConnections)
+            harness
+                .inject(protocol, BackendFault::RefuseConnections)
                 .await?;
-            rig.inject(protocol, BackendFault::Healthy).await?;
+            harness.inject(protocol, BackendFault::Healthy).await?;
         }
-        rig.crashed();
-        rig.reload_and_wait().await?;
+        harness.crashed();
+        harness.reload_and_wait().await?;
     }
-    rig.wait(PEACE).await?;
+    harness.wait(SETTLE_TIME).await?;
 
-    let growth = rig.test_bed.usage().resident.saturating_sub(resident);
+    let growth = harness.test_bed.usage().resident.saturating_sub(resident);
     let summary = format!(
         "memory grew by {} KiB in {LEAK_ROUNDS} further reloads",
         growth >> 10
@@ -135,9 +136,9 @@ async fn play(
     outcome.figure(summary.clone());
     outcome.require(growth <= LEAK_BYTES_MAX, || summary);
 
-    let after = HandleCounts::of(rig.test_bed.system().id());
+    let after = HandleCounts::read(harness.test_bed.system().id());
     outcome.figure(format!(
-        "{spells} fault periods, {reloads} reloads; files {} then {}, threads {} then {}",
+        "{periods} fault periods, {reloads} reloads; files {} then {}, threads {} then {}",
         before.files, after.files, before.threads, after.threads
     ));
     outcome.require(reloads > 0, || "vacuous: nothing was reloaded".into());
@@ -151,7 +152,7 @@ async fn play(
     Ok(())
 }
 
-fn draw(rng: &mut StdRng) -> BackendFault {
+fn draw_fault(rng: &mut StdRng) -> BackendFault {
     let faults = [
         BackendFault::Healthy,
         BackendFault::Healthy,
@@ -186,7 +187,7 @@ fn evaluate_memory(
         resident[resident.len() / 2]
     };
     let (second, last) = (middle(quarter), middle(samples.len() - quarter));
-    let slope = slope(&samples[samples.len() / 2..]) * 3600.0;
+    let slope = fit_slope(&samples[samples.len() / 2..]) * 3600.0;
     outcome.figure(format!(
         "memory {} MiB in the second quarter, {} MiB in the last; slope {:.1} MiB/h in the second \
          half",
@@ -206,7 +207,7 @@ fn evaluate_memory(
 }
 
 /// The memory slope in bytes per second, by least squares.
-fn slope(samples: &[MemorySample]) -> f64 {
+fn fit_slope(samples: &[MemorySample]) -> f64 {
     let count = samples.len() as f64;
     let time = |sample: &MemorySample| sample.at.as_secs_f64();
     let resident = |sample: &MemorySample| sample.resident as f64;
@@ -232,7 +233,7 @@ mod tests {
                 resident: 1000 + 7 * second,
             })
             .collect();
-        assert!((slope(&samples) - 7.0).abs() < 1e-9);
-        assert_eq!(slope(&samples[..1]), 0.0);
+        assert!((fit_slope(&samples) - 7.0).abs() < 1e-9);
+        assert_eq!(fit_slope(&samples[..1]), 0.0);
     }
 }

@@ -123,95 +123,96 @@ pub(super) async fn run(
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    let mut rig = FaultHarness::set(options, HarnessOptions::default()).await?;
+    let mut harness = FaultHarness::set(options, HarnessOptions::default()).await?;
     for _ in 0..options.count {
         for kind in &KINDS {
-            if let Err(error) = storm(options, &mut rig, kind, outcome, progress).await {
-                return Err(rig.keep(error));
+            if let Err(error) = run_storm(options, &mut harness, kind, outcome, progress).await {
+                return Err(harness.keep(error));
             }
         }
     }
-    rig.finish(outcome, progress).await?;
+    harness.finish(outcome, progress).await?;
     Ok(())
 }
 
-async fn storm(
+async fn run_storm(
     options: &FaultOptions,
-    rig: &mut FaultHarness,
+    harness: &mut FaultHarness,
     kind: &ThrottleKind,
     outcome: &mut ScenarioOutcome,
     progress: &mut (dyn Write + Send),
 ) -> Result<(), Error> {
-    rig.wait(BEFORE).await?;
-    let before = DESTINATIONS.map(|one| refused(rig, one));
+    harness.wait(BEFORE).await?;
+    let before = DESTINATIONS.map(|one| count_refusals(harness, one));
     // Fixed in advance, so that a late wakeup does not count retries that follow the delay.
     let quiet_until = Instant::now() + IN_FLIGHT_TIME + QUIET;
     for protocol in DESTINATIONS {
         let fault = BackendFault::Refuse((kind.refusal)());
-        rig.inject(protocol, fault).await?;
+        harness.inject(protocol, fault).await?;
     }
     let start = Instant::now();
-    rig.wait(IN_FLIGHT_TIME).await?;
+    harness.wait(IN_FLIGHT_TIME).await?;
     let quiet = Instant::now()..quiet_until;
     if kind.quiet {
-        rig.wait(QUIET).await?;
+        harness.wait(QUIET).await?;
         for protocol in DESTINATIONS {
-            let requests = rig.test_bed.backend(protocol)?.recent_requests();
-            let came = requests.iter().filter(|at| quiet.contains(*at)).count();
-            outcome.require(came <= STRAGGLERS, || {
+            let requests = harness.test_bed.backend(protocol)?.recent_requests();
+            let arrived = requests.iter().filter(|at| quiet.contains(*at)).count();
+            outcome.require(arrived <= STRAGGLERS, || {
                 format!(
-                    "{came} requests reached {protocol} during the delay of {}",
+                    "{arrived} requests reached {protocol} during the delay of {}",
                     kind.name
                 )
             });
         }
     }
-    rig.wait(options.duration.saturating_sub(start.elapsed()))
+    harness
+        .wait(options.duration.saturating_sub(start.elapsed()))
         .await?;
     let mut attempts = Vec::new();
     for (index, protocol) in DESTINATIONS.into_iter().enumerate() {
-        let count = refused(rig, protocol) - before[index];
+        let count = count_refusals(harness, protocol) - before[index];
         outcome.require(count > 0, || {
             format!("vacuous: {protocol} never refused with {}", kind.name)
         });
         attempts.push(format!("{count} by {protocol}"));
-        rig.inject(protocol, BackendFault::Healthy).await?;
+        harness.inject(protocol, BackendFault::Healthy).await?;
     }
     let attempts = attempts.join(" and ");
     if kind.absurd {
-        rig.test_bed.system().kill().await?;
-        rig.crashed();
-        rig.test_bed.system().restart()?;
-        rig.test_bed.wait_ready(READY_LIMIT).await?;
+        harness.test_bed.system().kill().await?;
+        harness.crashed();
+        harness.test_bed.system().restart()?;
+        harness.test_bed.wait_ready(READY_LIMIT).await?;
     }
-    let recovered = recover(rig).await?;
+    let recovered = wait_for_recovery(harness).await?;
     outcome.require(recovered.is_some(), || {
         format!(
             "after {}, delivery did not resume within {RECOVERY_LIMIT:?}",
             kind.name
         )
     });
-    let told = format!(
+    let summary = format!(
         "{}: {attempts} in {:.1?}; delivery resumed after {:.1?}",
         kind.name,
         start.elapsed(),
         recovered.unwrap_or_default()
     );
-    print_progress(progress, &told)?;
-    outcome.figure(told);
+    print_progress(progress, &summary)?;
+    outcome.figure(summary);
     Ok(())
 }
 
-fn refused(rig: &FaultHarness, protocol: OtlpProtocol) -> u64 {
-    let backend = rig.test_bed.backend(protocol);
+fn count_refusals(harness: &FaultHarness, protocol: OtlpProtocol) -> u64 {
+    let backend = harness.test_bed.backend(protocol);
     backend.map_or(0, |backend| backend.counts().refused)
 }
 
 /// Waits until the backlog for both backends is small, and returns the time that took.
-async fn recover(rig: &mut FaultHarness) -> Result<Option<Duration>, Error> {
+async fn wait_for_recovery(harness: &mut FaultHarness) -> Result<Option<Duration>, Error> {
     let start = Instant::now();
-    let little = (rig.scenario.traffic.rate * 3.0) as u64;
+    let little = (harness.scenario.traffic.rate * 3.0) as u64;
     let flows = move |test_bed: &crate::test_bed::TestBed| test_bed.outstanding() <= little;
-    let recovered = rig.wait_until(RECOVERY_LIMIT, flows).await?;
+    let recovered = harness.wait_until(RECOVERY_LIMIT, flows).await?;
     Ok(recovered.then(|| start.elapsed()))
 }

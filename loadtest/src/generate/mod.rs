@@ -140,7 +140,7 @@ impl RequestGenerator {
     /// `first` and stamped with `time` (Unix nanoseconds). The result is deterministic.
     pub fn request(&self, first: ItemNumber, time: u64) -> Vec<u8> {
         let Some(templates) = &self.templates else {
-            return realistic::request(&self.profile, first, time);
+            return realistic::encode_request(&self.profile, first, time);
         };
         let turn = first.sequence / self.profile.items as u64 + u64::from(first.stream);
         templates[(turn % templates.len() as u64) as usize].stamp(first, time)
@@ -150,7 +150,7 @@ impl RequestGenerator {
 /// One record's slots in a template.
 struct RecordSlot {
     record: Range<usize>,
-    place: ItemOffsets,
+    offsets: ItemOffsets,
     context: u64,
 }
 
@@ -166,27 +166,27 @@ impl BodyTemplate {
     fn new(profile: &RequestProfile, rng: &mut StdRng) -> Self {
         let mut bytes = vec![0; HEADROOM];
         match profile.signal {
-            Signal::Logs => logs::encode(profile, rng, &mut bytes),
-            Signal::Traces => spans::encode(profile, rng, &mut bytes),
-            Signal::Metrics => points::encode(profile, rng, &mut bytes),
+            Signal::Logs => logs::encode_request(profile, rng, &mut bytes),
+            Signal::Traces => spans::encode_request(profile, rng, &mut bytes),
+            Signal::Metrics => points::encode_request(profile, rng, &mut bytes),
         }
         let body = &bytes[HEADROOM..];
         let (mut slots, mut times) = (Vec::new(), Vec::new());
         let found = skim::skim(profile.signal, body, |item| {
-            let place = item
-                .place
+            let offsets = item
+                .offsets
                 .expect("every built item has a place for its number");
             times.extend(find_times(profile.signal, body, item.record.clone()));
             slots.push(RecordSlot {
                 record: item.record,
-                place,
+                offsets,
                 context: item.context,
             });
             Ok(())
         });
         found.expect("a message encoded by prost is well formed");
         for slot in &slots {
-            let checksum = skim::checksum_slot(slot.place);
+            let checksum = skim::checksum_slot(slot.offsets);
             bytes[HEADROOM..][checksum].fill(0);
         }
         Self {
@@ -203,9 +203,9 @@ impl BodyTemplate {
             body[*at..*at + 8].copy_from_slice(&(time + offset).to_le_bytes());
         }
         for (slot, sequence) in self.slots.iter().zip(first.sequence..) {
-            skim::write_number(body, slot.place, ItemNumber { sequence, ..first });
+            skim::write_number(body, slot.offsets, ItemNumber { sequence, ..first });
             let sum = skim::checksum(&body[slot.record.clone()], slot.context);
-            skim::write_checksum(body, slot.place, sum);
+            skim::write_checksum(body, slot.offsets, sum);
         }
         bytes
     }
@@ -238,22 +238,22 @@ fn item_size(profile: &RequestProfile, rng: &mut StdRng) -> usize {
 }
 
 /// Returns the number of items in each resource of a request.
-fn shares(profile: &RequestProfile) -> impl Iterator<Item = usize> + use<> {
+fn split_items(profile: &RequestProfile) -> impl Iterator<Item = usize> + use<> {
     let items = profile.items;
     (0..items)
         .step_by(ITEMS_PER_RESOURCE)
         .map(move |at| ITEMS_PER_RESOURCE.min(items - at))
 }
 
-fn string(key: &str, value: impl Into<String>) -> KeyValue {
-    attribute(key, any_value::Value::StringValue(value.into()))
+fn string_attribute(key: &str, value: impl Into<String>) -> KeyValue {
+    build_attribute(key, any_value::Value::StringValue(value.into()))
 }
 
-fn integer(key: &str, value: i64) -> KeyValue {
-    attribute(key, any_value::Value::IntValue(value))
+fn integer_attribute(key: &str, value: i64) -> KeyValue {
+    build_attribute(key, any_value::Value::IntValue(value))
 }
 
-fn attribute(key: &str, value: any_value::Value) -> KeyValue {
+fn build_attribute(key: &str, value: any_value::Value) -> KeyValue {
     KeyValue {
         key: key.into(),
         value: Some(AnyValue { value: Some(value) }),
@@ -262,22 +262,25 @@ fn attribute(key: &str, value: any_value::Value) -> KeyValue {
 }
 
 /// Returns the resource of a random process.
-fn resource(rng: &mut StdRng) -> Resource {
+fn build_resource(rng: &mut StdRng) -> Resource {
     let service = text::SERVICES[rng.random_range(0..text::SERVICES.len())];
     Resource {
         attributes: vec![
-            string("service.name", service),
-            string("service.version", format!("1.{}.0", rng.random_range(0..9))),
-            string("service.instance.id", text::hex(rng, 16)),
-            string("k8s.namespace.name", "production"),
-            string("k8s.pod.name", format!("{service}-{}", text::hex(rng, 10))),
-            string("host.name", format!("node-{}", rng.random_range(0..64))),
+            string_attribute("service.name", service),
+            string_attribute("service.version", format!("1.{}.0", rng.random_range(0..9))),
+            string_attribute("service.instance.id", text::random_hex(rng, 16)),
+            string_attribute("k8s.namespace.name", "production"),
+            string_attribute(
+                "k8s.pod.name",
+                format!("{service}-{}", text::random_hex(rng, 10)),
+            ),
+            string_attribute("host.name", format!("node-{}", rng.random_range(0..64))),
         ],
         ..Default::default()
     }
 }
 
-fn scope() -> InstrumentationScope {
+fn build_scope() -> InstrumentationScope {
     InstrumentationScope {
         name: "loadtest".into(),
         version: env!("CARGO_PKG_VERSION").into(),

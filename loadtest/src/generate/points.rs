@@ -11,7 +11,10 @@ use opentelemetry_proto::tonic::{
 use prost::Message;
 use rand::{Rng, rngs::StdRng};
 
-use super::{BASE_TIME, RequestProfile, item_size, resource, scope, shares, string, text};
+use super::{
+    BASE_TIME, RequestProfile, build_resource, build_scope, item_size, split_items,
+    string_attribute, text,
+};
 use crate::number::{ATTRIBUTE, ATTRIBUTE_LENGTH};
 
 /// Data points (label combinations) per metric.
@@ -21,15 +24,15 @@ const POINTS_PER_METRIC: usize = 8;
 const BOUNDS: [f64; 5] = [0.01, 0.1, 0.5, 1.0, 5.0];
 
 /// Appends an encoded request to `out`.
-pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
-    let resource_metrics = shares(profile)
+pub(super) fn encode_request(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
+    let resource_metrics = split_items(profile)
         .map(|items| ResourceMetrics {
-            resource: Some(resource(rng)),
+            resource: Some(build_resource(rng)),
             scope_metrics: vec![ScopeMetrics {
-                scope: Some(scope()),
+                scope: Some(build_scope()),
                 metrics: (0..items)
                     .step_by(POINTS_PER_METRIC)
-                    .map(|at| metric(profile, rng, POINTS_PER_METRIC.min(items - at)))
+                    .map(|at| build_metric(profile, rng, POINTS_PER_METRIC.min(items - at)))
                     .collect(),
                 ..Default::default()
             }],
@@ -40,11 +43,13 @@ pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u
     request.encode(out).expect("a Vec has room for any message");
 }
 
-fn metric(profile: &RequestProfile, rng: &mut StdRng, points: usize) -> Metric {
+fn build_metric(profile: &RequestProfile, rng: &mut StdRng, points: usize) -> Metric {
     let temporality = AggregationTemporality::Cumulative as i32;
     let (name, unit, data) = match rng.random_range(0..10) {
         0..6 => {
-            let data_points = (0..points).map(|_| count(profile, rng)).collect();
+            let data_points = (0..points)
+                .map(|_| build_counter_point(profile, rng))
+                .collect();
             let sum = Sum {
                 data_points,
                 aggregation_temporality: temporality,
@@ -53,7 +58,9 @@ fn metric(profile: &RequestProfile, rng: &mut StdRng, points: usize) -> Metric {
             ("http.server.requests", "{request}", metric::Data::Sum(sum))
         }
         6..9 => {
-            let data_points = (0..points).map(|_| gauge(profile, rng)).collect();
+            let data_points = (0..points)
+                .map(|_| build_gauge_point(profile, rng))
+                .collect();
             (
                 "process.memory.usage",
                 "By",
@@ -61,7 +68,9 @@ fn metric(profile: &RequestProfile, rng: &mut StdRng, points: usize) -> Metric {
             )
         }
         _ => {
-            let data_points = (0..points).map(|_| histogram(profile, rng)).collect();
+            let data_points = (0..points)
+                .map(|_| build_histogram_point(profile, rng))
+                .collect();
             let histogram = Histogram {
                 data_points,
                 aggregation_temporality: temporality,
@@ -81,41 +90,41 @@ fn metric(profile: &RequestProfile, rng: &mut StdRng, points: usize) -> Metric {
     }
 }
 
-fn count(profile: &RequestProfile, rng: &mut StdRng) -> NumberDataPoint {
+fn build_counter_point(profile: &RequestProfile, rng: &mut StdRng) -> NumberDataPoint {
     let value = number_data_point::Value::AsInt(rng.random_range(0..1_000_000));
-    number(profile, rng, value)
+    build_number_point(profile, rng, value)
 }
 
-fn gauge(profile: &RequestProfile, rng: &mut StdRng) -> NumberDataPoint {
+fn build_gauge_point(profile: &RequestProfile, rng: &mut StdRng) -> NumberDataPoint {
     let value = number_data_point::Value::AsDouble(f64::from(rng.random_range(0..1 << 30)));
-    number(profile, rng, value)
+    build_number_point(profile, rng, value)
 }
 
-fn number(
+fn build_number_point(
     profile: &RequestProfile,
     rng: &mut StdRng,
     value: number_data_point::Value,
 ) -> NumberDataPoint {
     let mut point = NumberDataPoint {
-        attributes: attributes(profile, rng),
-        exemplars: exemplars(profile),
+        attributes: build_attributes(profile, rng),
+        exemplars: build_exemplars(profile),
         start_time_unix_nano: BASE_TIME,
         time_unix_nano: BASE_TIME + rng.random_range(0..1_000_000_000),
         value: Some(value),
         ..Default::default()
     };
-    let room = item_size(profile, rng).saturating_sub(point.encoded_len());
-    point.attributes.extend(filler(rng, room));
+    let padding = item_size(profile, rng).saturating_sub(point.encoded_len());
+    point.attributes.extend(build_filler(rng, padding));
     point
 }
 
-fn histogram(profile: &RequestProfile, rng: &mut StdRng) -> HistogramDataPoint {
+fn build_histogram_point(profile: &RequestProfile, rng: &mut StdRng) -> HistogramDataPoint {
     let buckets: Vec<u64> = (0..=BOUNDS.len())
         .map(|_| rng.random_range(0..5000))
         .collect();
     let mut point = HistogramDataPoint {
-        attributes: attributes(profile, rng),
-        exemplars: exemplars(profile),
+        attributes: build_attributes(profile, rng),
+        exemplars: build_exemplars(profile),
         start_time_unix_nano: BASE_TIME,
         time_unix_nano: BASE_TIME + rng.random_range(0..1_000_000_000),
         count: buckets.iter().sum(),
@@ -124,21 +133,21 @@ fn histogram(profile: &RequestProfile, rng: &mut StdRng) -> HistogramDataPoint {
         explicit_bounds: BOUNDS.to_vec(),
         ..Default::default()
     };
-    let room = item_size(profile, rng).saturating_sub(point.encoded_len());
-    point.attributes.extend(filler(rng, room));
+    let padding = item_size(profile, rng).saturating_sub(point.encoded_len());
+    point.attributes.extend(build_filler(rng, padding));
     point
 }
 
 /// The number attribute comes first, so that the reader finds it quickly.
-fn attributes(profile: &RequestProfile, rng: &mut StdRng) -> Vec<KeyValue> {
+fn build_attributes(profile: &RequestProfile, rng: &mut StdRng) -> Vec<KeyValue> {
     let identity = if profile.continues_series {
-        string("client.id", text::hex(rng, 16))
+        string_attribute("client.id", text::random_hex(rng, 16))
     } else {
-        string(ATTRIBUTE, "0".repeat(ATTRIBUTE_LENGTH))
+        string_attribute(ATTRIBUTE, "0".repeat(ATTRIBUTE_LENGTH))
     };
     vec![
         identity,
-        string(
+        string_attribute(
             "http.route",
             text::ROUTES[rng.random_range(0..text::ROUTES.len())],
         ),
@@ -146,7 +155,7 @@ fn attributes(profile: &RequestProfile, rng: &mut StdRng) -> Vec<KeyValue> {
 }
 
 /// An exemplar can carry the number without making each point a new series.
-fn exemplars(profile: &RequestProfile) -> Vec<Exemplar> {
+fn build_exemplars(profile: &RequestProfile) -> Vec<Exemplar> {
     let exemplar = || Exemplar {
         time_unix_nano: BASE_TIME,
         value: Some(exemplar::Value::AsInt(1)),
@@ -158,8 +167,8 @@ fn exemplars(profile: &RequestProfile) -> Vec<Exemplar> {
 }
 
 /// Returns a padding attribute of about `room` bytes, if one fits.
-fn filler(rng: &mut StdRng, room: usize) -> Option<KeyValue> {
+fn build_filler(rng: &mut StdRng, padding: usize) -> Option<KeyValue> {
     let key = "error.type";
-    let length = room.checked_sub(key.len() + 8)?;
-    Some(string(key, text::sentence(rng, length)))
+    let length = padding.checked_sub(key.len() + 8)?;
+    Some(string_attribute(key, text::random_sentence(rng, length)))
 }

@@ -7,16 +7,19 @@ use opentelemetry_proto::tonic::{
 use prost::Message;
 use rand::{Rng, rngs::StdRng};
 
-use super::{BASE_TIME, RequestProfile, integer, item_size, resource, scope, shares, string, text};
+use super::{
+    BASE_TIME, RequestProfile, build_resource, build_scope, integer_attribute, item_size,
+    split_items, string_attribute, text,
+};
 
 /// Appends an encoded request to `out`.
-pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
-    let resource_spans = shares(profile)
+pub(super) fn encode_request(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u8>) {
+    let resource_spans = split_items(profile)
         .map(|items| ResourceSpans {
-            resource: Some(resource(rng)),
+            resource: Some(build_resource(rng)),
             scope_spans: vec![ScopeSpans {
-                scope: Some(scope()),
-                spans: (0..items).map(|_| record(profile, rng)).collect(),
+                scope: Some(build_scope()),
+                spans: (0..items).map(|_| build_span(profile, rng)).collect(),
                 ..Default::default()
             }],
             ..Default::default()
@@ -26,7 +29,7 @@ pub(super) fn encode(profile: &RequestProfile, rng: &mut StdRng, out: &mut Vec<u
     request.encode(out).expect("a Vec has room for any message");
 }
 
-fn record(profile: &RequestProfile, rng: &mut StdRng) -> Span {
+fn build_span(profile: &RequestProfile, rng: &mut StdRng) -> Span {
     let route = text::ROUTES[rng.random_range(0..text::ROUTES.len())];
     let start = BASE_TIME + rng.random_range(0..1_000_000_000);
     let end = start + rng.random_range(100_000..400_000_000);
@@ -41,26 +44,26 @@ fn record(profile: &RequestProfile, rng: &mut StdRng) -> Span {
         start_time_unix_nano: start,
         end_time_unix_nano: end,
         attributes: vec![
-            string("http.request.method", "GET"),
-            string("http.route", route),
-            integer("http.response.status_code", if failed { 500 } else { 200 }),
-            string("url.scheme", "https"),
-            string("server.address", "shop.example.com"),
-            string(
+            string_attribute("http.request.method", "GET"),
+            string_attribute("http.route", route),
+            integer_attribute("http.response.status_code", if failed { 500 } else { 200 }),
+            string_attribute("url.scheme", "https"),
+            string_attribute("server.address", "shop.example.com"),
+            string_attribute(
                 "client.address",
                 format!("10.0.{}.{}", rng.random::<u8>(), rng.random::<u8>()),
             ),
-            string(
+            string_attribute(
                 "user_agent.original",
                 "Mozilla/5.0 (X11; Linux x86_64) Firefox/128.0",
             ),
-            string("network.protocol.version", "1.1"),
-            integer("thread.id", rng.random_range(1..64)),
+            string_attribute("network.protocol.version", "1.1"),
+            integer_attribute("thread.id", rng.random_range(1..64)),
         ],
         events: vec![span::Event {
             time_unix_nano: start + (end - start) / 2,
             name: "cache.lookup".into(),
-            attributes: vec![string("cache.key", text::hex(rng, 16))],
+            attributes: vec![string_attribute("cache.key", text::random_hex(rng, 16))],
             ..Default::default()
         }],
         status: Some(Status {
@@ -70,9 +73,11 @@ fn record(profile: &RequestProfile, rng: &mut StdRng) -> Span {
         ..Default::default()
     };
     let statement = "db.query.text";
-    let room = item_size(profile, rng).saturating_sub(record.encoded_len() + statement.len() + 10);
-    record
-        .attributes
-        .push(string(statement, text::sentence(rng, room)));
+    let padding =
+        item_size(profile, rng).saturating_sub(record.encoded_len() + statement.len() + 10);
+    record.attributes.push(string_attribute(
+        statement,
+        text::random_sentence(rng, padding),
+    ));
     record
 }

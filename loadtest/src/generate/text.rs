@@ -98,18 +98,18 @@ const WORDS: [&str; 72] = [
 ];
 
 /// `length` lower-case hex digits.
-pub(super) fn hex(rng: &mut StdRng, length: usize) -> String {
+pub(super) fn random_hex(rng: &mut StdRng, length: usize) -> String {
     (0..length)
         .map(|_| char::from_digit(rng.random_range(0..16), 16).unwrap_or('0'))
         .collect()
 }
 
 /// ASCII text of exactly `length` bytes.
-pub(super) fn sentence(rng: &mut StdRng, length: usize) -> String {
+pub(super) fn random_sentence(rng: &mut StdRng, length: usize) -> String {
     let mut text = String::with_capacity(length + 32);
     while text.len() < length {
         match rng.random_range(0..16) {
-            0 => text.push_str(&format!("id={} ", hex(rng, 12))),
+            0 => text.push_str(&format!("id={} ", random_hex(rng, 12))),
             1 => text.push_str(&format!("duration_ms={} ", rng.random_range(1..20_000))),
             2 => text.push_str(&format!(
                 "peer=10.{}.{}.{}:{} ",

@@ -87,8 +87,8 @@ impl PeerProgram {
     }
 
     /// Returns the executable's path, if it exists in `folder`.
-    pub fn find(self, folder: &Path) -> Option<PathBuf> {
-        Some(folder.join(self.file())).filter(|path| path.is_file())
+    pub fn find(self, directory: &Path) -> Option<PathBuf> {
+        Some(directory.join(self.file())).filter(|path| path.is_file())
     }
 }
 
@@ -99,16 +99,18 @@ pub async fn measure(
     progress: &mut (dyn Write + Send),
 ) -> Result<Vec<ComparisonRow>, Error> {
     match work {
-        Workload::Otlp => otlp::forwarding(options, progress).await,
-        Workload::Cluster => otlp::cluster(options, progress).await,
-        Workload::Profiles => profiles(options, progress).await,
-        Workload::Scrape => scraping(options, 200, Duration::from_secs(15), progress).await,
-        Workload::Million => scraping(options, 1000, Duration::from_secs(30), progress).await,
+        Workload::Otlp => otlp::compare_forwarding(options, progress).await,
+        Workload::Cluster => otlp::compare_cluster(options, progress).await,
+        Workload::Profiles => compare_profiles(options, progress).await,
+        Workload::Scrape => compare_scraping(options, 200, Duration::from_secs(15), progress).await,
+        Workload::Million => {
+            compare_scraping(options, 1000, Duration::from_secs(30), progress).await
+        }
     }
 }
 
 /// Returns the gateway and the other program, if that is installed.
-fn both(
+fn find_systems(
     options: &ComparisonOptions,
     program: PeerProgram,
     kind: SystemKind,
@@ -121,12 +123,12 @@ fn both(
     Some([ours, SystemUnderTest { kind, program }])
 }
 
-fn directory() -> Result<tempfile::TempDir, Error> {
+fn create_directory() -> Result<tempfile::TempDir, Error> {
     tempfile::tempdir().context(|| "create a temporary directory".to_owned())
 }
 
 /// Fails if items were lost, which invalidates the measurement.
-fn complete(system: &SystemUnderTest, given: u64, arrived: u64) -> Result<(), Error> {
+fn check_complete(system: &SystemUnderTest, given: u64, arrived: u64) -> Result<(), Error> {
     if arrived >= given {
         Ok(())
     } else {
@@ -137,21 +139,21 @@ fn complete(system: &SystemUnderTest, given: u64, arrived: u64) -> Result<(), Er
     }
 }
 
-async fn profiles(
+async fn compare_profiles(
     options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
 ) -> Result<Vec<ComparisonRow>, Error> {
-    let Some(systems) = both(options, PeerProgram::Alloy, SystemKind::Alloy) else {
+    let Some(systems) = find_systems(options, PeerProgram::Alloy, SystemKind::Alloy) else {
         return Ok(Vec::new());
     };
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..options.repeats {
         for (system, rates) in systems.iter().zip(&mut rates) {
-            let (work, directory) = (throughput::Workload::Profiles, directory()?);
-            let figures =
+            let (work, directory) = (throughput::Workload::Profiles, create_directory()?);
+            let measurements =
                 throughput::measure(work, PROFILE_BYTES, system, directory.path()).await?;
-            complete(system, figures.given, figures.arrived)?;
-            let rate = figures.given as f64 / figures.usage.cpu.as_secs_f64().max(0.01);
+            check_complete(system, measurements.given, measurements.arrived)?;
+            let rate = measurements.given as f64 / measurements.usage.cpu.as_secs_f64().max(0.01);
             let name = system.name();
             print_progress(progress, &format!("profiles {name}: {rate:.0} per core"))?;
             rates.push(rate);
@@ -163,13 +165,13 @@ async fn profiles(
     ])
 }
 
-async fn scraping(
+async fn compare_scraping(
     options: &ComparisonOptions,
     targets: usize,
     interval: Duration,
     progress: &mut (dyn Write + Send),
 ) -> Result<Vec<ComparisonRow>, Error> {
-    let Some(systems) = both(options, PeerProgram::Vmagent, SystemKind::Vmagent) else {
+    let Some(systems) = find_systems(options, PeerProgram::Vmagent, SystemKind::Vmagent) else {
         return Ok(Vec::new());
     };
     let load = scrape::ScrapeOptions {
@@ -183,18 +185,19 @@ async fn scraping(
     let work = format!("scraping {targets} × 1,000 series");
     let (mut peaks, mut rates) = (Vec::new(), Vec::new());
     for system in &systems {
-        let figures = scrape::measure(&load, system, directory()?.path()).await?;
-        complete(system, figures.shown, figures.arrived)?;
-        let peak = figures.resident_peak as f64 / f64::from(1 << 20);
+        let measurements = scrape::measure(&load, system, create_directory()?.path()).await?;
+        check_complete(system, measurements.served, measurements.arrived)?;
+        let peak = measurements.resident_peak as f64 / f64::from(1 << 20);
         print_progress(
             progress,
             &format!("{work} {}: {peak:.0} MiB", system.name()),
         )?;
         peaks.push(peak);
-        rates.push(1e6 / figures.cpu_per_million());
+        rates.push(1e6 / measurements.cpu_per_million());
     }
-    let row = |work: &str, unit, figures: &[f64]| {
-        ComparisonRow::new(work, unit, &figures[..1]).compared_with("vmagent", &figures[1..])
+    let row = |work: &str, unit, measurements: &[f64]| {
+        ComparisonRow::new(work, unit, &measurements[..1])
+            .compared_with("vmagent", &measurements[1..])
     };
     Ok(vec![
         row(

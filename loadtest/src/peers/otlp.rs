@@ -74,16 +74,16 @@ impl SystemSamples {
     }
 }
 
-pub(super) async fn forwarding(
+pub(super) async fn compare_forwarding(
     options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
 ) -> Result<Vec<ComparisonRow>, Error> {
     let (passing, durable) = (
-        gateway(options, FORWARDING, false, false),
-        gateway(options, DURABLE, true, false),
+        gateway_system(options, FORWARDING, false, false),
+        gateway_system(options, DURABLE, true, false),
     );
     let mut rows = Vec::new();
-    let systems = [vec![passing.clone()], peers(options, false)].concat();
+    let systems = [vec![passing.clone()], find_peers(options, false)].concat();
     for (work, requests) in [
         ("logs, 512 per request, no WAL", LOGS),
         ("the same with gzip", GZIP),
@@ -91,13 +91,13 @@ pub(super) async fn forwarding(
         ("spans, 512 per request, no WAL", SPANS),
     ] {
         if systems.len() > 1 {
-            let measured = measure(options, &systems, requests, None, progress).await?;
+            let measured = measure_systems(options, &systems, requests, None, progress).await?;
             rows.extend(measured.rows(work, FORWARDING));
         }
     }
 
-    let systems = [vec![durable.clone(), passing], peers(options, true)].concat();
-    let large = measure(options, &systems, LOGS, None, progress).await?;
+    let systems = [vec![durable.clone(), passing], find_peers(options, true)].concat();
+    let large = measure_systems(options, &systems, LOGS, None, progress).await?;
     rows.extend(large.rows("durable: logs, 512 per request", DURABLE));
 
     let program = options.loadtest.clone();
@@ -105,17 +105,17 @@ pub(super) async fn forwarding(
         durable,
         BenchSystem::new(TONIC, SystemKind::TonicServer { program }),
     ];
-    let systems = [ours.to_vec(), peers(options, true)].concat();
-    let small = measure(options, &systems, SMALL, None, progress).await?;
+    let systems = [ours.to_vec(), find_peers(options, true)].concat();
+    let small = measure_systems(options, &systems, SMALL, None, progress).await?;
     rows.extend(small.rows("durable: logs, 10 per request", DURABLE));
-    let many = measure(options, &ours, MANY_SMALL, None, progress).await?;
+    let many = measure_systems(options, &ours, MANY_SMALL, None, progress).await?;
     rows.extend(many.rows(
         "the same with 256 requests in flight instead of 32",
         DURABLE,
     ));
 
     let half = median(large.values(DURABLE, BenchSample::rate)) / 2.0;
-    let paced = measure(options, &ours[..1], LOGS, Some(half), progress).await?;
+    let paced = measure_systems(options, &ours[..1], LOGS, Some(half), progress).await?;
     let waits = paced.values(DURABLE, |sample| sample.p99.as_secs_f64() * 1e3);
     let work = "durable: logs, 512 per request, p99 at half load";
     rows.push(ComparisonRow::new(
@@ -126,22 +126,22 @@ pub(super) async fn forwarding(
     Ok(rows)
 }
 
-pub(super) async fn cluster(
+pub(super) async fn compare_cluster(
     options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
 ) -> Result<Vec<ComparisonRow>, Error> {
     let nodes = |name, clustered| BenchSystem {
         nodes: NODES,
-        ..gateway(options, name, true, clustered)
+        ..gateway_system(options, name, true, clustered)
     };
     let systems = [nodes("apart", false), nodes("clustered", true)];
-    let measured = measure(options, &systems, SPANS, Some(CLUSTER_RATE), progress).await?;
+    let measured = measure_systems(options, &systems, SPANS, Some(CLUSTER_RATE), progress).await?;
     let costs = |system| measured.values(system, |sample| 1e6 / sample.rate_per_core());
     let (own, mixed) = (costs("apart"), costs("clustered"));
     let foreign: Vec<f64> = mixed
         .iter()
         .zip(&own)
-        .map(|(mixed, own)| foreign(*mixed, *own))
+        .map(|(mixed, own)| derive_forwarded_cost(*mixed, *own))
         .collect();
     let row = ComparisonRow::new(
         "a span forwarded to another node",
@@ -153,11 +153,16 @@ pub(super) async fn cluster(
 
 /// Derives the cost of a forwarded span from the mean cost in a cluster whose nodes own equal
 /// shares.
-fn foreign(mixed: f64, own: f64) -> f64 {
+fn derive_forwarded_cost(mixed: f64, own: f64) -> f64 {
     (mixed * NODES as f64 - own) / (NODES - 1) as f64
 }
 
-fn gateway(options: &ComparisonOptions, name: &str, durable: bool, clustered: bool) -> BenchSystem {
+fn gateway_system(
+    options: &ComparisonOptions,
+    name: &str,
+    durable: bool,
+    clustered: bool,
+) -> BenchSystem {
     let kind = SystemKind::Gateway {
         program: options.gateway.clone(),
         durable,
@@ -167,7 +172,7 @@ fn gateway(options: &ComparisonOptions, name: &str, durable: bool, clustered: bo
 }
 
 /// Returns the installed programs. The dataflow engine is most CPU-efficient on a single core.
-fn peers(options: &ComparisonOptions, durable: bool) -> Vec<BenchSystem> {
+fn find_peers(options: &ComparisonOptions, durable: bool) -> Vec<BenchSystem> {
     let dataflow = |cores| PeerGateway::Dataflow { cores };
     let known = [
         ("DFE", PeerProgram::Dataflow, dataflow(None)),
@@ -185,7 +190,7 @@ fn peers(options: &ComparisonOptions, durable: bool) -> Vec<BenchSystem> {
     there.collect()
 }
 
-async fn measure(
+async fn measure_systems(
     options: &ComparisonOptions,
     systems: &[BenchSystem],
     requests: RequestShape,
@@ -235,6 +240,6 @@ mod tests {
     #[test]
     fn forwarding_cost_excludes_local_spans() {
         // One span in three costs 4, and the other two cost 10 each.
-        assert_eq!(foreign(8.0, 4.0), 10.0);
+        assert_eq!(derive_forwarded_cost(8.0, 4.0), 10.0);
     }
 }

@@ -37,13 +37,13 @@ impl ComparisonRow {
         }
     }
 
-    pub(super) fn compared_with(self, name: &str, figures: &[f64]) -> Self {
-        let other = Some((name.to_owned(), figures.to_vec()));
+    pub(super) fn compared_with(self, name: &str, measurements: &[f64]) -> Self {
+        let other = Some((name.to_owned(), measurements.to_vec()));
         Self { other, ..self }
     }
 
-    fn format_values(&self, figures: &[f64]) -> String {
-        let figure = median(figures.iter().copied());
+    fn format_values(&self, measurements: &[f64]) -> String {
+        let figure = median(measurements.iter().copied());
         match self.unit {
             MeasurementUnit::Rate if figure < 10_000.0 => format!("{figure:.0}"),
             MeasurementUnit::Rate => format!("{:.0} k", figure / 1000.0),
@@ -62,10 +62,10 @@ pub fn markdown(rows: &[ComparisonRow]) -> String {
     for row in rows {
         let other = row.other.as_ref().map_or_else(
             || "| |".to_owned(),
-            |(name, figures)| {
-                let ratios = row.ours.iter().zip(figures);
+            |(name, measurements)| {
+                let ratios = row.ours.iter().zip(measurements);
                 let ratio = median(ratios.map(|(ours, theirs)| ours / theirs));
-                format!("{name} | {} | {ratio:.2}", row.format_values(figures))
+                format!("{name} | {} | {ratio:.2}", row.format_values(measurements))
             },
         );
         // Writing to a String cannot fail.

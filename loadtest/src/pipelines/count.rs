@@ -2,7 +2,7 @@
 
 use super::Pipeline;
 use crate::{
-    BodyEncoding, CheckLevel, DeliveredItems, compress::unsnap, sink::RequestCounts,
+    BodyEncoding, CheckLevel, DeliveredItems, compress::decompress_snappy, sink::RequestCounts,
     wire::FieldCursor,
 };
 
@@ -12,8 +12,8 @@ const UNCOUNTED_SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_info"];
 /// Returns `None` if the body is not in the pipeline's output format.
 pub(super) fn items(pipeline: Pipeline, body: &[u8]) -> Option<RequestCounts> {
     let items = match pipeline {
-        Pipeline::LogsToLoki => entries(&unsnap(body)?, |_| true),
-        Pipeline::MetricsToRemoteWrite => entries(&unsnap(body)?, is_data_point),
+        Pipeline::LogsToLoki => count_entries(&decompress_snappy(body)?, |_| true),
+        Pipeline::MetricsToRemoteWrite => count_entries(&decompress_snappy(body)?, is_data_point),
         _ => {
             let plain = BodyEncoding::Gzip.decompress(body).ok()?;
             DeliveredItems::read(pipeline.signal(), &plain, CheckLevel::Skim)
@@ -28,22 +28,23 @@ pub(super) fn items(pipeline: Pipeline, body: &[u8]) -> Option<RequestCounts> {
 }
 
 /// Counts the lines of Loki streams or the samples of series, which have the same field numbers.
-fn entries(request: &[u8], is_counted: fn(&[u8]) -> bool) -> u64 {
-    let groups = fields(request, 1).filter(|group| is_counted(group));
-    groups.flat_map(|group| fields(group, 2)).count() as u64
+fn count_entries(request: &[u8], is_counted: fn(&[u8]) -> bool) -> u64 {
+    let groups = find_fields(request, 1).filter(|group| is_counted(group));
+    groups.flat_map(|group| find_fields(group, 2)).count() as u64
 }
 
 fn is_data_point(series: &[u8]) -> bool {
-    let label = fields(series, 1).find(|label| fields(label, 1).any(|name| name == b"__name__"));
+    let label =
+        find_fields(series, 1).find(|label| find_fields(label, 1).any(|name| name == b"__name__"));
     let name = label
-        .and_then(|label| fields(label, 2).next())
+        .and_then(|label| find_fields(label, 2).next())
         .unwrap_or_default();
     !UNCOUNTED_SUFFIXES
         .iter()
         .any(|suffix| name.ends_with(suffix.as_bytes()))
 }
 
-fn fields(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+fn find_fields(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     let mut cursor = FieldCursor::new(message, 0..message.len());
     std::iter::from_fn(move || cursor.next().ok()?)
         .filter(move |field| field.number == number)

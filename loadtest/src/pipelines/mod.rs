@@ -73,7 +73,7 @@ pub async fn run(
                         continue;
                     }
                     let name = system.name();
-                    let sample = measure(pipeline, system, &input).await;
+                    let sample = measure_pipeline(pipeline, system, &input).await;
                     let sample = sample.context(|| format!("measure {pipeline} with {name}"))?;
                     let cost = sample.cpu_microseconds;
                     print_progress(
@@ -88,7 +88,7 @@ pub async fn run(
     Ok(table.to_markdown())
 }
 
-async fn measure(
+async fn measure_pipeline(
     pipeline: Pipeline,
     system: &SystemUnderTest,
     input: &PreparedInput,

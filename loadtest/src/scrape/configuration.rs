@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The command that starts a system.
-pub(super) fn prepare(
+pub(super) fn prepare_command(
     system: &SystemUnderTest,
     options: &ScrapeOptions,
     targets: &MockTargets,
@@ -23,22 +23,22 @@ pub(super) fn prepare(
             (alloy(options.interval, targets, sink, false), vec![])
         }
         SystemKind::Prometheus => {
-            let write = format!("remote_write:\n  - url: {}\n", url(sink));
-            (prometheus(options, targets) + &write, vec![])
+            let write = format!("remote_write:\n  - url: {}\n", write_url(sink));
+            (prometheus_config(options, targets) + &write, vec![])
         }
         SystemKind::Vmagent => {
             let more = vec![
-                format!("-remoteWrite.url={}", url(sink)),
+                format!("-remoteWrite.url={}", write_url(sink)),
                 // The sink does not support the VictoriaMetrics protocol.
                 "-remoteWrite.forcePromProto".to_owned(),
             ];
-            (prometheus(options, targets), more)
+            (prometheus_config(options, targets), more)
         }
     };
     system.command(&text, &more, admin, directory)
 }
 
-fn url(sink: SocketAddr) -> String {
+fn write_url(sink: SocketAddr) -> String {
     format!("http://{sink}/api/v1/write")
 }
 
@@ -69,11 +69,11 @@ pub(crate) fn alloy(
          \tclustering {{\n\t\tenabled = {clustered}\n\t}}\n}}\n\n\
          prometheus.remote_write \"sink\" {{\n\
          \tendpoint {{\n\t\turl = \"{}\"\n\t}}\n}}\n",
-        url(sink)
+        write_url(sink)
     )
 }
 
-fn prometheus(options: &ScrapeOptions, targets: &MockTargets) -> String {
+fn prometheus_config(options: &ScrapeOptions, targets: &MockTargets) -> String {
     let address = targets.address();
     let milliseconds = options.interval.as_millis();
     let mut text = format!(

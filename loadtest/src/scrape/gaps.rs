@@ -31,26 +31,26 @@ impl ScrapeGaps {
         until: Instant,
     ) -> Self {
         let intervals = |time: Duration| time.div_duration_f64(interval);
-        let mut rhythm = Self {
+        let mut result = Self {
             gaps: Vec::new(),
             longest: 0.0,
             moved: 0,
         };
-        for asked in targets {
-            let begin = asked.partition_point(|asked| asked.at < since);
-            let (before, within) = asked.split_at(begin);
-            let mut last = before.last().map_or(since, |asked| asked.at);
-            for asked in within {
-                rhythm.gaps.push(intervals(asked.at - last));
-                last = asked.at;
+        for scrapes in targets {
+            let begin = scrapes.partition_point(|scrapes| scrapes.at < since);
+            let (before, within) = scrapes.split_at(begin);
+            let mut last = before.last().map_or(since, |scrapes| scrapes.at);
+            for scrapes in within {
+                result.gaps.push(intervals(scrapes.at - last));
+                last = scrapes.at;
             }
-            rhythm.longest = rhythm.longest.max(intervals(until - last));
-            rhythm.moved += usize::from(within.windows(2).any(|pair| pair[0].by != pair[1].by));
+            result.longest = result.longest.max(intervals(until - last));
+            result.moved += usize::from(within.windows(2).any(|pair| pair[0].by != pair[1].by));
         }
-        rhythm.gaps.sort_by(f64::total_cmp);
-        let longest = rhythm.gaps.last().copied().unwrap_or_default();
-        rhythm.longest = rhythm.longest.max(longest);
-        rhythm
+        result.gaps.sort_by(f64::total_cmp);
+        let longest = result.gaps.last().copied().unwrap_or_default();
+        result.longest = result.longest.max(longest);
+        result
     }
 
     fn median(&self) -> f64 {
@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn gaps_are_detected_at_any_position() {
         let start = Instant::now();
-        let rhythm = |seconds: &[(u64, u8)]| {
-            let asked: Vec<ScrapeEvent> = seconds
+        let gaps = |seconds: &[(u64, u8)]| {
+            let scrapes: Vec<ScrapeEvent> = seconds
                 .iter()
                 .map(|(at, by)| ScrapeEvent {
                     at: start + Duration::from_secs(*at),
@@ -96,16 +96,16 @@ mod tests {
                 .collect();
             let at = |seconds| start + Duration::from_secs(seconds);
             let interval = Duration::from_secs(10);
-            let rhythm = ScrapeGaps::new([&asked[..]].into_iter(), interval, at(10), at(60));
-            (rhythm.longest, rhythm.early(), rhythm.moved)
+            let gaps = ScrapeGaps::new([&scrapes[..]].into_iter(), interval, at(10), at(60));
+            (gaps.longest, gaps.early(), gaps.moved)
         };
         let regular = [(5, 1), (15, 1), (25, 1), (35, 1), (45, 1), (55, 1)];
-        assert_eq!(rhythm(&regular), (1.0, 0, 0));
+        assert_eq!(gaps(&regular), (1.0, 0, 0));
         // The target moves, and both nodes scrape it for a moment.
         let moved = [(5, 1), (15, 1), (25, 1), (28, 2), (38, 2), (48, 2), (58, 2)];
-        assert_eq!(rhythm(&moved), (1.0, 1, 1));
-        assert_eq!(rhythm(&[(5, 1), (30, 1), (45, 1), (55, 1)]), (2.5, 0, 0));
-        assert_eq!(rhythm(&[(5, 1), (15, 1), (25, 1)]), (3.5, 0, 0));
-        assert_eq!(rhythm(&[]), (5.0, 0, 0));
+        assert_eq!(gaps(&moved), (1.0, 1, 1));
+        assert_eq!(gaps(&[(5, 1), (30, 1), (45, 1), (55, 1)]), (2.5, 0, 0));
+        assert_eq!(gaps(&[(5, 1), (15, 1), (25, 1)]), (3.5, 0, 0));
+        assert_eq!(gaps(&[]), (5.0, 0, 0));
     }
 }

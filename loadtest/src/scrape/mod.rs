@@ -64,7 +64,7 @@ pub struct ScrapeMeasurements {
     /// Its peak resident memory over the whole run.
     pub resident_peak: u64,
     /// Samples that the targets served over the whole run.
-    pub shown: u64,
+    pub served: u64,
     /// Samples that arrived over the whole run.
     pub arrived: u64,
 }
@@ -96,8 +96,14 @@ pub async fn measure(
         MockTargets::start(targets, options.targets, options.series).await?,
         CountingSink::start(sink, move |body| storage.append(body)).await?,
     );
-    let command =
-        configuration::prepare(system, options, &targets, sink.address(), admin, directory)?;
+    let command = configuration::prepare_command(
+        system,
+        options,
+        &targets,
+        sink.address(),
+        admin,
+        directory,
+    )?;
     let mut process = ChildProcess::start(command)?;
     let ready = ReadinessCheck::Http {
         address: admin.to_string(),
@@ -108,7 +114,7 @@ pub async fn measure(
     let before = (process.usage(), sink.items(), sink.bytes());
     sleep(options.duration).await;
     let after = (process.usage(), sink.items(), sink.bytes());
-    let mut figures = ScrapeMeasurements {
+    let mut measurements = ScrapeMeasurements {
         samples: after.1 - before.1,
         bytes: after.2 - before.2,
         cpu: after.0.cpu.saturating_sub(before.0.cpu),
@@ -116,19 +122,22 @@ pub async fn measure(
         ..ScrapeMeasurements::default()
     };
     if !options.outage.is_zero() {
-        outage(options, &sink, &mut process, &ready).await?;
+        simulate_outage(options, &sink, &mut process, &ready).await?;
     }
     targets.stop();
-    drain(&targets, &sink).await;
+    wait_for_samples(&targets, &sink).await;
     let ResourceUsage { resident_peak, .. } = process.usage();
     process.terminate(STOP_LIMIT).await?;
-    (figures.resident_peak, figures.shown, figures.arrived) =
-        (resident_peak, targets.shown(), sink.items());
-    Ok(figures)
+    (
+        measurements.resident_peak,
+        measurements.served,
+        measurements.arrived,
+    ) = (resident_peak, targets.served(), sink.items());
+    Ok(measurements)
 }
 
 /// Simulates a sink outage and restarts the system halfway through it.
-async fn outage(
+async fn simulate_outage(
     options: &ScrapeOptions,
     sink: &Arc<CountingSink>,
     process: &mut ChildProcess,
@@ -145,12 +154,12 @@ async fn outage(
 }
 
 /// Waits until all served samples have arrived or arrivals stop.
-async fn drain(targets: &MockTargets, sink: &CountingSink) {
+async fn wait_for_samples(targets: &MockTargets, sink: &CountingSink) {
     let deadline = Instant::now() + DRAIN_LIMIT;
     let (mut before, mut still) = (0, 0);
     // Remote write waits a few seconds for a batch to fill, and backs off for half a minute.
     const STILL_MAX: u32 = 40;
-    while Instant::now() < deadline && sink.items() < targets.shown() && still < STILL_MAX {
+    while Instant::now() < deadline && sink.items() < targets.served() && still < STILL_MAX {
         sleep(Duration::from_secs(1)).await;
         let now = sink.items();
         still = if now == before { still + 1 } else { 0 };

@@ -69,7 +69,7 @@ impl SeriesStorage {
     /// Stores the samples that are newer than the last of their series. A repeat of the last sample
     /// is ignored. Returns `None` if the request is malformed.
     pub(crate) fn append(&self, body: &[u8]) -> Option<RequestCounts> {
-        let plain = compress::unsnap(body)?;
+        let plain = compress::decompress_snappy(body)?;
         let request = WriteRequest::decode(&plain[..]).ok()?;
         let of_targets = |series: &&Series| {
             let name = series.labels.iter().find(|label| label.name == "__name__");
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     /// Returns the numbers of stored samples, staleness markers and rejected samples.
-    fn append(storage: &SeriesStorage, series: &[(&str, &[(i64, f64)])]) -> (u64, u64, u64) {
+    fn append_series(storage: &SeriesStorage, series: &[(&str, &[(i64, f64)])]) -> (u64, u64, u64) {
         let series = series.iter().map(|(name, samples)| Series {
             labels: vec![Label {
                 name: "__name__".to_owned(),
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn only_target_samples_are_counted() {
         let (storage, ended) = (SeriesStorage::default(), f64::from_bits(ENDED));
-        let counts = append(
+        let counts = append_series(
             &storage,
             &[
                 ("load_a", &[(1, 1.0), (2, f64::NAN), (3, 2.0)]),
@@ -144,7 +144,7 @@ mod tests {
         for (has_window, expected) in [(false, (2, 0, 2)), (true, (3, 0, 1))] {
             let storage = SeriesStorage::new(has_window);
             let samples = [(5, 1.0), (5, 1.0), (5, 2.0), (4, 1.0), (6, 1.0)];
-            assert_eq!(append(&storage, &[("load_a", &samples)]), expected);
+            assert_eq!(append_series(&storage, &[("load_a", &samples)]), expected);
         }
     }
 }

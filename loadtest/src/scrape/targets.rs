@@ -33,9 +33,9 @@ pub(crate) struct MockTargets {
     address: SocketAddr,
     series: usize,
     /// The scrapes of each target, in order.
-    asked: Box<[Mutex<Vec<ScrapeEvent>>]>,
+    scrapes: Box<[Mutex<Vec<ScrapeEvent>>]>,
     /// The number of samples served.
-    shown: AtomicU64,
+    served: AtomicU64,
     stopped: AtomicBool,
 }
 
@@ -51,11 +51,11 @@ impl MockTargets {
         let targets = Arc::new(Self {
             address,
             series,
-            asked: (0..count).map(|_| Mutex::default()).collect(),
-            shown: AtomicU64::new(0),
+            scrapes: (0..count).map(|_| Mutex::default()).collect(),
+            served: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         });
-        tokio::spawn(serve(listener, Arc::clone(&targets)));
+        tokio::spawn(accept_connections(listener, Arc::clone(&targets)));
         Ok(targets)
     }
 
@@ -63,8 +63,8 @@ impl MockTargets {
         self.address
     }
 
-    pub(super) fn shown(&self) -> u64 {
-        self.shown.load(Ordering::Relaxed)
+    pub(super) fn served(&self) -> u64 {
+        self.served.load(Ordering::Relaxed)
     }
 
     /// Stops serving samples.
@@ -73,14 +73,14 @@ impl MockTargets {
     }
 
     /// Returns the scrape gaps since `since`, given the expected `interval`.
-    pub(crate) fn rhythm(&self, interval: Duration, since: Instant) -> ScrapeGaps {
-        let asked: Vec<_> = self
-            .asked
+    pub(crate) fn measure_gaps(&self, interval: Duration, since: Instant) -> ScrapeGaps {
+        let scrapes: Vec<_> = self
+            .scrapes
             .iter()
-            .map(|asked| asked.lock().clone())
+            .map(|scrapes| scrapes.lock().clone())
             .collect();
         ScrapeGaps::new(
-            asked.iter().map(Vec::as_slice),
+            scrapes.iter().map(Vec::as_slice),
             interval,
             since,
             Instant::now(),
@@ -89,23 +89,23 @@ impl MockTargets {
 
     /// Returns each target's path and `instance` label.
     pub(crate) fn paths(&self) -> impl Iterator<Item = (String, String)> {
-        (0..self.asked.len()).map(|number| (format!("/{number}"), format!("target-{number}")))
+        (0..self.scrapes.len()).map(|number| (format!("/{number}"), format!("target-{number}")))
     }
 
     fn respond(&self, request: &Request<Incoming>, by: IpAddr) -> Response<Full<Bytes>> {
         let number = request.uri().path().strip_prefix('/');
         let number = number.and_then(|number| number.parse::<usize>().ok());
-        let asked = number.and_then(|number| self.asked.get(number));
+        let scrapes = number.and_then(|number| self.scrapes.get(number));
         let is_open = !self.stopped.load(Ordering::Relaxed);
-        let Some(asked) = asked.filter(|_| is_open) else {
+        let Some(scrapes) = scrapes.filter(|_| is_open) else {
             let mut response = Response::new(Full::default());
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             return response;
         };
         let at = Instant::now();
-        asked.lock().push(ScrapeEvent { at, by });
-        let round = self.shown.fetch_add(self.series as u64, Ordering::Relaxed);
-        let mut response = Response::new(Full::from(text(self.series, round)));
+        scrapes.lock().push(ScrapeEvent { at, by });
+        let round = self.served.fetch_add(self.series as u64, Ordering::Relaxed);
+        let mut response = Response::new(Full::from(render_page(self.series, round)));
         let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
         response.headers_mut().insert(header::CONTENT_TYPE, kind);
         response
@@ -113,7 +113,7 @@ impl MockTargets {
 }
 
 /// Returns an exposition of `series` series, whose values grow with `round`.
-fn text(series: usize, round: u64) -> String {
+fn render_page(series: usize, round: u64) -> String {
     let mut text = String::with_capacity(series * 110);
     for number in 0..series {
         let (family, member) = (number / FAMILY, number % FAMILY);
@@ -135,7 +135,7 @@ fn text(series: usize, round: u64) -> String {
     text
 }
 
-async fn serve(listener: TcpListener, targets: Arc<MockTargets>) {
+async fn accept_connections(listener: TcpListener, targets: Arc<MockTargets>) {
     loop {
         // An accept error concerns only that connection.
         let Ok((stream, from)) = listener.accept().await else {
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn exposition_has_the_requested_series_count() {
-        let text = text(25, 7);
+        let text = render_page(25, 7);
         let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(samples.len(), 25);
         assert!(samples[24].starts_with("load_requests_2_total{") && samples[24].ends_with(" 31"));

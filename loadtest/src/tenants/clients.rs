@@ -63,7 +63,10 @@ impl ClientGroup {
             self.start(
                 test_bed,
                 requests,
-                paced(login(test_bed, protocol, tenant, PASSWORD), rate),
+                paced_load(
+                    authenticated_target(test_bed, protocol, tenant, PASSWORD),
+                    rate,
+                ),
             );
         }
     }
@@ -75,7 +78,10 @@ impl ClientGroup {
         requests: &Arc<RequestGenerator>,
         rate: f64,
     ) {
-        let mut load = paced(login(test_bed, OtlpProtocol::Grpc, NOISY, PASSWORD), rate);
+        let mut load = paced_load(
+            authenticated_target(test_bed, OtlpProtocol::Grpc, NOISY, PASSWORD),
+            rate,
+        );
         load.retry.give_up = Duration::ZERO;
         self.start(test_bed, requests, load);
     }
@@ -87,7 +93,10 @@ impl ClientGroup {
         requests: &Arc<RequestGenerator>,
     ) {
         let rate = (OUTDATED_CLIENTS * requests.profile().items) as f64;
-        let mut load = paced(login(test_bed, OtlpProtocol::Http, NOISY, "outdated"), rate);
+        let mut load = paced_load(
+            authenticated_target(test_bed, OtlpProtocol::Http, NOISY, "outdated"),
+            rate,
+        );
         load.in_flight = OUTDATED_CLIENTS;
         self.start(test_bed, requests, load);
     }
@@ -146,7 +155,7 @@ impl ManyTenants {
             (tenant, stream)
         });
         Self {
-            target: login(test_bed, OtlpProtocol::Grpc, DELEGATE, PASSWORD),
+            target: authenticated_target(test_bed, OtlpProtocol::Grpc, DELEGATE, PASSWORD),
             streams: streams.collect(),
         }
     }
@@ -178,7 +187,7 @@ impl ManyTenants {
     }
 }
 
-fn paced(target: ClientTarget, rate: f64) -> LoadConfig {
+fn paced_load(target: ClientTarget, rate: f64) -> LoadConfig {
     LoadConfig {
         in_flight: IN_FLIGHT,
         pace: Some(rate),
@@ -186,7 +195,12 @@ fn paced(target: ClientTarget, rate: f64) -> LoadConfig {
     }
 }
 
-fn login(test_bed: &TestBed, protocol: OtlpProtocol, user: &str, password: &str) -> ClientTarget {
+fn authenticated_target(
+    test_bed: &TestBed,
+    protocol: OtlpProtocol,
+    user: &str,
+    password: &str,
+) -> ClientTarget {
     let address = match protocol {
         OtlpProtocol::Grpc => test_bed.wiring().grpc,
         OtlpProtocol::Http => test_bed.wiring().http,
@@ -204,16 +218,22 @@ fn basic_auth(user: &str, password: &str) -> String {
 
 /// Fails if the gateway closes the connection, because the fault is then no longer present.
 async fn upload_slowly(address: SocketAddr, stop: watch::Receiver<bool>) -> Result<(), Error> {
-    let doing = || format!("upload slowly to {address}");
+    let operation = || format!("upload slowly to {address}");
     let head = format!(
         "POST /v1/logs HTTP/1.1\r\nHost: {address}\r\nAuthorization: {}\r\n\
          Content-Type: application/x-protobuf\r\nContent-Length: {UPLOAD_BYTES}\r\n\r\n",
         basic_auth(NOISY, PASSWORD)
     );
-    let mut connection = TcpStream::connect(address).await.context(doing)?;
-    connection.write_all(head.as_bytes()).await.context(doing)?;
+    let mut connection = TcpStream::connect(address).await.context(operation)?;
+    connection
+        .write_all(head.as_bytes())
+        .await
+        .context(operation)?;
     while !*stop.borrow() {
-        connection.write_all(&UPLOAD_CHUNK).await.context(doing)?;
+        connection
+            .write_all(&UPLOAD_CHUNK)
+            .await
+            .context(operation)?;
         sleep(UPLOAD_INTERVAL).await;
     }
     Ok(())

@@ -94,7 +94,7 @@ impl TenantConfig {
             .collect();
         let users = users.join("\n");
         let compression = if self.is_uncompressed { "none" } else { "gzip" };
-        let tenancy = self.noisy_limit.map(tenancy).unwrap_or_default();
+        let tenancy = self.noisy_limit.map(render_tenancy).unwrap_or_default();
         format!(
             r#"{tenancy}
 otelcol.auth.basic "teams" {{
@@ -152,7 +152,7 @@ otelcol.exporter.otlp "backend" {{
     }
 }
 
-fn tenancy(limit: u32) -> String {
+fn render_tenancy(limit: u32) -> String {
     format!(
         r#"tenancy {{
 	override {{

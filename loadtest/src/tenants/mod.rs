@@ -69,28 +69,31 @@ impl TenantBenchmark {
             Self::WrongPassword => noisy::run(NoisyFault::WrongPassword, options).await,
             Self::ManyTenants => return scale::run(options).await,
             Self::ClusterLimit => cluster_limit::run(options).await,
-            Self::WrongTenant => Box::pin(wrong_tenant(options)).await,
+            Self::WrongTenant => Box::pin(measure_misdelivery(options)).await,
         };
         Ok(vec![row?])
     }
 }
 
-async fn wrong_tenant(options: &TenantOptions) -> Result<TargetRow, Error> {
+async fn measure_misdelivery(options: &TenantOptions) -> Result<TargetRow, Error> {
     let options = FaultOptions {
         count: 1,
         duration: Duration::from_secs(2),
         ..FaultScenario::Tenants.options(options.gateway.clone())
     };
     let outcome = faults::run(FaultScenario::Tenants, &options, &mut std::io::sink()).await?;
-    let wrong = outcome.total.misdelivered;
-    if wrong == 0 && !outcome.passed() {
+    let misdelivered = outcome.total.misdelivered;
+    if misdelivered == 0 && !outcome.passed() {
         return Err(Error::new(outcome.to_string()));
     }
     Ok(TargetRow {
         scenario: "All faults at once, and a kill".into(),
-        measured: format!("{wrong} of {} items under the wrong tenant", outcome.acked),
+        measured: format!(
+            "{misdelivered} of {} items under the wrong tenant",
+            outcome.acked
+        ),
         target: "0",
-        is_met: wrong == 0,
+        is_met: misdelivered == 0,
     })
 }
 

@@ -43,13 +43,13 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
         .await?;
     let (backend, rate) = (test_bed.backend(BACKEND)?, f64::from(SHARE));
     let [small, large] = [SMALL_REQUEST, LARGE_REQUEST].map(|items| log_requests(items, 1));
-    let [mut usual, mut noisy, mut before, mut during] = <[ClientGroup; 4]>::default();
-    usual.start_quiet(test_bed, &small, rate);
-    usual.start_noisy(test_bed, &small, rate);
+    let [mut baseline, mut noisy, mut before, mut during] = <[ClientGroup; 4]>::default();
+    baseline.start_quiet(test_bed, &small, rate);
+    baseline.start_noisy(test_bed, &small, rate);
     sleep(WARM_UP).await;
-    usual.stop().await?;
+    baseline.stop().await?;
     for _ in 0..ROUNDS {
-        usual.start_noisy(test_bed, &small, rate);
+        baseline.start_noisy(test_bed, &small, rate);
         before.start_quiet(test_bed, &small, rate);
         sleep(options.duration / ROUNDS).await;
         before.stop().await?;
@@ -68,7 +68,7 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
             ));
         }
         noisy.stop().await?;
-        usual.stop().await?;
+        baseline.stop().await?;
         backend.hang_tenant(None);
         verify_delivery(test_bed).await?;
     }

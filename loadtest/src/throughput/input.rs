@@ -200,9 +200,9 @@ pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
 
 /// Counts the lines of a push request.
 pub(super) fn count_lines(body: &[u8]) -> Option<RequestCounts> {
-    let request = PushRequest::decode(&compress::unsnap(body)?[..]).ok()?;
+    let request = PushRequest::decode(&compress::decompress_snappy(body)?[..]).ok()?;
     let lines = request.streams.iter().map(|stream| stream.entries.len());
-    Some(found(lines.sum()))
+    Some(item_counts(lines.sum()))
 }
 
 /// Returns a request with one CPU profile and the profile's uncompressed size.
@@ -281,10 +281,10 @@ pub(super) fn count_profiles(body: &[u8]) -> Option<RequestCounts> {
     };
     let request = ProfilePushRequest::decode(&encoding.decompress(body).ok()?[..]).ok()?;
     let profiles = request.series.iter().map(|series| series.samples.len());
-    Some(found(profiles.sum()))
+    Some(item_counts(profiles.sum()))
 }
 
-fn found(items: usize) -> RequestCounts {
+fn item_counts(items: usize) -> RequestCounts {
     RequestCounts {
         items: items as u64,
         ..RequestCounts::default()
@@ -298,13 +298,13 @@ mod tests {
     #[test]
     fn generated_requests_can_be_counted() {
         let (body, bytes) = push_request(1).unwrap();
-        assert_eq!(count_lines(&body), Some(found(LINES_OF_REQUEST)));
+        assert_eq!(count_lines(&body), Some(item_counts(LINES_OF_REQUEST)));
         assert!(bytes > 100 * LINES_OF_REQUEST as u64);
         let (body, _) = profile_request(1).unwrap();
-        assert_eq!(count_profiles(&body), Some(found(1)));
+        assert_eq!(count_profiles(&body), Some(item_counts(1)));
         assert_eq!(
             count_profiles(&BodyEncoding::Gzip.compress(&body).unwrap()),
-            Some(found(1))
+            Some(item_counts(1))
         );
         assert_eq!(count_lines(b"rubbish"), None);
     }

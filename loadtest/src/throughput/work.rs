@@ -95,19 +95,19 @@ impl Workload {
             return Ok(WorkloadSize { items: 0, bytes });
         }
         let path = directory.join("load.log");
-        let doing = || format!("write {}", path.display());
-        let mut file = BufWriter::new(File::create(&path).context(doing)?);
+        let operation = || format!("write {}", path.display());
+        let mut file = BufWriter::new(File::create(&path).context(operation)?);
         let (mut lines, mut line) = (LogLineGenerator::new(0), String::new());
         let mut amount = WorkloadSize::default();
         while amount.bytes < bytes {
             line.clear();
             lines.write(&mut line);
             line.push('\n');
-            file.write_all(line.as_bytes()).context(doing)?;
+            file.write_all(line.as_bytes()).context(operation)?;
             amount.items += 1;
             amount.bytes += line.len() as u64;
         }
-        file.flush().context(doing)?;
+        file.flush().context(operation)?;
         Ok(amount)
     }
 
@@ -201,11 +201,11 @@ struct PushSender {
 
 impl PushSender {
     async fn connect(address: SocketAddr, path: &'static str) -> Result<Self, Error> {
-        let doing = || format!("connect to {address}");
-        let stream = TcpStream::connect(address).await.context(doing)?;
+        let operation = || format!("connect to {address}");
+        let stream = TcpStream::connect(address).await.context(operation)?;
         let (connection, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
-            .context(doing)?;
+            .context(operation)?;
         tokio::spawn(driver);
         Ok(Self {
             path,
@@ -216,7 +216,7 @@ impl PushSender {
 
     /// Sends a request, retrying until it is accepted.
     async fn send(&mut self, body: &Bytes) -> Result<(), Error> {
-        let doing = || format!("push to {}", self.path);
+        let operation = || format!("push to {}", self.path);
         loop {
             let kind = if self.path.starts_with("/push") {
                 "application/proto"
@@ -227,21 +227,21 @@ impl PushSender {
                 .header(header::HOST, self.address.to_string())
                 .header(header::CONTENT_TYPE, kind)
                 .body(Full::new(body.clone()))
-                .context(doing)?;
-            self.connection.ready().await.context(doing)?;
-            let (head, answer) = self
+                .context(operation)?;
+            self.connection.ready().await.context(operation)?;
+            let (head, response) = self
                 .connection
                 .send_request(request)
                 .await
-                .context(doing)?
+                .context(operation)?
                 .into_parts();
-            let answer = answer.collect().await.context(doing)?.to_bytes();
+            let response = response.collect().await.context(operation)?.to_bytes();
             match head.status.as_u16() {
                 200..300 => return Ok(()),
                 429 | 500.. => sleep(REFUSED_DELAY).await,
                 status => {
-                    let text = String::from_utf8_lossy(&answer);
-                    return Err(Error::new(format!("{}: {status} {text}", doing())));
+                    let text = String::from_utf8_lossy(&response);
+                    return Err(Error::new(format!("{}: {status} {text}", operation())));
                 }
             }
         }

@@ -207,7 +207,7 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
             );
         }
     }
-    if let Some(number) = get("ServerVersion").and_then(number) {
+    if let Some(number) = get("ServerVersion").and_then(parse_version) {
         let help = "The version as a number: 2.04058 is 2.4.58.";
         page.gauge("apache_version", help, &[], number);
     }
@@ -221,20 +221,20 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
         &labels,
     );
     if let Some(scoreboard) = get("Scoreboard") {
-        scores(scoreboard, &mut page);
+        write_scoreboard(scoreboard, &mut page);
     }
-    balancers(&lines, &mut page);
+    write_balancers(&lines, &mut page);
 }
 
 /// Converts a version such as `Apache/2.4.58 (Debian)` to a number.
-fn number(version: &str) -> Option<f64> {
+fn parse_version(version: &str) -> Option<f64> {
     let version = version.split('/').nth(1)?.split(' ').next()?;
     let mut parts = version.split('.');
     let (major, minor, patch) = (parts.next()?, parts.next()?, parts.next()?);
     format!("{major}.{minor:0>2}{patch:0>3}").parse().ok()
 }
 
-fn scores(scoreboard: &str, page: &mut ExpositionWriter) {
+fn write_scoreboard(scoreboard: &str, page: &mut ExpositionWriter) {
     let mut counts: BTreeMap<String, f64> = BTreeMap::new();
     for (_, state) in STATES {
         counts.insert(state.to_owned(), 0.0);
@@ -251,21 +251,21 @@ fn scores(scoreboard: &str, page: &mut ExpositionWriter) {
 }
 
 /// Writes lines such as `ProxyBalancer[0]Worker[1]Elected: 5808`.
-fn balancers(lines: &[(&str, &str)], page: &mut ExpositionWriter) {
+fn write_balancers(lines: &[(&str, &str)], page: &mut ExpositionWriter) {
     let (mut balancer, mut worker) = ("UNKNOWN", "UNKNOWN");
     for (name, value) in lines
         .iter()
         .filter(|(name, _)| name.starts_with("ProxyBalancer["))
     {
-        let of_worker = name.contains("]Worker[");
-        let what = name.rsplit(']').next().unwrap_or_default();
-        match what {
-            "Name" if of_worker => worker = value,
+        let is_worker = name.contains("]Worker[");
+        let field = name.rsplit(']').next().unwrap_or_default();
+        match field {
+            "Name" if is_worker => worker = value,
             "Name" => balancer = value,
             _ => {}
         }
         let labels = [("balancer", balancer), ("worker", worker)];
-        let (metric, help, kind) = match what {
+        let (metric, help, kind) = match field {
             "Status" => {
                 let [balancer, worker] = labels;
                 let labels = [balancer, worker, ("status", *value)];

@@ -48,9 +48,9 @@ pub struct ConsulOptions {
 pub struct ConsulCollector {
     web: HttpTransport,
     /// The agent's address, for logging.
-    place: String,
+    address: String,
     options: ConsulOptions,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 #[derive(Deserialize)]
@@ -143,12 +143,12 @@ impl UniqueSeries {
 
 impl ConsulCollector {
     /// Creates the collector.
-    pub fn new(web: HttpTransport, place: String, options: ConsulOptions) -> Self {
+    pub fn new(web: HttpTransport, address: String, options: ConsulOptions) -> Self {
         Self {
             web,
-            place,
+            address,
             options,
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
@@ -178,7 +178,7 @@ impl ConsulCollector {
         page.gauge("consul_up", help, &[], f64::from(u8::from(is_whole)));
         if let Some(peers) = peers {
             let help = "Number of servers in the Raft cluster.";
-            page.gauge("consul_raft_peers", help, &[], count(peers.len()));
+            page.gauge("consul_raft_peers", help, &[], to_sample_value(peers.len()));
         }
         if let Some(leader) = leader {
             let help = "Whether this agent knows a Raft leader.";
@@ -187,25 +187,30 @@ impl ConsulCollector {
         }
         if let Some(nodes) = nodes {
             let help = "Number of nodes in the cluster.";
-            page.gauge("consul_serf_lan_members", help, &[], count(nodes.len()));
+            page.gauge(
+                "consul_serf_lan_members",
+                help,
+                &[],
+                to_sample_value(nodes.len()),
+            );
         }
-        let mut once = UniqueSeries::default();
+        let mut unique = UniqueSeries::default();
         let help = "Member status: 1 alive, 2 leaving, 3 left, 4 failed.";
         for member in members.into_iter().flatten() {
             let (name, labels) = ("consul_serf_lan_member_status", [("member", &*member.name)]);
-            once.gauge(page, name, help, &labels, member.status);
+            unique.gauge(page, name, help, &labels, member.status);
         }
         for member in wan.into_iter().flatten() {
             let datacenter = member.tags.get("dc").map_or("", String::as_str);
             let labels = [("member", &*member.name), ("dc", datacenter)];
             let name = "consul_serf_wan_member_status";
-            once.gauge(page, name, help, &labels, member.status);
+            unique.gauge(page, name, help, &labels, member.status);
         }
         if let Some(services) = services {
-            services.write(&mut once, page);
+            services.write(&mut unique, page);
         }
         for check in checks.into_iter().flatten() {
-            check.write(&mut once, page);
+            check.write(&mut unique, page);
         }
         for (key, value) in keys.into_iter().flatten() {
             let help = "Numeric value of a key in the KV store.";
@@ -248,10 +253,10 @@ impl ConsulCollector {
     }
 
     /// Logs a failed request once.
-    fn log_failure<T>(&self, path: &str, answer: Result<T, RequestError>) -> Option<T> {
-        let part = format!("Consul at {} ({path})", self.place);
-        self.said.failed(&part, answer.as_ref().err());
-        answer.ok()
+    fn log_failure<T>(&self, path: &str, result: Result<T, RequestError>) -> Option<T> {
+        let part = format!("Consul at {} ({path})", self.address);
+        self.error_log.failed(&part, result.as_ref().err());
+        result.ok()
     }
 
     async fn services(&self) -> Option<CatalogServices> {
@@ -264,39 +269,41 @@ impl ConsulCollector {
         };
         if self.options.health_summary {
             // Keep only the first error, to log once instead of for each service.
-            let why = Mutex::new(None);
-            let asked = names.into_keys().map(|name| {
-                let why = &why;
+            let first_error = Mutex::new(None);
+            let requests = names.into_keys().map(|name| {
+                let first_error = &first_error;
                 async move {
                     let path = format!("/v1/health/service/{}", utf8_percent_encode(&name, PATH));
                     let path = self.with_consistency(&path);
-                    let answer = self.decode::<Vec<ServiceInstance>>(&path).await;
-                    if let Err(failure) = &answer {
-                        why.lock().get_or_insert_with(|| failure.to_string());
+                    let result = self.decode::<Vec<ServiceInstance>>(&path).await;
+                    if let Err(failure) = &result {
+                        first_error
+                            .lock()
+                            .get_or_insert_with(|| failure.to_string());
                     }
-                    answer.ok()
+                    result.ok()
                 }
             });
-            let at_once = match self.options.concurrent_requests {
+            let concurrency = match self.options.concurrent_requests {
                 0 => DEFAULT_CONCURRENCY,
                 limit => limit,
             };
-            let asked: Vec<_> = asked.collect();
-            let mut answers = stream::iter(asked).buffer_unordered(at_once);
+            let requests: Vec<_> = requests.collect();
+            let mut responses = stream::iter(requests).buffer_unordered(concurrency);
             let all = async {
-                while let Some(answer) = answers.next().await {
-                    services.are_all &= answer.is_some();
-                    services.instances.extend(answer.into_iter().flatten());
+                while let Some(result) = responses.next().await {
+                    services.are_all &= result.is_some();
+                    services.instances.extend(result.into_iter().flatten());
                 }
             };
             let is_late = timeout(self.options.limit, all).await.is_err();
             services.are_all &= !is_late;
-            drop(answers);
+            drop(responses);
             let late = || format!("not all requests finished within {:?}", self.options.limit);
-            let why = why.into_inner();
-            let why = why.or_else(|| is_late.then(late));
-            let part = format!("Consul services at {}", self.place);
-            self.said.failed(&part, why.as_ref());
+            let first_error = first_error.into_inner();
+            let first_error = first_error.or_else(|| is_late.then(late));
+            let part = format!("Consul services at {}", self.address);
+            self.error_log.failed(&part, first_error.as_ref());
         }
         Some(services)
     }
@@ -309,19 +316,19 @@ impl ConsulCollector {
         }
         let prefix = utf8_percent_encode(prefix.trim_start_matches('/'), PATH);
         let path = self.with_consistency(&format!("/v1/kv/{prefix}?recurse"));
-        let answer = match self.decode::<Vec<KvEntry>>(&path).await {
+        let result = match self.decode::<Vec<KvEntry>>(&path).await {
             // No key has this prefix.
             Err(RequestError::Status {
                 status: StatusCode::NOT_FOUND,
                 ..
             }) => Ok(Vec::new()),
-            answer => answer,
+            result => result,
         };
-        let keys = self.log_failure(&path, answer)?.into_iter();
-        let keys = keys.filter(|found| self.options.key_filter.is_match(&found.key));
-        let keys = keys.filter_map(|found| {
-            let value = STANDARD.decode(found.value?).ok()?;
-            Some((found.key, String::from_utf8(value).ok()?.parse().ok()?))
+        let keys = self.log_failure(&path, result)?.into_iter();
+        let keys = keys.filter(|entry| self.options.key_filter.is_match(&entry.key));
+        let keys = keys.filter_map(|entry| {
+            let value = STANDARD.decode(entry.value?).ok()?;
+            Some((entry.key, String::from_utf8(value).ok()?.parse().ok()?))
         });
         Some(keys.collect())
     }
@@ -336,9 +343,14 @@ struct CatalogServices {
 }
 
 impl CatalogServices {
-    fn write(&self, once: &mut UniqueSeries, page: &mut ExpositionWriter) {
+    fn write(&self, unique: &mut UniqueSeries, page: &mut ExpositionWriter) {
         let help = "Number of services in the catalog.";
-        page.gauge("consul_catalog_services", help, &[], count(self.count));
+        page.gauge(
+            "consul_catalog_services",
+            help,
+            &[],
+            to_sample_value(self.count),
+        );
         for instance in &self.instances {
             let (service, node) = (&instance.service, &*instance.node.node);
             let mut checks = instance.checks.iter();
@@ -350,10 +362,10 @@ impl CatalogServices {
             ];
             let help = "Whether all checks of a service on a node pass.";
             let name = "consul_catalog_service_node_healthy";
-            once.gauge(page, name, help, &labels, is_healthy);
+            unique.gauge(page, name, help, &labels, is_healthy);
             for tag in &service.tags {
                 let labels = [("service_id", &*service.id), ("node", node), ("tag", tag)];
-                once.gauge(
+                unique.gauge(
                     page,
                     "consul_service_tag",
                     "Tag of a service instance.",
@@ -366,16 +378,16 @@ impl CatalogServices {
 }
 
 impl HealthCheck {
-    fn write(&self, once: &mut UniqueSeries, page: &mut ExpositionWriter) {
-        let place = [("check", &*self.id), ("node", &self.node)];
+    fn write(&self, unique: &mut UniqueSeries, page: &mut ExpositionWriter) {
+        let check_labels = [("check", &*self.id), ("node", &self.node)];
         let service = [
             ("service_id", &*self.service_id),
             ("service_name", &self.service_name),
         ];
-        let is_of_node = self.service_id.is_empty();
+        let is_node_check = self.service_id.is_empty();
         for status in ["passing", "warning", "critical", "maintenance"] {
-            let is_so = f64::from(u8::from(self.status == status));
-            let (name, help, more) = if is_of_node {
+            let is_current = f64::from(u8::from(self.status == status));
+            let (name, help, more) = if is_node_check {
                 (
                     "consul_health_node_status",
                     "Whether a node's health check has the given status.",
@@ -388,15 +400,15 @@ impl HealthCheck {
                     &service[..],
                 )
             };
-            let labels: Vec<_> = place
+            let labels: Vec<_> = check_labels
                 .iter()
                 .chain(more)
                 .copied()
                 .chain([("status", status)])
                 .collect();
-            once.gauge(page, name, help, &labels, is_so);
+            unique.gauge(page, name, help, &labels, is_current);
         }
-        if !is_of_node {
+        if !is_node_check {
             let [id, name] = service;
             let labels = [
                 id,
@@ -406,12 +418,12 @@ impl HealthCheck {
                 ("node", &self.node),
             ];
             let help = "Name and ID of a service's health check.";
-            once.gauge(page, "consul_service_checks", help, &labels, 1.0);
+            unique.gauge(page, "consul_service_checks", help, &labels, 1.0);
         }
     }
 }
 
-fn count(length: usize) -> f64 {
+fn to_sample_value(length: usize) -> f64 {
     length as f64
 }
 
@@ -427,7 +439,7 @@ mod tests {
     const WEB: &str = r#"[{"Node": {"Node": "n1"}, "Service": {"ID": "web-1", "Service": "web", "Tags": ["a", "a"]},
         "Checks": [{"Node": "n1", "CheckID": "c", "Name": "HTTP", "Status": "critical"}]}]"#;
 
-    fn options() -> ConsulOptions {
+    fn test_options() -> ConsulOptions {
         ConsulOptions {
             allow_stale: true,
             require_consistent: false,
@@ -439,8 +451,9 @@ mod tests {
         }
     }
 
-    async fn shown(answers: &[(&str, u16, &str)]) -> String {
-        let consul = ConsulCollector::new(serving(answers), "consul:8500".to_owned(), options());
+    async fn scrape_page(responses: &[(&str, u16, &str)]) -> String {
+        let consul =
+            ConsulCollector::new(serving(responses), "consul:8500".to_owned(), test_options());
         let mut page = Exposition::new();
         consul.collect(&mut page).await;
         page.finish()
@@ -448,7 +461,7 @@ mod tests {
 
     #[tokio::test]
     async fn metrics_match_consul_exporter() {
-        let text = shown(&[
+        let text = scrape_page(&[
             ("/v1/status/peers", 200, r#"["10.0.0.1:8300"]"#),
             ("/v1/status/leader", 200, r#""10.0.0.1:8300""#),
             ("/v1/catalog/nodes?stale", 200, "[{}, {}]"),
@@ -497,7 +510,7 @@ mod tests {
 
     #[tokio::test]
     async fn failed_request_omits_only_its_metrics() {
-        let text = shown(&[
+        let text = scrape_page(&[
             ("/v1/status/leader", 200, r#""""#),
             ("/v1/catalog/services?stale", 200, r#"{"web": []}"#),
         ])
@@ -510,7 +523,7 @@ mod tests {
 
     #[tokio::test]
     async fn null_is_an_empty_list() {
-        let text = shown(&[
+        let text = scrape_page(&[
             ("/v1/status/peers", 200, "null"),
             ("/v1/status/leader", 200, r#""10.0.0.1:8300""#),
             ("/v1/catalog/nodes?stale", 200, "null"),
@@ -529,7 +542,7 @@ mod tests {
     async fn missing_key_prefix_is_not_a_failure() {
         for (status, expected) in [(404, Some(Vec::new())), (500, None)] {
             let web = serving(&[("/v1/kv/limits?recurse&stale", status, "")]);
-            let consul = ConsulCollector::new(web, "consul:8500".to_owned(), options());
+            let consul = ConsulCollector::new(web, "consul:8500".to_owned(), test_options());
             assert_eq!(consul.keys().await, expected, "{status}");
         }
     }

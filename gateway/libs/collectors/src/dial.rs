@@ -16,7 +16,7 @@ use crate::BoxError;
 pub(crate) const LIMIT: Duration = Duration::from_secs(4);
 
 /// Caps a configured timeout at [`LIMIT`]. 0 selects the maximum.
-pub(crate) fn limited(limit: Duration) -> Duration {
+pub(crate) fn cap_timeout(limit: Duration) -> Duration {
     match limit {
         Duration::ZERO => LIMIT,
         limit => limit.min(LIMIT),
@@ -24,7 +24,7 @@ pub(crate) fn limited(limit: Duration) -> Duration {
 }
 
 /// Percent-decodes part of an address.
-pub(crate) fn decoded(text: &str) -> String {
+pub(crate) fn percent_decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
@@ -50,8 +50,8 @@ pub type DialFuture = Pin<Box<dyn Future<Output = Result<Stream, BoxError>> + Se
 /// A connection could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    #[error("cannot connect to {place}: timed out after {limit:?}")]
-    Timeout { place: String, limit: Duration },
+    #[error("cannot connect to {address}: timed out after {limit:?}")]
+    Timeout { address: String, limit: Duration },
     #[error(transparent)]
     Failed(BoxError),
 }
@@ -67,10 +67,10 @@ impl Dialer {
     }
 
     /// Connects with a timeout.
-    pub(crate) async fn dial(&self, place: &str, limit: Duration) -> Result<Stream, DialError> {
-        let dialled = timeout(limit, (self.0)(place)).await;
+    pub(crate) async fn dial(&self, address: &str, limit: Duration) -> Result<Stream, DialError> {
+        let dialled = timeout(limit, (self.0)(address)).await;
         let dialled = dialled.map_err(|_| DialError::Timeout {
-            place: place.to_owned(),
+            address: address.to_owned(),
             limit,
         })?;
         dialled.map_err(DialError::Failed)

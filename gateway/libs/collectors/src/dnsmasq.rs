@@ -40,29 +40,30 @@ const STATISTICS: [(&str, &str); 6] = [
 /// The dnsmasq collector.
 #[derive(Debug)]
 pub struct DnsmasqCollector {
-    place: String,
+    address: String,
     leases: PathBuf,
     shows_leases: bool,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 impl DnsmasqCollector {
     /// Creates a collector for the server at `host:port` and its leases file.
-    pub fn new(place: String, leases: PathBuf, shows_leases: bool) -> Self {
+    pub fn new(address: String, leases: PathBuf, shows_leases: bool) -> Self {
         Self {
-            place,
+            address,
             leases,
             shows_leases,
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Writes the metrics. Statistics and leases fail independently.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let mut page = ExpositionWriter::new(exposition);
-        let asked = timeout(LIMIT, self.statistics(&mut page)).await;
-        let asked = asked.unwrap_or_else(|_| Err(format!("no response within {LIMIT:?}")));
-        let is_up = f64::from(u8::from(asked.is_ok()));
+        let statistics = timeout(LIMIT, self.statistics(&mut page)).await;
+        let statistics =
+            statistics.unwrap_or_else(|_| Err(format!("no response within {LIMIT:?}")));
+        let is_up = f64::from(u8::from(statistics.is_ok()));
         page.gauge(
             "dnsmasq_up",
             "Whether the server responded to the statistics queries.",
@@ -70,11 +71,11 @@ impl DnsmasqCollector {
             is_up,
         );
         let leases = self.leases(&mut page);
-        for (part, result) in [("statistics", asked), ("leases", leases)] {
-            let why = result.err();
-            if self.said.should_log(part, why.as_deref()) {
-                let (place, why) = (&self.place, why.unwrap_or_default());
-                tracing::warn!("failed to collect {part} from dnsmasq at {place}: {why}");
+        for (part, result) in [("statistics", statistics), ("leases", leases)] {
+            let error = result.err();
+            if self.error_log.should_log(part, error.as_deref()) {
+                let (address, error) = (&self.address, error.unwrap_or_default());
+                tracing::warn!("failed to collect {part} from dnsmasq at {address}: {error}");
             }
         }
     }
@@ -116,23 +117,23 @@ impl DnsmasqCollector {
     /// Connects to the first of the server's addresses that responds.
     async fn connect_any(&self) -> Result<UdpSocket, String> {
         let failed = |error: std::io::Error| format!("query failed: {error}");
-        let mut addresses: Vec<_> = lookup_host(&self.place).await.map_err(failed)?.collect();
+        let mut addresses: Vec<_> = lookup_host(&self.address).await.map_err(failed)?.collect();
         addresses.sort_by_key(SocketAddr::is_ipv6);
-        let mut last = "the host name has no address".to_owned();
+        let mut last_error = "the host name has no address".to_owned();
         for address in addresses {
-            let own: SocketAddr = if address.is_ipv4() {
+            let local: SocketAddr = if address.is_ipv4() {
                 ([0; 4], 0).into()
             } else {
                 ([0_u16; 8], 0).into()
             };
-            let socket = UdpSocket::bind(own).await.map_err(failed)?;
+            let socket = UdpSocket::bind(local).await.map_err(failed)?;
             socket.connect(address).await.map_err(failed)?;
             match query_txt(&socket, "cachesize").await {
                 Ok(_) => return Ok(socket),
-                Err(why) => last = why,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     fn leases(&self, page: &mut ExpositionWriter) -> Result<(), String> {
@@ -188,12 +189,12 @@ async fn query_txt(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String
             continue;
         };
         let length = received.map_err(|error| failed(&error))?;
-        let answer = Message::from_vec(&buffer[..length]).map_err(|error| failed(&error))?;
+        let response = Message::from_vec(&buffer[..length]).map_err(|error| failed(&error))?;
         // Ignore late responses to earlier queries.
-        if answer.metadata.id != message.metadata.id {
+        if response.metadata.id != message.metadata.id {
             continue;
         }
-        let texts = answer
+        let texts = response
             .answers
             .iter()
             .filter_map(|record| match &record.data {
@@ -214,7 +215,7 @@ mod tests {
     use super::*;
 
     /// Responds like dnsmasq 2.90.
-    async fn serve(socket: UdpSocket) {
+    async fn serve_statistics(socket: UdpSocket) {
         let mut buffer = [0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
             let question = Message::from_vec(&buffer[..length]).unwrap();
@@ -226,24 +227,24 @@ mod tests {
             };
             let texts = TXT::new(texts.into_iter().map(str::to_owned).collect());
             let record = Record::from_rdata(query.name().clone(), 0, RData::TXT(texts));
-            let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
-            answer.add_query(query);
-            answer.add_answer(record);
-            let answer = answer.to_vec().unwrap();
-            socket.send_to(&answer, client).await.unwrap();
+            let mut response = Message::response(question.metadata.id, question.metadata.op_code);
+            response.add_query(query);
+            response.add_answer(record);
+            let response = response.to_vec().unwrap();
+            socket.send_to(&response, client).await.unwrap();
         }
     }
 
     #[tokio::test]
     async fn metrics_match_dnsmasq_exporter() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let place = socket.local_addr().unwrap().to_string();
-        let server = tokio::spawn(serve(socket));
-        let folder = tempfile::tempdir().unwrap();
-        let leases = folder.path().join("leases");
+        let address = socket.local_addr().unwrap().to_string();
+        let server = tokio::spawn(serve_statistics(socket));
+        let directory = tempfile::tempdir().unwrap();
+        let leases = directory.path().join("leases");
         fs::write(&leases, "1700 00:01 10.0.0.2 host ff:00\nduid 00\n").unwrap();
         let mut page = Exposition::new();
-        DnsmasqCollector::new(place, leases, true)
+        DnsmasqCollector::new(address, leases, true)
             .collect(&mut page)
             .await;
         let text = page.finish();

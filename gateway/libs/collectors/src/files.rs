@@ -36,12 +36,12 @@ impl Default for HostPaths {
 impl HostPaths {
     /// Reads a file under `/proc`.
     pub(crate) fn proc(&self, name: &str) -> io::Result<String> {
-        text(&self.proc.join(name))
+        read_text(&self.proc.join(name))
     }
 
     /// Lists the subdirectories of a directory under `/sys`.
     pub(crate) fn sys(&self, name: &str) -> io::Result<Vec<SysfsDirectory>> {
-        subdirectories(&self.sys.join(name))
+        list_subdirectories(&self.sys.join(name))
     }
 }
 
@@ -66,18 +66,18 @@ impl SysfsDirectory {
     /// Reads and trims a file. Returns `None` if it cannot be read, which for many sysfs files
     /// depends on the hardware.
     pub(crate) fn text(&self, file: &str) -> Option<String> {
-        let text = text(&self.path.join(file)).ok()?;
+        let text = read_text(&self.path.join(file)).ok()?;
         Some(text.trim().to_owned())
     }
 
     /// Reads a decimal or hexadecimal number from a file.
     pub(crate) fn number(&self, file: &str) -> Option<f64> {
-        number(&self.text(file)?)
+        parse_number(&self.text(file)?)
     }
 
     /// Lists the subdirectories of `name`. Empty if it does not exist.
     pub(crate) fn subdirectories(&self, name: &str) -> Vec<Self> {
-        subdirectories(&self.path.join(name)).unwrap_or_default()
+        list_subdirectories(&self.path.join(name)).unwrap_or_default()
     }
 
     /// Returns the directory name without `prefix`.
@@ -87,13 +87,13 @@ impl SysfsDirectory {
 }
 
 /// Reads a file, replacing invalid UTF-8.
-pub(crate) fn text(path: &Path) -> io::Result<String> {
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::with_capacity(TEXT_BYTES);
     // `take` hides the file's size hint, which would cost a `stat` and cause small reads.
     let read = |file: fs::File| file.take(u64::MAX).read_to_end(&mut bytes);
     fs::File::open(path).and_then(read).map_err(|error| {
-        let why = format!("{}: {error}", path.display());
-        io::Error::new(error.kind(), why)
+        let message = format!("{}: {error}", path.display());
+        io::Error::new(error.kind(), message)
     })?;
     Ok(match String::from_utf8(bytes) {
         Ok(text) => text,
@@ -102,22 +102,22 @@ pub(crate) fn text(path: &Path) -> io::Result<String> {
 }
 
 /// Lists subdirectories, including symlinks to directories, sorted by name.
-pub(crate) fn subdirectories(path: &Path) -> io::Result<Vec<SysfsDirectory>> {
-    let mut found = Vec::new();
+pub(crate) fn list_subdirectories(path: &Path) -> io::Result<Vec<SysfsDirectory>> {
+    let mut directories = Vec::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         let path = entry.path();
         if kind.is_dir() || kind.is_symlink() && path.is_dir() {
-            found.push(SysfsDirectory::new(path));
+            directories.push(SysfsDirectory::new(path));
         }
     }
-    found.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(found)
+    directories.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(directories)
 }
 
 /// Parses a decimal or `0x`-prefixed hexadecimal number.
-pub(crate) fn number(text: &str) -> Option<f64> {
+pub(crate) fn parse_number(text: &str) -> Option<f64> {
     match text.strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16).ok().map(count),
         None => text.parse().ok(),
@@ -132,11 +132,11 @@ pub(crate) fn count(value: u64) -> f64 {
 /// The memory page size in bytes, from the auxiliary vector.
 pub(crate) fn page_size() -> f64 {
     const PAGE_SIZE: usize = 6;
-    let told = fs::read("/proc/self/auxv").unwrap_or_default();
-    let words = told
+    let auxv = fs::read("/proc/self/auxv").unwrap_or_default();
+    let words = auxv
         .chunks_exact(size_of::<usize>())
         .filter_map(|word| word.try_into().ok());
     let words: Vec<usize> = words.map(usize::from_ne_bytes).collect();
-    let found = words.chunks_exact(2).find(|pair| pair[0] == PAGE_SIZE);
-    found.map_or(4096.0, |pair| count(pair[1] as u64))
+    let entry = words.chunks_exact(2).find(|pair| pair[0] == PAGE_SIZE);
+    entry.map_or(4096.0, |pair| count(pair[1] as u64))
 }

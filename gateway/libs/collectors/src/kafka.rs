@@ -55,7 +55,7 @@ pub struct KafkaCollector {
     options: KafkaOptions,
     known: Mutex<Option<(Instant, Arc<ClusterMetadata>)>>,
     history: Mutex<BTreeMap<PartitionId, History>>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 /// A partition's end offsets over time, as Unix milliseconds and offset. Both increase.
@@ -75,7 +75,7 @@ impl KafkaCollector {
             options,
             known: Mutex::default(),
             history: Mutex::default(),
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
@@ -110,7 +110,7 @@ impl KafkaCollector {
         history.retain(|partition, _| ends.latest.contains_key(partition));
         for (partition, end) in &ends.latest {
             let known = history.entry(partition.clone()).or_default();
-            remember(known, now, *end, self.options.ends_max);
+            record_end_offset(known, now, *end, self.options.ends_max);
         }
         for reading in &group_offsets {
             metrics_group.group(reading, &ends, &history, now);
@@ -132,16 +132,16 @@ impl KafkaCollector {
 
     /// Logs an error once, and invalidates the metadata because leadership may have
     /// changed.
-    fn missing(&self, part: &str, why: Option<&KafkaError>) {
-        if why.is_some() {
+    fn report_failure(&self, part: &str, error: Option<&KafkaError>) {
+        if error.is_some() {
             *self.known.lock() = None;
         }
-        self.said.failed(part, why);
+        self.error_log.failed(part, error);
     }
 
     async fn group_offsets(&self, partitions: &[PartitionId]) -> Vec<GroupOffsets> {
         let groups = self.cluster.groups().await;
-        self.missing("the list of consumer groups", groups.as_ref().err());
+        self.report_failure("the list of consumer groups", groups.as_ref().err());
         let mut queries = Vec::new();
         for group in groups.unwrap_or_default() {
             if (self.options.groups)(&group.name) {
@@ -152,7 +152,7 @@ impl KafkaCollector {
             .buffer_unordered(CONCURRENT_GROUPS)
             .collect()
             .await;
-        self.missing(
+        self.report_failure(
             "a consumer group",
             results.iter().find_map(|result| result.as_ref().err()),
         );
@@ -176,19 +176,19 @@ impl KafkaCollector {
         partitions: &[PartitionId],
     ) -> PartitionOffsets {
         let leaders = metadata.by_leader(partitions).into_iter();
-        let asked = leaders.map(async |(place, partitions)| {
+        let requests = leaders.map(async |(address, partitions)| {
             let (latest, earliest) = tokio::join!(
                 self.cluster.ends(&partitions, PartitionEnd::Latest),
                 self.cluster.ends(&partitions, PartitionEnd::Earliest)
             );
-            self.missing(
-                &format!("broker {place}"),
+            self.report_failure(
+                &format!("broker {address}"),
                 latest.as_ref().err().or(earliest.as_ref().err()),
             );
             (latest.unwrap_or_default(), earliest.unwrap_or_default())
         });
         let mut ends = PartitionOffsets::default();
-        for (latest, earliest) in join_all(asked).await {
+        for (latest, earliest) in join_all(requests).await {
             ends.latest.extend(latest);
             ends.earliest.extend(earliest);
         }
@@ -219,8 +219,8 @@ impl MetricGroup<'_> {
     fn topics(&mut self, metadata: &ClusterMetadata, is_wanted: &Matches, ends: &PartitionOffsets) {
         let count = metadata.brokers.len() as f64;
         self.gauge("brokers", "Number of brokers in the cluster.", &[], count);
-        for (id, place) in &metadata.brokers {
-            let labels = [("id", &*id.to_string()), ("address", place)];
+        for (id, address) in &metadata.brokers {
+            let labels = [("id", &*id.to_string()), ("address", address)];
             self.gauge("broker_info", "ID and address of a broker.", &labels, 1.0);
         }
         for (topic, partitions) in &metadata.topics {
@@ -241,8 +241,9 @@ impl MetricGroup<'_> {
                     replicas.leader.is_some() && replicas.leader == replicas.all.first().copied();
                 let is_short = replicas.in_sync.len() < replicas.all.len();
                 let number = replicas.number.to_string();
-                let offset =
-                    |of: &HashMap<PartitionId, i64>| of.get(&partition).map(|at| *at as f64);
+                let offset = |offsets: &HashMap<PartitionId, i64>| {
+                    offsets.get(&partition).map(|at| *at as f64)
+                };
                 for (name, help, value) in [
                     (
                         "current_offset",
@@ -338,13 +339,13 @@ impl MetricGroup<'_> {
                     lag.unwrap_or(-1) as f64,
                 );
                 let known = history.get(partition).zip(offset);
-                if let Some((read_at, how)) = known.and_then(|(known, at)| time_of(known, at)) {
+                if let Some((read_at, method)) = known.and_then(|(known, at)| time_of(known, at)) {
                     let help = "Estimated consumer group lag for the partition, in milliseconds.";
                     let late = (now - read_at).max(0.0);
                     self.gauge("consumer_lag_millis", help, &labels, late);
                     let labels = [&labels[..], &self.common].concat();
                     let help = "Method used to estimate the lag in milliseconds.";
-                    let name = format!("kafka_consumer_lag_{how}");
+                    let name = format!("kafka_consumer_lag_{method}");
                     self.page.counter(&name, help, &labels, 1.0);
                 }
             }
@@ -366,7 +367,7 @@ impl MetricGroup<'_> {
 }
 
 /// Records the current end offset of a partition.
-fn remember(history: &mut History, now: f64, end: i64, ends_max: usize) {
+fn record_end_offset(history: &mut History, now: f64, end: i64, ends_max: usize) {
     match history.back_mut() {
         // The partition was recreated, so its history is invalid.
         Some((_, last)) if *last > end => history.clear(),
@@ -410,7 +411,7 @@ mod tests {
     fn estimates_lag_in_time_from_offsets() {
         let mut history = History::new();
         for (now, end) in [(0.0, 100), (1000.0, 200), (2000.0, 200), (3000.0, 400)] {
-            remember(&mut history, now, end, 3);
+            record_end_offset(&mut history, now, end, 3);
         }
         assert_eq!(history, [(0.0, 100), (2000.0, 200), (3000.0, 400)]);
         for (offset, expected) in [
@@ -422,9 +423,9 @@ mod tests {
         ] {
             assert_eq!(time_of(&history, offset), Some(expected), "{offset}");
         }
-        remember(&mut history, 4000.0, 500, 3);
+        record_end_offset(&mut history, 4000.0, 500, 3);
         assert_eq!(history.len(), 3);
-        remember(&mut history, 5000.0, 1, 3);
+        record_end_offset(&mut history, 5000.0, 1, 3);
         assert_eq!((history.len(), time_of(&history, 0)), (1, None));
     }
 

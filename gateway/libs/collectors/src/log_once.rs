@@ -11,25 +11,25 @@ pub(crate) struct LogOnce(Mutex<BTreeMap<String, String>>);
 impl LogOnce {
     /// Records the result of `part` and returns whether its error needs to be logged. `None` means
     /// success.
-    pub(crate) fn should_log(&self, part: &str, why: Option<&str>) -> bool {
-        let mut said = self.0.lock();
-        let Some(why) = why else {
-            said.remove(part);
+    pub(crate) fn should_log(&self, part: &str, error: Option<&str>) -> bool {
+        let mut logged = self.0.lock();
+        let Some(error) = error else {
+            logged.remove(part);
             return false;
         };
-        let should_log = said.get(part).is_none_or(|said| said != why);
+        let should_log = logged.get(part).is_none_or(|logged| logged != error);
         if should_log {
-            said.insert(part.to_owned(), why.to_owned());
+            logged.insert(part.to_owned(), error.to_owned());
         }
         should_log
     }
 
     /// Logs the error of `part` unless it is a repeat. `None` means success.
-    pub(crate) fn failed(&self, part: &str, why: Option<&impl Display>) {
-        let why = why.map(ToString::to_string);
-        if self.should_log(part, why.as_deref()) {
-            let why = why.unwrap_or_default();
-            tracing::warn!("failed to collect metrics from {part}: {why}");
+    pub(crate) fn failed(&self, part: &str, error: Option<&impl Display>) {
+        let error = error.map(ToString::to_string);
+        if self.should_log(part, error.as_deref()) {
+            let error = error.unwrap_or_default();
+            tracing::warn!("failed to collect metrics from {part}: {error}");
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use crate::{
-    dial::{DialError, Dialer, Stream, limited},
+    dial::{DialError, Dialer, Stream, cap_timeout},
     log_once::LogOnce,
     page::{ExpositionWriter, Labels},
 };
@@ -157,60 +157,60 @@ enum StatsError {
 #[derive(Debug)]
 pub struct MemcachedCollector {
     dialer: Dialer,
-    place: String,
+    address: String,
     limit: Duration,
     /// The connection, reused across collections. Concurrent collections wait for it.
-    kept: Mutex<Option<MemcachedConnection>>,
-    said: LogOnce,
+    idle_connection: Mutex<Option<MemcachedConnection>>,
+    error_log: LogOnce,
 }
 
 impl MemcachedCollector {
     /// Creates a collector for `host:port` or a Unix socket path. `limit` is the request timeout.
-    pub fn new(dialer: Dialer, place: String, limit: Duration) -> Self {
+    pub fn new(dialer: Dialer, address: String, limit: Duration) -> Self {
         Self {
             dialer,
-            place,
-            limit: limited(limit),
-            kept: Mutex::default(),
-            said: LogOnce::default(),
+            address,
+            limit: cap_timeout(limit),
+            idle_connection: Mutex::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Collects and writes all metrics. If that fails, only `memcached_up` is written.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let mut page = ExpositionWriter::new(exposition);
-        let asked = self.fetch_stats().await;
-        let why = asked.as_ref().err().map(ToString::to_string);
-        if self.said.should_log("server", why.as_deref()) {
-            let (place, why) = (&self.place, why.unwrap_or_default());
-            tracing::warn!("failed to collect metrics from memcached at {place}: {why}");
+        let result = self.fetch_stats().await;
+        let error = result.as_ref().err().map(ToString::to_string);
+        if self.error_log.should_log("server", error.as_deref()) {
+            let (address, error) = (&self.address, error.unwrap_or_default());
+            tracing::warn!("failed to collect metrics from memcached at {address}: {error}");
         }
-        let is_up = f64::from(u8::from(asked.is_ok()));
+        let is_up = f64::from(u8::from(result.is_ok()));
         page.gauge("memcached_up", "Whether the server responded.", &[], is_up);
-        if let Ok(report) = asked {
+        if let Ok(report) = result {
             report.write(&mut page);
         }
     }
 
     async fn fetch_stats(&self) -> Result<StatsReport, StatsError> {
-        let mut kept = self.kept.lock().await;
-        if let Some(mut connection) = kept.take() {
+        let mut idle = self.idle_connection.lock().await;
+        if let Some(mut connection) = idle.take() {
             // The server may have closed the connection, so reconnect on an error, but not after a
             // timeout.
-            let begun = Instant::now();
+            let started_at = Instant::now();
             match connection.report(self.limit).await {
                 Ok(report) => {
-                    *kept = Some(connection);
+                    *idle = Some(connection);
                     return Ok(report);
                 }
-                Err(why) if begun.elapsed() >= self.limit => return Err(why),
+                Err(error) if started_at.elapsed() >= self.limit => return Err(error),
                 Err(_) => {}
             }
         }
-        let stream = self.dialer.dial(&self.place, self.limit).await?;
+        let stream = self.dialer.dial(&self.address, self.limit).await?;
         let mut connection = MemcachedConnection(BufReader::new(stream));
         let report = connection.report(self.limit).await?;
-        *kept = Some(connection);
+        *idle = Some(connection);
         Ok(report)
     }
 }
@@ -225,7 +225,7 @@ impl std::fmt::Debug for MemcachedConnection {
 
 impl MemcachedConnection {
     async fn report(&mut self, limit: Duration) -> Result<StatsReport, StatsError> {
-        let asked = async {
+        let result = async {
             Ok(StatsReport {
                 server: self.stats("stats").await?,
                 settings: self.stats("stats settings").await?,
@@ -233,20 +233,20 @@ impl MemcachedConnection {
                 items: self.stats("stats items").await?,
             })
         };
-        let asked = timeout(limit, asked).await;
-        asked.unwrap_or(Err(StatsError::Timeout(limit)))
+        let result = timeout(limit, result).await;
+        result.unwrap_or(Err(StatsError::Timeout(limit)))
     }
 
     /// Sends a `stats` command and reads lines such as `STAT uptime 7` until `END`.
-    async fn stats(&mut self, question: &str) -> Result<Stats, StatsError> {
-        let request = format!("{question}\r\n");
+    async fn stats(&mut self, command: &str) -> Result<Stats, StatsError> {
+        let request = format!("{command}\r\n");
         self.0.write_all(request.as_bytes()).await?;
         self.0.flush().await?;
         let mut stats = Stats::new();
-        let mut answer = (&mut self.0).take(MAX_RESPONSE_BYTES);
+        let mut response = (&mut self.0).take(MAX_RESPONSE_BYTES);
         loop {
             let mut line = Vec::new();
-            answer.read_until(b'\n', &mut line).await?;
+            response.read_until(b'\n', &mut line).await?;
             let line = String::from_utf8_lossy(&line);
             match line.trim_end().split_once(' ') {
                 None if line.starts_with("END") => return Ok(stats),
@@ -254,14 +254,14 @@ impl MemcachedConnection {
                     let (name, value) = stat.split_once(' ').unwrap_or((stat, ""));
                     stats.insert(name.to_owned(), value.to_owned());
                 }
-                _ if answer.limit() == 0 => {
+                _ if response.limit() == 0 => {
                     return Err(StatsError::TooLarge);
                 }
                 _ if line.is_empty() => return Err(StatsError::Closed),
                 _ => {
                     return Err(StatsError::Unexpected {
                         line: line.trim_end().to_owned(),
-                        command: question.to_owned(),
+                        command: command.to_owned(),
                     });
                 }
             }
@@ -287,24 +287,24 @@ impl StatsReport {
             "Version of the server.",
             &[("version", version)],
         );
-        rows(server, SERVER, &[], page);
+        write_table(server, SERVER, &[], page);
         if server.contains_key("extstore_limit_maxbytes") {
-            rows(server, EXTSTORE, &[], page);
+            write_table(server, EXTSTORE, &[], page);
         }
-        commands(
+        write_commands(
             server,
             &["hit", "miss"],
             "memcached_commands_total",
             &[],
             page,
         );
-        if let Some(flushes) = number(server, "cmd_flush") {
+        if let Some(flushes) = parse_stat(server, "cmd_flush") {
             let labels = [("command", "flush"), ("status", "hit")];
             page.counter("memcached_commands_total", COMMANDS_HELP, &labels, flushes);
         }
 
         let help = "Maximum number of connections.";
-        if let Some(max) = number(&self.settings, "maxconns") {
+        if let Some(max) = parse_stat(&self.settings, "maxconns") {
             page.gauge("memcached_max_connections", help, &[], max);
         }
         if self
@@ -312,26 +312,26 @@ impl StatsReport {
             .get("lru_crawler")
             .is_some_and(|is_on| is_on == "yes")
         {
-            rows(&self.settings, CRAWLER, &[], page);
+            write_table(&self.settings, CRAWLER, &[], page);
         }
 
         for (slab, stats) in by_slab(&self.items, "items:") {
             let labels = [("slab", &*slab)];
-            rows(&stats, ITEMS, &labels, page);
+            write_table(&stats, ITEMS, &labels, page);
             for (name, lru) in [
                 ("hits_to_hot", "hot"),
                 ("hits_to_warm", "warm"),
                 ("hits_to_cold", "cold"),
                 ("hits_to_temp", "temporary"),
             ] {
-                if let Some(hits) = number(&stats, name) {
+                if let Some(hits) = parse_stat(&stats, name) {
                     let labels = [("slab", &*slab), ("lru", lru)];
                     let help = "Number of hits by LRU segment.";
                     page.counter("memcached_slab_lru_hits_total", help, &labels, hits);
                 }
             }
         }
-        if let Some(bytes) = number(&self.slabs, "total_malloced") {
+        if let Some(bytes) = parse_stat(&self.slabs, "total_malloced") {
             page.gauge(
                 "memcached_malloced_bytes",
                 "Memory allocated to slabs, in bytes.",
@@ -341,8 +341,8 @@ impl StatsReport {
         }
         for (slab, stats) in by_slab(&self.slabs, "") {
             let labels = [("slab", &*slab)];
-            rows(&stats, SLABS, &labels, page);
-            commands(
+            write_table(&stats, SLABS, &labels, page);
+            write_commands(
                 &stats,
                 &["hit"],
                 "memcached_slab_commands_total",
@@ -356,7 +356,7 @@ impl StatsReport {
 /// HELP text of the command metrics.
 const COMMANDS_HELP: &str = "Number of commands by type and outcome.";
 
-fn commands(
+fn write_commands(
     stats: &Stats,
     outcomes: &[&str],
     metric: &str,
@@ -371,12 +371,12 @@ fn commands(
     for command in COMMANDS {
         for outcome in outcomes {
             let plural = if *outcome == "hit" { "hits" } else { "misses" };
-            if let Some(count) = number(stats, &format!("{command}_{plural}")) {
+            if let Some(count) = parse_stat(stats, &format!("{command}_{plural}")) {
                 write(command, outcome, count);
             }
         }
     }
-    if let Some(count) = number(stats, "cas_badval") {
+    if let Some(count) = parse_stat(stats, "cas_badval") {
         write("cas", "badval", count);
     }
     // The server also counts these CAS commands as sets.
@@ -384,15 +384,15 @@ fn commands(
     let missed = outcomes.contains(&"miss").then_some("cas_misses");
     let cas = with_cas
         .chain(missed)
-        .map(|name| number(stats, name))
+        .map(|name| parse_stat(stats, name))
         .sum::<Option<f64>>();
-    if let (Some(sets), Some(cas)) = (number(stats, "cmd_set"), cas) {
+    if let (Some(sets), Some(cas)) = (parse_stat(stats, "cmd_set"), cas) {
         write("set", "hit", sets - cas);
     }
 }
 
 /// Writes the statistics of a table that the server reported.
-fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut ExpositionWriter) {
+fn write_table(stats: &Stats, table: &str, labels: Labels, page: &mut ExpositionWriter) {
     for row in table.lines() {
         let mut words = row.splitn(4, ' ');
         let (Some(stat), Some(metric), Some(kind), Some(help)) =
@@ -404,13 +404,13 @@ fn rows(stats: &Stats, table: &str, labels: Labels, page: &mut ExpositionWriter)
             "counter" => MetricKind::Counter,
             _ => MetricKind::Gauge,
         };
-        if let Some(value) = number(stats, stat) {
+        if let Some(value) = parse_stat(stats, stat) {
             page.sample(&format!("memcached_{metric}"), help, kind, labels, value);
         }
     }
 }
 
-fn number(stats: &Stats, name: &str) -> Option<f64> {
+fn parse_stat(stats: &Stats, name: &str) -> Option<f64> {
     match stats.get(name)?.as_str() {
         "yes" => Some(1.0),
         "no" => Some(0.0),
@@ -443,8 +443,8 @@ mod tests {
     use crate::dial::{DialFuture, LIMIT};
 
     /// Shortened responses of memcached 1.6.18.
-    fn answer(question: &str) -> &'static str {
-        match question {
+    fn respond_to(command: &str) -> &'static str {
+        match command {
             "stats" => {
                 "STAT uptime 2\r\nSTAT version 1.6.18\r\nSTAT rusage_user 0.006313\r\nSTAT bytes 61\r\n\
                  STAT get_hits 1\r\nSTAT get_misses 3\r\nSTAT cmd_set 5\r\nSTAT cas_misses 1\r\n\
@@ -464,19 +464,19 @@ mod tests {
         }
     }
 
-    async fn serve(stream: DuplexStream, questions: usize) {
+    async fn serve_stats(stream: DuplexStream, command_count: usize) {
         let mut stream = BufReader::new(stream);
-        for _ in 0..questions {
+        for _ in 0..command_count {
             let mut line = String::new();
             stream.read_line(&mut line).await.unwrap();
             stream
-                .write_all(answer(line.trim()).as_bytes())
+                .write_all(respond_to(line.trim()).as_bytes())
                 .await
                 .unwrap();
         }
     }
 
-    async fn shown(memcached: &MemcachedCollector) -> String {
+    async fn scrape_page(memcached: &MemcachedCollector) -> String {
         let mut page = Exposition::new();
         memcached.collect(&mut page).await;
         page.finish()
@@ -489,12 +489,12 @@ mod tests {
             let (server, client) = duplex(1 << 12);
             CONNECTIONS.fetch_add(1, Ordering::Relaxed);
             // The server closes the connection after two collections.
-            tokio::spawn(serve(server, 8));
+            tokio::spawn(serve_stats(server, 8));
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
         let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
         for connections in [1, 1, 2] {
-            let text = shown(&memcached).await;
+            let text = scrape_page(&memcached).await;
             for line in [
                 "memcached_up 1",
                 "memcached_version{version=\"1.6.18\"} 1",
@@ -525,6 +525,10 @@ mod tests {
     async fn unreachable_server_is_down() {
         let dialer = Dialer::new(|_| Box::pin(async { Err("connection refused".into()) }));
         let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
-        assert!(shown(&memcached).await.ends_with("\nmemcached_up 0\n"));
+        assert!(
+            scrape_page(&memcached)
+                .await
+                .ends_with("\nmemcached_up 0\n")
+        );
     }
 }

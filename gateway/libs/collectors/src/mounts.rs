@@ -39,7 +39,7 @@ pub enum StatError {
 /// Mount points with a pending call, and when it started.
 #[derive(Clone, Debug, Default)]
 pub struct PendingMounts {
-    asked: Arc<Mutex<BTreeMap<String, Instant>>>,
+    pending: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl PendingMounts {
@@ -52,40 +52,40 @@ impl PendingMounts {
     ) -> Vec<(MountInfo, Size)> {
         let (stuck, free): (Vec<_>, Vec<_>) =
             mounts.partition(|mount| self.is_stuck(&mount.point, timeout));
-        let mut found: Vec<_> = stuck
+        let mut sizes: Vec<_> = stuck
             .into_iter()
             .map(|mount| (mount, Err(StatError::Timeout)))
             .collect();
-        let mut left = free.into_iter();
-        while !left.as_slice().is_empty() {
-            let answers = self.spawn_statvfs(left.as_slice());
-            for mount in left.by_ref() {
-                let answer = answers.recv_timeout(timeout);
-                let is_late = answer.is_err();
-                found.push((mount, answer.unwrap_or(Err(StatError::Timeout))));
+        let mut remaining = free.into_iter();
+        while !remaining.as_slice().is_empty() {
+            let results = self.spawn_statvfs(remaining.as_slice());
+            for mount in remaining.by_ref() {
+                let result = results.recv_timeout(timeout);
+                let is_late = result.is_err();
+                sizes.push((mount, result.unwrap_or(Err(StatError::Timeout))));
                 if is_late {
                     // The thread is stuck, so continue on a new one.
                     break;
                 }
             }
         }
-        found
+        sizes
     }
 
     /// Queries the mounts in order on a new thread.
     fn spawn_statvfs(&self, mounts: &[MountInfo]) -> mpsc::Receiver<Size> {
         let (sender, receiver) = mpsc::channel();
         let calls = self.clone();
-        let places = mounts.iter();
-        let places = places.map(|mount| (mount.point.clone(), mount.folder.clone()));
-        let places: Vec<_> = places.collect();
+        let paths = mounts.iter();
+        let paths = paths.map(|mount| (mount.point.clone(), mount.local_path.clone()));
+        let paths: Vec<_> = paths.collect();
         thread::spawn(move || {
-            for (point, folder) in places {
-                calls.asked(|asked| asked.insert(point.clone(), Instant::now()));
-                let answer = statvfs(folder);
-                calls.asked(|asked| asked.remove(&point));
+            for (point, local_path) in paths {
+                calls.with_pending(|pending| pending.insert(point.clone(), Instant::now()));
+                let result = statvfs(local_path);
+                calls.with_pending(|pending| pending.remove(&point));
                 // The receiver is gone if this call timed out.
-                if sender.send(answer.map_err(StatError::Os)).is_err() {
+                if sender.send(result.map_err(StatError::Os)).is_err() {
                     return;
                 }
             }
@@ -93,13 +93,13 @@ impl PendingMounts {
         receiver
     }
 
-    fn asked<T>(&self, action: impl FnOnce(&mut BTreeMap<String, Instant>) -> T) -> T {
-        action(&mut self.asked.lock())
+    fn with_pending<T>(&self, action: impl FnOnce(&mut BTreeMap<String, Instant>) -> T) -> T {
+        action(&mut self.pending.lock())
     }
 
     fn is_stuck(&self, point: &str, timeout: Duration) -> bool {
-        self.asked(|asked| {
-            asked
+        self.with_pending(|pending| {
+            pending
                 .get(point)
                 .is_some_and(|since| since.elapsed() >= timeout)
         })
@@ -121,7 +121,7 @@ pub struct MountInfo {
     /// The mount point as the host sees it.
     pub point: String,
     /// The mount point as this process sees it, which need not be valid UTF-8.
-    pub folder: PathBuf,
+    pub local_path: PathBuf,
     pub kind: String,
     pub major: String,
     pub minor: String,
@@ -134,26 +134,26 @@ pub fn mounts(paths: &HostPaths) -> io::Result<Vec<MountInfo>> {
     let read = |process: &str| fs::read(paths.proc.join(process).join("mountinfo"));
     let text = read("1").or_else(|_| read("self"))?;
     let lines = text.split(|byte| *byte == b'\n');
-    Ok(lines.filter_map(|line| mount(line, paths)).collect())
+    Ok(lines.filter_map(|line| parse_mount(line, paths)).collect())
 }
 
 /// Parses a line such as `36 35 98:0 /root /mount ro,noatime master:1 - ext3 /dev/root rw`.
-fn mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
+fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
     let text = String::from_utf8_lossy(line);
-    let (place, source) = text.split_once(" - ")?;
-    let mut place = place.split(' ').skip(2);
-    let (major, minor) = place.next()?.split_once(':')?;
-    let options = place.nth(2)?;
+    let (fields, source) = text.split_once(" - ")?;
+    let mut fields = fields.split(' ').skip(2);
+    let (major, minor) = fields.next()?.split_once(':')?;
+    let options = fields.nth(2)?;
     let mut source = source.split(' ');
     let (kind, device) = (source.next()?, source.next()?);
-    let of_all = source.next().unwrap_or_default();
-    let is = |option: &str| {
+    let superblock_options = source.next().unwrap_or_default();
+    let has_option = |option: &str| {
         options
             .split(',')
-            .chain(of_all.split(','))
+            .chain(superblock_options.split(','))
             .any(|set| set == option)
     };
-    let whole = unescape(line.split(|byte| *byte == b' ').nth(4)?);
+    let whole = unescape_octal(line.split(|byte| *byte == b' ').nth(4)?);
     let root = paths.root.to_string_lossy();
     // Strip the rootfs prefix. A container's own mounts do not have it.
     let point = match whole.strip_prefix(root.trim_end_matches('/').as_bytes()) {
@@ -164,18 +164,18 @@ fn mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
     let below = point.strip_prefix(b"/").unwrap_or(point);
     let plain = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Some(MountInfo {
-        device: plain(&unescape(device.as_bytes())),
+        device: plain(&unescape_octal(device.as_bytes())),
         point: plain(point),
-        folder: paths.root.join(OsStr::from_bytes(below)),
+        local_path: paths.root.join(OsStr::from_bytes(below)),
         kind: kind.to_owned(),
         major: major.to_owned(),
         minor: minor.to_owned(),
-        is_read_only: is("ro") || is("emergency_ro"),
+        is_read_only: has_option("ro") || has_option("emergency_ro"),
     })
 }
 
 /// Decodes the octal escapes used for whitespace, backslashes and some other characters.
-fn unescape(text: &[u8]) -> Vec<u8> {
+fn unescape_octal(text: &[u8]) -> Vec<u8> {
     let (mut plain, mut rest) = (Vec::with_capacity(text.len()), text);
     while let Some((first, behind)) = rest.split_first() {
         let digits = behind.get(..3).filter(|_| *first == b'\\');
@@ -206,16 +206,16 @@ mod tests {
             root: "/host/root".into(),
             ..HostPaths::default()
         };
-        let mount = super::mount(line.as_bytes(), &paths).unwrap();
+        let mount = super::parse_mount(line.as_bytes(), &paths).unwrap();
         assert_eq!(mount.point, "/my disk");
-        assert_eq!(mount.folder, Path::new("/host/root/my disk"));
+        assert_eq!(mount.local_path, Path::new("/host/root/my disk"));
         assert_eq!((&*mount.device, &*mount.kind), ("/dev/sdb1", "ext4"));
         assert_eq!((&*mount.major, &*mount.minor), ("98", "1"));
         assert!(mount.is_read_only);
         // A path need not be valid UTF-8.
         let line = b"36 35 98:1 / /a\xff\\134b rw - ext4 /dev/sdb1 rw";
-        let mount = super::mount(line, &HostPaths::default()).unwrap();
-        assert_eq!(mount.folder.as_os_str().as_bytes(), b"/a\xff\\b");
+        let mount = super::parse_mount(line, &HostPaths::default()).unwrap();
+        assert_eq!(mount.local_path.as_os_str().as_bytes(), b"/a\xff\\b");
         assert_eq!(mount.point, "/a\u{fffd}\\b");
     }
 

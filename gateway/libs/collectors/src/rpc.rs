@@ -46,6 +46,6 @@ where
         .map_err(|error| unavailable(error.to_string()))?;
     let codec = ProstCodec::<Req, Res>::default();
     let path = PathAndQuery::from_static(method);
-    let answer = client.unary(request, path, codec).await?;
-    Ok(answer.into_inner())
+    let response = client.unary(request, path, codec).await?;
+    Ok(response.into_inner())
 }

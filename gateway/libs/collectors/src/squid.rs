@@ -104,7 +104,7 @@ const TIMES: [&str; 5] = [
 pub struct SquidCollector {
     web: HttpTransport,
     host: String,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 impl SquidCollector {
@@ -113,7 +113,7 @@ impl SquidCollector {
         Self {
             web,
             host,
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
@@ -134,26 +134,26 @@ impl SquidCollector {
     }
 
     async fn report(&self, name: &str) -> Option<String> {
-        let answer = self.web.get(&format!("/squid-internal-mgr/{name}")).await;
+        let response = self.web.get(&format!("/squid-internal-mgr/{name}")).await;
         let part = format!("Squid at {} ({name})", self.host);
-        let why = answer.as_ref().err().map(|why| match why {
+        let error = response.as_ref().err().map(|error| match error {
             RequestError::Status {
                 status: StatusCode::FORBIDDEN,
                 ..
             } => {
-                format!("{why}: grant this host access with `http_access allow manager`")
+                format!("{error}: grant this host access with `http_access allow manager`")
             }
-            why => why.to_string(),
+            error => error.to_string(),
         });
-        self.said.failed(&part, why.as_ref());
-        Some(String::from_utf8_lossy(&answer.ok()?).into_owned())
+        self.error_log.failed(&part, error.as_ref());
+        Some(String::from_utf8_lossy(&response.ok()?).into_owned())
     }
 }
 
 /// Exposes lines such as `client_http.requests = 12`.
 fn write_counters(report: &str, page: &mut ExpositionWriter) {
     let lines = report.lines().filter_map(|line| line.split_once('='));
-    let found: BTreeMap<&str, f64> = lines
+    let values: BTreeMap<&str, f64> = lines
         .filter_map(|(name, value)| Some((name.trim(), first_number(value)?)))
         .collect();
     for row in COUNTERS.lines() {
@@ -161,7 +161,7 @@ fn write_counters(report: &str, page: &mut ExpositionWriter) {
         let (Some(name), Some(end), Some(help)) = (words.next(), words.next(), words.next()) else {
             continue;
         };
-        if let Some(value) = found.get(name) {
+        if let Some(value) = values.get(name) {
             let metric = format!("squid_{}_{end}", name.replace('.', "_"));
             page.counter(&metric, help, &[], *value);
         }
@@ -174,7 +174,7 @@ fn write_times(report: &str, page: &mut ExpositionWriter) {
         let Some((name, values)) = line.split_once(':') else {
             continue;
         };
-        let name = word(name);
+        let name = sanitize_name(name);
         let Some((percent, values)) = values.split_once('%') else {
             continue;
         };
@@ -188,31 +188,31 @@ fn write_times(report: &str, page: &mut ExpositionWriter) {
 
 fn write_info(report: &str, page: &mut ExpositionWriter) {
     let mut found: BTreeMap<String, f64> = BTreeMap::new();
-    let mut about = Vec::new();
+    let mut info = Vec::new();
     for line in report.lines().map(str::trim) {
         match line.split_once(':') {
             Some(("Squid Object Cache", version)) => {
                 let version = version.trim().trim_start_matches("Version").trim();
-                about.push(("Squid_Object_Cache_Version", version));
+                info.push(("Squid_Object_Cache_Version", version));
             }
-            Some(("Build Info", value)) => about.push(("Build_Info", value.trim())),
-            Some(("Service Name", value)) => about.push(("Service_Name", value.trim())),
+            Some(("Build Info", value)) => info.push(("Build_Info", value.trim())),
+            Some(("Service Name", value)) => info.push(("Service_Name", value.trim())),
             // `Hits as % of bytes sent:  5min: 78.3%, 60min: 29.3%`
             Some((name, values)) if values.trim().starts_with("5min:") => {
                 for part in values.split(',') {
                     if let Some((time, value)) = part.split_once(':') {
-                        let name = format!("{}_{}", word(name), time.trim());
+                        let name = format!("{}_{}", sanitize_name(name), time.trim());
                         found.extend(first_number(value).map(|value| (name, value)));
                     }
                 }
             }
             Some((name, value)) => {
-                found.extend(first_number(value).map(|value| (word(name), value)));
+                found.extend(first_number(value).map(|value| (sanitize_name(name), value)));
             }
             // `   52 StoreEntries`
             None => {
                 if let Some((value, name)) = line.split_once(' ') {
-                    found.extend(first_number(value).map(|value| (word(name), value)));
+                    found.extend(first_number(value).map(|value| (sanitize_name(name), value)));
                 }
             }
         }
@@ -227,23 +227,24 @@ fn write_info(report: &str, page: &mut ExpositionWriter) {
             page.gauge(&metric, &help, &[], *value);
         }
     }
-    if !about.is_empty() {
+    if !info.is_empty() {
         let help = "Version, build and service name of the proxy.";
-        page.sample("squid_info_service", help, MetricKind::Gauge, &about, 1.0);
+        page.sample("squid_info_service", help, MetricKind::Gauge, &info, 1.0);
     }
 }
 
 /// Converts a line's caption to a metric name fragment.
-fn word(name: &str) -> String {
-    let kept = name
+fn sanitize_name(name: &str) -> String {
+    let retained = name
         .trim()
         .chars()
-        .filter(|letter| !matches!(letter, '(' | ')' | ','));
-    kept.map(|letter| match letter {
-        ' ' | '-' | '/' => '_',
-        letter => letter,
-    })
-    .collect()
+        .filter(|character| !matches!(character, '(' | ')' | ','));
+    retained
+        .map(|character| match character {
+            ' ' | '-' | '/' => '_',
+            character => character,
+        })
+        .collect()
 }
 
 /// Parses the leading number of `text`, ignoring its unit.

@@ -57,8 +57,8 @@ pub enum RequestError {
 
 impl HttpTransport {
     /// Wraps a function that sends a request. The function must apply its own timeout.
-    pub fn new(ask: impl Fn(Request<Bytes>) -> ResponseFuture + Send + Sync + 'static) -> Self {
-        Self(Arc::new(ask))
+    pub fn new(send: impl Fn(Request<Bytes>) -> ResponseFuture + Send + Sync + 'static) -> Self {
+        Self(Arc::new(send))
     }
 
     /// Returns the response regardless of its status.
@@ -76,9 +76,9 @@ impl HttpTransport {
             path: path.to_owned(),
             source,
         })?;
-        let answer = self.send(request).await?;
-        match answer.status() {
-            StatusCode::OK => Ok(answer.into_body()),
+        let response = self.send(request).await?;
+        match response.status() {
+            StatusCode::OK => Ok(response.into_body()),
             status => Err(RequestError::Status {
                 path: path.to_owned(),
                 status,
@@ -113,25 +113,25 @@ pub(crate) mod testing {
     use super::*;
 
     /// Serves each `(path, status, body)`, and 404 for other paths.
-    pub(crate) fn serving(answers: &[(&str, u16, &str)]) -> HttpTransport {
-        let answers: Vec<_> = answers
+    pub(crate) fn mock_transport(responses: &[(&str, u16, &str)]) -> HttpTransport {
+        let responses: Vec<_> = responses
             .iter()
             .map(|(path, status, body)| ((*path).to_owned(), *status, (*body).to_owned()))
             .collect();
         HttpTransport::new(move |request| {
             let path = request.uri().to_string();
-            let found = answers.iter().find(|(known, ..)| *known == path);
+            let found = responses.iter().find(|(known, ..)| *known == path);
             let (status, body) = match found {
                 Some((_, status, body)) => (*status, body.clone()),
                 None => (404, String::new()),
             };
-            let mut answer = Response::new(Bytes::from(body));
-            *answer.status_mut() = StatusCode::from_u16(status).unwrap();
+            let mut response = Response::new(Bytes::from(body));
+            *response.status_mut() = StatusCode::from_u16(status).unwrap();
             let json = HeaderValue::from_static("application/json");
-            answer
+            response
                 .headers_mut()
                 .insert(http::header::CONTENT_TYPE, json);
-            Box::pin(async { Ok(answer) })
+            Box::pin(async { Ok(response) })
         })
     }
 }

@@ -26,7 +26,7 @@ const ROUTES: u64 = 10;
 /// Spans per request.
 const SPANS: u64 = 500;
 
-fn settings() -> Arc<SpanMetricsSettings> {
+fn build_settings() -> Arc<SpanMetricsSettings> {
     let bounds = [
         2.0, 4.0, 6.0, 8.0, 10.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1000.0, 1400.0, 2000.0, 5000.0,
         10_000.0, 15_000.0,
@@ -55,7 +55,7 @@ fn settings() -> Arc<SpanMetricsSettings> {
     })
 }
 
-fn attribute(key: &str, text: String) -> KeyValue {
+fn string_attribute(key: &str, text: String) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue {
@@ -65,7 +65,7 @@ fn attribute(key: &str, text: String) -> KeyValue {
     }
 }
 
-fn span(number: u64) -> Span {
+fn build_span(number: u64) -> Span {
     let start = 1_767_225_600_000_000_000 + number;
     Span {
         trace_id: vec![7; 16],
@@ -75,10 +75,10 @@ fn span(number: u64) -> Span {
         start_time_unix_nano: start,
         end_time_unix_nano: start + number % 997 * 1_000_000,
         attributes: vec![
-            attribute("http.request.method", "GET".to_owned()),
-            attribute("http.route", format!("/{}", number / NAMES % ROUTES)),
-            attribute("user_agent.original", "curl/8.5.0".to_owned()),
-            attribute("server.address", "checkout.shop.svc".to_owned()),
+            string_attribute("http.request.method", "GET".to_owned()),
+            string_attribute("http.route", format!("/{}", number / NAMES % ROUTES)),
+            string_attribute("user_agent.original", "curl/8.5.0".to_owned()),
+            string_attribute("server.address", "checkout.shop.svc".to_owned()),
         ],
         status: Some(Status::default()),
         ..Span::default()
@@ -86,20 +86,20 @@ fn span(number: u64) -> Span {
 }
 
 /// Requests that together cover each series once.
-fn bodies() -> Vec<Vec<u8>> {
+fn encode_requests() -> Vec<Vec<u8>> {
     let numbers = (0..SERVICES).flat_map(|service| {
         let starts = (0..NAMES * ROUTES).step_by(SPANS as usize);
         starts.map(move |start| (service, start))
     });
     let body = |(service, start): (u64, u64)| {
         let scope = ScopeSpans {
-            spans: (start..start + SPANS).map(span).collect(),
+            spans: (start..start + SPANS).map(build_span).collect(),
             ..ScopeSpans::default()
         };
         let resource = Resource {
             attributes: vec![
-                attribute("service.name", format!("service-{service}")),
-                attribute("k8s.pod.name", format!("service-{service}-x2x7q")),
+                string_attribute("service.name", format!("service-{service}")),
+                string_attribute("k8s.pod.name", format!("service-{service}-x2x7q")),
             ],
             ..Resource::default()
         };
@@ -116,20 +116,20 @@ fn bodies() -> Vec<Vec<u8>> {
 }
 
 /// Resident memory of the process, in KiB.
-fn resident() -> Option<u64> {
+fn read_resident_kib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
 fn spanmetrics(criterion: &mut Criterion) {
-    let bodies = bodies();
-    let before = resident();
-    let mut metrics = SpanMetrics::new(settings(), 0);
+    let bodies = encode_requests();
+    let before = read_resident_kib();
+    let mut metrics = SpanMetrics::new(build_settings(), 0);
     for body in &bodies {
         metrics.ingest(body, 1);
     }
-    if let (Some(before), Some(after)) = (before, resident()) {
+    if let (Some(before), Some(after)) = (before, read_resident_kib()) {
         let series = SERVICES * NAMES * ROUTES;
         let taken = after.saturating_sub(before);
         let _ = writeln!(std::io::stdout(), "{series} series use {taken} KiB");

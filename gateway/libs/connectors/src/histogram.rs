@@ -69,7 +69,7 @@ impl Histogram {
 }
 
 /// Builds the OTLP data of a histogram metric.
-pub(crate) fn data<'a>(
+pub(crate) fn build_data<'a>(
     buckets: &BucketLayout,
     temporality: AggregationTemporality,
     series: impl Iterator<Item = &'a mut SeriesState<Histogram>>,
@@ -78,12 +78,12 @@ pub(crate) fn data<'a>(
     let aggregation_temporality = temporality.into();
     match buckets {
         BucketLayout::Explicit(bounds) => {
-            let data_points = points(
+            let data_points = build_points(
                 series,
                 buckets,
                 temporality,
                 interval,
-                |series, interval| explicit(series, bounds, interval),
+                |series, interval| build_explicit_point(series, bounds, interval),
             );
             Data::Histogram(protos::otlp::metrics::v1::Histogram {
                 data_points,
@@ -91,7 +91,13 @@ pub(crate) fn data<'a>(
             })
         }
         BucketLayout::Exponential(_) => {
-            let data_points = points(series, buckets, temporality, interval, exponential);
+            let data_points = build_points(
+                series,
+                buckets,
+                temporality,
+                interval,
+                build_exponential_point,
+            );
             Data::ExponentialHistogram(ExponentialHistogram {
                 data_points,
                 aggregation_temporality,
@@ -101,7 +107,7 @@ pub(crate) fn data<'a>(
 }
 
 /// Builds the data points, including the initial zeros of an instance's cumulative series.
-fn points<'a, P>(
+fn build_points<'a, P>(
     all: impl Iterator<Item = &'a mut SeriesState<Histogram>>,
     buckets: &BucketLayout,
     temporality: AggregationTemporality,
@@ -123,7 +129,7 @@ fn points<'a, P>(
     points
 }
 
-fn explicit(
+fn build_explicit_point(
     series: &mut SeriesState<Histogram>,
     bounds: &[f64],
     interval: FlushInterval,
@@ -145,7 +151,7 @@ fn explicit(
     }
 }
 
-fn exponential(
+fn build_exponential_point(
     series: &mut SeriesState<Histogram>,
     interval: FlushInterval,
 ) -> ExponentialHistogramDataPoint {

@@ -10,8 +10,8 @@ use protos::{
 
 use crate::{
     SpanAggregator,
-    labels::{INSTANCE, attribute},
-    series::{SERIES_BYTES, SERIES_MAX, request},
+    labels::{INSTANCE, to_key_value},
+    series::{SERIES_BYTES, SERIES_MAX, encode_request},
 };
 
 const METRIC: &str = "traces_host_info";
@@ -82,12 +82,12 @@ impl SpanAggregator for HostInfo {
             .settings
             .instance
             .as_ref()
-            .map(|name| attribute(INSTANCE, &AttributeValue::Text(name)));
+            .map(|name| to_key_value(INSTANCE, &AttributeValue::Text(name)));
         let data_points = hosts.iter().map(|host| NumberDataPoint {
             attributes: instance
                 .iter()
                 .cloned()
-                .chain([attribute(HOST, &AttributeValue::Text(host))])
+                .chain([to_key_value(HOST, &AttributeValue::Text(host))])
                 .collect(),
             start_time_unix_nano: now,
             time_unix_nano: now,
@@ -101,14 +101,14 @@ impl SpanAggregator for HostInfo {
             })),
             ..Metric::default()
         };
-        request(SCOPE, vec![metric])
+        encode_request(SCOPE, vec![metric])
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{points, request, span};
+    use crate::testing::{build_span, encode_spans, last_values};
 
     #[test]
     fn each_host_is_reported_once_per_interval() {
@@ -122,9 +122,12 @@ mod tests {
             [("host.id", "a"), ("host.name", "y")],
             [("host.id", "b"), ("host.name", "z")],
         ] {
-            hosts.ingest(&request(&resource, vec![span("GET", 1, &[])]), 1);
+            hosts.ingest(
+                &encode_request(&resource, vec![build_span("GET", 1, &[])]),
+                1,
+            );
         }
-        let found = points(&hosts.flush(2));
+        let found = last_values(&hosts.flush(2));
         let host = |name| {
             (
                 format!(" | traces_host_info | grafana.host.id={name}"),

@@ -114,7 +114,9 @@ impl<'a> UniqueLabels<'a> {
 
     pub(crate) fn to_attributes(&self) -> Vec<KeyValue> {
         let labels = self.0.iter();
-        labels.map(|(name, value)| attribute(name, value)).collect()
+        labels
+            .map(|(name, value)| to_key_value(name, value))
+            .collect()
     }
 }
 
@@ -132,7 +134,7 @@ fn write_part(key: &mut Vec<u8>, text: &str) {
 }
 
 /// Converts an attribute to its owned OTLP form.
-pub(crate) fn attribute(key: &str, value: &AttributeValue<'_>) -> KeyValue {
+pub(crate) fn to_key_value(key: &str, value: &AttributeValue<'_>) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(any_value(value)),
@@ -155,7 +157,9 @@ fn any_value(value: &AttributeValue<'_>) -> AnyValue {
         }
         AttributeValue::Map(attributes) => {
             let attributes = attributes.clone();
-            let values = attributes.map(|it| attribute(it.key, &it.value)).collect();
+            let values = attributes
+                .map(|it| to_key_value(it.key, &it.value))
+                .collect();
             Some(Value::KvlistValue(KeyValueList { values }))
         }
     };

@@ -123,7 +123,7 @@ struct PointState {
 /// Data points indexed by their attributes, in insertion order.
 #[derive(Default)]
 struct PointTable {
-    places: HashMap<Vec<u8>, usize>,
+    indexes: HashMap<Vec<u8>, usize>,
     points: Vec<PointState>,
 }
 
@@ -153,37 +153,38 @@ pub fn derive(
         .map(|definition| &definition.measure)
         .collect();
     // Definitions of the same metric share their data points.
-    let places = settings.definitions.iter().map(|one| {
+    let metric_indexes = settings.definitions.iter().map(|definition| {
         let mut all = settings.definitions.iter();
-        all.position(|other| other.is_metric_of(one))
+        all.position(|other| other.is_metric_of(definition))
             .unwrap_or_default()
     });
-    let places: Vec<usize> = places.collect();
-    let mut groups: HashMap<Vec<u8>, usize> = HashMap::new();
-    let mut made: Vec<ResourceGroup> = Vec::new();
+    let metric_indexes: Vec<usize> = metric_indexes.collect();
+    let mut group_indexes: HashMap<Vec<u8>, usize> = HashMap::new();
+    let mut groups: Vec<ResourceGroup> = Vec::new();
     let mut key = Vec::new();
     // The resource number and the group of the latest item of each definition.
     let mut latest_groups: Vec<Option<(usize, usize)>> = vec![None; measures.len()];
-    let mut take = |place: usize, item: MeasuredItem<'_>, numbers: &[MeasuredNumber]| {
+    let mut observe = |index: usize, item: MeasuredItem<'_>, numbers: &[MeasuredNumber]| {
         if !meter.charge(0) {
             return;
         }
-        let definition = &settings.definitions[place];
-        let Some(mut labels) = labels(&definition.attributes, item, settings.looks_around) else {
+        let definition = &settings.definitions[index];
+        let Some(mut labels) = select_labels(&definition.attributes, item, settings.looks_around)
+        else {
             return;
         };
         if let Some(instance) = &settings.instance {
             labels.add_text(INSTANCE, instance);
         }
 
-        let group = match latest_groups[place] {
+        let group = match latest_groups[index] {
             Some((number, group)) if number == item.resource_number() => group,
             _ => {
-                let resource = resource(settings, definition, item);
+                let resource = select_resource(settings, definition, item);
                 resource.write_typed_key(&mut key);
-                *groups.entry_ref(key.as_slice()).or_insert_with(|| {
+                *group_indexes.entry_ref(key.as_slice()).or_insert_with(|| {
                     meter.charge(entry_size(&key));
-                    made.push(ResourceGroup {
+                    groups.push(ResourceGroup {
                         attributes: resource.to_attributes(),
                         metrics: settings
                             .definitions
@@ -191,15 +192,15 @@ pub fn derive(
                             .map(|_| PointTable::default())
                             .collect(),
                     });
-                    made.len() - 1
+                    groups.len() - 1
                 })
             }
         };
-        latest_groups[place] = Some((item.resource_number(), group));
+        latest_groups[index] = Some((item.resource_number(), group));
 
         labels.write_typed_key(&mut key);
-        let points = &mut made[group].metrics[places[place]];
-        let at = *points.places.entry_ref(key.as_slice()).or_insert_with(|| {
+        let points = &mut groups[group].metrics[metric_indexes[index]];
+        let at = *points.indexes.entry_ref(key.as_slice()).or_insert_with(|| {
             meter.charge(entry_size(&key));
             points.points.push(PointState {
                 series: SeriesState::new(
@@ -221,13 +222,13 @@ pub fn derive(
         &measures,
         settings.mode,
         report,
-        &mut take,
+        &mut observe,
     )?;
     if !meter.charge(0) {
         return Err("not enough memory for the metrics".into());
     }
     let mut count = 0;
-    let resource_metrics = made.into_iter().map(|group| {
+    let resource_metrics = groups.into_iter().map(|group| {
         let metrics = settings.definitions.iter().zip(group.metrics);
         let metrics = metrics.filter(|(_, points)| !points.points.is_empty());
         let metrics = metrics.map(|(definition, points)| {
@@ -264,7 +265,7 @@ fn entry_size(key: &[u8]) -> usize {
 }
 
 /// Returns the attributes of a data point, or `None` if a required one is missing.
-fn labels<'a>(
+fn select_labels<'a>(
     wanted: &'a [AttributeSelector],
     item: MeasuredItem<'a>,
     looks_around: bool,
@@ -295,7 +296,7 @@ fn labels<'a>(
     Some(labels)
 }
 
-fn resource<'a>(
+fn select_resource<'a>(
     settings: &'a MeasureSettings,
     definition: &'a MetricDefinition,
     item: MeasuredItem<'a>,
@@ -380,7 +381,7 @@ impl MetricDefinition {
                     now,
                     since: Some(now),
                 };
-                histogram::data(buckets, temporality, series, interval)
+                histogram::build_data(buckets, temporality, series, interval)
             }
             kind => {
                 let points = points.into_iter().filter_map(|point| {

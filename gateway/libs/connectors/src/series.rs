@@ -13,7 +13,7 @@ use protos::{
     },
 };
 
-use crate::labels::{INSTANCE, UniqueLabels, attribute};
+use crate::labels::{INSTANCE, UniqueLabels, to_key_value};
 
 /// Maximum number of series per connector and tenant, at about 1 KiB each. Beyond it, spans go to
 /// the overflow series, as with `aggregation_cardinality_limit`.
@@ -174,24 +174,24 @@ impl<V> SeriesTable<V> {
         &mut self,
         labels: &UniqueLabels<'_>,
         key: SeriesKey,
-        room: &mut SeriesBudget,
+        budget: &mut SeriesBudget,
         now: u64,
         value: impl FnOnce() -> V,
     ) -> &mut SeriesState<V> {
         let has_overflown = || usize::from(self.0.contains_key(&OVERFLOW_KEY));
-        let is_full = room.table > 0 && self.0.len() - has_overflown() >= room.table;
+        let is_full = budget.table > 0 && self.0.len() - has_overflown() >= budget.table;
         let is_new = !self.0.contains_key(&key);
-        let admitted = (is_new && !is_full && room.left > 0).then(|| labels.to_attributes());
-        let admitted = admitted.filter(|attributes| room.admit(attributes));
+        let admitted = (is_new && !is_full && budget.left > 0).then(|| labels.to_attributes());
+        let admitted = admitted.filter(|attributes| budget.admit(attributes));
         let key = if is_new && admitted.is_none() {
             OVERFLOW_KEY
         } else {
             key
         };
         let series = self.0.entry(key).or_insert_with(|| {
-            room.left = room.left.saturating_sub(1);
-            let attributes =
-                admitted.unwrap_or_else(|| vec![attribute(OVERFLOW, &AttributeValue::Bool(true))]);
+            budget.left = budget.left.saturating_sub(1);
+            let attributes = admitted
+                .unwrap_or_else(|| vec![to_key_value(OVERFLOW, &AttributeValue::Bool(true))]);
             SeriesState::new(attributes, now, value())
         });
         series.seen = now;
@@ -265,7 +265,7 @@ impl SeriesTable<u64> {
 }
 
 /// Encodes metrics as a request with an empty resource.
-pub(crate) fn request(scope: &str, metrics: Vec<Metric>) -> Vec<u8> {
+pub(crate) fn encode_request(scope: &str, metrics: Vec<Metric>) -> Vec<u8> {
     let scope = InstrumentationScope {
         name: scope.to_owned(),
         ..InstrumentationScope::default()

@@ -20,9 +20,12 @@ use crate::{
     BucketLayout, SpanAggregator,
     histogram::{self, Histogram},
     labels::UniqueLabels,
-    series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, request},
+    series::{FlushInterval, SERIES_MAX, SeriesBudget, SeriesTable, encode_request},
 };
-use edge::{DATABASE, EdgeSide, Key, MESSAGING, ServiceEdge, TRACE_ID_BYTES, VIRTUAL, first, key};
+use edge::{
+    DATABASE, EdgeSide, Key, MESSAGING, ServiceEdge, TRACE_ID_BYTES, VIRTUAL, build_key,
+    find_first_value,
+};
 
 /// Spans are ignored unless their resource has this attribute.
 const SERVICE_NAME: &str = "service.name";
@@ -77,7 +80,7 @@ pub struct ServiceGraph {
     unpaired: SeriesTable<u64>,
     client: SeriesTable<Histogram>,
     server: SeriesTable<Histogram>,
-    room: SeriesBudget,
+    budget: SeriesBudget,
 }
 
 impl SpanAggregator for ServiceGraph {
@@ -86,7 +89,7 @@ impl SpanAggregator for ServiceGraph {
     const PAIRS_SPANS: bool = true;
 
     fn new(settings: Arc<ServiceGraphSettings>, _now: u64) -> Self {
-        let room = SeriesBudget {
+        let budget = SeriesBudget {
             table: 0,
             left: SERIES_MAX,
             excess_bytes: 0,
@@ -104,12 +107,12 @@ impl SpanAggregator for ServiceGraph {
             unpaired: SeriesTable::default(),
             client: SeriesTable::default(),
             server: SeriesTable::default(),
-            room,
+            budget,
         }
     }
 
     fn charge(&mut self) -> &mut StateCharge {
-        &mut self.room.charge
+        &mut self.budget.charge
     }
 
     fn ingest(&mut self, body: &[u8], now: u64) {
@@ -154,7 +157,7 @@ impl SpanAggregator for ServiceGraph {
         ] {
             if table.len() > 0 {
                 let (buckets, series) = (&self.settings.buckets, table.iter_mut());
-                let data = histogram::data(buckets, temporality, series, interval);
+                let data = histogram::build_data(buckets, temporality, series, interval);
                 metrics.push(metric(name, "s", data));
             }
         }
@@ -162,7 +165,7 @@ impl SpanAggregator for ServiceGraph {
         if metrics.is_empty() {
             Vec::new()
         } else {
-            request(SCOPE, metrics)
+            encode_request(SCOPE, metrics)
         }
     }
 
@@ -217,18 +220,21 @@ impl ServiceGraph {
         } else {
             span.parent_span_id()
         };
-        let key = key(span.trace_id(), id);
+        let key = build_key(span.trace_id(), id);
         let mut edge = self.remove(&key).unwrap_or_default();
         edge.connection = connection;
         edge.has_failed |= span.status_code() == 2;
         if is_client {
             let sources = [resource, &attributes];
-            if let Some(name) = first(&settings.database_names, &sources) {
+            if let Some(name) = find_first_value(&settings.database_names, &sources) {
                 edge.connection = DATABASE;
                 edge.server = Some(EdgeSide::silent(name, side.seconds));
             }
             edge.peer = settings.peers.iter().enumerate().find_map(|(index, name)| {
-                Some((index, first(std::slice::from_ref(name), &sources[1..])?))
+                Some((
+                    index,
+                    find_first_value(std::slice::from_ref(name), &sources[1..])?,
+                ))
             });
             edge.client = Some(side);
         } else {
@@ -250,13 +256,13 @@ impl ServiceGraph {
             self.expire(now, Duration::ZERO);
         }
         if self.edges.len() >= self.settings.waiting_max
-            || !self.room.charge.grow(edge.memory_size())
+            || !self.budget.charge.grow(edge.memory_size())
         {
             let instance = self.settings.instance.as_deref();
-            let (labels, room) = (edge.labels(instance), &mut self.room);
+            let (labels, budget) = (edge.labels(instance), &mut self.budget);
             let dropped =
                 self.dropped
-                    .series(&labels, labels.key(&mut Vec::new()), room, now, || 0);
+                    .series(&labels, labels.key(&mut Vec::new()), budget, now, || 0);
             dropped.value += 1;
             return;
         }
@@ -272,7 +278,7 @@ impl ServiceGraph {
     fn remove(&mut self, key: &Key) -> Option<ServiceEdge> {
         let edge = self.edges.remove(key)?;
         self.order.remove(&edge.number);
-        self.room.charge.shrink(edge.memory_size());
+        self.budget.charge.shrink(edge.memory_size());
         Some(edge)
     }
 
@@ -296,10 +302,10 @@ impl ServiceGraph {
     /// Counts an unpaired edge and, if configured, completes it with a virtual node.
     fn complete_with_virtual_node(&mut self, mut edge: ServiceEdge, now: u64) {
         let instance = self.settings.instance.as_deref();
-        let (labels, room) = (edge.labels(instance), &mut self.room);
-        let unpaired = self
-            .unpaired
-            .series(&labels, labels.key(&mut Vec::new()), room, now, || 0);
+        let (labels, budget) = (edge.labels(instance), &mut self.budget);
+        let unpaired =
+            self.unpaired
+                .series(&labels, labels.key(&mut Vec::new()), budget, now, || 0);
         unpaired.value += 1;
         if self.settings.peers.is_empty() {
             return;
@@ -324,7 +330,7 @@ impl ServiceGraph {
     }
 
     fn count(&mut self, edge: &ServiceEdge, without_span: &'static str, now: u64) {
-        let (settings, room) = (&self.settings, &mut self.room);
+        let (settings, budget) = (&self.settings, &mut self.budget);
         let mut labels: UniqueLabels<'_> = edge.labels(settings.instance.as_deref());
         labels.add("failed", AttributeValue::Bool(edge.has_failed));
         for side in [&edge.client, &edge.server].into_iter().flatten() {
@@ -336,10 +342,10 @@ impl ServiceGraph {
             labels.add_text("virtual_node", without_span);
         }
         let key = labels.key(&mut Vec::new());
-        let requests = self.requests.series(&labels, key, room, now, || 0);
+        let requests = self.requests.series(&labels, key, budget, now, || 0);
         requests.value += 1;
         if edge.has_failed {
-            let failed = self.failed.series(&labels, key, room, now, || 0);
+            let failed = self.failed.series(&labels, key, budget, now, || 0);
             failed.value += 1;
         }
         for (table, side) in [
@@ -347,7 +353,7 @@ impl ServiceGraph {
             (&mut self.server, &edge.server),
         ] {
             let new = || Histogram::new(&settings.buckets);
-            let series = table.series(&labels, key, room, now, new);
+            let series = table.series(&labels, key, budget, now, new);
             let seconds = side.as_ref().map_or(0.0, |side| side.seconds);
             series.value.observe(&settings.buckets, seconds, 1);
         }
@@ -357,7 +363,7 @@ impl ServiceGraph {
         let since = now.saturating_sub(SERIES_EXPIRATION.as_nanos() as u64);
         let mut series = 0;
         let mut bytes: usize = self.edges.values().map(ServiceEdge::memory_size).sum();
-        self.room.excess_bytes = 0;
+        self.budget.excess_bytes = 0;
         for table in [
             &mut self.requests,
             &mut self.failed,
@@ -367,15 +373,15 @@ impl ServiceGraph {
             table.expire(since);
             series += table.len();
             bytes += table.memory_size();
-            self.room.excess_bytes += table.excess_bytes();
+            self.budget.excess_bytes += table.excess_bytes();
         }
         for table in [&mut self.client, &mut self.server] {
             table.expire(since);
             series += table.len();
             bytes += table.memory_size();
-            self.room.excess_bytes += table.excess_bytes();
+            self.budget.excess_bytes += table.excess_bytes();
         }
-        self.room.left = SERIES_MAX.saturating_sub(series);
-        self.room.charge.set(bytes);
+        self.budget.left = SERIES_MAX.saturating_sub(series);
+        self.budget.charge.set(bytes);
     }
 }

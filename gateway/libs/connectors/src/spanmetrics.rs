@@ -35,7 +35,7 @@ const CACHED_KEYS_MAX: usize = 256;
 pub struct SpanMetrics {
     settings: Arc<SpanMetricsSettings>,
     resources: HashMap<Vec<u8>, ResourceState>,
-    room: SeriesBudget,
+    budget: SeriesBudget,
     /// Time of the last flush.
     flushed: u64,
 }
@@ -44,7 +44,7 @@ impl SpanAggregator for SpanMetrics {
     type Settings = SpanMetricsSettings;
 
     fn new(settings: Arc<SpanMetricsSettings>, now: u64) -> Self {
-        let room = SeriesBudget {
+        let budget = SeriesBudget {
             table: settings.series_max,
             left: SERIES_MAX,
             excess_bytes: 0,
@@ -53,13 +53,13 @@ impl SpanAggregator for SpanMetrics {
         Self {
             settings,
             resources: HashMap::default(),
-            room,
+            budget,
             flushed: now,
         }
     }
 
     fn charge(&mut self) -> &mut StateCharge {
-        &mut self.room.charge
+        &mut self.budget.charge
     }
 
     fn ingest(&mut self, body: &[u8], now: u64) {
@@ -104,7 +104,7 @@ impl SpanAggregator for SpanMetrics {
                             continue;
                         }
                     }
-                    series.count(counted, labels(), &mut self.room, &mut key);
+                    series.count(counted, labels(), &mut self.budget, &mut key);
                 }
             }
         }
@@ -131,15 +131,15 @@ impl SpanAggregator for SpanMetrics {
             self.evict(now)
         }
         let series: usize = self.resources.values().map(ResourceState::len).sum();
-        self.room.left = SERIES_MAX.saturating_sub(series);
-        if self.room.excess_bytes > 0 {
-            self.room.excess_bytes = self
+        self.budget.left = SERIES_MAX.saturating_sub(series);
+        if self.budget.excess_bytes > 0 {
+            self.budget.excess_bytes = self
                 .resources
                 .values()
                 .map(ResourceState::excess_bytes)
                 .sum();
         }
-        self.room.charge.set(
+        self.budget.charge.set(
             self.resources
                 .values()
                 .map(ResourceState::memory_size)
@@ -161,7 +161,7 @@ impl SpanMetrics {
             return;
         }
         let bytes = ResourceState::new(attributes).memory_size();
-        if self.room.left == 0 || !self.room.charge.grow(bytes) {
+        if self.budget.left == 0 || !self.budget.charge.grow(bytes) {
             OTHERS.clone_into(key);
         }
     }

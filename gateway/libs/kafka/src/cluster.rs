@@ -21,7 +21,7 @@ use crate::{
     consumer::OffsetCommit,
     context::CallbackContext,
     detached::{self, DetachedDrop},
-    partition::{offsets, to_list},
+    partition::{list_offsets, to_list},
     tls::TlsOptions,
     tunnel::BrokerTunnel,
 };
@@ -104,7 +104,10 @@ impl ClusterClient {
                 element.error()?;
                 if let Offset::Offset(offset) = element.offset() {
                     let metadata = element.metadata().to_owned();
-                    commits.insert(PartitionId::of(&element), OffsetCommit { offset, metadata });
+                    commits.insert(
+                        PartitionId::from_element(&element),
+                        OffsetCommit { offset, metadata },
+                    );
                 }
             }
             Ok(commits)
@@ -161,7 +164,7 @@ impl ClusterClient {
         let list = self
             .shared()?
             .query(|client, timeout| client.offsets_for_times(list, timeout));
-        Ok(offsets(&list.await?))
+        Ok(list_offsets(&list.await?))
     }
 
     /// Lists the consumer groups.
@@ -202,7 +205,7 @@ impl ClusterClient {
         // `rdkafka` only fetches the offsets of a client's own group. This client never joins it.
         let client = QueryClient::start(&self.settings, Some(group))?;
         let list = client.query(|client, timeout| client.committed_offsets(list, timeout));
-        Ok(offsets(&list.await?))
+        Ok(list_offsets(&list.await?))
     }
 
     fn shared(&self) -> Result<Arc<QueryClient>, KafkaError> {

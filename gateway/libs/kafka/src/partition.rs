@@ -14,7 +14,7 @@ pub struct PartitionId {
 }
 
 impl PartitionId {
-    pub(crate) fn of(element: &TopicPartitionListElem<'_>) -> Self {
+    pub(crate) fn from_element(element: &TopicPartitionListElem<'_>) -> Self {
         Self {
             topic: element.topic().into(),
             number: element.partition(),
@@ -51,11 +51,13 @@ pub(crate) fn to_list<'p>(
 }
 
 /// Returns the offsets in a list, omitting partitions that have none.
-pub(crate) fn offsets(list: &TopicPartitionList) -> BTreeMap<PartitionId, i64> {
+pub(crate) fn list_offsets(list: &TopicPartitionList) -> BTreeMap<PartitionId, i64> {
     list.elements()
         .iter()
         .filter_map(|element| match (element.error(), element.offset()) {
-            (Ok(()), Offset::Offset(offset @ 0..)) => Some((PartitionId::of(element), offset)),
+            (Ok(()), Offset::Offset(offset @ 0..)) => {
+                Some((PartitionId::from_element(element), offset))
+            }
             _ => None,
         })
         .collect()

@@ -79,7 +79,7 @@ impl ClusterSettings {
             (Some(_), None) => "sasl_plaintext",
             (Some(_), Some(_)) => "sasl_ssl",
         };
-        let timeout = millis(self.timeout, 1000..=300_000);
+        let timeout = format_millis(self.timeout, 1000..=300_000);
         let mut config = ClientConfig::new();
         config
             .set_log_level(RDKafkaLogLevel::Info)
@@ -91,7 +91,7 @@ impl ClusterSettings {
             .set("socket.keepalive.enable", "true")
             .set(
                 "connections.max.idle.ms",
-                millis(self.idle_timeout, 1000..=86_400_000),
+                format_millis(self.idle_timeout, 1000..=86_400_000),
             )
             .set("enable.metrics.push", "false")
             .set("log.thread.name", "false");
@@ -111,7 +111,7 @@ impl ClusterSettings {
 }
 
 /// Formats a duration in milliseconds, limited to the range that librdkafka accepts.
-pub(crate) fn millis(duration: Duration, range: RangeInclusive<u128>) -> String {
+pub(crate) fn format_millis(duration: Duration, range: RangeInclusive<u128>) -> String {
     duration
         .as_millis()
         .clamp(*range.start(), *range.end())

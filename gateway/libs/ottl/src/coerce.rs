@@ -6,63 +6,63 @@ use crate::path::hex;
 use crate::value::{OrderedMap, Time};
 use crate::{EvalError, Value};
 
-fn expected(wanted: &str, found: &Value<'_>) -> EvalError {
+fn type_mismatch(wanted: &str, found: &Value<'_>) -> EvalError {
     EvalError::new(format!("expected {wanted} but got {}", found.type_name()))
 }
 
 pub(crate) fn text<'v>(value: Value<'v>) -> Result<Cow<'v, str>, EvalError> {
     match value {
         Value::Text(text) => Ok(text),
-        other => Err(expected("string", &other)),
+        other => Err(type_mismatch("string", &other)),
     }
 }
 
 pub(crate) fn int(value: &Value<'_>) -> Result<i64, EvalError> {
     match value {
         Value::Int(number) => Ok(*number),
-        other => Err(expected("int64", other)),
+        other => Err(type_mismatch("int64", other)),
     }
 }
 
 pub(crate) fn double(value: &Value<'_>) -> Result<f64, EvalError> {
     match value {
         Value::Double(number) => Ok(*number),
-        other => Err(expected("float64", other)),
+        other => Err(type_mismatch("float64", other)),
     }
 }
 
 pub(crate) fn boolean(value: &Value<'_>) -> Result<bool, EvalError> {
     match value {
         Value::Bool(value) => Ok(*value),
-        other => Err(expected("bool", other)),
+        other => Err(type_mismatch("bool", other)),
     }
 }
 
 pub(crate) fn time(value: Value<'_>) -> Result<Time, EvalError> {
     match value {
         Value::Time(time) => Ok(time),
-        other => Err(expected("time", &other)),
+        other => Err(type_mismatch("time", &other)),
     }
 }
 
 pub(crate) fn duration(value: &Value<'_>) -> Result<i64, EvalError> {
     match value {
         Value::Duration(nanoseconds) => Ok(*nanoseconds),
-        other => Err(expected("duration", other)),
+        other => Err(type_mismatch("duration", other)),
     }
 }
 
 pub(crate) fn map<'v>(value: Value<'v>) -> Result<OrderedMap<'v>, EvalError> {
     match value {
         Value::Map(map) => Ok(map),
-        other => Err(expected("pcommon.Map", &other)),
+        other => Err(type_mismatch("pcommon.Map", &other)),
     }
 }
 
 pub(crate) fn list<'v>(value: Value<'v>) -> Result<Vec<Value<'v>>, EvalError> {
     match value {
         Value::List(values) => Ok(values),
-        other => Err(expected("pcommon.Slice", &other)),
+        other => Err(type_mismatch("pcommon.Slice", &other)),
     }
 }
 
@@ -81,11 +81,11 @@ pub(crate) fn text_like<'v>(value: Value<'v>) -> Result<Option<Cow<'v, str>>, Ev
         }
         value @ (Value::List(_) | Value::Map(_)) => {
             // Go's JSON encoder escapes HTML characters.
-            let json = value.shown()?;
+            let json = value.stringify()?;
             let json = json.replace('<', "\\u003c").replace('>', "\\u003e");
             json.replace('&', "\\u0026").into()
         }
-        value => value.shown()?.into_owned().into(),
+        value => value.stringify()?.into_owned().into(),
     }))
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn int_like(value: &Value<'_>) -> Result<Option<i64>, EvalError> {
         Value::Text(text) => text.parse().ok(),
         Value::Double(number) => Some(*number as i64),
         Value::Bool(value) => Some((*value).into()),
-        other => return Err(unsupported(other)),
+        other => return Err(unsupported_type(other)),
     })
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn double_like(value: &Value<'_>) -> Result<Option<f64>, EvalError> {
                 .map_err(|_| EvalError::new(format!("{text:?} is not a number")))?,
         ),
         Value::Bool(value) => Some(u8::from(*value).into()),
-        other => return Err(unsupported(other)),
+        other => return Err(unsupported_type(other)),
     })
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn boolean_like(value: &Value<'_>) -> Result<Option<bool>, EvalError>
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
             _ => return Err(EvalError::new(format!("{text:?} is not a boolean"))),
         },
-        other => return Err(unsupported(other)),
+        other => return Err(unsupported_type(other)),
     })
 }
 
@@ -140,10 +140,10 @@ pub(crate) fn bytes_like<'v>(value: Value<'v>) -> Result<Cow<'v, [u8]>, EvalErro
         Value::Int(number) => number.to_be_bytes().to_vec().into(),
         Value::Double(number) => number.to_be_bytes().to_vec().into(),
         Value::Bool(value) => vec![value.into()].into(),
-        other => return Err(unsupported(&other)),
+        other => return Err(unsupported_type(&other)),
     })
 }
 
-fn unsupported(found: &Value<'_>) -> EvalError {
+fn unsupported_type(found: &Value<'_>) -> EvalError {
     EvalError::new(format!("unsupported type: {}", found.type_name()))
 }

@@ -5,10 +5,10 @@ mod arguments;
 mod infer;
 
 use crate::context::{ContextLevel, EvalContext};
-use crate::error::nearest;
+use crate::error::find_similar;
 use crate::eval::{Condition, EvalScope, Expr};
 use crate::functions::{
-    Compile, FunctionCall, FunctionImpl, FunctionRegistry, OttlFunction, known,
+    Compile, FunctionCall, FunctionImpl, FunctionRegistry, OttlFunction, available_functions,
 };
 use crate::path::{PathKey, PathSyntax, ResolvedPath, resolve};
 use crate::tree::{self, Expression, PathSegment, SyntaxNode};
@@ -86,7 +86,7 @@ impl CompiledStatement {
     pub(crate) fn apply(&self, context: &mut EvalContext<'_>) -> Result<(), EvalError> {
         let is_true = match &self.condition {
             Condition::Always(is_true) => *is_true,
-            condition => condition.is_true(EvalScope::of(context))?,
+            condition => condition.is_true(EvalScope::new(context))?,
         };
         match self.editor.function.run {
             FunctionImpl::Edit(edit) if is_true => edit(&self.editor.arguments, context),
@@ -102,7 +102,7 @@ struct Compiler {
 }
 
 /// The enum symbols available in a context.
-fn symbols(level: ContextLevel) -> Vec<(&'static str, i64)> {
+fn list_symbols(level: ContextLevel) -> Vec<(&'static str, i64)> {
     match level {
         ContextLevel::Log => SEVERITIES.iter().copied().zip(0..).collect(),
         ContextLevel::Span | ContextLevel::SpanEvent => KINDS
@@ -177,16 +177,16 @@ const TYPES: &[&str] = &[
 const FLAGS: &[&str] = &["FLAG_NONE", "FLAG_NO_RECORDED_VALUE"];
 
 /// Formats an error for an unknown name, with a suggestion if there is one.
-fn unknown(what: &str, name: &str, meant: Option<&str>) -> String {
-    match meant {
-        Some(meant) => format!("{what} {name}, did you mean {meant}?"),
-        None => format!("{what} {name}"),
+fn describe_unknown(problem: &str, name: &str, suggestion: Option<&str>) -> String {
+    match suggestion {
+        Some(suggestion) => format!("{problem} {name}, did you mean {suggestion}?"),
+        None => format!("{problem} {name}"),
     }
 }
 
 impl Compiler {
     fn function(&self, name: &str) -> Option<&'static OttlFunction> {
-        let mut all = known(self.target.functions, self.target.level);
+        let mut all = available_functions(self.target.functions, self.target.level);
         all.find(|function| function.name == name)
     }
 
@@ -205,15 +205,16 @@ impl Compiler {
             SyntaxNode::Text(text) => text.clone().into(),
             SyntaxNode::Bytes(bytes) => Value::Bytes(bytes.clone().into()),
             SyntaxNode::Name(name) => {
-                let symbols = symbols(self.target.level);
+                let symbols = list_symbols(self.target.level);
                 let found = symbols.iter().find(|(known, _)| known == name);
                 match found {
                     Some((_, number)) => Value::Int(*number),
                     None => {
-                        let meant = nearest(name, symbols.iter().map(|(known, _)| *known));
+                        let suggestion =
+                            find_similar(name, symbols.iter().map(|(known, _)| *known));
                         return Err(CompileError::new(
                             at,
-                            unknown("unknown enum symbol", name, meant),
+                            describe_unknown("unknown enum symbol", name, suggestion),
                         ));
                     }
                 }
@@ -289,7 +290,7 @@ impl Compiler {
         let name = &segments[0].name;
         if !self.is_local(name) {
             return self
-                .place(at, segments)
+                .resolve_path(at, segments)
                 .map(|path| Expr::Path(Box::new(path)));
         }
         if segments.len() > 1 {
@@ -301,11 +302,15 @@ impl Compiler {
     }
 
     /// Compiles a path to a telemetry field.
-    fn place(&mut self, at: usize, segments: &[PathSegment]) -> Result<ResolvedPath, CompileError> {
-        let place = resolve(self.target.level, self.target.names, at, segments)?;
+    fn resolve_path(
+        &mut self,
+        at: usize,
+        segments: &[PathSegment],
+    ) -> Result<ResolvedPath, CompileError> {
+        let field = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
         let keys = self.keys(last)?;
-        Ok(ResolvedPath { place, keys })
+        Ok(ResolvedPath { field, keys })
     }
 
     fn keys(&mut self, keys: &[Expression]) -> Result<Vec<PathKey>, CompileError> {
@@ -349,11 +354,11 @@ impl Compiler {
     ) -> Result<FunctionCall, CompileError> {
         let name = &call.name;
         let Some(function) = self.function(name) else {
-            let known = known(self.target.functions, self.target.level);
-            let meant = nearest(name, known.map(|function| function.name));
+            let known = available_functions(self.target.functions, self.target.level);
+            let suggestion = find_similar(name, known.map(|function| function.name));
             return Err(CompileError::new(
                 at,
-                unknown("undefined function", name, meant),
+                describe_unknown("undefined function", name, suggestion),
             ));
         };
         if let (FunctionImpl::Edit(_), Some(key)) = (function.run, call.keys.first()) {
@@ -411,12 +416,12 @@ impl Compiler {
                     _ => Condition::Any(parts),
                 }
             }
-            SyntaxNode::Compare(how, left, right) => {
+            SyntaxNode::Compare(operator, left, right) => {
                 match (self.value(left)?, self.value(right)?) {
                     (Expr::Literal(left), Expr::Literal(right)) => {
-                        Condition::Always(compare(&left, *how, &right))
+                        Condition::Always(compare(&left, *operator, &right))
                     }
-                    sides => Condition::Compare(*how, Box::new(sides)),
+                    sides => Condition::Compare(*operator, Box::new(sides)),
                 }
             }
             SyntaxNode::Call(call) => Condition::Call(Box::new(self.converter(at, call)?)),

@@ -33,16 +33,16 @@ impl CompileError {
         /// Length of the excerpt, in characters.
         const SHOWN: usize = 32;
         let rest = text.get(self.offset..).unwrap_or_default();
-        let mut shown: String = rest.chars().take(SHOWN).collect();
-        if shown.len() < rest.len() {
-            shown.push('…');
+        let mut excerpt: String = rest.chars().take(SHOWN).collect();
+        if excerpt.len() < rest.len() {
+            excerpt.push('…');
         }
-        let place = if shown.is_empty() {
+        let location = if excerpt.is_empty() {
             "at the end of the input".to_owned()
         } else {
-            format!("at column {}, `{shown}`", self.column(text))
+            format!("at column {}, `{excerpt}`", self.column(text))
         };
-        format!("{}, {place}", self.message)
+        format!("{}, {location}", self.message)
     }
 }
 
@@ -115,8 +115,8 @@ impl EvalError {
     }
 
     /// Prefixes the message with context.
-    pub(crate) fn within(self, what: impl fmt::Display) -> Self {
-        Self(format!("{what}: {self}").into())
+    pub(crate) fn within(self, context: impl fmt::Display) -> Self {
+        Self(format!("{context}: {self}").into())
     }
 }
 
@@ -201,7 +201,7 @@ pub enum TimeParseError {
 }
 
 /// Returns the name most similar to `given`, if it is close enough to be a typo.
-pub(crate) fn nearest<'n>(
+pub(crate) fn find_similar<'n>(
     given: &str,
     names: impl IntoIterator<Item = &'n str>,
 ) -> Option<&'n str> {
@@ -234,7 +234,7 @@ mod tests {
             ("Lenght", None),
             ("x", None),
         ] {
-            assert_eq!(nearest(given, names), expected, "{given}");
+            assert_eq!(find_similar(given, names), expected, "{given}");
         }
     }
 

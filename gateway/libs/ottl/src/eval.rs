@@ -93,7 +93,7 @@ impl Lambda {
 }
 
 impl<'v> EvalScope<'v> {
-    pub(crate) fn of(context: &'v EvalContext<'_>) -> Self {
+    pub(crate) fn new(context: &'v EvalContext<'_>) -> Self {
         Self {
             context,
             locals: None,
@@ -180,16 +180,16 @@ impl Condition {
                 }
                 Ok(false)
             }
-            Self::Compare(how, sides) => {
+            Self::Compare(operator, sides) => {
                 let (left, right) = &**sides;
                 // Compare with a literal list or map by reference, to avoid copying it.
                 let (left, right) = match (left, right) {
                     (left, Expr::Literal(right)) => {
-                        return Ok(compare(&left.get(scope)?, *how, right));
+                        return Ok(compare(&left.get(scope)?, *operator, right));
                     }
                     (left, right) => (left.get(scope)?, right.get(scope)?),
                 };
-                Ok(compare(&left, *how, &right))
+                Ok(compare(&left, *operator, &right))
             }
             Self::Call(call) => match call.get(scope)? {
                 Value::Bool(value) => Ok(value),

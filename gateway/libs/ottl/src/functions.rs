@@ -222,14 +222,17 @@ impl FunctionCall {
 
 /// Returns an argument if it is a string literal.
 pub(crate) fn literal_text(arguments: &[CompiledArgument], index: usize) -> Option<&str> {
-    match written(arguments, index)? {
+    match literal_argument(arguments, index)? {
         Value::Text(text) => Some(text),
         _ => None,
     }
 }
 
 /// Returns an argument if it is a literal.
-pub(crate) fn written(arguments: &[CompiledArgument], index: usize) -> Option<&Value<'static>> {
+pub(crate) fn literal_argument(
+    arguments: &[CompiledArgument],
+    index: usize,
+) -> Option<&Value<'static>> {
     match arguments.get(index)? {
         CompiledArgument::Value(value) => value.literal(),
         _ => None,
@@ -279,7 +282,7 @@ const COMMON: &[&[OttlFunction]] = &[
 ];
 
 /// The functions available in the context `level`.
-pub(crate) fn known(
+pub(crate) fn available_functions(
     functions: FunctionRegistry,
     level: ContextLevel,
 ) -> impl Iterator<Item = &'static OttlFunction> + Clone {

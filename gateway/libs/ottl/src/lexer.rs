@@ -46,7 +46,7 @@ const SIGNS: [&str; 22] = [
 ];
 
 /// Splits `text` into tokens. The last token is `End`.
-pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
+pub(crate) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
     let mut tokens = Vec::new();
     let mut at = 0;
     loop {
@@ -60,9 +60,11 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
             return Ok(tokens);
         };
         let (kind, length) = match first {
-            '"' => string(rest, at)?,
-            '0'..='9' => number(rest, at)?,
-            '.' if rest[1..].starts_with(|next: char| next.is_ascii_digit()) => number(rest, at)?,
+            '"' => scan_string(rest, at)?,
+            '0'..='9' => scan_number(rest, at)?,
+            '.' if rest[1..].starts_with(|next: char| next.is_ascii_digit()) => {
+                scan_number(rest, at)?
+            }
             'a'..='z' | 'A'..='Z' => {
                 let word =
                     &rest[..length_of(rest, |byte| byte.is_ascii_alphanumeric() || byte == b'_')];
@@ -87,7 +89,7 @@ fn length_of(text: &str, belongs: impl Fn(u8) -> bool) -> usize {
     text.bytes().take_while(|byte| belongs(*byte)).count()
 }
 
-fn number(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
+fn scan_number(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
     if let Some(digits) = rest.strip_prefix("0x") {
         let digits = &digits[..length_of(digits, |byte| byte.is_ascii_hexdigit())];
         if !digits.is_empty() {
@@ -129,11 +131,11 @@ pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Parses a string literal with Go's escape sequences.
-fn string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
+fn scan_string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
     let mut bytes = Vec::new();
-    let mut letters = rest.char_indices().skip(1);
-    while let Some((index, letter)) = letters.next() {
-        match letter {
+    let mut characters = rest.char_indices().skip(1);
+    while let Some((index, character)) = characters.next() {
+        match character {
             '"' => {
                 let text = String::from_utf8(bytes);
                 let text =
@@ -147,7 +149,7 @@ fn string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileE
                 ));
             }
             '\\' => {
-                let (escaped, taken) = escape(&rest[index + 1..]).ok_or_else(|| {
+                let (escaped, taken) = decode_escape(&rest[index + 1..]).ok_or_else(|| {
                     CompileError::new(
                         at + index,
                         "unknown escape sequence; write a backslash as \\\\",
@@ -155,25 +157,25 @@ fn string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileE
                 })?;
                 bytes.extend_from_slice(&escaped);
                 for _ in 0..taken {
-                    letters.next();
+                    characters.next();
                 }
             }
-            _ => bytes.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
+            _ => bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
     Err(CompileError::new(at, "unterminated string"))
 }
 
 /// Decodes the escape sequence after a backslash. Returns its bytes and its length in characters.
-fn escape(rest: &str) -> Option<(Vec<u8>, usize)> {
+fn decode_escape(rest: &str) -> Option<(Vec<u8>, usize)> {
     let code = |from: usize, digits: usize, radix: u32| {
         let digits = rest.get(from..from + digits)?;
         let is_number = digits.chars().all(|digit| digit.is_digit(radix));
         is_number.then(|| u32::from_str_radix(digits, radix).ok())?
     };
     let unicode = |digits: usize| {
-        let letter = char::from_u32(code(1, digits, 16)?)?;
-        Some((letter.to_string().into_bytes(), digits + 1))
+        let character = char::from_u32(code(1, digits, 16)?)?;
+        Some((character.to_string().into_bytes(), digits + 1))
     };
     let byte = match rest.chars().next()? {
         'a' => 7,
@@ -198,8 +200,12 @@ fn escape(rest: &str) -> Option<(Vec<u8>, usize)> {
 mod tests {
     use super::*;
 
-    fn kinds(text: &str) -> Vec<TokenKind<'_>> {
-        let mut kinds: Vec<_> = tokens(text).unwrap().into_iter().map(|t| t.kind).collect();
+    fn token_kinds(text: &str) -> Vec<TokenKind<'_>> {
+        let mut kinds: Vec<_> = tokenize(text)
+            .unwrap()
+            .into_iter()
+            .map(|t| t.kind)
+            .collect();
         assert_eq!(kinds.pop(), Some(TokenKind::End));
         kinds
     }
@@ -207,7 +213,7 @@ mod tests {
     #[test]
     fn all_token_kinds_are_recognized() {
         assert_eq!(
-            kinds(r#"x1 0x0aF1 12 1. .5 1.5e-3 => "a\"\\\n\x41\u00e9\101""#),
+            token_kinds(r#"x1 0x0aF1 12 1. .5 1.5e-3 => "a\"\\\n\x41\u00e9\101""#),
             [
                 TokenKind::Word("x1"),
                 TokenKind::Bytes(vec![10, 0xf1]),
@@ -232,7 +238,7 @@ mod tests {
             ("\"a\nb\"", 2),
             (r#""\xff""#, 0),
         ] {
-            assert_eq!(tokens(text).unwrap_err().offset, offset, "{text}");
+            assert_eq!(tokenize(text).unwrap_err().offset, offset, "{text}");
         }
     }
 }

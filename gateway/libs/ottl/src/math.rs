@@ -21,9 +21,11 @@ pub(crate) fn calculate<'v>(
             Divide => left.wrapping_div(right),
         }),
         (Value::Time(time), Add, Value::Duration(nanoseconds))
-        | (Value::Duration(nanoseconds), Add, Value::Time(time)) => later(time, nanoseconds)?,
+        | (Value::Duration(nanoseconds), Add, Value::Time(time)) => {
+            add_nanoseconds(time, nanoseconds)?
+        }
         (Value::Time(time), Subtract, Value::Duration(nanoseconds)) => {
-            later(time, nanoseconds.wrapping_neg())?
+            add_nanoseconds(time, nanoseconds.wrapping_neg())?
         }
         (Value::Time(left), Subtract, Value::Time(right)) => {
             let between = left.at.as_nanosecond() - right.at.as_nanosecond();
@@ -36,9 +38,9 @@ pub(crate) fn calculate<'v>(
             Value::Duration(left.wrapping_sub(right))
         }
         (left, _, right) => {
-            let (one, other) = (number(&left), number(&right));
+            let (one, other) = (as_double(&left), as_double(&right));
             let (Some(one), Some(other)) = (one, other) else {
-                return Err(cannot(&left, operator, &right));
+                return Err(unsupported_operands(&left, operator, &right));
             };
             Value::Double(match operator {
                 Add => one + other,
@@ -51,7 +53,7 @@ pub(crate) fn calculate<'v>(
     })
 }
 
-fn number(value: &Value<'_>) -> Option<f64> {
+fn as_double(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Int(number) => Some(*number as f64),
         Value::Double(number) => Some(*number),
@@ -59,22 +61,26 @@ fn number(value: &Value<'_>) -> Option<f64> {
     }
 }
 
-fn later<'v>(time: Time, nanoseconds: i64) -> Result<Value<'v>, EvalError> {
+fn add_nanoseconds<'v>(time: Time, nanoseconds: i64) -> Result<Value<'v>, EvalError> {
     let at = time.at.as_nanosecond() + i128::from(nanoseconds);
     let moved = Time::utc(at).ok_or_else(|| EvalError::new("the time is out of range"))?;
     let zone = time.zone;
     Ok(Value::Time(Time { zone, ..moved }))
 }
 
-fn cannot(left: &Value<'_>, operator: ArithmeticOperator, right: &Value<'_>) -> EvalError {
-    let what = match operator {
+fn unsupported_operands(
+    left: &Value<'_>,
+    operator: ArithmeticOperator,
+    right: &Value<'_>,
+) -> EvalError {
+    let verb = match operator {
         ArithmeticOperator::Add => "add",
         ArithmeticOperator::Subtract => "subtract",
         ArithmeticOperator::Multiply => "multiply",
         ArithmeticOperator::Divide => "divide",
     };
     let (left, right) = (left.type_name(), right.type_name());
-    EvalError::new(format!("cannot {what} {left} and {right}"))
+    EvalError::new(format!("cannot {verb} {left} and {right}"))
 }
 
 #[cfg(test)]

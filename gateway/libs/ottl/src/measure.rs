@@ -9,7 +9,7 @@ use crate::context::{ClientInfo, ContextFrame, ContextLevel, EvalContext};
 use crate::eval::{Condition, EvalScope, Expr};
 use crate::functions::{Compile, FunctionRegistry};
 use crate::path::PathSyntax;
-use crate::program::{ErrorMode, Report, StatementError, keep, matches_any, read};
+use crate::program::{ErrorMode, Report, StatementError, collect_valid, compile_text, matches_any};
 use crate::walk::{ItemVisitor, walk};
 use crate::{CompileError, EvalError, Value};
 
@@ -157,27 +157,27 @@ impl NumericExpressions {
             functions: FunctionRegistry::Measures,
             compile,
         };
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         let conditions = conditions.iter().map(|text| {
             let text = text.as_ref();
-            let condition = read(text, |text| target.condition(text))?;
+            let condition = compile_text(text, |text| target.condition(text))?;
             Ok((text.to_owned(), condition))
         });
-        let conditions = keep(conditions, &mut wrong);
+        let conditions = collect_valid(conditions, &mut errors);
         let values = values.iter().map(|text| {
             let text = text.as_ref();
-            let value = read(text, |text| target.value(text))?;
+            let value = compile_text(text, |text| target.value(text))?;
             Ok((text.to_owned(), value))
         });
-        let values = keep(values, &mut wrong);
-        if wrong.is_empty() {
+        let values = collect_valid(values, &mut errors);
+        if errors.is_empty() {
             Ok(Self {
                 level,
                 conditions,
                 values,
             })
         } else {
-            Err(wrong)
+            Err(errors)
         }
     }
 
@@ -189,15 +189,16 @@ impl NumericExpressions {
         let mut numbers = Vec::with_capacity(self.values.len());
         for (text, value) in &self.values {
             let fail = |source| ValueError { text, source };
-            numbers.push(match value.get(EvalScope::of(context)).map_err(fail)? {
+            numbers.push(match value.get(EvalScope::new(context)).map_err(fail)? {
                 Value::Int(number) => MeasuredNumber::Int(number),
                 Value::Double(number) => MeasuredNumber::Double(number),
                 // A missing value skips the item.
                 Value::Nil => return Ok(None),
                 other => {
                     let kind = other.type_name();
-                    let why = format!("failed to parse OTTL value of type {kind} into a number");
-                    return Err(fail(EvalError::new(why)));
+                    let message =
+                        format!("failed to parse OTTL value of type {kind} into a number");
+                    return Err(fail(EvalError::new(message)));
                 }
             });
         }
@@ -263,14 +264,14 @@ impl ItemVisitor for MeasureVisitor<'_, '_> {
         };
 
         let measures = self.measures.iter().enumerate();
-        for (place, measure) in measures.filter(|(_, measure)| measure.level == level) {
+        for (index, measure) in measures.filter(|(_, measure)| measure.level == level) {
             let conditions = &measure.conditions;
             if !conditions.is_empty() && !matches_any(conditions, self.mode, context, self.report)?
             {
                 continue;
             }
             match measure.numbers(context) {
-                Ok(Some(numbers)) => (self.take)(place, item, &numbers),
+                Ok(Some(numbers)) => (self.take)(index, item, &numbers),
                 Ok(None) => {}
                 Err(ValueError { text, source }) => match self.mode {
                     ErrorMode::Propagate => {
@@ -326,7 +327,7 @@ mod tests {
 
     /// Measures log records with an attribute `n`. Returns the results, the number of errors, and
     /// whether it succeeded.
-    fn logs(
+    fn measure_logs(
         conditions: &[&str],
         values: &[&str],
         mode: ErrorMode,
@@ -374,23 +375,26 @@ mod tests {
         };
         let ignore = ErrorMode::Ignore;
         assert_eq!(
-            logs(&[], &["attributes[\"n\"]"], ignore),
+            measure_logs(&[], &["attributes[\"n\"]"], ignore),
             (int(&[1, 2]), 0, true)
         );
         assert_eq!(
-            logs(&["attributes[\"n\"] == 2"], &["1 + 1"], ignore),
+            measure_logs(&["attributes[\"n\"] == 2"], &["1 + 1"], ignore),
             (int(&[2]), 0, true)
         );
-        assert_eq!(logs(&[], &["severity_text"], ignore), (Vec::new(), 3, true));
-        assert!(!logs(&[], &["severity_text"], ErrorMode::Propagate).2);
-        let wrong = NumericExpressions::new(
+        assert_eq!(
+            measure_logs(&[], &["severity_text"], ignore),
+            (Vec::new(), 3, true)
+        );
+        assert!(!measure_logs(&[], &["severity_text"], ErrorMode::Propagate).2);
+        let invalid = NumericExpressions::new(
             Signal::Logs,
             ContextLevel::Log,
             &["x =="],
             &["nonsense("],
             compile,
         );
-        assert_eq!(wrong.unwrap_err().len(), 2);
+        assert_eq!(invalid.unwrap_err().len(), 2);
         assert!(
             NumericExpressions::new(Signal::Logs, ContextLevel::Span, &["true"], &["1"], compile)
                 .is_err()

@@ -159,11 +159,11 @@ impl<'a> OutputWriter<'a> {
         }
         let mut length = Vec::new();
         write::number(&mut length, (self.out.len() - content) as u64);
-        let room = content - write::number_len(message.length as u64)..content;
-        if length.len() == room.len() {
-            self.out[room].copy_from_slice(&length)
+        let length_bytes = content - write::number_len(message.length as u64)..content;
+        if length.len() == length_bytes.len() {
+            self.out[length_bytes].copy_from_slice(&length)
         } else {
-            drop(self.out.splice(room, length))
+            drop(self.out.splice(length_bytes, length))
         }
     }
 

@@ -2,7 +2,7 @@
 //! where.
 
 use crate::CompileError;
-use crate::lexer::{Token, TokenKind, tokens};
+use crate::lexer::{Token, TokenKind, tokenize};
 use crate::tree::{
     ArithmeticOperator, CallExpression, ComparisonOperator, Expression, PathSegment, Statement,
     SyntaxNode, binding,
@@ -47,7 +47,7 @@ impl<'t> Parser<'t> {
             return Err(CompileError::new(STATEMENT_BYTES_MAX, message));
         }
         Ok(Self {
-            tokens: tokens(text)?,
+            tokens: tokenize(text)?,
             next: 0,
             depth: 0,
         })
@@ -363,7 +363,9 @@ impl InfixOperator {
         match self {
             Self::Any => SyntaxNode::Any(vec![left, right]),
             Self::All => SyntaxNode::All(vec![left, right]),
-            Self::Compare(how) => SyntaxNode::Compare(how, Box::new(left), Box::new(right)),
+            Self::Compare(operator) => {
+                SyntaxNode::Compare(operator, Box::new(left), Box::new(right))
+            }
             Self::Math(operator) => SyntaxNode::Math(operator, Box::new(left), Box::new(right)),
         }
     }

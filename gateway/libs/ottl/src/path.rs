@@ -20,7 +20,7 @@ pub(crate) use resolve::{PathSyntax, level_of, reach, resolve};
 /// A resolved path.
 #[derive(Clone, Debug)]
 pub(crate) struct ResolvedPath {
-    pub(crate) place: FieldRef,
+    pub(crate) field: FieldRef,
     pub(crate) keys: Vec<PathKey>,
 }
 
@@ -143,11 +143,11 @@ impl FieldType {
 impl ResolvedPath {
     /// The location of the attributes, if the path refers to a whole attribute map.
     fn attributes(&self, context: &EvalContext<'_>) -> Option<(ContextFrame, u32)> {
-        match self.place.form {
+        match self.field.form {
             _ if !self.keys.is_empty() => None,
-            FieldType::Attributes => Some((self.place.frame, self.place.number)),
+            FieldType::Attributes => Some((self.field.frame, self.field.number)),
             FieldType::Point(PointField::Attributes) => {
-                Some((self.place.frame, context.kind?.attributes()))
+                Some((self.field.frame, context.kind?.attributes()))
             }
             _ => None,
         }
@@ -155,14 +155,14 @@ impl ResolvedPath {
 
     /// Reads the path as a map.
     pub(crate) fn map(&self, context: &EvalContext<'_>) -> Result<OrderedMap<'static>, EvalError> {
-        coerce::map(self.get(EvalScope::of(context))?).map(OrderedMap::into_owned)
+        coerce::map(self.get(EvalScope::new(context))?).map(OrderedMap::into_owned)
     }
 
     /// The number of entries in the map at this path.
     pub(crate) fn count_entries(&self, context: &EvalContext<'_>) -> Result<usize, EvalError> {
         Ok(match self.attributes(context) {
             Some((frame, number)) => context.frame(frame).all(number).count(),
-            None => coerce::map(self.get(EvalScope::of(context))?)?.0.len(),
+            None => coerce::map(self.get(EvalScope::new(context))?)?.0.len(),
         })
     }
 

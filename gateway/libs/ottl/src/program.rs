@@ -74,21 +74,21 @@ impl StatementSequence {
             functions,
             compile,
         };
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         let compiled = statements
             .iter()
-            .map(|text| read(text, |text| target.statement(text)));
-        let statements = keep(compiled, &mut wrong);
+            .map(|text| compile_text(text, |text| target.statement(text)));
+        let statements = collect_valid(compiled, &mut errors);
         let target = CompileTarget {
             functions: FunctionRegistry::Conditions,
             ..target
         };
         let compiled = conditions.iter().map(|text| {
-            let condition = read(text, |text| target.condition(text))?;
+            let condition = compile_text(text, |text| target.condition(text))?;
             Ok(((*text).to_owned(), condition))
         });
-        let conditions = keep(compiled, &mut wrong);
-        if wrong.is_empty() {
+        let conditions = collect_valid(compiled, &mut errors);
+        if errors.is_empty() {
             Ok(Self {
                 signal,
                 level,
@@ -97,7 +97,7 @@ impl StatementSequence {
                 statements,
             })
         } else {
-            Err(wrong)
+            Err(errors)
         }
     }
 
@@ -188,7 +188,7 @@ fn find_level(
     }])
 }
 
-pub(crate) fn read<T>(
+pub(crate) fn compile_text<T>(
     text: &str,
     read: impl Fn(&str) -> Result<T, CompileError>,
 ) -> Result<T, StatementError> {
@@ -199,11 +199,11 @@ pub(crate) fn read<T>(
 }
 
 /// Returns the successes and appends the errors to `wrong`.
-pub(crate) fn keep<T>(
+pub(crate) fn collect_valid<T>(
     read: impl Iterator<Item = Result<T, StatementError>>,
-    wrong: &mut Vec<StatementError>,
+    errors: &mut Vec<StatementError>,
 ) -> Vec<T> {
-    read.filter_map(|read| read.map_err(|error| wrong.push(error)).ok())
+    read.filter_map(|read| read.map_err(|error| errors.push(error)).ok())
         .collect()
 }
 
@@ -215,7 +215,7 @@ pub(crate) fn matches_any(
     report: &mut dyn FnMut(&str, &EvalError),
 ) -> Result<bool, EvalError> {
     for (text, condition) in conditions {
-        match condition.is_true(EvalScope::of(context)) {
+        match condition.is_true(EvalScope::new(context)) {
             Ok(true) => return Ok(true),
             Ok(false) => {}
             Err(failure) => match mode {
@@ -342,18 +342,18 @@ impl ConditionSequence {
         conditions: &[impl AsRef<str>],
         compile: Compile,
     ) -> Result<Vec<Self>, Vec<StatementError>> {
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         let read = conditions.iter().map(|text| {
             let text = text.as_ref();
             let found = find_level(signal, None, FunctionRegistry::Conditions, &[], &[text]);
-            let (level, names) = found.map_err(|mut wrong| wrong.remove(0))?;
-            Self::read(level, names, &[text], compile).map_err(|mut wrong| wrong.remove(0))
+            let (level, names) = found.map_err(|mut errors| errors.remove(0))?;
+            Self::read(level, names, &[text], compile).map_err(|mut errors| errors.remove(0))
         });
-        let read = keep(read, &mut wrong);
-        if wrong.is_empty() {
+        let read = collect_valid(read, &mut errors);
+        if errors.is_empty() {
             Ok(read)
         } else {
-            Err(wrong)
+            Err(errors)
         }
     }
 
@@ -369,21 +369,21 @@ impl ConditionSequence {
             functions: FunctionRegistry::Conditions,
             compile,
         };
-        let mut wrong = Vec::new();
+        let mut errors = Vec::new();
         let compiled = conditions.iter().map(|text| {
             let text = text.as_ref();
-            let condition = read(text, |text| target.condition(text))?;
+            let condition = compile_text(text, |text| target.condition(text))?;
             Ok((text.to_owned(), condition))
         });
-        let conditions = keep(compiled, &mut wrong);
-        if wrong.is_empty() {
+        let conditions = collect_valid(compiled, &mut errors);
+        if errors.is_empty() {
             Ok(Self {
                 mode: None,
                 level,
                 conditions,
             })
         } else {
-            Err(wrong)
+            Err(errors)
         }
     }
 }

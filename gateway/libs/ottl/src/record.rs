@@ -31,7 +31,7 @@ pub(crate) struct EncodedRecord<'a> {
 pub(crate) struct FieldLocation {
     number: u32,
     is_new: bool,
-    /// The [`mark`] of an attribute's key, or 0 if the attributes have not been indexed.
+    /// The [`fingerprint_key`] of an attribute's key, or 0 if the attributes have not been indexed.
     mark: u16,
     /// The whole field, including its tag and length.
     raw: ByteRange,
@@ -41,7 +41,7 @@ pub(crate) struct FieldLocation {
 }
 
 /// A cheap fingerprint of a key: most different keys have different lengths.
-fn mark(key: &[u8]) -> u16 {
+fn fingerprint_key(key: &[u8]) -> u16 {
     key.len().min(usize::from(u16::MAX) - 1) as u16 + 1
 }
 
@@ -65,7 +65,7 @@ impl EncodedAttribute {
     pub(crate) fn new(key: &str, value: &[u8]) -> Self {
         let mut raw = Vec::new();
         write_attribute(&mut raw, 1, key, value);
-        let (key, value) = ends(raw.len(), key.len(), value.len());
+        let (key, value) = attribute_ranges(raw.len(), key.len(), value.len());
         Self { raw, key, value }
     }
 }
@@ -91,7 +91,7 @@ impl ByteRange {
     }
 
     #[inline]
-    fn of(self, bytes: &[u8]) -> &[u8] {
+    fn slice(self, bytes: &[u8]) -> &[u8] {
         &bytes[self.start as usize..self.end as usize]
     }
 
@@ -117,7 +117,7 @@ impl ByteRange {
 /// `part` of `whole`, borrowed if `whole` is.
 pub(crate) fn part_of<'a>(whole: &Cow<'a, [u8]>, part: &[u8]) -> Cow<'a, [u8]> {
     match whole {
-        Cow::Borrowed(bytes) => Cow::Borrowed(ByteRange::within(bytes, part).of(bytes)),
+        Cow::Borrowed(bytes) => Cow::Borrowed(ByteRange::within(bytes, part).slice(bytes)),
         Cow::Owned(_) => Cow::Owned(part.to_vec()),
     }
 }
@@ -191,7 +191,7 @@ impl<'a> EncodedRecord<'a> {
         };
         let whole = std::iter::from_fn(move || {
             loop {
-                let field = measure(rest)?;
+                let field = scan_field(rest)?;
                 rest = &rest[field.raw.len()..];
                 if field.number == number {
                     return Some(field);
@@ -206,7 +206,7 @@ impl<'a> EncodedRecord<'a> {
             .iter()
             .chain(after)
             .filter(move |part| part.number == number);
-        whole.chain(parts.filter_map(move |part| measure(self.raw(part))))
+        whole.chain(parts.filter_map(move |part| scan_field(self.raw(part))))
     }
 
     /// The parts before and after the adjacent parts of field `number`.
@@ -309,16 +309,16 @@ impl<'a> EncodedRecord<'a> {
         }
         self.change();
         let mut changes = changes.into_iter().peekable();
-        let mut place = 0;
+        let mut index = 0;
         let new = &mut self.new;
         self.parts.retain_mut(|part| {
             if part.number != number {
                 return true;
             }
-            place += 1;
-            match changes.next_if(|(changed, _)| *changed == place - 1) {
+            index += 1;
+            match changes.next_if(|(changed, _)| *changed == index - 1) {
                 Some((_, Some(message))) => {
-                    *part = append(new, number, |out| write::bytes(out, number, &message));
+                    *part = append_field(new, number, |out| write::bytes(out, number, &message));
                     true
                 }
                 Some((_, None)) => false,
@@ -351,7 +351,7 @@ impl<'a> EncodedRecord<'a> {
         let shifted = self.parts.iter().position(|part| part.number > number);
         let shifted = shifted.unwrap_or(self.parts.len());
         let new = messages.iter().map(|message| {
-            append(&mut self.new, number, |out| {
+            append_field(&mut self.new, number, |out| {
                 write::bytes(out, number, message)
             })
         });
@@ -361,7 +361,7 @@ impl<'a> EncodedRecord<'a> {
 
     /// Replaces field `number` with what `write` appends: a whole field, or nothing.
     pub(crate) fn set(&mut self, number: u32, write: impl FnOnce(&mut Vec<u8>)) {
-        let part = append(&mut self.new, number, write);
+        let part = append_field(&mut self.new, number, write);
         let raw = self.raw(&part);
         let is_empty = raw.is_empty();
         let is_same = {
@@ -409,10 +409,10 @@ impl<'a> EncodedRecord<'a> {
     /// The index in `parts` of the attribute with this key.
     fn position(&self, attributes: AttributeIndex, key: &[u8]) -> Option<usize> {
         let AttributeIndex { start, end, .. } = attributes;
-        let mark = mark(key);
+        let mark = fingerprint_key(key);
         let mut parts = self.parts[start..end].iter();
         let found = parts
-            .position(|part| part.mark == mark && part.key.of(self.buffer(part.is_new)) == key);
+            .position(|part| part.mark == mark && part.key.slice(self.buffer(part.is_new)) == key);
         found.map(|at| start + at)
     }
 
@@ -478,10 +478,13 @@ impl<'a> EncodedRecord<'a> {
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == value) {
             return;
         }
-        let mut part = append(&mut self.new, number, |out| {
+        let mut part = append_field(&mut self.new, number, |out| {
             write_attribute(out, number, key, value);
         });
-        part.name(key.as_bytes(), ends(self.new.len(), key.len(), value.len()));
+        part.name(
+            key.as_bytes(),
+            attribute_ranges(self.new.len(), key.len(), value.len()),
+        );
         self.put(found, part);
     }
 
@@ -489,14 +492,14 @@ impl<'a> EncodedRecord<'a> {
     /// does for all OTLP attributes.
     pub(crate) fn set_entry(&mut self, number: u32, entry: &EncodedAttribute) {
         let attributes = self.find_attributes(number);
-        let key = entry.key.of(&entry.raw);
+        let key = entry.key.slice(&entry.raw);
         let found = self.position(attributes, key);
-        let value = entry.value.of(&entry.raw);
+        let value = entry.value.slice(&entry.raw);
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == value) {
             return;
         }
         let start = self.new.len();
-        let mut part = append(&mut self.new, number, |out| {
+        let mut part = append_field(&mut self.new, number, |out| {
             out.extend_from_slice(&entry.raw);
             out[start] = (number as u8) << 3 | 2;
         });
@@ -515,19 +518,22 @@ impl<'a> EncodedRecord<'a> {
             return false;
         }
         let found = self.position(attributes, to.as_bytes());
-        let bytes = value.of(self.buffer(is_new));
+        let bytes = value.slice(self.buffer(is_new));
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == bytes) {
             return true;
         }
-        let mut part = append(&mut self.new, number, |out| {
+        let mut part = append_field(&mut self.new, number, |out| {
             write_key(out, number, to, value.len());
             if is_new {
                 out.extend_from_within(value.start as usize..value.end as usize)
             } else {
-                out.extend_from_slice(value.of(&self.source))
+                out.extend_from_slice(value.slice(&self.source))
             }
         });
-        part.name(to.as_bytes(), ends(self.new.len(), to.len(), value.len()));
+        part.name(
+            to.as_bytes(),
+            attribute_ranges(self.new.len(), to.len(), value.len()),
+        );
         self.put(found, part);
         true
     }
@@ -578,10 +584,10 @@ impl<'a> EncodedRecord<'a> {
                     run.1.end = part.raw.end;
                     continue;
                 }
-                out.extend_from_slice(run.1.of(self.buffer(run.0)));
+                out.extend_from_slice(run.1.slice(self.buffer(run.0)));
                 run = (part.is_new, part.raw);
             }
-            out.extend_from_slice(run.1.of(self.buffer(run.0)));
+            out.extend_from_slice(run.1.slice(self.buffer(run.0)));
         } else {
             for field in self.fields().filter(|field| range(field.number)) {
                 out.extend_from_slice(field.raw);
@@ -618,7 +624,7 @@ impl<'a> EncodedRecord<'a> {
             number,
             raw,
             content,
-        }) = measure(rest)
+        }) = scan_field(rest)
         {
             let end = at + raw.len();
             let mut part = FieldLocation::new(number, false, ByteRange::new(at..end));
@@ -648,7 +654,7 @@ impl<'a> EncodedRecord<'a> {
                 } else {
                     &*self.source
                 };
-                part.read(content(part.raw.of(buffer)), part.raw.end as usize);
+                part.read(content(part.raw.slice(buffer)), part.raw.end as usize);
             }
         } else {
             self.split_fields(Some(number));
@@ -682,12 +688,12 @@ impl<'a> EncodedRecord<'a> {
     }
 
     fn raw(&self, part: &FieldLocation) -> &[u8] {
-        part.raw.of(self.buffer(part.is_new))
+        part.raw.slice(self.buffer(part.is_new))
     }
 
     fn attribute_of(&self, part: &FieldLocation) -> (&[u8], &[u8]) {
         let buffer = self.buffer(part.is_new);
-        (part.key.of(buffer), part.value.of(buffer))
+        (part.key.slice(buffer), part.value.slice(buffer))
     }
 }
 
@@ -707,7 +713,7 @@ impl FieldLocation {
     /// Records the locations of an attribute's key and value.
     #[inline]
     fn name(&mut self, key: &[u8], (key_at, value_at): (ByteRange, ByteRange)) {
-        (self.mark, self.key, self.value) = (mark(key), key_at, value_at);
+        (self.mark, self.key, self.value) = (fingerprint_key(key), key_at, value_at);
     }
 
     /// Indexes the key and value of an attribute whose content ends at `end`.
@@ -715,13 +721,13 @@ impl FieldLocation {
     fn read(&mut self, content: &[u8], end: usize) {
         let start = end - content.len();
         let (key, value) = attribute(content);
-        let place = |part: &[u8]| ByteRange::within(content, part).shifted(start);
-        self.name(key, (place(key), place(value)));
+        let range_in = |part: &[u8]| ByteRange::within(content, part).shifted(start);
+        self.name(key, (range_in(key), range_in(value)));
     }
 }
 
 /// Appends a field to the buffer of written fields.
-fn append(new: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) -> FieldLocation {
+fn append_field(new: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) -> FieldLocation {
     let start = new.len();
     write(new);
     FieldLocation::new(number, true, ByteRange::new(start..new.len()))
@@ -729,7 +735,7 @@ fn append(new: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) -> F
 
 /// Computes the ranges of the key and value of an attribute that ends at `end`, given their
 /// lengths.
-fn ends(end: usize, key: usize, value: usize) -> (ByteRange, ByteRange) {
+fn attribute_ranges(end: usize, key: usize, value: usize) -> (ByteRange, ByteRange) {
     let value_at = end - value;
     let key_end = value_at - 1 - write::number_len(value as u64);
     (
@@ -755,7 +761,7 @@ impl RawField<'_> {
 
 /// Reads the first field of a message.
 #[inline(always)]
-fn measure(message: &[u8]) -> Option<RawField<'_>> {
+fn scan_field(message: &[u8]) -> Option<RawField<'_>> {
     // Fast path: the tag and the length almost always take one byte each.
     let [key, second] = *message.first_chunk()?;
     let (header, length) = match key & 0x87 {

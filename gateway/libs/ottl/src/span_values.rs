@@ -11,7 +11,7 @@ use crate::eval::{EvalScope, Expr};
 use crate::functions::{Compile, FunctionRegistry};
 use crate::item_memory::ItemMemory;
 use crate::path::PathSyntax;
-use crate::program::{Report, StatementError, keep, read};
+use crate::program::{Report, StatementError, collect_valid, compile_text};
 
 /// Value expressions in the span context.
 #[derive(Clone, Debug)]
@@ -30,12 +30,12 @@ impl SpanExpressions {
             compile,
         };
         let results = sources.iter().map(|source| {
-            let expression = read(source, |source| target.value(source))?;
+            let expression = compile_text(source, |source| target.value(source))?;
             Ok((source.clone(), expression))
         });
 
         let mut errors = Vec::new();
-        let expressions = keep(results, &mut errors);
+        let expressions = collect_valid(results, &mut errors);
         if errors.is_empty() {
             Ok(Self(expressions))
         } else {
@@ -113,7 +113,7 @@ impl<'a> SpanEvaluator<'a> {
         report: Report<'_>,
     ) -> Cow<'v, str> {
         match expression
-            .get(EvalScope::of(&self.context))
+            .get(EvalScope::new(&self.context))
             .and_then(text_like)
         {
             Ok(value) => value.unwrap_or_default(),

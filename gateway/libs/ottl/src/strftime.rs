@@ -117,17 +117,17 @@ impl TimeFormat {
     /// # Errors
     /// Fails if the format contains digits or an unsupported directive.
     pub fn new(format: &str) -> Result<Self, TimeFormatError> {
-        if format.contains(|letter: char| letter.is_ascii_digit()) {
+        if format.contains(|character: char| character.is_ascii_digit()) {
             return Err(TimeFormatError::Digit);
         }
         let mut parts = Vec::new();
-        let mut letters = format.chars();
-        while let Some(letter) = letters.next() {
-            if letter != '%' {
-                parts.push(FormatPart::Letter(letter));
+        let mut characters = format.chars();
+        while let Some(character) = characters.next() {
+            if character != '%' {
+                parts.push(FormatPart::Letter(character));
                 continue;
             }
-            let directive = letters.next().unwrap_or('%');
+            let directive = characters.next().unwrap_or('%');
             if let Some((_, whole)) = WHOLE.iter().find(|(known, _)| *known == directive) {
                 parts.extend(Self::new(whole)?.0);
                 continue;
@@ -240,7 +240,7 @@ const fn signed(parts: usize, between: &'static str) -> FormatPart {
     FormatPart::Signed { parts, between }
 }
 
-fn padded(out: &mut String, number: i64, pad: Padding) {
+fn write_padded(out: &mut String, number: i64, pad: Padding) {
     out.push_str(&match pad {
         Padding::Zero => format!("{number:02}"),
         Padding::Blank => format!("{number:2}"),
@@ -251,29 +251,29 @@ fn padded(out: &mut String, number: i64, pad: Padding) {
 impl FormatPart {
     fn write(self, out: &mut String, time: &Zoned) {
         match self {
-            Self::Letter(letter) => out.push(letter),
+            Self::Letter(character) => out.push(character),
             Self::Year => out.push_str(&format!("{:04}", time.year())),
-            Self::ShortYear => padded(out, (time.year() % 100).into(), Padding::Zero),
-            Self::Month(pad) => padded(out, time.month().into(), pad),
+            Self::ShortYear => write_padded(out, (time.year() % 100).into(), Padding::Zero),
+            Self::Month(pad) => write_padded(out, time.month().into(), pad),
             Self::MonthName { is_short } => {
                 let name = MONTHS[time.month() as usize - 1];
                 out.push_str(if is_short { &name[..3] } else { name });
             }
-            Self::Day(pad) => padded(out, time.day().into(), pad),
+            Self::Day(pad) => write_padded(out, time.day().into(), pad),
             Self::DayName { is_short } => {
                 let name = DAYS[time.weekday().to_sunday_zero_offset() as usize];
                 out.push_str(if is_short { &name[..3] } else { name });
             }
-            Self::Hour => padded(out, time.hour().into(), Padding::Zero),
-            Self::Hour12(pad) => padded(out, ((time.hour() + 11) % 12 + 1).into(), pad),
+            Self::Hour => write_padded(out, time.hour().into(), Padding::Zero),
+            Self::Hour12(pad) => write_padded(out, ((time.hour() + 11) % 12 + 1).into(), pad),
             Self::Noon { is_upper } => out.push_str(match (time.hour() < 12, is_upper) {
                 (true, true) => "AM",
                 (false, true) => "PM",
                 (true, false) => "am",
                 (false, false) => "pm",
             }),
-            Self::Minute => padded(out, time.minute().into(), Padding::Zero),
-            Self::Second => padded(out, time.second().into(), Padding::Zero),
+            Self::Minute => write_padded(out, time.minute().into(), Padding::Zero),
+            Self::Second => write_padded(out, time.second().into(), Padding::Zero),
             // Omit trailing zeros, and the separator if no digits remain.
             Self::Fraction(point, digits) => {
                 let fraction = format!("{:09}", time.subsec_nanosecond());
@@ -350,12 +350,12 @@ impl TimeReader<'_> {
     /// Consumes the input for one part of the format. `next` is the following part.
     fn parse_part(&mut self, part: FormatPart, next: Option<&FormatPart>) -> Option<()> {
         if let Some(locale) = self.locale
-            && let Some((place, length)) = locale.find(part, self.rest)?
+            && let Some((index, length)) = locale.find(part, self.rest)?
         {
             self.rest = &self.rest[length..];
             match part {
-                FormatPart::MonthName { .. } => self.found.month = Some(place as i8 + 1),
-                FormatPart::Noon { .. } => self.found.is_afternoon = Some(place == 1),
+                FormatPart::MonthName { .. } => self.found.month = Some(index as i8 + 1),
+                FormatPart::Noon { .. } => self.found.is_afternoon = Some(index == 1),
                 _ => {}
             }
             return Some(());
@@ -368,14 +368,14 @@ impl TimeReader<'_> {
                 }
                 self.rest = self.rest.trim_start_matches(' ');
             }
-            FormatPart::Letter(letter) => self.rest = self.rest.strip_prefix(letter)?,
+            FormatPart::Letter(character) => self.rest = self.rest.strip_prefix(character)?,
             FormatPart::Year => {
                 let year = self.rest.get(..4)?;
-                self.found.year = Some(digits(year)?);
+                self.found.year = Some(parse_digits(year)?);
                 self.rest = &self.rest[4..];
             }
             FormatPart::ShortYear => {
-                let year: i16 = digits(self.rest.get(..2)?)?;
+                let year: i16 = parse_digits(self.rest.get(..2)?)?;
                 self.found.year = Some(if year >= 69 { 1900 + year } else { 2000 + year });
                 self.rest = &self.rest[2..];
             }
@@ -434,7 +434,7 @@ impl TimeReader<'_> {
     fn number(&mut self) -> Option<i8> {
         let text = self.rest.trim_start_matches(' ');
         let length = text.bytes().take(2).take_while(u8::is_ascii_digit).count();
-        let number = digits(&text[..length])?;
+        let number = parse_digits(&text[..length])?;
         self.rest = &text[length..];
         Some(number)
     }
@@ -492,7 +492,7 @@ impl TimeReader<'_> {
             if index > 0 {
                 rest = rest.strip_prefix(between)?;
             }
-            seconds += digits::<i32>(rest.get(..2)?)? * unit;
+            seconds += parse_digits::<i32>(rest.get(..2)?)? * unit;
             rest = &rest[2..];
         }
         self.rest = rest;
@@ -501,7 +501,7 @@ impl TimeReader<'_> {
     }
 }
 
-fn digits<N: std::str::FromStr>(text: &str) -> Option<N> {
+fn parse_digits<N: std::str::FromStr>(text: &str) -> Option<N> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().ok())?
 }
@@ -560,7 +560,7 @@ impl ParsedFields {
 mod tests {
     use super::*;
 
-    fn read(text: &str, format: &str) -> Result<String, Box<dyn std::error::Error>> {
+    fn parse_time(text: &str, format: &str) -> Result<String, Box<dyn std::error::Error>> {
         let format = TimeFormat::new(format)?;
         Ok(format.read(text, TimeZone::UTC)?.rfc3339())
     }
@@ -605,7 +605,7 @@ mod tests {
                 "2023-05-26T12:34:56-05:00",
             ),
         ] {
-            assert_eq!(read(text, format).expect(text), expected, "{text}");
+            assert_eq!(parse_time(text, format).expect(text), expected, "{text}");
         }
         for (text, format) in [
             ("2023-13-01", "%F"),
@@ -614,14 +614,14 @@ mod tests {
             ("23-02-01", "%F"),
             ("2023-05-26 XYZ", "%F %Z"),
         ] {
-            assert!(read(text, format).is_err(), "{text}");
+            assert!(parse_time(text, format).is_err(), "{text}");
         }
     }
 
     #[test]
     fn time_without_date_is_today() {
         let today = || crate::clock::now().to_zoned(TimeZone::UTC).date();
-        let (before, read, after) = (today(), read("12:34:56", "%T").unwrap(), today());
+        let (before, read, after) = (today(), parse_time("12:34:56", "%T").unwrap(), today());
         let expected = [before, after].map(|day| format!("{day}T12:34:56Z"));
         assert!(expected.contains(&read), "{read}");
     }

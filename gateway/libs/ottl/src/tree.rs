@@ -259,14 +259,14 @@ fn write_double(out: &mut fmt::Formatter<'_>, number: f64) -> fmt::Result {
 
 fn write_text(out: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     out.write_char('"')?;
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '"' => out.write_str("\\\"")?,
             '\\' => out.write_str("\\\\")?,
             '\n' => out.write_str("\\n")?,
             '\t' => out.write_str("\\t")?,
-            '\0'..='\u{1f}' => write!(out, "\\x{:02x}", u32::from(letter))?,
-            _ => out.write_char(letter)?,
+            '\0'..='\u{1f}' => write!(out, "\\x{:02x}", u32::from(character))?,
+            _ => out.write_char(character)?,
         }
     }
     out.write_char('"')

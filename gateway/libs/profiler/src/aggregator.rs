@@ -36,7 +36,7 @@ pub(crate) struct SampleAggregator {
     binaries: BinaryCache,
     kernel: KernelSymbols,
     unwinding: UnwindState,
-    places: LocationTable,
+    locations: LocationTable,
     /// Exited processes, for which another CPU's buffer may still hold samples.
     exited: Vec<u32>,
     /// The stacks of exited processes.
@@ -88,7 +88,7 @@ impl SampleAggregator {
             binaries: BinaryCache::default(),
             kernel: KernelSymbols::default(),
             unwinding: UnwindState::new(),
-            places: LocationTable::default(),
+            locations: LocationTable::default(),
             exited: Vec::new(),
             ended: Vec::new(),
             stacks: 0,
@@ -175,15 +175,17 @@ impl SampleAggregator {
             .kernel
             .iter()
             .map(|address| CodeLocation::Kernel(*address));
-        let mut frames: Vec<u32> = kernel.map(|place| self.places.number(place)).collect();
+        let mut frames: Vec<u32> = kernel
+            .map(|location| self.locations.number(location))
+            .collect();
         for (depth, address) in in_process.into_iter().enumerate() {
             // A return address points past the call, which may be its function's last instruction.
             let address = address - u64::from(depth > 0);
-            let place = self.place(sample.pid, address);
-            if place == CodeLocation::Unknown && depth > 0 {
+            let location = self.locate(sample.pid, address);
+            if location == CodeLocation::Unknown && depth > 0 {
                 break;
             }
-            frames.push(self.places.number(place));
+            frames.push(self.locations.number(location));
         }
         frames.into()
     }
@@ -196,7 +198,7 @@ impl SampleAggregator {
             let mappings = process.and_then(|process| process.mappings.as_deref());
             let binaries = &self.binaries;
             let code = |address: u64| {
-                let mapping = find(mappings.unwrap_or_default(), address);
+                let mapping = find_mapping(mappings.unwrap_or_default(), address);
                 match mapping.map(|mapping| (mapping, &mapping.code)) {
                     Some((_, MappingSource::Generated)) => Some(unwind::CodeRegion::Other),
                     Some((mapping, MappingSource::Binary(number))) => {
@@ -229,14 +231,14 @@ impl SampleAggregator {
             return false;
         };
         let known = process.mappings.get_or_insert_default();
-        if find(known, address).is_none() {
+        if find_mapping(known, address).is_none() {
             if process.rescans_left == 0 {
                 return false;
             }
             process.rescans_left -= 1;
-            let mut found = process::mappings(pid);
+            let mut found = process::read_mappings(pid);
             for mapping in &mut found {
-                let before = find(known, mapping.start);
+                let before = find_mapping(known, mapping.start);
                 if let Some(before) = before.filter(|before| before.is_same(mapping)) {
                     mapping.code = before.code.clone();
                 }
@@ -253,10 +255,10 @@ impl SampleAggregator {
         }
     }
 
-    fn place(&mut self, pid: u32, address: u64) -> CodeLocation {
+    fn locate(&mut self, pid: u32, address: u64) -> CodeLocation {
         let process = self.processes.get(&pid);
         let mappings = process.and_then(|process| process.mappings.as_deref());
-        let Some(mapping) = find(mappings.unwrap_or_default(), address) else {
+        let Some(mapping) = find_mapping(mappings.unwrap_or_default(), address) else {
             return CodeLocation::Unknown;
         };
         match mapping.code {
@@ -271,7 +273,7 @@ impl SampleAggregator {
             // Reached only through frame pointers, so it has not been loaded yet.
             MappingSource::File(_) | MappingSource::Vdso => {
                 if self.load_mapping(pid, address) {
-                    self.place(pid, address)
+                    self.locate(pid, address)
                 } else {
                     CodeLocation::Unknown
                 }
@@ -318,11 +320,11 @@ impl SampleAggregator {
 
     /// Symbolizes all locations.
     fn name(&mut self) -> Vec<StackFrame> {
-        let places = std::mem::take(&mut self.places).list;
+        let locations = std::mem::take(&mut self.locations).list;
         let (mut in_binaries, mut generated) = (Vec::new(), HashMap::<u32, Vec<u64>>::new());
         let mut is_kernel = false;
-        for place in &places {
-            match *place {
+        for location in &locations {
+            match *location {
                 CodeLocation::Kernel(_) => is_kernel = true,
                 CodeLocation::Binary(number, address) => in_binaries.push((number, address)),
                 CodeLocation::Generated(pid, address) => {
@@ -339,10 +341,10 @@ impl SampleAggregator {
             .into_iter()
             .map(|(pid, mut addresses)| {
                 addresses.sort_unstable();
-                (pid, perf_map::find(pid, &addresses))
+                (pid, perf_map::find_functions(pid, &addresses))
             })
             .collect();
-        let frame = |place: CodeLocation| match place {
+        let frame = |location: CodeLocation| match location {
             CodeLocation::Kernel(address) => StackFrame {
                 address,
                 function: self.kernel.name(address),
@@ -367,14 +369,14 @@ impl SampleAggregator {
                 origin: FrameOrigin::Unknown,
             },
         };
-        places.into_iter().map(frame).collect()
+        locations.into_iter().map(frame).collect()
     }
 }
 
 impl ProcessState {
     fn new(pid: u32) -> Self {
         Self {
-            container: process::container(pid),
+            container: process::find_container(pid),
             mappings: None,
             rescans_left: RESCANS_MAX,
             threads: HashMap::new(),
@@ -393,8 +395,8 @@ impl ProcessState {
 impl MemoryMapping {
     /// Whether both map the same range of the same file.
     fn is_same(&self, other: &Self) -> bool {
-        let place = |mapping: &Self| (mapping.start, mapping.end, mapping.offset);
-        place(self) == place(other) && other.code != MappingSource::Generated
+        let extent = |mapping: &Self| (mapping.start, mapping.end, mapping.offset);
+        extent(self) == extent(other) && other.code != MappingSource::Generated
     }
 }
 
@@ -415,16 +417,16 @@ impl ProcessStacks {
 }
 
 impl LocationTable {
-    fn number(&mut self, place: CodeLocation) -> u32 {
-        *self.numbers.entry(place).or_insert_with(|| {
-            self.list.push(place);
+    fn number(&mut self, location: CodeLocation) -> u32 {
+        *self.numbers.entry(location).or_insert_with(|| {
+            self.list.push(location);
             self.list.len() as u32 - 1
         })
     }
 }
 
 /// Returns the mapping that contains `address`.
-fn find(mappings: &[MemoryMapping], address: u64) -> Option<&MemoryMapping> {
+fn find_mapping(mappings: &[MemoryMapping], address: u64) -> Option<&MemoryMapping> {
     let at = mappings.partition_point(|mapping| mapping.end <= address);
     mappings.get(at).filter(|mapping| mapping.start <= address)
 }

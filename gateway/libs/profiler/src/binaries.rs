@@ -86,26 +86,28 @@ impl BinaryCache {
             MappingSource::Vdso => VDSO.into(),
             known => return known.clone(),
         };
-        let Ok(source) = open(pid, mapping, &path) else {
+        let Ok(source) = open_mapping(pid, mapping, &path) else {
             let key = BinaryKey::Path(path.clone());
             return MappingSource::Binary(self.number(key, |_| CachedBinary::unreadable(path)));
         };
-        let about = source.metadata();
+        let image = source.metadata();
         let Some(elf) = ElfFile::open(source) else {
             // A file-backed mapping that is not ELF holds JIT-compiled code.
             return MappingSource::Generated;
         };
         let build_id: Arc<str> = elf.build_id().unwrap_or_default().into();
-        let key = match about {
+        let key = match image {
             _ if mapping.code == MappingSource::Vdso => BinaryKey::Path(path.clone()),
-            Ok(about) if build_id.is_empty() => {
-                let (time, rest) = (about.mtime(), about.mtime_nsec());
-                BinaryKey::File(about.dev(), about.ino(), time, rest)
+            Ok(image) if build_id.is_empty() => {
+                let (time, rest) = (image.mtime(), image.mtime_nsec());
+                BinaryKey::File(image.dev(), image.ino(), time, rest)
             }
-            Ok(about) => BinaryKey::Build(build_id.clone(), about.len()),
+            Ok(image) => BinaryKey::Build(build_id.clone(), image.len()),
             Err(_) => BinaryKey::Path(path.clone()),
         };
-        let number = self.number(key, |room| CachedBinary::read(path, build_id, &elf, room));
+        let number = self.number(key, |budget| {
+            CachedBinary::read(path, build_id, &elf, budget)
+        });
         self.keep_open(number, elf, pid);
         MappingSource::Binary(number)
     }
@@ -167,7 +169,7 @@ impl BinaryCache {
         if is_there || self.open >= OPEN_MAX || known.segments.is_empty() {
             return;
         }
-        let source = open(pid, mapping, &known.about.path);
+        let source = open_mapping(pid, mapping, &known.about.path);
         if let Some(elf) = source.ok().and_then(ElfFile::open) {
             self.keep_open(number, elf, pid);
         }
@@ -210,7 +212,7 @@ impl BinaryCache {
 
 impl CachedBinary {
     fn unreadable(path: Arc<str>) -> Self {
-        let about = BinaryImage {
+        let image = BinaryImage {
             path,
             build_id: "".into(),
             start: 0,
@@ -218,7 +220,7 @@ impl CachedBinary {
             offset: 0,
         };
         Self {
-            about: Arc::new(about),
+            about: Arc::new(image),
             segments: Vec::new(),
             unwinder: None,
             unwinding_bytes: 0,
@@ -227,18 +229,18 @@ impl CachedBinary {
         }
     }
 
-    fn read(path: Arc<str>, build_id: Arc<str>, elf: &ElfFile, room: u64) -> Self {
+    fn read(path: Arc<str>, build_id: Arc<str>, elf: &ElfFile, budget: u64) -> Self {
         let code = elf.segments.first();
-        let about = BinaryImage {
+        let image = BinaryImage {
             path,
             build_id,
             start: code.map_or(0, |code| code.address),
             end: code.map_or(0, |code| code.address.saturating_add(code.bytes)),
             offset: code.map_or(0, |code| code.offset),
         };
-        let (unwinder, unwinding_bytes) = unwinder(elf, room).unzip();
+        let (unwinder, unwinding_bytes) = load_unwinder(elf, budget).unzip();
         Self {
-            about: Arc::new(about),
+            about: Arc::new(image),
             segments: elf.segments.clone(),
             unwinder,
             unwinding_bytes: unwinding_bytes.unwrap_or_default(),
@@ -261,12 +263,12 @@ impl CachedBinary {
         let Some((elf, pid)) = self.open.take().filter(|_| !missing.is_empty()) else {
             return;
         };
-        self.add(symbols::find(&elf, &missing));
+        self.add(symbols::find_functions(&elf, &missing));
         let mut missing = self.without_name(missing);
         if !missing.is_empty()
             && let Some(debug) = debug_file(&elf, &self.about, pid)
         {
-            self.add(symbols::find(&debug, &missing));
+            self.add(symbols::find_functions(&debug, &missing));
             missing = self.without_name(missing);
         }
         for address in missing {
@@ -291,13 +293,13 @@ impl CachedBinary {
 }
 
 /// Opens the file behind a mapping.
-fn open(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<ElfSource> {
+fn open_mapping(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<ElfSource> {
     if path != VDSO {
         let file = process::open_code(pid, mapping, path)?;
         return Ok(ElfSource::new(file, 0));
     }
     // The vDSO is the same in every process, so read our own.
-    let own = process::mappings(std::process::id());
+    let own = process::read_mappings(std::process::id());
     let vdso = own
         .iter()
         .find(|mapping| mapping.code == MappingSource::Vdso);
@@ -306,9 +308,9 @@ fn open(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<ElfSource> 
 }
 
 /// Loads a binary's unwind tables and returns their size, unless that exceeds `room`.
-fn unwinder(elf: &ElfFile, room: u64) -> Option<(Unwinder, u64)> {
+fn load_unwinder(elf: &ElfFile, budget: u64) -> Option<(Unwinder, u64)> {
     // Go code always has frame pointers, and its `.eh_frame` covers only C code.
-    if go::table(elf).is_some() {
+    if go::find_table(elf).is_some() {
         return None;
     }
     let frames = elf.section(b".eh_frame")?;
@@ -316,7 +318,7 @@ fn unwinder(elf: &ElfFile, room: u64) -> Option<(Unwinder, u64)> {
     let bytes = frames
         .bytes
         .saturating_add(index.map_or(0, |index| index.bytes));
-    if bytes > room {
+    if bytes > budget {
         return None;
     }
     let range =
@@ -348,13 +350,13 @@ fn unwinder(elf: &ElfFile, room: u64) -> Option<(Unwinder, u64)> {
 }
 
 /// Finds the separate debug file of a stripped binary in the standard locations.
-fn debug_file(elf: &ElfFile, about: &BinaryImage, pid: u32) -> Option<ElfFile> {
+fn debug_file(elf: &ElfFile, image: &BinaryImage, pid: u32) -> Option<ElfFile> {
     const DEBUG_DIRECTORY: &str = "/usr/lib/debug";
-    let by_id = about.build_id.split_at_checked(2);
+    let by_id = image.build_id.split_at_checked(2);
     let by_id =
         by_id.map(|(first, rest)| format!("{DEBUG_DIRECTORY}/.build-id/{first}/{rest}.debug"));
     let by_name = elf.debug_link().map(|name| {
-        let directory = about
+        let directory = image
             .path
             .rsplit_once('/')
             .map_or("", |(directory, _)| directory);
@@ -364,9 +366,9 @@ fn debug_file(elf: &ElfFile, about: &BinaryImage, pid: u32) -> Option<ElfFile> {
             format!("{DEBUG_DIRECTORY}{directory}/{name}"),
         ]
     });
-    let places = by_id.into_iter().chain(by_name.into_iter().flatten());
-    places
-        .filter(|place| **place != *about.path)
-        .filter_map(|place| process::open(pid, &place).ok())
+    let candidates = by_id.into_iter().chain(by_name.into_iter().flatten());
+    candidates
+        .filter(|path| **path != *image.path)
+        .filter_map(|path| process::open_in_root(pid, &path).ok())
         .find_map(|file| ElfFile::open(ElfSource::new(file, 0)))
 }

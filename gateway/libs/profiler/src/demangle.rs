@@ -44,24 +44,24 @@ impl DemangleMode {
 /// Removes template arguments, keeping the angle brackets of operators.
 fn without_templates(name: &str) -> String {
     const OPERATOR: &str = "operator";
-    let mut shown = String::new();
+    let mut simplified = String::new();
     let mut depth = 0_u32;
     for character in name.chars() {
         let is_operator = depth == 0
-            && shown.rsplit_once(OPERATOR).is_some_and(|(_, rest)| {
+            && simplified.rsplit_once(OPERATOR).is_some_and(|(_, rest)| {
                 rest.chars()
                     .all(|sign| matches!(sign, '<' | '>' | '-' | '='))
             });
         match character {
-            '<' | '>' if is_operator => shown.push(character),
+            '<' | '>' if is_operator => simplified.push(character),
             '<' => depth += 1,
             '>' => depth = depth.saturating_sub(1),
-            _ if depth == 0 => shown.push(character),
+            _ if depth == 0 => simplified.push(character),
             _ => {}
         }
     }
-    shown.truncate(shown.trim_end().len());
-    shown
+    simplified.truncate(simplified.trim_end().len());
+    simplified
 }
 
 #[cfg(test)]

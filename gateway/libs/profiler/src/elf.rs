@@ -138,9 +138,14 @@ impl ElfFile {
         let segments = table(segments, number(54)?, number(56)?, 56).unwrap_or_default();
         // An in-memory image may have no section headers.
         let sections = table(sections, number(58)?, number(60)?, 64).unwrap_or_default();
-        let segments = segments.iter().filter_map(|entry| segment(entry)).collect();
-        let mut sections: Vec<(u32, ElfSection)> =
-            sections.iter().filter_map(|entry| section(entry)).collect();
+        let segments = segments
+            .iter()
+            .filter_map(|entry| parse_segment(entry))
+            .collect();
+        let mut sections: Vec<(u32, ElfSection)> = sections
+            .iter()
+            .filter_map(|entry| parse_section(entry))
+            .collect();
         if let Some((_, names)) = sections.get(usize::from(number(62)?)) {
             let names = names.offset;
             for (name, section) in &mut sections {
@@ -199,7 +204,7 @@ impl ElfFile {
     }
 }
 
-fn segment(entry: &[u8]) -> Option<ElfSegment> {
+fn parse_segment(entry: &[u8]) -> Option<ElfSegment> {
     const EXECUTABLE: u32 = 1;
     let is_code = u32_at(entry, 0)? == LOADED && u32_at(entry, 4)? & EXECUTABLE != 0;
     is_code.then_some(ElfSegment {
@@ -210,7 +215,7 @@ fn segment(entry: &[u8]) -> Option<ElfSegment> {
 }
 
 /// Parses a section header and returns it with the offset of its name.
-fn section(entry: &[u8]) -> Option<(u32, ElfSection)> {
+fn parse_section(entry: &[u8]) -> Option<(u32, ElfSection)> {
     let section = ElfSection {
         name: Vec::new(),
         kind: u32_at(entry, 4)?,

@@ -16,7 +16,7 @@ const GO_1_16: u32 = 0xffff_fffa;
 const FUNCTIONS_MAX: u64 = 4 << 20;
 
 /// Returns the file offset of the table, if there is one.
-pub(crate) fn table(elf: &ElfFile) -> Option<u64> {
+pub(crate) fn find_table(elf: &ElfFile) -> Option<u64> {
     let names = [&b".gopclntab"[..], b".data.rel.ro.gopclntab"];
     let section = names.into_iter().find_map(|name| elf.section(name))?;
     Some(section.offset)
@@ -35,12 +35,12 @@ struct PclntabHeader {
 }
 
 /// Returns the functions at the sorted `addresses`, or `None` if this is not a Go executable.
-pub(crate) fn find(elf: &ElfFile, addresses: &[u64]) -> Option<Vec<FunctionSymbol>> {
-    let head = head(elf, table(elf)?)?;
+pub(crate) fn find_functions(elf: &ElfFile, addresses: &[u64]) -> Option<Vec<FunctionSymbol>> {
+    let head = read_header(elf, find_table(elf)?)?;
     find_in(elf.source(), &head, addresses).ok()
 }
 
-fn head(elf: &ElfFile, table: u64) -> Option<PclntabHeader> {
+fn read_header(elf: &ElfFile, table: u64) -> Option<PclntabHeader> {
     let bytes = elf.source().read(table, 72).ok()?;
     let word = |number: usize| u64_at(&bytes, 8 + 8 * number);
     let offset = |number: usize| table.checked_add(word(number)?);
@@ -54,7 +54,7 @@ fn head(elf: &ElfFile, table: u64) -> Option<PclntabHeader> {
             functions: offset(7)?,
             names: offset(3)?,
             count,
-            base: base(elf, word(2)?)?,
+            base: find_text_start(elf, word(2)?)?,
             width: 4,
         }),
         GO_1_16 => Some(PclntabHeader {
@@ -70,11 +70,11 @@ fn head(elf: &ElfFile, table: u64) -> Option<PclntabHeader> {
 
 /// Returns the start address of the Go code. If the linker left it to be filled in at load time, it
 /// is the start of `.text`, unless C code comes first.
-fn base(elf: &ElfFile, said: u64) -> Option<u64> {
-    match said {
+fn find_text_start(elf: &ElfFile, declared: u64) -> Option<u64> {
+    match declared {
         0 if elf.section(b".init").is_some() => None,
         0 => Some(elf.section(b".text")?.address),
-        said => Some(said),
+        declared => Some(declared),
     }
 }
 
@@ -92,7 +92,7 @@ fn find_in(
         _ => u64_at(&bytes, at),
     };
     let start = |index: usize| number(index * entry).map_or(u64::MAX, |at| at + head.base);
-    let mut found: Vec<FunctionSymbol> = Vec::new();
+    let mut functions: Vec<FunctionSymbol> = Vec::new();
     for address in addresses {
         let (mut first, mut behind) = (0, head.count as usize);
         while first < behind {
@@ -107,17 +107,17 @@ fn find_in(
             continue;
         };
         let (begin, end) = (start(index), start(index + 1));
-        if *address >= end || found.last().is_some_and(|last| last.start == begin) {
+        if *address >= end || functions.last().is_some_and(|last| last.start == begin) {
             continue;
         }
         let description = head.functions + number(index * entry + head.width).unwrap_or_default();
         let name = source.read(description + head.width as u64, 4)?;
         let name = u32_at(&name, 0).unwrap_or_default();
-        found.push(FunctionSymbol {
+        functions.push(FunctionSymbol {
             start: begin,
             end,
             name: source.text(head.names + u64::from(name))?,
         });
     }
-    Ok(found)
+    Ok(functions)
 }

@@ -100,13 +100,13 @@ impl ProfileSnapshot {
 
 /// Explains why sampling failed to start and how to fix it.
 pub fn explain_start_error(error: &io::Error) -> String {
-    let what = "failed to start CPU sampling";
+    let context = "failed to start CPU sampling";
     match error.kind() {
         io::ErrorKind::PermissionDenied => format!(
-            "{what}: {error}. Run as root, or with the capabilities PERFMON and SYS_PTRACE, and with a seccomp \
+            "{context}: {error}. Run as root, or with the capabilities PERFMON and SYS_PTRACE, and with a seccomp \
              profile that allows perf_event_open; or set the sysctl kernel.perf_event_paranoid to 0"
         ),
-        _ => format!("{what}: {error}. The kernel must support perf events"),
+        _ => format!("{context}: {error}. The kernel must support perf events"),
     }
 }
 

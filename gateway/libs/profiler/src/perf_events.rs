@@ -104,8 +104,8 @@ impl PerfEvents {
     /// may have just exited or exceeded the ring buffer limit.
     pub(crate) fn follow(&mut self) -> io::Result<()> {
         let present = match self.scope {
-            EventScope::Cpus => parse(&fs::read_to_string(ONLINE)?),
-            EventScope::Threads { .. } => threads()?,
+            EventScope::Cpus => parse_cpu_list(&fs::read_to_string(ONLINE)?),
+            EventScope::Threads { .. } => list_threads()?,
         };
         self.samplers.retain(|number, _| present.contains(number));
         let mut refused = None;
@@ -161,7 +161,7 @@ impl PerfEvents {
         for sampler in self.samplers.values_mut() {
             while let Some(found) = sampler.next_record() {
                 let bytes = found.to_contiguous();
-                if let Some(record) = record::read(found.ty(), found.misc(), &bytes) {
+                if let Some(record) = record::parse_record(found.ty(), found.misc(), &bytes) {
                     take(record);
                 }
             }
@@ -175,14 +175,14 @@ impl PerfEvents {
 }
 
 /// Returns the IDs of this process's threads.
-fn threads() -> io::Result<Vec<usize>> {
+fn list_threads() -> io::Result<Vec<usize>> {
     let entries = fs::read_dir(THREADS)?.filter_map(Result::ok);
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     Ok(numbers.collect())
 }
 
 /// Parses a CPU list such as `0-3,8`.
-fn parse(list: &str) -> Vec<usize> {
+fn parse_cpu_list(list: &str) -> Vec<usize> {
     let ranges = list.trim().split(',').filter_map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         Some(first.parse().ok()?..=last.parse().ok()?)
@@ -196,8 +196,8 @@ mod tests {
 
     #[test]
     fn parses_cpu_lists() {
-        assert_eq!(parse("0\n"), [0]);
-        assert_eq!(parse("0-2,5,8-9\n"), [0, 1, 2, 5, 8, 9]);
-        assert!(parse("").is_empty());
+        assert_eq!(parse_cpu_list("0\n"), [0]);
+        assert_eq!(parse_cpu_list("0-2,5,8-9\n"), [0, 1, 2, 5, 8, 9]);
+        assert!(parse_cpu_list("").is_empty());
     }
 }

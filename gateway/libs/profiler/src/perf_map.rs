@@ -15,19 +15,19 @@ use crate::process;
 const BYTES_MAX: u64 = 64 << 20;
 
 /// Looks up the sorted `addresses` in the process's perf map.
-pub(crate) fn find(pid: u32, addresses: &[u64]) -> HashMap<u64, Arc<str>> {
+pub(crate) fn find_functions(pid: u32, addresses: &[u64]) -> HashMap<u64, Arc<str>> {
     // The file is named after the PID in the process's own namespace.
     let Some(own) = process::own_pid(pid) else {
         return HashMap::new();
     };
-    match process::open(pid, &format!("/tmp/perf-{own}.map")) {
+    match process::open_in_root(pid, &format!("/tmp/perf-{own}.map")) {
         Ok(file) => look_up(BufReader::new(file.take(BYTES_MAX)), addresses),
         Err(_) => HashMap::new(),
     }
 }
 
 fn look_up(list: impl BufRead, addresses: &[u64]) -> HashMap<u64, Arc<str>> {
-    let mut found = HashMap::new();
+    let mut functions = HashMap::new();
     for line in list.split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         let mut words = line.splitn(3, ' ');
@@ -45,10 +45,10 @@ fn look_up(list: impl BufRead, addresses: &[u64]) -> HashMap<u64, Arc<str>> {
         for address in inside {
             // Addresses are reused, so the last entry wins.
             let name = name.get_or_insert_with(|| Arc::from(words.next().unwrap_or_default()));
-            found.insert(*address, Arc::clone(name));
+            functions.insert(*address, Arc::clone(name));
         }
     }
-    found
+    functions
 }
 
 #[cfg(test)]
@@ -58,11 +58,11 @@ mod tests {
     #[test]
     fn last_entry_wins() {
         let list = b"1000 100 LazyCompile:*old file.js:1\nbroken\n0x2000 10 two\n1000 80 new one\n";
-        let found = look_up(&list[..], &[0xfff, 0x1010, 0x1090, 0x200f, 0x2010]);
-        let name = |address| found.get(&address).map(|name| &**name);
+        let functions = look_up(&list[..], &[0xfff, 0x1010, 0x1090, 0x200f, 0x2010]);
+        let name = |address| functions.get(&address).map(|name| &**name);
         assert_eq!(name(0x1010), Some("new one"));
         assert_eq!(name(0x1090), Some("LazyCompile:*old file.js:1"));
         assert_eq!(name(0x200f), Some("two"));
-        assert_eq!(found.len(), 3);
+        assert_eq!(functions.len(), 3);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) enum MappingSource {
 }
 
 /// Returns the ID of the process's container, if any.
-pub(crate) fn container(pid: u32) -> Option<Arc<str>> {
+pub(crate) fn find_container(pid: u32) -> Option<Arc<str>> {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     container_id(&groups).map(Arc::from)
 }
@@ -68,19 +68,19 @@ pub(crate) fn own_pid(pid: u32) -> Option<u32> {
 }
 
 /// Returns the executable mappings, sorted by address.
-pub(crate) fn mappings(pid: u32) -> Vec<MemoryMapping> {
+pub(crate) fn read_mappings(pid: u32) -> Vec<MemoryMapping> {
     let list = fs::read(format!("/proc/{pid}/maps")).unwrap_or_default();
     let list = String::from_utf8_lossy(&list);
     list.lines()
-        .filter_map(mapping)
+        .filter_map(parse_mapping)
         .take(MAPPINGS_MAX)
         .collect()
 }
 
-fn mapping(line: &str) -> Option<MemoryMapping> {
+fn parse_mapping(line: &str) -> Option<MemoryMapping> {
     let (range, rest) = line.split_once(' ')?;
-    let (rights, rest) = rest.split_once(' ')?;
-    if !rights.contains('x') {
+    let (permissions, rest) = rest.split_once(' ')?;
+    if !permissions.contains('x') {
         return None;
     }
     let (offset, rest) = rest.split_once(' ')?;
@@ -107,32 +107,32 @@ pub(crate) fn open_code(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Re
     let link = format!("/proc/{pid}/map_files/{start:x}-{end:x}");
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     match rustix::fs::open(link, flags, Mode::empty()) {
-        Ok(place) => read(&place),
+        Ok(handle) => reopen_for_reading(&handle),
         // The path may now belong to another file.
         Err(error) if path.ends_with(DELETED) => Err(error.into()),
-        Err(_) => open(pid, path),
+        Err(_) => open_in_root(pid, path),
     }
 }
 
 /// Opens `path` without leaving the process's root, because the process controls both the path and
 /// its target.
-pub(crate) fn open(pid: u32, path: &str) -> io::Result<File> {
+pub(crate) fn open_in_root(pid: u32, path: &str) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(format!("/proc/{pid}/root"), flags, Mode::empty())?;
     let inside = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    let place = rustix::fs::openat2(root, path, flags, Mode::empty(), inside)?;
-    read(&place)
+    let handle = rustix::fs::openat2(root, path, flags, Mode::empty(), inside)?;
+    reopen_for_reading(&handle)
 }
 
 /// Reopens an `O_PATH` descriptor for reading if it is a regular file. Opening a device or FIFO
 /// could block or have side effects.
-fn read(place: &impl std::os::fd::AsFd) -> io::Result<File> {
-    let place = place.as_fd();
-    let kind = FileType::from_raw_mode(rustix::fs::fstat(place)?.st_mode);
+fn reopen_for_reading(handle: &impl std::os::fd::AsFd) -> io::Result<File> {
+    let handle = handle.as_fd();
+    let kind = FileType::from_raw_mode(rustix::fs::fstat(handle)?.st_mode);
     if kind != FileType::RegularFile {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    File::open(format!("/proc/self/fd/{}", place.as_raw_fd()))
+    File::open(format!("/proc/self/fd/{}", handle.as_raw_fd()))
 }
 
 #[cfg(test)]
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn parses_only_executable_mappings() {
-        let code = |line: &str| mapping(line).map(|mapping| mapping.code);
+        let code = |line: &str| parse_mapping(line).map(|mapping| mapping.code);
         let file =
             "7f1000-7f3000 r-xp 00001000 08:01 1234                       /usr/lib/my lib.so";
         let expected = MemoryMapping {
@@ -175,7 +175,7 @@ mod tests {
             offset: 0x1000,
             code: MappingSource::File("/usr/lib/my lib.so".into()),
         };
-        assert_eq!(mapping(file), Some(expected));
+        assert_eq!(parse_mapping(file), Some(expected));
         assert_eq!(code(&file.replace("r-xp", "r--p")), None);
         assert_eq!(
             code("1000-2000 rwxp 00000000 00:00 0 "),
@@ -194,10 +194,13 @@ mod tests {
     #[test]
     fn open_rejects_devices_and_magic_links() {
         let pid = std::process::id();
-        assert!(open(pid, "/proc/self/status").is_ok_and(|file| file.metadata().is_ok()));
-        assert!(open(pid, "/dev/null").is_err(), "devices must be rejected");
+        assert!(open_in_root(pid, "/proc/self/status").is_ok_and(|file| file.metadata().is_ok()));
         assert!(
-            open(pid, "/proc/self/exe").is_err(),
+            open_in_root(pid, "/dev/null").is_err(),
+            "devices must be rejected"
+        );
+        assert!(
+            open_in_root(pid, "/proc/self/exe").is_err(),
             "magic links must be rejected"
         );
         assert_eq!(own_pid(pid), Some(pid));

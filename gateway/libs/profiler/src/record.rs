@@ -63,14 +63,14 @@ pub(crate) struct PerfSample<'a> {
 }
 
 /// Parses a record. Returns `None` if it is irrelevant or truncated.
-pub(crate) fn read(kind: u32, marks: u16, bytes: &[u8]) -> Option<PerfRecord<'_>> {
+pub(crate) fn parse_record(kind: u32, flags: u16, bytes: &[u8]) -> Option<PerfRecord<'_>> {
     let mut bytes = RecordCursor(bytes);
     match kind {
-        SAMPLE => sample(&mut bytes).map(PerfRecord::Sample),
+        SAMPLE => parse_sample(&mut bytes).map(PerfRecord::Sample),
         RENAMED => Some(PerfRecord::Renamed {
             pid: bytes.u32()?,
             tid: bytes.u32()?,
-            by_exec: marks & BY_EXEC != 0,
+            by_exec: flags & BY_EXEC != 0,
         }),
         EXITED => {
             let (pid, _parent, tid) = (bytes.u32()?, bytes.u32()?, bytes.u32()?);
@@ -84,7 +84,7 @@ pub(crate) fn read(kind: u32, marks: u16, bytes: &[u8]) -> Option<PerfRecord<'_>
     }
 }
 
-fn sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
+fn parse_sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
     let (pid, tid) = (bytes.u32()?, bytes.u32()?);
     let (mut kernel, mut chain) = (Vec::new(), Vec::new());
     let mut is_kernel = None;
@@ -105,12 +105,12 @@ fn sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
             *register = bytes.u64()?;
         }
     }
-    let room = usize::try_from(bytes.u64()?).ok()?;
-    let stack = match room {
+    let capacity = usize::try_from(bytes.u64()?).ok()?;
+    let stack = match capacity {
         0 => &[][..],
-        room => {
-            let stack = bytes.take(room)?;
-            &stack[..usize::try_from(bytes.u64()?).ok()?.min(room)]
+        capacity => {
+            let stack = bytes.take(capacity)?;
+            &stack[..usize::try_from(bytes.u64()?).ok()?.min(capacity)]
         }
     };
     Some(PerfSample {
@@ -148,7 +148,7 @@ impl<'a> RecordCursor<'a> {
 mod tests {
     use super::*;
 
-    fn bytes(words: &[u64]) -> Vec<u8> {
+    fn encode_words(words: &[u64]) -> Vec<u8> {
         words.iter().flat_map(|word| word.to_ne_bytes()).collect()
     }
 
@@ -162,8 +162,8 @@ mod tests {
         ];
         words.extend(1..=count);
         words.extend([16, 0xb1, 0xb2, 8]);
-        let bytes = bytes(&words);
-        let Some(PerfRecord::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
+        let bytes = encode_words(&words);
+        let Some(PerfRecord::Sample(sample)) = parse_record(SAMPLE, 0, &bytes) else {
             panic!("expected a sample");
         };
         assert_eq!((sample.pid, sample.tid), (7, 8));
@@ -175,14 +175,14 @@ mod tests {
         assert!(registers.into_iter().eq(1..=count));
         assert_eq!(sample.stack, 0xb1_u64.to_ne_bytes());
         for end in (0..bytes.len()).step_by(8) {
-            assert_eq!(read(SAMPLE, 0, &bytes[..end]), None, "cut at {end}");
+            assert_eq!(parse_record(SAMPLE, 0, &bytes[..end]), None, "cut at {end}");
         }
     }
 
     #[test]
     fn kernel_thread_has_no_registers_or_stack() {
-        let bytes = bytes(&[WHO, 2, IN_KERNEL, 0xf1, 0, 0]);
-        let Some(PerfRecord::Sample(sample)) = read(SAMPLE, 0, &bytes) else {
+        let bytes = encode_words(&[WHO, 2, IN_KERNEL, 0xf1, 0, 0]);
+        let Some(PerfRecord::Sample(sample)) = parse_record(SAMPLE, 0, &bytes) else {
             panic!("expected a sample");
         };
         assert_eq!(sample.kernel, [0xf1]);
@@ -191,19 +191,22 @@ mod tests {
 
     #[test]
     fn parses_lifecycle_records() {
-        let words = bytes(&[WHO, 0]);
+        let words = encode_words(&[WHO, 0]);
         let renamed = PerfRecord::Renamed {
             pid: 7,
             tid: 8,
             by_exec: true,
         };
-        assert_eq!(read(RENAMED, BY_EXEC, &words), Some(renamed));
-        let words = bytes(&[7 | 1 << 32, 8 | 1 << 32, 0]);
+        assert_eq!(parse_record(RENAMED, BY_EXEC, &words), Some(renamed));
+        let words = encode_words(&[7 | 1 << 32, 8 | 1 << 32, 0]);
         assert_eq!(
-            read(EXITED, 0, &words),
+            parse_record(EXITED, 0, &words),
             Some(PerfRecord::Exited { pid: 7, tid: 8 })
         );
-        assert_eq!(read(LOST, 0, &bytes(&[1, 5])), Some(PerfRecord::Lost(5)));
-        assert_eq!(read(1, 0, &bytes(&[1, 5])), None);
+        assert_eq!(
+            parse_record(LOST, 0, &encode_words(&[1, 5])),
+            Some(PerfRecord::Lost(5))
+        );
+        assert_eq!(parse_record(1, 0, &encode_words(&[1, 5])), None);
     }
 }

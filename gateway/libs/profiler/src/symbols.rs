@@ -25,32 +25,36 @@ pub(crate) struct FunctionSymbol {
 }
 
 /// Returns the functions at `addresses`, which must be sorted and unique.
-pub(crate) fn find(elf: &ElfFile, addresses: &[u64]) -> Vec<FunctionSymbol> {
-    let mut found = Vec::new();
+pub(crate) fn find_functions(elf: &ElfFile, addresses: &[u64]) -> Vec<FunctionSymbol> {
+    let mut functions = Vec::new();
     let mut missing = addresses.to_vec();
     // Go executables can have both kinds of table, and Go's own is smaller.
     merge_found(
         &mut missing,
-        &mut found,
-        go::find(elf, addresses).unwrap_or_default(),
+        &mut functions,
+        go::find_functions(elf, addresses).unwrap_or_default(),
     );
     for (table, names) in elf.symbols() {
         if missing.is_empty() {
             break;
         }
         let more = look_up(elf.source(), table, names, &missing).unwrap_or_default();
-        merge_found(&mut missing, &mut found, more);
+        merge_found(&mut missing, &mut functions, more);
     }
-    found
+    functions
 }
 
-fn merge_found(missing: &mut Vec<u64>, found: &mut Vec<FunctionSymbol>, more: Vec<FunctionSymbol>) {
+fn merge_found(
+    missing: &mut Vec<u64>,
+    functions: &mut Vec<FunctionSymbol>,
+    more: Vec<FunctionSymbol>,
+) {
     let is_in = |address: u64| {
         let after = more.partition_point(|function| function.start <= address);
         after > 0 && address < more[after - 1].end
     };
     missing.retain(|address| !is_in(*address));
-    found.extend(more);
+    functions.extend(more);
 }
 
 /// A symbol that may contain an address.
@@ -87,7 +91,7 @@ fn look_up(
         let length = (end - offset).min((SYMBOL_BYTES * SYMBOLS_AT_ONCE) as u64);
         let bytes = source.read(offset, length as usize)?;
         offset += length;
-        for candidate in bytes.chunks_exact(SYMBOL_BYTES).filter_map(function) {
+        for candidate in bytes.chunks_exact(SYMBOL_BYTES).filter_map(parse_function) {
             let at = addresses.partition_point(|address| *address < candidate.start);
             if let Some(nearest) = nearest.get_mut(at)
                 && candidate.beats(nearest.as_ref())
@@ -96,7 +100,7 @@ fn look_up(
             }
         }
     }
-    let mut found: Vec<FunctionSymbol> = Vec::new();
+    let mut functions: Vec<FunctionSymbol> = Vec::new();
     let mut last: Option<SymbolCandidate> = None;
     for (address, nearest) in addresses.iter().zip(nearest) {
         last = nearest.or(last);
@@ -108,18 +112,20 @@ fn look_up(
             0 => address + 1,
             bytes => function.start.saturating_add(bytes),
         };
-        if *address < end && found.last().is_none_or(|last| last.end <= *address) {
-            found.push(FunctionSymbol {
-                start: function.start.max(found.last().map_or(0, |last| last.end)),
+        if *address < end && functions.last().is_none_or(|last| last.end <= *address) {
+            functions.push(FunctionSymbol {
+                start: function
+                    .start
+                    .max(functions.last().map_or(0, |last| last.end)),
                 end,
                 name: source.text(names + u64::from(function.name))?,
             });
         }
     }
-    Ok(found)
+    Ok(functions)
 }
 
-fn function(symbol: &[u8]) -> Option<SymbolCandidate> {
+fn parse_function(symbol: &[u8]) -> Option<SymbolCandidate> {
     let kind = symbol[4] & 0xf;
     let is_function = matches!(kind, FUNCTION | INDIRECT_FUNCTION) && u16_at(symbol, 6)? != 0;
     is_function.then_some(SymbolCandidate {
@@ -137,7 +143,10 @@ mod tests {
     use super::*;
 
     /// Looks up addresses in a table of `(name, start, size, is_local)`.
-    fn names(symbols: &[(&str, u64, u64, bool)], addresses: &[u64]) -> Vec<(String, u64, u64)> {
+    fn resolve_names(
+        symbols: &[(&str, u64, u64, bool)],
+        addresses: &[u64],
+    ) -> Vec<(String, u64, u64)> {
         let (mut table, mut names) = (Vec::new(), vec![0_u8]);
         for (name, start, bytes, is_local) in symbols {
             table.extend((names.len() as u32).to_le_bytes());
@@ -151,9 +160,9 @@ mod tests {
         let bytes = table.len() as u64;
         file.write_all(&[table, names].concat()).unwrap();
         let table = ElfSection::alone(bytes);
-        let found = look_up(&ElfSource::new(file, 0), &table, bytes, addresses).unwrap();
-        let found = found.into_iter();
-        found
+        let functions = look_up(&ElfSource::new(file, 0), &table, bytes, addresses).unwrap();
+        let functions = functions.into_iter();
+        functions
             .map(|function| (function.name, function.start, function.end))
             .collect()
     }
@@ -166,14 +175,14 @@ mod tests {
             ("early", 100, 20, false),
             ("assembler", 200, 0, true),
         ];
-        let found = names(&table, &[99, 100, 119, 120, 210, 300, 349, 350]);
+        let functions = resolve_names(&table, &[99, 100, 119, 120, 210, 300, 349, 350]);
         let owned = |name: &str, start, end| (name.to_owned(), start, end);
         let expected = [
             owned("early", 100, 120),
             owned("assembler", 200, 211),
             owned("late", 300, 350),
         ];
-        assert_eq!(found, expected);
-        assert!(names(&[], &[1]).is_empty());
+        assert_eq!(functions, expected);
+        assert!(resolve_names(&[], &[1]).is_empty());
     }
 }

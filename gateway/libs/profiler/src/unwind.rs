@@ -44,11 +44,11 @@ impl UnwindState {
         let Some(registers) = sample.registers else {
             return sample.chain.clone();
         };
-        let (found, is_whole) = self.walk(registers, sample.stack, code);
+        let (frames, is_whole) = self.walk(registers, sample.stack, code);
         if is_whole {
-            return found;
+            return frames;
         }
-        join(found, &sample.chain)
+        join_frame_chain(frames, &sample.chain)
     }
 
     /// Returns the unwound addresses and whether the outermost frame was reached.
@@ -58,69 +58,77 @@ impl UnwindState {
         stack: &[u8],
         code: impl Fn(u64) -> Option<CodeRegion<'a>>,
     ) -> (Vec<u64>, bool) {
-        let (mut registers, from, mut address) = start(registers);
+        let (mut registers, from, mut address) = initial_registers(registers);
         let mut read = |address: u64| {
             let offset = address.checked_sub(from).ok_or(())?;
             let rest = stack.get(usize::try_from(offset).map_err(drop)?..);
             let bytes = rest.and_then(|rest| rest.first_chunk()).ok_or(())?;
             Ok(u64::from_ne_bytes(*bytes))
         };
-        let mut found = Vec::new();
-        while found.len() < FRAMES_MAX {
+        let mut frames = Vec::new();
+        while frames.len() < FRAMES_MAX {
             // A return address points past the call, which may be its function's last instruction.
-            let is_call = !found.is_empty();
+            let is_call = !frames.is_empty();
             let Some(code) = code(address - u64::from(is_call)) else {
                 // The instruction pointer is kept even if its code is unknown.
                 if !is_call {
-                    found.push(address);
+                    frames.push(address);
                 }
-                return (found, false);
+                return (frames, false);
             };
-            found.push(address);
+            frames.push(address);
             let (unwinder, inside) = match code {
                 CodeRegion::Binary(unwinder, inside) => (unwinder, inside + u64::from(is_call)),
                 CodeRegion::Other => (&self.plain, address),
             };
-            let place = if is_call {
+            let frame_address = if is_call {
                 FrameAddress::from_return_address(inside)
             } else {
                 Some(FrameAddress::from_instruction_pointer(inside))
             };
-            let Some(place) = place else {
-                return (found, false);
+            let Some(frame_address) = frame_address else {
+                return (frames, false);
             };
-            match unwinder.unwind_frame(place, &mut registers, &mut self.cache, &mut read) {
-                Ok(Some(0) | None) => return (found, true),
+            match unwinder.unwind_frame(frame_address, &mut registers, &mut self.cache, &mut read) {
+                Ok(Some(0) | None) => return (frames, true),
                 Ok(Some(next)) => address = next,
-                Err(_) => return (found, false),
+                Err(_) => return (frames, false),
             }
         }
-        (found, true)
+        (frames, true)
     }
 }
 
 /// Returns the initial registers, stack pointer and instruction pointer.
 #[cfg(target_arch = "x86_64")]
-fn start([frame, stack, place]: [u64; 3]) -> (UnwindRegsNative, u64, u64) {
-    (UnwindRegsNative::new(place, stack, frame), stack, place)
+fn initial_registers([frame, stack, instruction]: [u64; 3]) -> (UnwindRegsNative, u64, u64) {
+    (
+        UnwindRegsNative::new(instruction, stack, frame),
+        stack,
+        instruction,
+    )
 }
 
 /// Returns the initial registers, stack pointer and instruction pointer.
 #[cfg(target_arch = "aarch64")]
-fn start([frame, link, stack, place]: [u64; 4]) -> (UnwindRegsNative, u64, u64) {
-    (UnwindRegsNative::new(link, stack, frame), stack, place)
+fn initial_registers([frame, link, stack, instruction]: [u64; 4]) -> (UnwindRegsNative, u64, u64) {
+    (
+        UnwindRegsNative::new(link, stack, frame),
+        stack,
+        instruction,
+    )
 }
 
 /// Completes a partly unwound stack from the frame pointer chain.
-fn join(mut found: Vec<u64>, chain: &[u64]) -> Vec<u64> {
-    let last = found.last().copied();
+fn join_frame_chain(mut frames: Vec<u64>, chain: &[u64]) -> Vec<u64> {
+    let last = frames.last().copied();
     let at = chain.iter().position(|address| Some(*address) == last);
     match at {
-        Some(at) => found.extend(&chain[at + 1..]),
-        None if chain.len() > found.len() => return chain.to_vec(),
+        Some(at) => frames.extend(&chain[at + 1..]),
+        None if chain.len() > frames.len() => return chain.to_vec(),
         None => {}
     }
-    found
+    frames
 }
 
 #[cfg(test)]
@@ -129,10 +137,13 @@ mod tests {
 
     #[test]
     fn frame_pointers_complete_a_partial_stack() {
-        assert_eq!(join(vec![1, 2, 3], &[1, 3, 4, 5]), [1, 2, 3, 4, 5]);
-        assert_eq!(join(vec![1, 2, 3], &[1, 9]), [1, 2, 3]);
-        assert_eq!(join(vec![1], &[1, 7, 8]), [1, 7, 8]);
-        assert_eq!(join(vec![1, 2], &[1, 8, 9]), [1, 8, 9]);
-        assert_eq!(join(vec![1, 2], &[]), [1, 2]);
+        assert_eq!(
+            join_frame_chain(vec![1, 2, 3], &[1, 3, 4, 5]),
+            [1, 2, 3, 4, 5]
+        );
+        assert_eq!(join_frame_chain(vec![1, 2, 3], &[1, 9]), [1, 2, 3]);
+        assert_eq!(join_frame_chain(vec![1], &[1, 7, 8]), [1, 7, 8]);
+        assert_eq!(join_frame_chain(vec![1, 2], &[1, 8, 9]), [1, 8, 9]);
+        assert_eq!(join_frame_chain(vec![1, 2], &[]), [1, 2]);
     }
 }

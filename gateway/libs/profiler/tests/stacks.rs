@@ -22,8 +22,8 @@ static PROCESS_LOCK: RwLock<()> = RwLock::new(());
 struct BusyProcess(Child);
 
 impl BusyProcess {
-    fn start(folder: &Path, name: &str, flags: &[&str]) -> Self {
-        let program = folder.join(name);
+    fn start(directory: &Path, name: &str, flags: &[&str]) -> Self {
+        let program = directory.join(name);
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/busy.c");
         let mut compiler = Command::new("cc");
         compiler
@@ -48,7 +48,7 @@ impl Drop for BusyProcess {
 }
 
 /// Starts a profiler, or returns `None` without permission.
-fn start(with_threads: bool) -> Option<Profiler> {
+fn start_profiler(with_threads: bool) -> Option<Profiler> {
     match Profiler::start(97, with_threads) {
         Ok(profiler) => Some(profiler),
         Err(error) => {
@@ -60,32 +60,32 @@ fn start(with_threads: bool) -> Option<Profiler> {
 }
 
 /// Samples a process for two seconds, since it may be descheduled for part of the time.
-fn watch(profiler: &mut Profiler, pid: u32) {
+fn watch_process(profiler: &mut Profiler, pid: u32) {
     for _ in 0..50 {
         sleep(profiler.pause().min(Duration::from_millis(40)));
         profiler.read(|process, _| process == pid);
     }
 }
 
-fn sample(profiler: &mut Profiler, pid: u32) -> ProfileSnapshot {
-    watch(profiler, pid);
-    let taken = profiler.take();
-    assert!(taken.profiles.iter().all(|profile| profile.pid == pid));
-    taken
+fn take_snapshot(profiler: &mut Profiler, pid: u32) -> ProfileSnapshot {
+    watch_process(profiler, pid);
+    let snapshot = profiler.take();
+    assert!(snapshot.profiles.iter().all(|profile| profile.pid == pid));
+    snapshot
 }
 
 /// Returns the most frequent stack without its kernel frames.
-fn usual(taken: &ProfileSnapshot) -> Vec<&StackFrame> {
-    let stacks = taken.profiles.iter().flat_map(|profile| &profile.stacks);
+fn most_frequent_stack(snapshot: &ProfileSnapshot) -> Vec<&StackFrame> {
+    let stacks = snapshot.profiles.iter().flat_map(|profile| &profile.stacks);
     let usual = stacks.max_by_key(|stack| stack.samples).unwrap();
     let frames = usual.frames.iter();
-    let frames = frames.map(|number| &taken.frames[*number as usize]);
+    let frames = frames.map(|number| &snapshot.frames[*number as usize]);
     frames
         .filter(|frame| !matches!(frame.origin, FrameOrigin::Kernel))
         .collect()
 }
 
-fn names<'t>(stack: &[&'t StackFrame]) -> Vec<&'t str> {
+fn function_names<'t>(stack: &[&'t StackFrame]) -> Vec<&'t str> {
     let names = stack.iter().map(|frame| frame.function.as_deref());
     names.map(|name| name.unwrap_or("?")).collect()
 }
@@ -93,18 +93,18 @@ fn names<'t>(stack: &[&'t StackFrame]) -> Vec<&'t str> {
 #[test]
 fn unwinds_with_and_without_frame_pointers() {
     let _guard = PROCESS_LOCK.read();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (name, flag) in [
         ("with", "-fno-omit-frame-pointer"),
         ("without", "-fomit-frame-pointer"),
     ] {
-        let Some(mut profiler) = start(true) else {
+        let Some(mut profiler) = start_profiler(true) else {
             return;
         };
-        let busy = BusyProcess::start(folder.path(), name, &[flag]);
-        let taken = sample(&mut profiler, busy.pid());
-        let stack = usual(&taken);
-        let found = names(&stack);
+        let busy = BusyProcess::start(directory.path(), name, &[flag]);
+        let snapshot = take_snapshot(&mut profiler, busy.pid());
+        let stack = most_frequent_stack(&snapshot);
+        let found = function_names(&stack);
         assert_eq!(
             found[..4],
             ["inner", "middle", "outer", "main"],
@@ -116,7 +116,7 @@ fn unwinds_with_and_without_frame_pointers() {
             panic!("{stack:?}");
         };
         assert!(binary.path.ends_with(name) && !binary.build_id.is_empty());
-        let thread = taken.profiles[0].stacks[0].thread.as_deref();
+        let thread = snapshot.profiles[0].stacks[0].thread.as_deref();
         assert_eq!(thread, Some(name));
     }
 }
@@ -124,32 +124,39 @@ fn unwinds_with_and_without_frame_pointers() {
 #[test]
 fn unwinds_stripped_executable() {
     let _guard = PROCESS_LOCK.read();
-    let Some(mut profiler) = start(false) else {
+    let Some(mut profiler) = start_profiler(false) else {
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    let busy = BusyProcess::start(folder.path(), "stripped", &["-s", "-fomit-frame-pointer"]);
-    let taken = sample(&mut profiler, busy.pid());
-    let stack = usual(&taken);
-    assert_eq!(names(&stack)[..4], ["?"; 4]);
+    let directory = tempfile::tempdir().unwrap();
+    let busy = BusyProcess::start(
+        directory.path(),
+        "stripped",
+        &["-s", "-fomit-frame-pointer"],
+    );
+    let snapshot = take_snapshot(&mut profiler, busy.pid());
+    let stack = most_frequent_stack(&snapshot);
+    assert_eq!(function_names(&stack)[..4], ["?"; 4]);
     assert!(stack.len() > 4, "{stack:?}");
 }
 
 #[test]
 fn symbolizes_exited_process() {
     let _guard = PROCESS_LOCK.read();
-    let Some(mut profiler) = start(false) else {
+    let Some(mut profiler) = start_profiler(false) else {
         return;
     };
-    let folder = tempfile::tempdir().unwrap();
-    let busy = BusyProcess::start(folder.path(), "short", &["-fomit-frame-pointer"]);
+    let directory = tempfile::tempdir().unwrap();
+    let busy = BusyProcess::start(directory.path(), "short", &["-fomit-frame-pointer"]);
     let pid = busy.pid();
-    watch(&mut profiler, pid);
+    watch_process(&mut profiler, pid);
     drop(busy);
-    drop(folder);
+    drop(directory);
     profiler.read(|process, _| process == pid);
-    let taken = profiler.take();
-    assert_eq!(names(&usual(&taken))[..3], ["inner", "middle", "outer"]);
+    let snapshot = profiler.take();
+    assert_eq!(
+        function_names(&most_frequent_stack(&snapshot))[..3],
+        ["inner", "middle", "outer"]
+    );
     assert!(
         profiler.take().profiles.is_empty(),
         "the process must be forgotten"
@@ -177,17 +184,17 @@ fn self_profile_includes_threads_started_later() {
         }
     };
     let (is_over, own) = (AtomicBool::new(false), process::id());
-    let taken = thread::scope(|scope| {
+    let snapshot = thread::scope(|scope| {
         let named = thread::Builder::new().name("worker".to_owned());
         named.spawn_scoped(scope, || busy(&is_over)).unwrap();
-        watch(&mut profiler, own);
+        watch_process(&mut profiler, own);
         is_over.store(true, Ordering::Relaxed);
         profiler.take()
     });
-    assert!(taken.profiles.iter().all(|profile| profile.pid == own));
-    let names = names(&usual(&taken)).join(" ");
+    assert!(snapshot.profiles.iter().all(|profile| profile.pid == own));
+    let names = function_names(&most_frequent_stack(&snapshot)).join(" ");
     assert!(names.contains("busy"), "{names}");
-    let stacks = taken.profiles.iter().flat_map(|profile| &profile.stacks);
+    let stacks = snapshot.profiles.iter().flat_map(|profile| &profile.stacks);
     let usual = stacks.max_by_key(|stack| stack.samples).unwrap();
     assert_eq!(usual.thread.as_deref(), Some("worker"));
 }

@@ -15,7 +15,7 @@ enum ValuePositions {
 
 /// Replaces each value in Redis commands, one per line, with `?`. Keys are kept.
 pub fn redis(commands: &str) -> String {
-    let commands = words(commands.trim());
+    let commands = split_words(commands.trim());
     let commands = commands.into_iter().map(|mut command| {
         let arguments = command.split_off(command.len().min(1));
         let name = command.concat();
@@ -32,7 +32,7 @@ pub fn memcached(command: &str) -> String {
 }
 
 /// Splits each line into words. Whitespace and newlines inside quotes belong to the word.
-fn words(text: &str) -> Vec<Vec<String>> {
+fn split_words(text: &str) -> Vec<Vec<String>> {
     let (mut lines, mut word) = (vec![Vec::new()], String::new());
     let (mut is_quoted, mut is_escaped) = (false, false);
     for char in text.chars().chain(['\n']) {
@@ -72,18 +72,21 @@ fn without_values(command: &str, mut arguments: Vec<String>) -> Vec<String> {
         "GEOADD" => ValuePositions::Every { first: 3, step: 3 },
         "HSET" | "HMSET" => ValuePositions::Every { first: 2, step: 2 },
         "MSET" | "MSETNX" => ValuePositions::Every { first: 1, step: 2 },
-        "CONFIG" if has(&arguments, 0, &["SET"]) => ValuePositions::Every { first: 2, step: 2 },
+        "CONFIG" if has_keyword_at(&arguments, 0, &["SET"]) => {
+            ValuePositions::Every { first: 2, step: 2 }
+        }
         "BITFIELD" => {
-            for place in 3..arguments.len() {
-                if has(&arguments, place - 3, &["SET"]) {
-                    "?".clone_into(&mut arguments[place]);
+            for index in 3..arguments.len() {
+                if has_keyword_at(&arguments, index - 3, &["SET"]) {
+                    "?".clone_into(&mut arguments[index]);
                 }
             }
             ValuePositions::None
         }
         "ZADD" => {
-            let is_option =
-                |place: &usize| has(&arguments, *place, &["NX", "XX", "GT", "LT", "CH", "INCR"]);
+            let is_option = |index: &usize| {
+                has_keyword_at(&arguments, *index, &["NX", "XX", "GT", "LT", "CH", "INCR"])
+            };
             let options = (1..arguments.len()).take_while(is_option).count();
             ValuePositions::Every {
                 first: options + 2,
@@ -107,8 +110,8 @@ fn without_values(command: &str, mut arguments: Vec<String>) -> Vec<String> {
     arguments
 }
 
-fn has(arguments: &[String], place: usize, wanted: &[&str]) -> bool {
-    let argument = arguments.get(place);
+fn has_keyword_at(arguments: &[String], index: usize, wanted: &[&str]) -> bool {
+    let argument = arguments.get(index);
     argument.is_some_and(|argument| {
         wanted
             .iter()

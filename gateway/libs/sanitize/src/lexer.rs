@@ -20,7 +20,7 @@ pub enum SqlDialect {
 impl SqlDialect {
     /// Looks up a database by its name in the semantic conventions or in instrumentation libraries.
     /// Returns `None` if it does not use SQL.
-    pub fn of(system: &str) -> Option<Self> {
+    pub fn for_system(system: &str) -> Option<Self> {
         Some(match system {
             "mysql" | "mariadb" => Self::MySql,
             "postgresql" | "cockroachdb" | "redshift" | "aws.redshift" => Self::PostgreSql,
@@ -88,7 +88,7 @@ pub fn tokens(statement: &str, dialect: SqlDialect) -> impl Iterator<Item = SqlT
     let mut rest = statement;
     std::iter::from_fn(move || {
         let first = rest.chars().next()?;
-        let (kind, length) = next(rest, first, dialect);
+        let (kind, length) = scan_token(rest, first, dialect);
         let (text, after) = rest.split_at(length);
         rest = after;
         Some(SqlToken { kind, text })
@@ -96,38 +96,47 @@ pub fn tokens(statement: &str, dialect: SqlDialect) -> impl Iterator<Item = SqlT
 }
 
 /// Returns the type and byte length of the first token, which has at least one character.
-fn next(text: &str, first: char, dialect: SqlDialect) -> (TokenKind, usize) {
+fn scan_token(text: &str, first: char, dialect: SqlDialect) -> (TokenKind, usize) {
     let second = text[first.len_utf8()..].chars().next();
     let is_mysql = dialect == SqlDialect::MySql;
     let escapes = matches!(dialect, SqlDialect::Other | SqlDialect::MySql);
     match (first, second) {
-        _ if first.is_whitespace() => (TokenKind::Space, span(text, char::is_whitespace)),
-        ('-', Some('-')) => (TokenKind::Comment, span(text, |letter| letter != '\n')),
-        ('#', _) if is_mysql => (TokenKind::Comment, span(text, |letter| letter != '\n')),
+        _ if first.is_whitespace() => (TokenKind::Space, scan_while(text, char::is_whitespace)),
+        ('-', Some('-')) => (
+            TokenKind::Comment,
+            scan_while(text, |character| character != '\n'),
+        ),
+        ('#', _) if is_mysql => (
+            TokenKind::Comment,
+            scan_while(text, |character| character != '\n'),
+        ),
         ('/', Some('*')) => match text[2..].find("*/") {
             Some(end) => (TokenKind::Comment, end + 4),
             None => (TokenKind::Rest, text.len()),
         },
-        ('\'', _) => (TokenKind::Text, quoted(text, '\'', escapes)),
+        ('\'', _) => (TokenKind::Text, scan_quoted(text, '\'', escapes)),
         // PostgreSQL recognizes backslash escapes only in such strings.
         ('e' | 'E', Some('\'')) if dialect == SqlDialect::PostgreSql => {
-            (TokenKind::Text, 1 + quoted(&text[1..], '\'', true))
+            (TokenKind::Text, 1 + scan_quoted(&text[1..], '\'', true))
         }
-        ('"', _) if is_mysql => (TokenKind::Text, quoted(text, '"', true)),
-        ('"', _) => (TokenKind::Quoted, quoted(text, '"', false)),
-        ('`', _) => (TokenKind::Quoted, quoted(text, '`', false)),
+        ('"', _) if is_mysql => (TokenKind::Text, scan_quoted(text, '"', true)),
+        ('"', _) => (TokenKind::Quoted, scan_quoted(text, '"', false)),
+        ('`', _) => (TokenKind::Quoted, scan_quoted(text, '`', false)),
         ('[', _) if dialect == SqlDialect::SqlServer => {
-            (TokenKind::Quoted, quoted(text, ']', false))
+            (TokenKind::Quoted, scan_quoted(text, ']', false))
         }
-        ('$', Some('0'..='9')) => (TokenKind::Parameter, 1 + span(&text[1..], is_digit)),
-        ('$', _) if !is_mysql => dollars(text),
+        ('$', Some('0'..='9')) => (TokenKind::Parameter, 1 + scan_while(&text[1..], is_digit)),
+        ('$', _) if !is_mysql => scan_dollar_quoted(text),
         ('?', _) => (TokenKind::Parameter, 1),
-        ('@', Some(letter)) if is_word(letter) || letter == '@' => {
-            let marks = span(text, |letter| letter == '@');
-            (TokenKind::Parameter, marks + span(&text[marks..], is_word))
+        ('@', Some(character)) if is_word(character) || character == '@' => {
+            let marks = scan_while(text, |character| character == '@');
+            (
+                TokenKind::Parameter,
+                marks + scan_while(&text[marks..], is_word),
+            )
         }
-        ('0'..='9', _) | ('.', Some('0'..='9')) => (TokenKind::Number, number(text)),
-        _ if is_word(first) => (TokenKind::Word, span(text, is_word)),
+        ('0'..='9', _) | ('.', Some('0'..='9')) => (TokenKind::Number, scan_number(text)),
+        _ if is_word(first) => (TokenKind::Word, scan_while(text, is_word)),
         _ => {
             let sign = SIGNS.iter().find(|sign| text.starts_with(**sign));
             (
@@ -138,26 +147,27 @@ fn next(text: &str, first: char, dialect: SqlDialect) -> (TokenKind, usize) {
     }
 }
 
-fn is_digit(letter: char) -> bool {
-    letter.is_ascii_digit()
+fn is_digit(character: char) -> bool {
+    character.is_ascii_digit()
 }
 
-fn is_word(letter: char) -> bool {
-    letter.is_alphanumeric() || matches!(letter, '_' | '$')
+fn is_word(character: char) -> bool {
+    character.is_alphanumeric() || matches!(character, '_' | '$')
 }
 
 /// Byte length of the prefix whose characters satisfy the predicate.
-fn span(text: &str, is_so: impl Fn(char) -> bool) -> usize {
-    text.find(|letter| !is_so(letter)).unwrap_or(text.len())
+fn scan_while(text: &str, predicate: impl Fn(char) -> bool) -> usize {
+    text.find(|character| !predicate(character))
+        .unwrap_or(text.len())
 }
 
 /// Byte length up to the closing quote or the end of the input. A doubled quote is a literal one.
-fn quoted(text: &str, quote: char, escapes: bool) -> usize {
-    let mut letters = text.char_indices().skip(1).peekable();
-    while let Some((at, letter)) = letters.next() {
-        if letter == '\\' && escapes {
-            letters.next();
-        } else if letter == quote && letters.next_if(|(_, next)| *next == quote).is_none() {
+fn scan_quoted(text: &str, quote: char, escapes: bool) -> usize {
+    let mut characters = text.char_indices().skip(1).peekable();
+    while let Some((at, character)) = characters.next() {
+        if character == '\\' && escapes {
+            characters.next();
+        } else if character == quote && characters.next_if(|(_, next)| *next == quote).is_none() {
             return at + 1;
         }
     }
@@ -165,8 +175,10 @@ fn quoted(text: &str, quote: char, escapes: bool) -> usize {
 }
 
 /// A dollar-quoted string, delimited by `$$` or `$tag$`.
-fn dollars(text: &str) -> (TokenKind, usize) {
-    let tag = 1 + span(&text[1..], |letter| is_word(letter) && letter != '$');
+fn scan_dollar_quoted(text: &str) -> (TokenKind, usize) {
+    let tag = 1 + scan_while(&text[1..], |character| {
+        is_word(character) && character != '$'
+    });
     if !text[tag..].starts_with('$') {
         return (TokenKind::Sign, 1);
     }
@@ -177,14 +189,14 @@ fn dollars(text: &str) -> (TokenKind, usize) {
 }
 
 /// Byte length of a number such as `0x1f`, `1e-5` or `1_000`.
-fn number(text: &str) -> usize {
-    let length = span(text, |letter| {
-        letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_')
+fn scan_number(text: &str) -> usize {
+    let length = scan_while(text, |character| {
+        character.is_ascii_alphanumeric() || matches!(character, '.' | '_')
     });
     let (found, rest) = text.split_at(length);
     let is_exponent = found.ends_with(['e', 'E']) && !found.starts_with("0x");
     match rest.strip_prefix(['+', '-']) {
-        Some(digits) if is_exponent => length + 1 + span(digits, is_digit),
+        Some(digits) if is_exponent => length + 1 + scan_while(digits, is_digit),
         _ => length,
     }
 }
@@ -195,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    fn shown(statement: &str, dialect: SqlDialect) -> Vec<String> {
+    fn describe_tokens(statement: &str, dialect: SqlDialect) -> Vec<String> {
         let tokens = tokens(statement, dialect).filter(|token| token.kind != TokenKind::Space);
         tokens
             .map(|token| format!("{:?} {}", token.kind, token.text))
@@ -205,7 +217,7 @@ mod tests {
     #[test]
     fn statements_are_tokenized() {
         assert_eq!(
-            shown(
+            describe_tokens(
                 r#"a."B c"<=-1.5e-3 E'it''s \' me' 'C:\' $1 $x$ ' $x$ /* * */ b--c"#,
                 SqlDialect::PostgreSql
             ),
@@ -226,7 +238,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            shown("`a``b`=\"x\" @@c #d\n/* e", SqlDialect::MySql),
+            describe_tokens("`a``b`=\"x\" @@c #d\n/* e", SqlDialect::MySql),
             [
                 "Quoted `a``b`",
                 "Sign =",

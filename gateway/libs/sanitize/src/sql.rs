@@ -121,7 +121,7 @@ mod tests {
             ("mssql", "a = ? and b = ? and c = \"z\""),
         ] {
             assert_eq!(
-                sql(statement, SqlDialect::of(system).unwrap()),
+                sql(statement, SqlDialect::for_system(system).unwrap()),
                 expected,
                 "{system}"
             );
@@ -140,7 +140,7 @@ mod tests {
             sql("a LIKE'x\\' and b = 'y'", SqlDialect::PostgreSql),
             "a LIKE? and b = ?"
         );
-        assert_eq!(SqlDialect::of("redis"), None);
+        assert_eq!(SqlDialect::for_system("redis"), None);
     }
 
     proptest! {

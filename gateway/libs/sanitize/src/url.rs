@@ -9,10 +9,10 @@ const PARTS_MAX: usize = 10;
 /// the method in a span name is kept.
 pub fn url(url: &str) -> String {
     let end = url.find(['?', '&', '#']).unwrap_or(url.len());
-    let (origin, path) = split(&url[..end]);
+    let (origin, path) = split_origin(&url[..end]);
     let mut sanitized = origin;
-    for (place, part) in path.split('/').take(PARTS_MAX).enumerate() {
-        if place > 0 {
+    for (index, part) in path.split('/').take(PARTS_MAX).enumerate() {
+        if index > 0 {
             sanitized.push('/');
         }
         if part.is_empty() || is_name(part) {
@@ -25,7 +25,7 @@ pub fn url(url: &str) -> String {
 }
 
 /// Splits a URL into its origin, without credentials, and its path.
-fn split(url: &str) -> (String, &str) {
+fn split_origin(url: &str) -> (String, &str) {
     let is_scheme = |scheme: &str| {
         !scheme.is_empty() && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
@@ -42,9 +42,9 @@ fn split(url: &str) -> (String, &str) {
 
 /// Whether a path segment is a name. Its second character may be a digit, as in `v1` or `k6-runs`.
 fn is_name(part: &str) -> bool {
-    let is_usual = |byte: u8| byte.is_ascii_alphabetic() || b"-_. ".contains(&byte);
+    let is_name_byte = |byte: u8| byte.is_ascii_alphabetic() || b"-_. ".contains(&byte);
     let mut bytes = part.bytes().enumerate();
-    bytes.all(|(place, byte)| place == 1 || is_usual(byte)) && is_word(part)
+    bytes.all(|(index, byte)| index == 1 || is_name_byte(byte)) && is_word(part)
 }
 
 #[cfg(test)]

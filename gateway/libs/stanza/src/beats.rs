@@ -75,12 +75,12 @@ fn encode_event(mut event: Event, now: u64) -> Vec<u8> {
         entry.set_attribute(METADATA, metadata);
     }
     entry.body = event.into();
-    finish(&mut entry);
+    finish_entry(&mut entry);
     crate::encode::encode_record(&entry)
 }
 
 /// Prepares an entry for encoding after its event has changed.
-fn finish(entry: &mut LogEntry) {
+fn finish_entry(entry: &mut LogEntry) {
     entry.timestamp = entry.body.get(TIMESTAMP).and_then(parse_time);
     limit_depth(&mut entry.body, DEPTH_MAX);
 }
@@ -104,13 +104,13 @@ fn parse_time(value: &Value) -> Option<i64> {
     time.as_nanosecond().try_into().ok()
 }
 
-fn timestamp(nanoseconds: i64) -> jiff::Timestamp {
+fn to_timestamp(nanoseconds: i64) -> jiff::Timestamp {
     // Every `i64` is within the supported range.
     jiff::Timestamp::from_nanosecond(nanoseconds.into()).unwrap_or_default()
 }
 
 fn format_time(nanoseconds: i64) -> Value {
-    format!("{:.3}", timestamp(nanoseconds)).into()
+    format!("{:.3}", to_timestamp(nanoseconds)).into()
 }
 
 fn set_time(event: &mut Event, nanoseconds: i64) {

@@ -27,61 +27,68 @@ struct UnlinkedOperator {
     /// The outputs of each route of a router.
     routes: Vec<Vec<String>>,
     /// Index in the list of settings.
-    place: usize,
+    config_index: usize,
 }
 
 pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<OperatorPipeline, ConfigError> {
     let (mut unlinked, mut unknown) = (Vec::new(), Vec::new());
-    for (place, value) in all.iter().enumerate() {
-        let made = operator(value, place, compile, &mut unlinked, &mut unknown);
-        made.map_err(|error| ConfigError::new(place, error))?;
+    for (config_index, value) in all.iter().enumerate() {
+        let added = add_operator(value, config_index, compile, &mut unlinked, &mut unknown);
+        added.map_err(|error| ConfigError::new(config_index, error))?;
     }
-    connect(unlinked, unknown)
+    link_operators(unlinked, unknown)
 }
 
-fn connect(
+fn link_operators(
     mut unlinked: Vec<UnlinkedOperator>,
     unknown: Vec<String>,
 ) -> Result<OperatorPipeline, ConfigError> {
-    let mut places = HashMap::new();
+    let mut indexes_by_id = HashMap::new();
     for (at, pending) in unlinked.iter_mut().enumerate() {
         let id = pending.operator.id.clone();
         // Duplicate IDs get a numeric suffix.
         let ids = std::iter::once(id.clone()).chain((1..).map(|count| format!("{id}{count}")));
-        let id = ids.into_iter().find(|id| !places.contains_key(id));
+        let id = ids.into_iter().find(|id| !indexes_by_id.contains_key(id));
         pending.operator.id = id.unwrap_or_default();
-        places.insert(pending.operator.id.clone(), at);
+        indexes_by_id.insert(pending.operator.id.clone(), at);
     }
     let last = unlinked.len();
-    let find = |ids: &[String], next: usize, place: usize| -> Result<Vec<usize>, ConfigError> {
-        if ids.is_empty() {
-            return Ok(vec![next]);
-        }
-        let found = ids.iter().map(|id| {
-            let found = places.get(id).copied();
-            found.ok_or_else(|| {
-                let error = SettingError::invalid(format!("operator '{id}' does not exist"));
-                ConfigError::new(place, error)
-            })
-        });
-        found.collect()
-    };
+    let find =
+        |ids: &[String], next: usize, config_index: usize| -> Result<Vec<usize>, ConfigError> {
+            if ids.is_empty() {
+                return Ok(vec![next]);
+            }
+            let found = ids.iter().map(|id| {
+                let found = indexes_by_id.get(id).copied();
+                found.ok_or_else(|| {
+                    let error = SettingError::invalid(format!("operator '{id}' does not exist"));
+                    ConfigError::new(config_index, error)
+                })
+            });
+            found.collect()
+        };
     for (at, pending) in unlinked.iter_mut().enumerate() {
-        pending.operator.outputs = find(&pending.outputs, at + 1, pending.place)?;
+        pending.operator.outputs = find(&pending.outputs, at + 1, pending.config_index)?;
         if let OperatorKind::Router(routes) = &mut pending.operator.kind {
             for (route, ids) in routes.iter_mut().zip(&pending.routes) {
-                route.outputs = find(ids, at + 1, pending.place)?;
+                route.outputs = find(ids, at + 1, pending.config_index)?;
             }
         }
     }
-    let place_of: Vec<usize> = unlinked.iter().map(|pending| pending.place).collect();
+    let config_indexes: Vec<usize> = unlinked
+        .iter()
+        .map(|pending| pending.config_index)
+        .collect();
     let operators: Arc<[Operator]> = unlinked
         .into_iter()
         .map(|pending| pending.operator)
         .collect();
     if let Some(at) = (0..last).find(|at| has_cycle(&operators, *at)) {
-        let why = format!("operator '{}' is part of a cycle", operators[at].id);
-        return Err(ConfigError::new(place_of[at], SettingError::invalid(why)));
+        let message = format!("operator '{}' is part of a cycle", operators[at].id);
+        return Err(ConfigError::new(
+            config_indexes[at],
+            SettingError::invalid(message),
+        ));
     }
     Ok(OperatorPipeline {
         operators,
@@ -113,9 +120,9 @@ fn has_cycle(operators: &[Operator], start: usize) -> bool {
     false
 }
 
-fn operator(
+fn add_operator(
     value: &Value,
-    place: usize,
+    config_index: usize,
     compile: Compile,
     unlinked: &mut Vec<UnlinkedOperator>,
     unknown: &mut Vec<String>,
@@ -124,7 +131,7 @@ fn operator(
     let name = OperatorSettings::required("type", settings.text("type")?)?;
     let mut routes = Vec::new();
     let within = |error: SettingError| error.within(name);
-    let kind = kind(name, &settings, compile, &mut routes).map_err(within)?;
+    let kind = build_kind(name, &settings, compile, &mut routes).map_err(within)?;
     let on_error = settings.text("on_error").map_err(within)?;
     let (drops_on_error, is_quiet) = match on_error.unwrap_or("send") {
         "send" => (false, false),
@@ -154,7 +161,7 @@ fn operator(
             },
             outputs,
             routes,
-            place,
+            config_index,
         });
     };
     let condition = condition
@@ -175,7 +182,7 @@ fn operator(
             unmatched_max: 0,
             bytes_max,
             sources_max: usize::MAX,
-            patience: Duration::from_secs(5),
+            flush_period: Duration::from_secs(5),
         });
         pending(format!("{id} recombine"), parts, None, outputs, Vec::new());
     } else {
@@ -200,7 +207,7 @@ pub(crate) fn string_list(
         .collect())
 }
 
-fn kind(
+fn build_kind(
     name: &str,
     settings: &OperatorSettings<'_>,
     compile: Compile,
@@ -216,19 +223,19 @@ fn kind(
         "container" => return parse::container(settings),
         "copy" => transform::copy(settings, false),
         "csv_parser" => parse::csv(settings),
-        "filter" => return filter(settings, compile),
+        "filter" => return build_filter(settings, compile),
         "flatten" => transform::flatten(settings),
         "json_array_parser" => parse::json_array(settings),
         "json_parser" => parse::json(settings),
         "key_value_parser" => parse::key_value(settings),
         "move" => transform::copy(settings, true),
         "noop" => Ok(Box::new(|_: &mut crate::LogEntry| Ok(())) as _),
-        "recombine" => return recombine(settings, compile),
+        "recombine" => return build_recombine(settings, compile),
         "regex_parser" => parse::regex(settings, compile),
         "regex_replace" => transform::regex_replace(settings, compile),
         "remove" => transform::remove(settings),
         "retain" => transform::retain(settings),
-        "router" => return router(settings, compile, routes),
+        "router" => return build_router(settings, compile, routes),
         // Strings in entries are always valid UTF-8.
         "sanitize_utf8" => {
             settings.value("field");
@@ -249,7 +256,10 @@ fn kind(
     change.map(OperatorKind::Change)
 }
 
-fn filter(settings: &OperatorSettings<'_>, compile: Compile) -> Result<OperatorKind, SettingError> {
+fn build_filter(
+    settings: &OperatorSettings<'_>,
+    compile: Compile,
+) -> Result<OperatorKind, SettingError> {
     let condition = OperatorSettings::required("expr", settings.text("expr")?)?;
     let share = settings.share("drop_ratio")?.unwrap_or(1.0);
     Ok(OperatorKind::Filter(
@@ -258,7 +268,7 @@ fn filter(settings: &OperatorSettings<'_>, compile: Compile) -> Result<OperatorK
     ))
 }
 
-fn router(
+fn build_router(
     settings: &OperatorSettings<'_>,
     compile: Compile,
     outputs: &mut Vec<Vec<String>>,
@@ -303,7 +313,7 @@ fn router(
     }
 }
 
-fn recombine(
+fn build_recombine(
     settings: &OperatorSettings<'_>,
     compile: Compile,
 ) -> Result<OperatorKind, SettingError> {
@@ -336,7 +346,7 @@ fn recombine(
         }
     };
     let source = settings.field("source_identifier", false)?;
-    let patience = settings.duration("force_flush_period", Duration::from_secs(5))?;
+    let flush_period = settings.duration("force_flush_period", Duration::from_secs(5))?;
     Ok(OperatorKind::Recombine(RecombineOperator {
         rule,
         field: OperatorSettings::required(
@@ -350,6 +360,6 @@ fn recombine(
         unmatched_max: settings.count("max_unmatched_batch_size", 100)?,
         bytes_max: settings.bytes("max_log_size", 0)?,
         sources_max: settings.count("max_sources", 1000)?,
-        patience,
+        flush_period,
     }))
 }

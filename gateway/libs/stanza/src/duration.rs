@@ -29,9 +29,12 @@ const SIZES: [(&str, u64); 12] = [
 ];
 
 /// Splits off a leading number and its unit.
-fn part(text: &str) -> Option<(f64, &str, &str)> {
-    let is_digit = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let (number, rest) = text.split_at(text.find(|letter| !is_digit(letter)).unwrap_or(text.len()));
+fn split_quantity(text: &str) -> Option<(f64, &str, &str)> {
+    let is_digit = |character: char| character.is_ascii_digit() || character == '.';
+    let (number, rest) = text.split_at(
+        text.find(|character| !is_digit(character))
+            .unwrap_or(text.len()),
+    );
     let (unit, rest) = rest.split_at(rest.find(is_digit).unwrap_or(rest.len()));
     Some((number.parse().ok()?, unit.trim(), rest))
 }
@@ -43,7 +46,7 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     while !rest.is_empty() || seconds == 0.0 {
-        let (number, unit, behind) = part(rest)?;
+        let (number, unit, behind) = split_quantity(rest)?;
         let (_, length) = UNITS.iter().find(|(known, _)| *known == unit)?;
         seconds += number * length;
         if behind.is_empty() {
@@ -55,7 +58,7 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
 }
 
 pub(crate) fn bytes(text: &str) -> Option<u64> {
-    let (number, unit, rest) = part(text.trim())?;
+    let (number, unit, rest) = split_quantity(text.trim())?;
     let unit = unit.to_ascii_lowercase();
     let (_, size) = SIZES.iter().find(|(known, _)| *known == unit)?;
     rest.is_empty().then_some((number * *size as f64) as u64)

@@ -142,7 +142,7 @@ impl Expression {
         &'e self,
         entry: &'e LogEntry,
     ) -> Result<Cow<'e, Value>, ExpressionError> {
-        let mut value = self.root.value(&run::EvalScope::of(entry));
+        let mut value = self.root.value(&run::EvalScope::new(entry));
         if let Ok(Cow::Owned(value)) = &mut value {
             time::stringify(value);
         }

@@ -29,7 +29,7 @@ impl FieldRoot {
         }
     }
 
-    pub(crate) fn of(self, entry: &LogEntry) -> &Value {
+    pub(crate) fn value_in(self, entry: &LogEntry) -> &Value {
         match self {
             Self::Body => &entry.body,
             Self::Attributes => &entry.attributes,
@@ -37,7 +37,7 @@ impl FieldRoot {
         }
     }
 
-    fn of_mut(self, entry: &mut LogEntry) -> &mut Value {
+    fn value_in_mut(self, entry: &mut LogEntry) -> &mut Value {
         match self {
             Self::Body => &mut entry.body,
             Self::Attributes => &mut entry.attributes,
@@ -73,7 +73,7 @@ impl EntryField {
     /// # Errors
     /// Fails if the reference is invalid.
     pub fn new(text: &str, may_be_root: bool) -> Result<Self, FieldError> {
-        let mut keys = split(text).map_err(FieldError::Syntax)?.into_iter();
+        let mut keys = split_path(text).map_err(FieldError::Syntax)?.into_iter();
         let first = keys.next().unwrap_or_default();
         let root = FieldRoot::named(&first)
             .filter(|_| first != "$")
@@ -88,19 +88,19 @@ impl EntryField {
     /// Returns the field's value.
     #[must_use]
     pub fn get<'e>(&self, entry: &'e LogEntry) -> Option<&'e Value> {
-        let root = self.root.of(entry);
+        let root = self.root.value_in(entry);
         self.keys.iter().try_fold(root, |value, key| value.get(key))
     }
 
     /// Sets the field. An object is merged into an existing one, and any other value on the path is
     /// replaced.
     pub fn set(&self, entry: &mut LogEntry, value: Value) {
-        let place = self.get_or_insert(entry);
+        let slot = self.get_or_insert(entry);
         match value {
-            Value::Object(entries) => object(place).extend(entries),
+            Value::Object(entries) => ensure_object(slot).extend(entries),
             // The attributes and the resource must remain objects.
             _ if self.keys.is_empty() && self.root != FieldRoot::Body => {}
-            value => *place = value,
+            value => *slot = value,
         }
     }
 
@@ -120,25 +120,27 @@ impl EntryField {
     fn get_or_insert<'e>(&self, entry: &'e mut LogEntry) -> &'e mut Value {
         self.keys
             .iter()
-            .fold(self.root.of_mut(entry), |parent, key| {
-                object(parent).entry(key.as_str()).or_insert(Value::Null)
+            .fold(self.root.value_in_mut(entry), |parent, key| {
+                ensure_object(parent)
+                    .entry(key.as_str())
+                    .or_insert(Value::Null)
             })
     }
 
     /// Removes and returns the field's value.
     pub fn take(&self, entry: &mut LogEntry) -> Option<Value> {
-        let mut place = self.root.of_mut(entry);
+        let mut slot = self.root.value_in_mut(entry);
         let Some((last, before)) = self.keys.split_last() else {
             let left = match self.root {
                 FieldRoot::Body => Value::Null,
                 _ => Value::Object(Map::new()),
             };
-            return Some(std::mem::replace(place, left));
+            return Some(std::mem::replace(slot, left));
         };
         for key in before {
-            place = place.get_mut(key)?;
+            slot = slot.get_mut(key)?;
         }
-        place.as_object_mut()?.shift_remove(last)
+        slot.as_object_mut()?.shift_remove(last)
     }
 
     /// The sibling field called `name`.
@@ -154,11 +156,11 @@ impl EntryField {
 }
 
 /// Returns the value as an object, replacing it with an empty one if necessary.
-fn object(place: &mut Value) -> &mut Map<String, Value> {
-    if !place.is_object() {
-        *place = Value::Object(Map::new());
+fn ensure_object(slot: &mut Value) -> &mut Map<String, Value> {
+    if !slot.is_object() {
+        *slot = Value::Object(Map::new());
     }
-    match place {
+    match slot {
         Value::Object(object) => object,
         _ => unreachable!("the value was replaced with an object"),
     }
@@ -183,7 +185,7 @@ impl fmt::Display for EntryField {
 }
 
 /// Splits `a.b["c.d"]` into its names.
-fn split(text: &str) -> Result<Vec<String>, &'static str> {
+fn split_path(text: &str) -> Result<Vec<String>, &'static str> {
     let mut names = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {

@@ -113,8 +113,8 @@ impl OperatorPipeline {
             return true;
         }
         let mut held = state.held.iter();
-        held.any(|((place, _), batch)| {
-            let operator = self.operators.get(*place);
+        held.any(|((index, _), batch)| {
+            let operator = self.operators.get(*index);
             let kind = operator.map(|operator| &operator.kind);
             matches!(kind, Some(OperatorKind::Recombine(recombine)) if recombine.is_expired(batch, now))
         })
@@ -149,8 +149,8 @@ impl OperatorPipeline {
         state: &mut PipelineState,
         is_due: impl Fn(&RecombineOperator, &PendingBatch) -> bool,
     ) {
-        let due = state.held.iter().filter(|((place, _), batch)| {
-            match self.operators.get(*place).map(|operator| &operator.kind) {
+        let due = state.held.iter().filter(|((index, _), batch)| {
+            match self.operators.get(*index).map(|operator| &operator.kind) {
                 Some(OperatorKind::Recombine(recombine)) => is_due(recombine, batch),
                 _ => true,
             }

@@ -7,7 +7,7 @@ use crate::{EntryField, Map, SettingError, Value, duration};
 /// An operator's settings. Tracks which of them were read.
 pub(crate) struct OperatorSettings<'s> {
     values: &'s Map<String, Value>,
-    asked: RefCell<Vec<&'s str>>,
+    used: RefCell<Vec<&'s str>>,
 }
 
 impl<'s> OperatorSettings<'s> {
@@ -19,20 +19,20 @@ impl<'s> OperatorSettings<'s> {
             .ok_or_else(|| SettingError::invalid(format!("expected an object, got {value}")))?;
         Ok(Self {
             values,
-            asked: RefCell::default(),
+            used: RefCell::default(),
         })
     }
 
     /// The names of settings that were never read.
     pub(crate) fn unknown(&self) -> impl Iterator<Item = &'s str> {
-        let asked = self.asked.borrow().clone();
+        let used = self.used.borrow().clone();
         let names = self.values.keys().map(String::as_str);
-        names.filter(move |name| !asked.contains(name))
+        names.filter(move |name| !used.contains(name))
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&'s Value> {
         let (name, value) = self.values.get_key_value(name)?;
-        self.asked.borrow_mut().push(name);
+        self.used.borrow_mut().push(name);
         (!value.is_null()).then_some(value)
     }
 
@@ -131,7 +131,7 @@ impl<'s> OperatorSettings<'s> {
 
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&'s str, &'s Value)> {
         let names = self.values.keys().map(String::as_str);
-        self.asked.borrow_mut().extend(names);
+        self.used.borrow_mut().extend(names);
         self.values
             .iter()
             .map(|(name, value)| (name.as_str(), value))

@@ -325,7 +325,7 @@ mod tests {
     }
 
     /// Returns the entries completed by `lines`, and those returned by the final flush.
-    fn pieces(split: &SplitConfig, lines: &[&str]) -> (Vec<Piece>, Vec<Piece>) {
+    fn split_lines(split: &SplitConfig, lines: &[&str]) -> (Vec<Piece>, Vec<Piece>) {
         let mut splitter = EntrySplitter::default();
         let mut found = Vec::new();
         for (number, line) in (1..).zip(lines) {
@@ -337,7 +337,7 @@ mod tests {
         (found, rest)
     }
 
-    fn made(pieces: &[(&str, u64, u64)]) -> Vec<Piece> {
+    fn to_pieces(pieces: &[(&str, u64, u64)]) -> Vec<Piece> {
         let pieces = pieces.iter();
         pieces
             .map(|(text, first, last)| ((*text).to_owned(), (*first, *last)))
@@ -346,72 +346,85 @@ mod tests {
 
     #[test]
     fn lines_are_trimmed() {
-        let (found, rest) = pieces(&split(EntryBoundary::Line), &["a", "", "  b\t", "c d"]);
-        assert_eq!(found, made(&[("a", 1, 1), ("b", 3, 3), ("c d", 4, 4)]));
+        let (found, rest) = split_lines(&split(EntryBoundary::Line), &["a", "", "  b\t", "c d"]);
+        assert_eq!(found, to_pieces(&[("a", 1, 1), ("b", 3, 3), ("c d", 4, 4)]));
         assert!(rest.is_empty());
-        let kept = SplitConfig {
+        let untrimmed = SplitConfig {
             keeps_leading: true,
             keeps_trailing: true,
             ..split(EntryBoundary::Line)
         };
-        assert_eq!(pieces(&kept, &["  b "]).0, made(&[("  b ", 1, 1)]));
+        assert_eq!(
+            split_lines(&untrimmed, &["  b "]).0,
+            to_pieces(&[("  b ", 1, 1)])
+        );
     }
 
     #[test]
     fn start_pattern_delimits_entries() {
         let lines = ["x", "LOG 1", " at a", "LOG 2 LOG 3", "LOG 4"];
-        let (found, rest) = pieces(&split(start("LOG")), &lines);
+        let (found, rest) = split_lines(&split(start("LOG")), &lines);
         let expected = [
             ("x", 1, 1),
             ("LOG 1\n at a", 2, 3),
             ("LOG 2", 4, 4),
             ("LOG 3", 4, 4),
         ];
-        assert_eq!((found, rest), (made(&expected), made(&[("LOG 4", 5, 5)])));
+        assert_eq!(
+            (found, rest),
+            (to_pieces(&expected), to_pieces(&[("LOG 4", 5, 5)]))
+        );
         let omits = SplitConfig {
             omits_pattern: true,
             ..split(start("^LOG"))
         };
-        let (found, rest) = pieces(&omits, &["LOG 1", "b", "LOG 2"]);
+        let (found, rest) = split_lines(&omits, &["LOG 1", "b", "LOG 2"]);
         assert_eq!(
             (found, rest),
-            (made(&[("1\nb", 1, 2)]), made(&[("2", 3, 3)]))
+            (to_pieces(&[("1\nb", 1, 2)]), to_pieces(&[("2", 3, 3)]))
         );
     }
 
     #[test]
     fn end_pattern_delimits_entries() {
         let lines = ["a", "b;c;", "d"];
-        let (found, rest) = pieces(&split(end(";")), &lines);
+        let (found, rest) = split_lines(&split(end(";")), &lines);
         assert_eq!(
             (found, rest),
-            (made(&[("a\nb;", 1, 2), ("c;", 2, 2)]), made(&[("d", 3, 3)]))
+            (
+                to_pieces(&[("a\nb;", 1, 2), ("c;", 2, 2)]),
+                to_pieces(&[("d", 3, 3)])
+            )
         );
     }
 
     #[test]
     fn long_entries_are_split_at_character_boundaries() {
         let long = "0123456789012345678ä-end";
-        let (found, _) = pieces(&split(EntryBoundary::Line), &[long]);
+        let (found, _) = split_lines(&split(EntryBoundary::Line), &[long]);
         assert_eq!(
             found,
-            made(&[("0123456789012345678", 1, 1), ("ä-end", 1, 1)])
+            to_pieces(&[("0123456789012345678", 1, 1), ("ä-end", 1, 1)])
         );
-        let (found, rest) = pieces(&split(start("^LOG")), &["LOG 12345678", "0123456789", "x"]);
-        assert_eq!(found, made(&[("LOG 12345678\n0123456", 1, 2)]));
-        assert_eq!(rest, made(&[("789\nx", 2, 3)]));
+        let (found, rest) =
+            split_lines(&split(start("^LOG")), &["LOG 12345678", "0123456789", "x"]);
+        assert_eq!(found, to_pieces(&[("LOG 12345678\n0123456", 1, 2)]));
+        assert_eq!(rest, to_pieces(&[("789\nx", 2, 3)]));
     }
 
     #[test]
     fn carriage_returns_are_visible_to_patterns() {
         let lines = ["a\r", "END\r", "b\r", "END\r"];
-        let (found, _) = pieces(&split(end(r"END\r\n")), &lines);
-        assert_eq!(found, made(&[("a\r\nEND", 1, 2), ("b\r\nEND", 3, 4)]));
-        let kept = SplitConfig {
+        let (found, _) = split_lines(&split(end(r"END\r\n")), &lines);
+        assert_eq!(found, to_pieces(&[("a\r\nEND", 1, 2), ("b\r\nEND", 3, 4)]));
+        let untrimmed = SplitConfig {
             keeps_trailing: true,
             ..split(EntryBoundary::Line)
         };
-        assert_eq!(pieces(&kept, &["a \r"]).0, made(&[("a ", 1, 1)]));
+        assert_eq!(
+            split_lines(&untrimmed, &["a \r"]).0,
+            to_pieces(&[("a ", 1, 1)])
+        );
     }
 
     #[test]
@@ -439,8 +452,8 @@ mod tests {
             ..split(end(r"(?s)<.*?>"))
         };
         let lines = ["<", "1", "2", "3", "4", "5", "6", "7", "8", ">", "x"];
-        let (found, rest) = pieces(&split, &lines);
+        let (found, rest) = split_lines(&split, &lines);
         let expected = [("<\n1\n2\n3\n4\n5\n6\n7\n8\n>", 1, 10), ("x", 11, 11)];
-        assert_eq!([found, rest].concat(), made(&expected));
+        assert_eq!([found, rest].concat(), to_pieces(&expected));
     }
 }

@@ -102,7 +102,7 @@ impl AttributeTemplates {
         for (field, template) in &self.0 {
             match template.text(entry) {
                 Ok(text) => field.set(entry, text.into()),
-                Err(why) => failed = Err(why),
+                Err(error) => failed = Err(error),
             }
         }
         failed

@@ -34,14 +34,14 @@ type Case = (Value, Value, Value, Value, Value);
 
 fn check(cases: impl IntoIterator<Item = Case>) {
     for (operator, body, attributes, new_body, new_attributes) in cases {
-        let shown = operator.to_string();
-        let (made, failed) = run(operator, entry(body, attributes));
-        let made = made.unwrap_or_else(|| panic!("{shown} drops the entry"));
-        assert!(!failed, "{shown}");
+        let description = operator.to_string();
+        let (output, failed) = run(operator, entry(body, attributes));
+        let output = output.unwrap_or_else(|| panic!("{description} drops the entry"));
+        assert!(!failed, "{description}");
         assert_eq!(
-            (made.body, Value::clone(&made.attributes)),
+            (output.body, Value::clone(&output.attributes)),
             (new_body, new_attributes),
-            "{shown}"
+            "{description}"
         );
     }
 }
@@ -274,12 +274,12 @@ fn severities_are_mapped() {
             (18, "ERROR2"),
         ),
     ] {
-        let shown = format!("{settings} {value}");
+        let description = format!("{settings} {value}");
         let (number, text, failed) = find(settings, value);
         assert_eq!(
             (number, text.as_str(), failed),
             (expected.0, expected.1, false),
-            "{shown}"
+            "{description}"
         );
     }
     assert!(find(json!({}), json!(1.5)).2);
@@ -354,13 +354,13 @@ fn trace_context_and_scope_are_parsed() {
     });
     let body =
         r#"{"t": "480140f3d770a5ae32f0a22b6a812cff", "s": "92c3792d54ba94f3", "logger": "main"}"#;
-    let (found, failed) = run(operator, entry(json!(body), json!({})));
-    let found = found.unwrap();
+    let (output, failed) = run(operator, entry(json!(body), json!({})));
+    let output = output.unwrap();
     assert_eq!(
-        (found.trace_id.len(), found.span_id[0], failed),
+        (output.trace_id.len(), output.span_id[0], failed),
         (16, 0x92, false)
     );
-    assert_eq!(found.scope_name, "main");
+    assert_eq!(output.scope_name, "main");
 }
 
 const POD: &str = "/var/log/pods/some_kube-scheduler-kind_49cc7c1fd3702c40b2686ea7486091d3/kube-scheduler44/1.log";
@@ -383,7 +383,7 @@ fn partial_container_lines_are_joined() {
     ];
     let pipeline = pipeline(json!([{"type": "container"}])).unwrap();
     let mut state = PipelineState::default();
-    let mut found = Vec::new();
+    let mut output = Vec::new();
     for (number, (line, expected)) in (1..).zip(lines) {
         let mut entry = entry(json!(line), json!({"log.file.path": POD}));
         entry.lines = (number, number);
@@ -396,11 +396,11 @@ fn partial_container_lines_are_joined() {
             number + 1
         };
         assert_eq!(bound, first_part, "{line}");
-        found.extend(entries);
+        output.extend(entries);
     }
     let failures = state.take_failures();
     assert!(failures.is_empty(), "{failures:?}");
-    let bodies: Vec<&Value> = found.iter().map(|entry| &entry.body).collect();
+    let bodies: Vec<&Value> = output.iter().map(|entry| &entry.body).collect();
     let expected = [
         "INFO: log line here\n",
         "standalone crio line",
@@ -408,8 +408,8 @@ fn partial_container_lines_are_joined() {
         "",
     ];
     assert_eq!(bodies, expected);
-    assert_eq!(found[2].timestamp, Some(1_713_031_177_505_201_169));
-    assert_eq!(found[2].lines, (3, 5));
+    assert_eq!(output[2].timestamp, Some(1_713_031_177_505_201_169));
+    assert_eq!(output[2].lines, (3, 5));
     let resource = json!({
         "k8s.container.name": "kube-scheduler44",
         "k8s.container.restart_count": "1",
@@ -417,11 +417,11 @@ fn partial_container_lines_are_joined() {
         "k8s.pod.name": "kube-scheduler-kind",
         "k8s.pod.uid": "49cc7c1fd3702c40b2686ea7486091d3",
     });
-    assert_eq!(*found[0].resource, resource);
+    assert_eq!(*output[0].resource, resource);
     let attributes = json!({
         "log.file.path": POD, "log.iostream": "stdout", "logtag": "F"
     });
-    assert_eq!(*found[1].attributes, attributes);
+    assert_eq!(*output[1].attributes, attributes);
 }
 
 #[test]
@@ -449,8 +449,8 @@ fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
             &mut state,
         );
     }
-    let (found, _) = state.ready(u64::MAX);
-    let found = found.into_iter().map(|entry| entry.body);
+    let (output, _) = state.ready(u64::MAX);
+    let output = output.into_iter().map(|entry| entry.body);
     let expected = [
         "other",
         "one line",
@@ -458,14 +458,17 @@ fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
         "short, and without an end",
         "end\n",
     ];
-    assert_eq!(found.collect::<Vec<_>>(), expected);
+    assert_eq!(output.collect::<Vec<_>>(), expected);
 }
 
 #[test]
 fn non_container_line_passes_through() {
     let operator = json!({"type": "container", "format": "containerd"});
-    let (made, failed) = run(operator, entry(json!("no such line"), json!({})));
-    assert_eq!((made.unwrap().body, failed), (json!("no such line"), true));
+    let (output, failed) = run(operator, entry(json!("no such line"), json!({})));
+    assert_eq!(
+        (output.unwrap().body, failed),
+        (json!("no such line"), true)
+    );
     let drops = json!({"type": "container", "on_error": "drop_quiet"});
     assert_eq!(
         run(drops, entry(json!("no such line"), json!({}))),
@@ -474,9 +477,12 @@ fn non_container_line_passes_through() {
     // The path is available even if it is not an attribute.
     let mut line = entry(json!("2023-06-22T10:27:25.8Z stderr F x"), json!({}));
     line.path = Some("/var/log/pods/a_b_c1-d2/e/0.log.20250219-233547".into());
-    let (made, failed) = run(json!({"type": "container"}), line);
+    let (output, failed) = run(json!({"type": "container"}), line);
     assert_eq!(
-        (made.unwrap().resource["k8s.container.name"].clone(), failed),
+        (
+            output.unwrap().resource["k8s.container.name"].clone(),
+            failed
+        ),
         (json!("e"), false)
     );
 }
@@ -499,14 +505,14 @@ fn recombine(settings: Value, bodies: &[&str]) -> (Vec<(String, u64, u64)>, usiz
     let before = state.done();
     pipeline.finish(&mut state);
     let entries = state.ready(u64::MAX).0.into_iter();
-    let made = entries.map(|entry| {
+    let output = entries.map(|entry| {
         (
             entry.body.as_str().unwrap().to_owned(),
             entry.lines.0,
             entry.lines.1,
         )
     });
-    (made.collect(), before)
+    (output.collect(), before)
 }
 
 #[test]
@@ -519,7 +525,7 @@ fn parts_are_recombined() {
         "Another",
     ];
     let first = json!({"is_first_entry": "body matches \"^[^\\\\s]\""});
-    let made = |entries: &[(&str, u64, u64)]| -> Vec<(String, u64, u64)> {
+    let to_entries = |entries: &[(&str, u64, u64)]| -> Vec<(String, u64, u64)> {
         entries
             .iter()
             .map(|(text, first, last)| ((*text).to_owned(), *first, *last))
@@ -528,7 +534,7 @@ fn parts_are_recombined() {
     assert_eq!(
         recombine(first, &traces),
         (
-            made(&[
+            to_entries(&[
                 ("Log message 1", 1, 1),
                 ("Error: java\n  at a\n  at b", 2, 4),
                 ("Another", 5, 5)
@@ -539,12 +545,15 @@ fn parts_are_recombined() {
     let last = json!({"is_last_entry": "body == 'end'", "combine_with": "", "max_unmatched_batch_size": 3});
     assert_eq!(
         recombine(last, &["a", "end", "1", "2", "3", "4", "end"]),
-        (made(&[("aend", 1, 2), ("123", 3, 5), ("4end", 6, 7)]), 3)
+        (
+            to_entries(&[("aend", 1, 2), ("123", 3, 5), ("4end", 6, 7)]),
+            3
+        )
     );
     let sized = json!({"is_first_entry": "body == 'file1'", "max_batch_size": 2});
     assert_eq!(
         recombine(sized, &["file1", "file2", "file3"]),
-        (made(&[("file1\nfile2", 1, 2), ("file3", 3, 3)]), 1)
+        (to_entries(&[("file1\nfile2", 1, 2), ("file3", 3, 3)]), 1)
     );
 }
 
@@ -604,33 +613,36 @@ fn syslog_messages_are_parsed() {
     let operator = json!({"type": "syslog_parser", "protocol": "rfc5424"});
     let text = "<86>1 2015-08-05T21:58:59.693Z 192.168.1.132 SecureAuth0 23108 ID52020 \
                 [SecureAuth@27389 UserHostAddress=\"192.168.2.132\" Realm=\"SecureAuth0\"] Found the user";
-    let (found, failed) = run(operator, entry(json!(text), json!({})));
-    let found = found.unwrap();
+    let (output, failed) = run(operator, entry(json!(text), json!({})));
+    let output = output.unwrap();
     let expected = json!({
         "appname": "SecureAuth0", "facility": 10, "facility_text": "authpriv", "hostname": "192.168.1.132",
         "message": "Found the user", "msg_id": "ID52020", "priority": 86, "proc_id": "23108", "version": 1,
         "structured_data": {"SecureAuth@27389": {"Realm": "SecureAuth0", "UserHostAddress": "192.168.2.132"}},
     });
-    assert_eq!((Value::clone(&found.attributes), failed), (expected, false));
     assert_eq!(
-        (found.severity, found.severity_text.as_str()),
+        (Value::clone(&output.attributes), failed),
+        (expected, false)
+    );
+    assert_eq!(
+        (output.severity, output.severity_text.as_str()),
         (Severity(9), "info")
     );
-    assert_eq!(found.timestamp, Some(1_438_811_939_693_000_000));
+    assert_eq!(output.timestamp, Some(1_438_811_939_693_000_000));
     // A time without a zone uses the configured location.
     let operator =
         json!({"type": "syslog_parser", "protocol": "rfc3164", "location": "America/Detroit"});
-    let (found, _) = run(
+    let (output, _) = run(
         operator,
         entry(
             json!("<34>Nov 14 10:13:20 1.2.3.4 apache_server: test message"),
             json!({}),
         ),
     );
-    let found = found.unwrap();
-    assert_eq!(found.timestamp, Some(1_699_974_800_000_000_000));
+    let output = output.unwrap();
+    assert_eq!(output.timestamp, Some(1_699_974_800_000_000_000));
     assert_eq!(
-        (found.severity.0, &found.attributes["message"]),
+        (output.severity.0, &output.attributes["message"]),
         (18, &json!("test message"))
     );
     let operator = json!({"type": "syslog_parser", "protocol": "rfc3164"});
@@ -656,18 +668,18 @@ fn syslog_parser_requires_the_protocol_only_if_strict() {
             let (_, failed) = run(operator.clone(), entry(json!(text), json!({})));
             assert!(!failed, "{protocol}: {text}");
             operator["strict_protocol"] = true.into();
-            let (found, failed) = run(operator, entry(json!(text), json!({})));
+            let (output, failed) = run(operator, entry(json!(text), json!({})));
             assert_eq!(failed, protocol != format, "{protocol}: {text}");
-            let found = found.unwrap();
-            assert_eq!(found.body, text);
-            assert_eq!(found.attributes.get("priority").is_none(), failed);
+            let output = output.unwrap();
+            assert_eq!(output.body, text);
+            assert_eq!(output.attributes.get("priority").is_none(), failed);
         }
     }
 }
 
 #[test]
 fn invalid_operators_report_the_cause() {
-    for (operators, place, words) in [
+    for (operators, index, expected) in [
         (json!(["x"]), 0, "object"),
         (json!([{"id": "x"}]), 0, "'type'"),
         (json!([{"type": "noop"}, {"type": "nope"}]), 1, "nope"),
@@ -723,10 +735,13 @@ fn invalid_operators_report_the_cause() {
         ),
         (json!([{"type": "stdout"}]), 0, "otelcol.exporter.debug"),
     ] {
-        let shown = operators.to_string();
+        let description = operators.to_string();
         let error = pipeline(operators).unwrap_err();
-        let (at, why) = (error.index, error.source.to_string());
-        assert!(at == place && why.contains(words), "{shown}: {at} {why}");
+        let (at, reason) = (error.index, error.source.to_string());
+        assert!(
+            at == index && reason.contains(expected),
+            "{description}: {at} {reason}"
+        );
     }
     let known =
         pipeline(json!([{"type": "container", "cache": {"size": 5}}, {"type": "noop", "x": 1}]));

@@ -146,7 +146,7 @@ impl<D: FileSystem> DecompressingReader<D> {
         let mut bytes = vec![0; most];
         let count = match &mut self.decompressor {
             Some(decompressor) => decompressor.read(&self.disk, &self.file, offset, &mut bytes)?,
-            None => fill(&mut bytes, |at, into| {
+            None => read_fully(&mut bytes, |at, into| {
                 self.disk.read(&self.file, offset + at as u64, into)
             })?,
         };
@@ -164,7 +164,7 @@ impl<D: FileSystem> DecompressingReader<D> {
     /// # Errors
     /// If reading or decompressing fails.
     pub(crate) fn around(&mut self, offset: u64) -> io::Result<Option<FileFingerprint>> {
-        let (head, tail) = position::lengths(offset);
+        let (head, tail) = position::hashed_lengths(offset);
         let around = FileFingerprint {
             head: self.read(0, head)?,
             tail: self.read(offset - tail as u64, tail)?,
@@ -204,8 +204,8 @@ impl Decompressor {
                 ArchiveFormat::Bzip2 => Box::new(MultiBzDecoder::new(file)),
                 ArchiveFormat::Zstandard => Box::new(zstd::Decoder::new(file)?),
                 ArchiveFormat::Other => {
-                    let why = "unsupported compression format";
-                    return Err(io::Error::new(ErrorKind::Unsupported, why));
+                    let message = "unsupported compression format";
+                    return Err(io::Error::new(ErrorKind::Unsupported, message));
                 }
             });
         }
@@ -216,7 +216,7 @@ impl Decompressor {
                 return Ok(0);
             }
         }
-        fill(into, |_, into| self.decompress(into))
+        read_fully(into, |_, into| self.decompress(into))
     }
 
     fn decompress(&mut self, into: &mut [u8]) -> io::Result<usize> {
@@ -246,7 +246,7 @@ impl Decompressor {
 }
 
 /// Fills `into` until the end of the data. An error is returned only if nothing was read.
-fn fill(
+fn read_fully(
     into: &mut [u8],
     mut read: impl FnMut(usize, &mut [u8]) -> io::Result<usize>,
 ) -> io::Result<usize> {

@@ -105,7 +105,7 @@ impl FileHandle {
     /// Keeps the file open only if its descriptor is below `descriptors_max`. The kernel assigns
     /// the lowest free number, so that number measures usage.
     fn new(path: &Path, file: File, descriptors_max: u64) -> io::Result<Self> {
-        let id = FileStat::of(&file.metadata()?)?.id;
+        let id = FileStat::from_metadata(&file.metadata()?)?.id;
         let is_held = u64::try_from(file.as_raw_fd()).is_ok_and(|number| number < descriptors_max);
         Ok(Self {
             held: is_held.then_some(file),
@@ -122,7 +122,7 @@ impl FileHandle {
         }
         self.stat()?;
         let file = File::open(&self.path)?;
-        if FileStat::of(&file.metadata()?)?.id == self.id {
+        if FileStat::from_metadata(&file.metadata()?)?.id == self.id {
             work(&file)
         } else {
             Err(Errno::STALE.into())
@@ -131,7 +131,7 @@ impl FileHandle {
 
     fn stat(&self) -> io::Result<FileStat> {
         if let Some(file) = &self.held {
-            return FileStat::of(&file.metadata()?);
+            return FileStat::from_metadata(&file.metadata()?);
         }
         let found = HostFileSystem.stat(&self.path);
         found
@@ -142,25 +142,25 @@ impl FileHandle {
 }
 
 impl FileStat {
-    fn of(about: &Metadata) -> io::Result<Self> {
-        if !about.is_file() {
-            let what = if about.is_dir() {
+    fn from_metadata(metadata: &Metadata) -> io::Result<Self> {
+        if !metadata.is_file() {
+            let kind = if metadata.is_dir() {
                 "a directory"
             } else {
                 "a special file"
             };
-            let why = format!("expected a regular file, found {what}");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+            let message = format!("expected a regular file, found {kind}");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&about.dev().to_le_bytes());
-        bytes[8..].copy_from_slice(&about.ino().to_le_bytes());
+        bytes[..8].copy_from_slice(&metadata.dev().to_le_bytes());
+        bytes[8..].copy_from_slice(&metadata.ino().to_le_bytes());
         Ok(Self {
             id: xxh64(&bytes, 0).max(1),
-            size: about.len(),
-            modified: about.modified().map_or(0, nanoseconds),
-            born: about.created().ok().map(nanoseconds),
-            links: about.nlink(),
+            size: metadata.len(),
+            modified: metadata.modified().map_or(0, nanoseconds),
+            born: metadata.created().ok().map(nanoseconds),
+            links: metadata.nlink(),
         })
     }
 }
@@ -176,7 +176,7 @@ impl FileSystem for HostFileSystem {
     type File = FileHandle;
 
     fn stat(&self, path: &Path) -> io::Result<FileStat> {
-        FileStat::of(&std::fs::metadata(path)?)
+        FileStat::from_metadata(&std::fs::metadata(path)?)
     }
 
     fn open(&self, path: &Path) -> io::Result<FileHandle> {

@@ -14,9 +14,9 @@ use crate::{
     archive::{DecompressingReader, FileFingerprint},
     lines::{encoding_of, last_end},
     log::{EofAction, file_version},
-    log_file::{LogFile, begins_with, recognise},
+    log_file::{LogFile, begins_with, match_fingerprint},
     names::{self, RotatedName},
-    position::{HEAD_BYTES, head_sum, lengths},
+    position::{HEAD_BYTES, hashed_lengths, head_sum},
 };
 
 /// Maximum number of directory entries searched for a renamed file.
@@ -69,9 +69,9 @@ impl<D: FileSystem> Tailer<D> {
             Err(error) => {
                 // The file may have been renamed. Searching once is enough while the path stays
                 // missing.
-                let is_known = self.looked_for.replace(None) == Some(None);
+                let is_known = self.searched_version.replace(None) == Some(None);
                 let part = match self.start {
-                    TailStart::At(place) if !is_known => self.renamed(&place, now),
+                    TailStart::At(position) if !is_known => self.renamed(&position, now),
                     _ => None,
                 };
                 let Some(part) = part else {
@@ -91,7 +91,7 @@ impl<D: FileSystem> Tailer<D> {
             return true;
         }
         match self.start {
-            TailStart::At(place) => self.open_at(place, text, stat, now),
+            TailStart::At(position) => self.open_at(position, text, stat, now),
             _ => match self.first(text, stat, now) {
                 Some(part) => {
                     self.enter(part, true);
@@ -115,35 +115,35 @@ impl<D: FileSystem> Tailer<D> {
     /// Resumes at a saved position.
     fn open_at(
         &mut self,
-        place: ReadPosition,
+        position: ReadPosition,
         mut text: DecompressingReader<D>,
         stat: FileStat,
         now: u64,
     ) -> bool {
-        let around = recognise(&mut text, &stat, &place);
-        let is_same = around.is_some() && is_file_of(&stat, &place);
+        let fingerprint = match_fingerprint(&mut text, &stat, &position);
+        let is_same = fingerprint.is_some() && is_file_of(&stat, &position);
         let old = if !is_same {
-            let renamed = self.renamed(&place, now).map(|mut part| {
+            let renamed = self.renamed(&position, now).map(|mut part| {
                 // It may also have been truncated before the rename, with its old contents in a
                 // copy.
-                let times = place.time + 1..=part.stat.modified;
-                let copy = if place.is_weak() {
-                    self.copy_of_old(&place, times, &mut part.text, now)
+                let times = position.time + 1..=part.stat.modified;
+                let copy = if position.is_weak() {
+                    self.copy_of_old(&position, times, &mut part.text, now)
                 } else {
                     None
                 };
                 copy.unwrap_or(part)
             });
-            let times = place.time..=u64::MAX;
-            renamed.or_else(|| match &around {
-                Some(_) if !place.is_weak() => None,
-                Some(_) => self.copy_of_old(&place, times, &mut text, now),
-                None => self.copy(&place, times, now),
+            let times = position.time..=u64::MAX;
+            renamed.or_else(|| match &fingerprint {
+                Some(_) if !position.is_weak() => None,
+                Some(_) => self.copy_of_old(&position, times, &mut text, now),
+                None => self.copy(&position, times, now),
             })
-        } else if place.is_weak() && stat.modified != place.time {
+        } else if position.is_weak() && stat.modified != position.time {
             // The file may have been truncated, with its old contents in a copy.
-            let times = place.time + 1..=stat.modified;
-            self.copy_of_old(&place, times, &mut text, now)
+            let times = position.time + 1..=stat.modified;
+            self.copy_of_old(&position, times, &mut text, now)
         } else {
             None
         };
@@ -156,28 +156,28 @@ impl<D: FileSystem> Tailer<D> {
         // Matching contents under another ID mean that the file was rewritten or its device number
         // changed. For rotated files, which move from name to name, a short match is not enough
         // evidence.
-        let may_be_same = is_same || !is_older || !place.is_weak();
-        if let Some(around) = around.filter(|_| may_be_same) {
-            let start = Some((place.offset, around));
+        let may_be_same = is_same || !is_older || !position.is_weak();
+        if let Some(fingerprint) = fingerprint.filter(|_| may_be_same) {
+            let start = Some((position.offset, fingerprint));
             self.enter(LogFile::new(text, stat, default_encoding, start, now), true);
             return true;
         }
         // The last line was rewritten, as happens to the end of a JSON array.
-        if let Some(mark) = place.before_line().filter(|_| !is_older)
-            && let Some(around) = recognise(&mut text, &stat, &mark)
+        if let Some(mark) = position.before_line().filter(|_| !is_older)
+            && let Some(fingerprint) = match_fingerprint(&mut text, &stat, &mark)
         {
-            let start = Some((mark.offset, around));
+            let start = Some((mark.offset, fingerprint));
             self.enter(LogFile::new(text, stat, default_encoding, start, now), true);
             return true;
         }
-        if place.offset > 0 && !is_older {
-            let (path, offset) = (self.path.to_path_buf(), place.offset);
+        if position.offset > 0 && !is_older {
+            let (path, offset) = (self.path.to_path_buf(), position.offset);
             self.notices.push(TailNotice::Gone { path, offset });
         }
         // Files rotated since then have not been read.
-        let after = (place.time, i64::MAX);
+        let after = (position.time, i64::MAX);
         let unread = self.between(after, None, stat.id, now);
-        if let Some(unread) = unread.filter(|_| place.time > 0) {
+        if let Some(unread) = unread.filter(|_| position.time > 0) {
             self.enter(unread.part, false);
             return true;
         }
@@ -222,8 +222,8 @@ impl<D: FileSystem> Tailer<D> {
                 }
                 _ => 0,
             };
-            let around = text.around(offset).ok()??;
-            Some((offset, around))
+            let fingerprint = text.around(offset).ok()??;
+            Some((offset, fingerprint))
         });
         // Later files are new and are read from the start.
         self.start = TailStart::Beginning;
@@ -237,8 +237,8 @@ impl<D: FileSystem> Tailer<D> {
         text: &mut DecompressingReader<D>,
         stat: &FileStat,
     ) -> Option<(u64, FileFingerprint)> {
-        let place = self.known.place(stat.id)?;
-        Some((place.offset, recognise(text, stat, &place)?))
+        let position = self.known.position(stat.id)?;
+        Some((position.offset, match_fingerprint(text, stat, &position)?))
     }
 
     /// Returns how far a rotated file's contents were read, either in the file itself or in the one
@@ -253,14 +253,14 @@ impl<D: FileSystem> Tailer<D> {
     ) -> Option<(u64, FileFingerprint)> {
         let itself = self.read_before(text, stat);
         let head = text.read(0, HEAD_BYTES).unwrap_or_default();
-        let mut places = self.known.read_positions(head.len() as u64);
-        places.retain(|place| may_be_copied || place.time == stat.modified);
+        let mut positions = self.known.read_positions(head.len() as u64);
+        positions.retain(|position| may_be_copied || position.time == stat.modified);
         if head.len() == HEAD_BYTES {
-            places = self.known.read_positions(head_sum(&head));
+            positions = self.known.read_positions(head_sum(&head));
         }
-        let elsewhere = places
-            .into_iter()
-            .filter_map(|place| Some((place.offset, recognise(text, stat, &place)?)));
+        let elsewhere = positions.into_iter().filter_map(|position| {
+            Some((position.offset, match_fingerprint(text, stat, &position)?))
+        });
         itself
             .into_iter()
             .chain(elsewhere)
@@ -283,18 +283,18 @@ impl<D: FileSystem> Tailer<D> {
     /// compression.
     fn is_archive(&mut self, text: &mut DecompressingReader<D>, stat: FileStat) -> bool {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
-        let (_, format) = names::unpacked(&name);
+        let (_, format) = names::split_compression(&name);
         let head = text.read(0, 4).unwrap_or_default();
         let is_archive =
             !text.is_compressed() && format.is_some_and(|format| format.may_begin(&head));
         if is_archive && !head.is_empty() {
             self.archive = file_version(Some(stat));
             if self.newer().next().is_none() {
-                let why = match format {
+                let reason = match format {
                     Some(ArchiveFormat::Other) => "the file is compressed in an unsupported format",
                     _ => "the file is compressed, but decompression is not enabled",
                 };
-                self.report_error(&io::Error::new(ErrorKind::InvalidData, why));
+                self.report_error(&io::Error::new(ErrorKind::InvalidData, reason));
             }
         }
         is_archive
@@ -303,14 +303,14 @@ impl<D: FileSystem> Tailer<D> {
     /// Returns the tailed logs of which this path could be a rotated file.
     pub(crate) fn newer(&self) -> impl Iterator<Item = PathBuf> {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
-        let logs = names::logs(&name).into_iter();
-        let logs = logs.filter(move |log| names::rotated(log, &name).is_some());
+        let logs = names::candidate_logs(&name).into_iter();
+        let logs = logs.filter(move |log| names::parse_rotated(log, &name).is_some());
         let directory = self.real.parent();
         let above = directory.filter(|directory| holds_rotated_files(directory));
-        let folders = [directory, above.and_then(Path::parent)];
+        let directories = [directory, above.and_then(Path::parent)];
         let logs = logs.flat_map(move |log| {
-            let folders = folders.into_iter().flatten();
-            folders.map(move |directory| directory.join(&log))
+            let directories = directories.into_iter().flatten();
+            directories.map(move |directory| directory.join(&log))
         });
         logs.filter(|log| *log != self.real && self.known.is_log(log))
     }
@@ -337,20 +337,20 @@ impl<D: FileSystem> Tailer<D> {
     /// Whether the file contains what was read from `log`, which may have been truncated since.
     fn has_text_of(&self, log: &Path, stat: &FileStat) -> bool {
         let progress = self.disk.stat(log).ok();
-        let progress = progress.and_then(|about| self.known.progress(about.id));
+        let progress = progress.and_then(|log_stat| self.known.progress(log_stat.id));
         let opened = self.open_file(&self.real, self.options.format);
         progress
             .zip(opened.ok())
-            .is_some_and(|(place, (mut text, _))| {
-                place.offset > 0 && recognise(&mut text, stat, &place).is_some()
+            .is_some_and(|(position, (mut text, _))| {
+                position.offset > 0 && match_fingerprint(&mut text, stat, &position).is_some()
             })
     }
 
     fn has_same_prefix(&self, log: &Path, stat: &FileStat) -> bool {
         let opened = [log, &self.real].map(|path| self.open_file(path, None));
         match opened {
-            [Ok((mut log, about)), Ok((mut own, _))] => {
-                begins_with(&mut log, &mut own, stat.size.min(about.size))
+            [Ok((mut log, log_stat)), Ok((mut own, _))] => {
+                begins_with(&mut log, &mut own, stat.size.min(log_stat.size))
             }
             _ => false,
         }
@@ -380,12 +380,16 @@ impl<D: FileSystem> Tailer<D> {
             return Vec::new();
         };
         let link = self.path.file_name().unwrap_or(log).to_string_lossy();
-        let is_beside = self.path.parent() == Some(directory);
-        let by_link = |name: &str| is_beside.then(|| names::rotated(&link, name)).flatten();
+        let is_same_directory = self.path.parent() == Some(directory);
+        let by_link = |name: &str| {
+            is_same_directory
+                .then(|| names::parse_rotated(&link, name))
+                .flatten()
+        };
         let log = log.to_string_lossy();
         let found = self.names().into_iter().filter_map(|name| {
             let last = name.file_name()?.to_str()?;
-            let rotated = names::rotated(&log, last).or_else(|| by_link(last))?;
+            let rotated = names::parse_rotated(&log, last).or_else(|| by_link(last))?;
             let stat = self.disk.stat(&directory.join(&name)).ok()?;
             Some(RotatedFile {
                 name,
@@ -406,23 +410,24 @@ impl<D: FileSystem> Tailer<D> {
     }
 
     /// Finds the file of a position under its current name.
-    fn renamed(&self, place: &ReadPosition, now: u64) -> Option<LogFile<D>> {
+    fn renamed(&self, position: &ReadPosition, now: u64) -> Option<LogFile<D>> {
         let mut older = self.older().into_iter();
-        let (name, format) = match older.find(|older| is_file_of(&older.stat, place)) {
+        let (name, format) = match older.find(|older| is_file_of(&older.stat, position)) {
             Some(older) => (older.name, older.rotated.format),
             // With nothing read, the contents cannot identify a file of arbitrary name.
-            None if place.offset == 0 => return None,
+            None if position.offset == 0 => return None,
             None => {
                 let directory = self.real.parent()?;
                 let stat = |name: &Path| self.disk.stat(&directory.join(name));
-                let is_it = |name: &PathBuf| stat(name).is_ok_and(|stat| is_file_of(&stat, place));
+                let is_match =
+                    |name: &PathBuf| stat(name).is_ok_and(|stat| is_file_of(&stat, position));
                 let mut names = self.names().into_iter().take(NAMES_MAX);
-                (names.find(is_it)?, None)
+                (names.find(is_match)?, None)
             }
         };
         let (mut text, stat) = self.open_older(&name, format.or(self.options.format))?;
-        let around = recognise(&mut text, &stat, place)?;
-        let start = Some((place.offset, around));
+        let fingerprint = match_fingerprint(&mut text, &stat, position)?;
+        let start = Some((position.offset, fingerprint));
         Some(LogFile::new(text, stat, self.next_encoding(), start, now))
     }
 
@@ -430,21 +435,21 @@ impl<D: FileSystem> Tailer<D> {
     /// `times`.
     pub(crate) fn copy(
         &self,
-        place: &ReadPosition,
+        position: &ReadPosition,
         times: RangeInclusive<u64>,
         now: u64,
     ) -> Option<LogFile<D>> {
-        self.copy_that(place, times, now, |_| true)
+        self.copy_that(position, times, now, |_| true)
     }
 
     fn copy_that(
         &self,
-        place: &ReadPosition,
+        position: &ReadPosition,
         times: RangeInclusive<u64>,
         now: u64,
-        mut is_it: impl FnMut(&mut LogFile<D>) -> bool,
+        mut is_match: impl FnMut(&mut LogFile<D>) -> bool,
     ) -> Option<LogFile<D>> {
-        if place.text == 0 {
+        if position.text == 0 {
             return None;
         }
         let mut older = self.older();
@@ -453,13 +458,13 @@ impl<D: FileSystem> Tailer<D> {
             is_free && times.contains(&older.stat.modified)
         });
         older.sort_by_key(RotatedFile::order);
-        let read = Some((*place, *place));
+        let read = Some((*position, *position));
         let mut found = older
             .iter()
             .filter_map(|older| self.unread(older, read, now));
         found.find_map(|mut unread| {
-            let is_it = unread.is_continuation && is_it(&mut unread.part);
-            is_it.then_some(unread.part)
+            let is_match = unread.is_continuation && is_match(&mut unread.part);
+            is_match.then_some(unread.part)
         })
     }
 
@@ -467,16 +472,16 @@ impl<D: FileSystem> Tailer<D> {
     /// beginning.
     pub(crate) fn copy_of_old(
         &self,
-        place: &ReadPosition,
+        position: &ReadPosition,
         times: RangeInclusive<u64>,
         text: &mut DecompressingReader<D>,
         now: u64,
     ) -> Option<LogFile<D>> {
-        self.copy_that(place, times, now, |copy| {
-            let Ok(old) = copy.text.read(place.offset, COMPARED_BYTES) else {
+        self.copy_that(position, times, now, |copy| {
+            let Ok(old) = copy.text.read(position.offset, COMPARED_BYTES) else {
                 return false;
             };
-            let new = text.read(place.offset, old.len());
+            let new = text.read(position.offset, old.len());
             old.is_empty() || new.is_ok_and(|new| old != new)
         })
     }
@@ -486,7 +491,7 @@ impl<D: FileSystem> Tailer<D> {
         let Some(part) = &self.part else {
             return EofAction::Nothing;
         };
-        let (end, place) = (part.end(), part.place());
+        let (end, position) = (part.end(), part.position());
         let is_removed = part.stat.links == 0;
         let older = self.older();
         let itself = older.iter().find(|older| older.stat.id == end.file);
@@ -494,7 +499,7 @@ impl<D: FileSystem> Tailer<D> {
         // Files can start with identical headers, so a short match with a separately named file
         // counts as a different file.
         let may_be_copied = itself.is_none() || !end.is_weak();
-        let read = Some((end, place)).filter(|_| may_be_copied && end.offset > 0);
+        let read = Some((end, position)).filter(|_| may_be_copied && end.offset > 0);
         let after = (part.stat.modified, rank);
         let current = found.map_or(0, |stat| stat.id);
         let mut between = self.between(after, read, current, now);
@@ -531,10 +536,10 @@ impl<D: FileSystem> Tailer<D> {
         // A short log was rewritten entirely.
         if is_removed
             && end.offset > 0
-            && recognise(&mut text, &stat, &end).is_some()
-            && let Ok(Some(around)) = text.around(place.offset)
+            && match_fingerprint(&mut text, &stat, &end).is_some()
+            && let Ok(Some(fingerprint)) = text.around(position.offset)
         {
-            let start = Some((place.offset, around));
+            let start = Some((position.offset, fingerprint));
             return EofAction::Part {
                 part: Box::new(LogFile::new(text, stat, self.next_encoding(), start, now)),
                 is_current: true,
@@ -586,7 +591,8 @@ impl<D: FileSystem> Tailer<D> {
                 self.held.push_front((text, stat));
                 return None;
             }
-            let start = read.and_then(|(end, place)| after(&mut text, &stat, &end, &place));
+            let start =
+                read.and_then(|(end, position)| resume_after(&mut text, &stat, &end, &position));
             return Some(UnreadFile {
                 is_continuation: start.is_some(),
                 part: LogFile::new(text, stat, default_encoding, start, now),
@@ -617,7 +623,7 @@ impl<D: FileSystem> Tailer<D> {
             .iter()
             .filter_map(|older| self.unread(older, read, now));
         found.find_map(|mut unread| {
-            let offset = unread.part.place().offset;
+            let offset = unread.part.position().offset;
             let next = unread.part.text.read(offset, 1);
             next.is_ok_and(|bytes| !bytes.is_empty()).then_some(unread)
         })
@@ -635,7 +641,7 @@ impl<D: FileSystem> Tailer<D> {
         let format = older.rotated.format.or(self.options.format);
         let (mut text, stat) = self.open_older(&older.name, format)?;
         let known = self.read_in_any_file(&mut text, &stat, false);
-        let same = read.and_then(|(end, place)| after(&mut text, &stat, &end, &place));
+        let same = read.and_then(|(end, position)| resume_after(&mut text, &stat, &end, &position));
         let is_continuation = same.is_some();
         let starts = known.into_iter().chain(same);
         let start = starts.max_by_key(|(offset, _)| *offset);
@@ -648,14 +654,14 @@ impl<D: FileSystem> Tailer<D> {
 }
 
 /// Returns the offset of `place` if the file contains everything that was read up to `end`.
-fn after<D: FileSystem>(
+fn resume_after<D: FileSystem>(
     text: &mut DecompressingReader<D>,
     stat: &FileStat,
     end: &ReadPosition,
-    place: &ReadPosition,
+    position: &ReadPosition,
 ) -> Option<(u64, FileFingerprint)> {
-    recognise(text, stat, end)?;
-    Some((place.offset, text.around(place.offset).ok()??))
+    match_fingerprint(text, stat, end)?;
+    Some((position.offset, text.around(position.offset).ok()??))
 }
 
 /// Whether a directory's name suggests that it holds rotated files.
@@ -665,9 +671,9 @@ fn holds_rotated_files(directory: &Path) -> bool {
 }
 
 /// Whether the file can be that of the position. A file created later only reuses the inode.
-fn is_file_of(stat: &FileStat, place: &ReadPosition) -> bool {
-    let is_younger = stat.born.is_some_and(|born| born > place.time);
-    stat.id == place.file && (place.time == 0 || !is_younger)
+fn is_file_of(stat: &FileStat, position: &ReadPosition) -> bool {
+    let is_younger = stat.born.is_some_and(|born| born > position.time);
+    stat.id == position.file && (position.time == 0 || !is_younger)
 }
 
 /// Converts another agent's position in a compressed file to an offset. Most agents count lines
@@ -698,7 +704,7 @@ fn last_line<D: FileSystem>(
     stat: &FileStat,
     default_encoding: &'static Encoding,
 ) -> u64 {
-    let Ok(head) = text.read(0, lengths(stat.size).0.min(HEAD_BYTES)) else {
+    let Ok(head) = text.read(0, hashed_lengths(stat.size).0.min(HEAD_BYTES)) else {
         return stat.size;
     };
     let (encoding, mark) = encoding_of(default_encoding, &head);

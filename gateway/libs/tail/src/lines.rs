@@ -31,7 +31,7 @@ pub(crate) struct LineSplitter {
     /// The start of the next line in the buffer.
     start: usize,
     /// How far the buffer was scanned for a newline.
-    looked: usize,
+    scanned: usize,
     /// The start of the next line in the file.
     offset: u64,
     /// The end of the last line.
@@ -58,7 +58,7 @@ impl LineSplitter {
             head_sum: None,
             buffer: Vec::new(),
             start: 0,
-            looked: 0,
+            scanned: 0,
             offset: 0,
             last: (0, 0, 0),
             bytes_max: LINE_BYTES_MAX,
@@ -89,7 +89,7 @@ impl LineSplitter {
         lines.extend_head(&around.head);
         lines.find_encoding(true);
         lines.start = around.tail.len();
-        lines.looked = lines.start;
+        lines.scanned = lines.start;
         lines.buffer = around.tail;
         lines.offset = offset;
         lines.last = (offset, lines.sum(lines.start, offset), around.line);
@@ -97,7 +97,7 @@ impl LineSplitter {
     }
 
     /// Returns the start of the next line.
-    pub(crate) fn place(&self) -> ContentPosition {
+    pub(crate) fn position(&self) -> ContentPosition {
         match self.last {
             (offset, ..) if offset == self.offset && offset > 0 => self.last,
             _ => (self.offset, self.sum(self.start, self.offset), 0),
@@ -127,10 +127,10 @@ impl LineSplitter {
 
     fn sum(&self, at: usize, offset: u64) -> u64 {
         let head = self.head_sum.unwrap_or_else(|| {
-            let (length, _) = position::lengths(offset);
+            let (length, _) = position::hashed_lengths(offset);
             position::head_sum(&self.head[..length.min(self.head.len())])
         });
-        position::sum(head, &self.buffer[at.saturating_sub(TAIL_BYTES)..at])
+        position::combine_sums(head, &self.buffer[at.saturating_sub(TAIL_BYTES)..at])
     }
 
     fn extend_head(&mut self, bytes: &[u8]) {
@@ -151,7 +151,7 @@ impl LineSplitter {
         let done = self.start.saturating_sub(TAIL_BYTES);
         self.buffer.drain(..done);
         self.start -= done;
-        self.looked -= done;
+        self.scanned -= done;
         self.buffer.extend_from_slice(bytes);
     }
 
@@ -185,7 +185,7 @@ impl LineSplitter {
     fn skip(&mut self, count: usize) {
         self.start += count;
         self.offset += count as u64;
-        self.looked = self.looked.max(self.start);
+        self.scanned = self.scanned.max(self.start);
     }
 
     /// Skips NUL bytes at the start of a line. A writer without `O_APPEND` leaves them after its
@@ -204,7 +204,7 @@ impl LineSplitter {
         if is_known && end > self.offset + TAIL_BYTES as u64 {
             self.offset = end;
             self.buffer = vec![0; TAIL_BYTES];
-            (self.start, self.looked) = (TAIL_BYTES, TAIL_BYTES);
+            (self.start, self.scanned) = (TAIL_BYTES, TAIL_BYTES);
         }
     }
 
@@ -215,7 +215,8 @@ impl LineSplitter {
         }
         self.skip_zeros();
         let unit = self.unit();
-        while let Some(at) = memchr(b'\n', &self.buffer[self.looked..]).map(|at| self.looked + at) {
+        while let Some(at) = memchr(b'\n', &self.buffer[self.scanned..]).map(|at| self.scanned + at)
+        {
             let end = match unit {
                 1 => Some((at, at + 1)),
                 _ => self.wide_end(at),
@@ -224,10 +225,10 @@ impl LineSplitter {
                 Some((end, next)) if next <= self.buffer.len() => return Some(self.cut(end, next)),
                 // The second byte of the newline has not arrived yet.
                 Some(_) => return None,
-                None => self.looked = at + 1,
+                None => self.scanned = at + 1,
             }
         }
-        self.looked = self.buffer.len();
+        self.scanned = self.buffer.len();
         (self.waiting() > self.bytes_max).then(|| {
             let end = self.boundary(self.start + self.bytes_max);
             let (text, position) = self.cut(end, end);
@@ -250,12 +251,12 @@ impl LineSplitter {
 
     /// Returns the size of a code unit.
     fn unit(&self) -> usize {
-        self.encoding.map_or(1, unit)
+        self.encoding.map_or(1, code_unit_bytes)
     }
 
     /// Returns the size of a code unit, detecting the encoding from `more` if necessary.
     pub(crate) fn unit_of(&self, more: &[u8]) -> usize {
-        unit(
+        code_unit_bytes(
             self.encoding
                 .unwrap_or_else(|| encoding_of(self.default_encoding, more).0),
         )
@@ -299,13 +300,13 @@ impl LineSplitter {
         let bytes = &self.buffer[self.start..end];
         let encoding = self.encoding.unwrap_or(self.default_encoding);
         let line = if encoding == UTF_8 {
-            utf8(bytes)
+            decode_utf8(bytes)
         } else {
             encoding.decode_without_bom_handling(bytes).0.into_owned()
         };
         self.offset += (next - self.start) as u64;
         self.start = next;
-        self.looked = next;
+        self.scanned = next;
         let (before, text, _) = self.last;
         let sum = self.sum(self.start, self.offset);
         let last = position::line_between(before, text, self.offset);
@@ -314,7 +315,7 @@ impl LineSplitter {
     }
 }
 
-fn unit(encoding: &Encoding) -> usize {
+fn code_unit_bytes(encoding: &Encoding) -> usize {
     if encoding == UTF_16LE || encoding == UTF_16BE {
         2
     } else {
@@ -327,12 +328,12 @@ pub(crate) fn encoding_of(
     default_encoding: &'static Encoding,
     head: &[u8],
 ) -> (&'static Encoding, usize) {
-    Encoding::for_bom(head).unwrap_or_else(|| (likely(default_encoding, head), 0))
+    Encoding::for_bom(head).unwrap_or_else(|| (guess_encoding(default_encoding, head), 0))
 }
 
 /// Guesses the encoding of a file without a byte order mark. Some UTF-16 writers omit the mark
 /// after rotation, and others get reconfigured to write UTF-8.
-fn likely(default_encoding: &'static Encoding, head: &[u8]) -> &'static Encoding {
+fn guess_encoding(default_encoding: &'static Encoding, head: &[u8]) -> &'static Encoding {
     let (characters, _) = head.as_chunks::<2>();
     let mut first = characters.iter().take(DETECTION_CHARS).peekable();
     let is_wide = default_encoding == UTF_16LE || default_encoding == UTF_16BE;
@@ -356,7 +357,7 @@ fn likely(default_encoding: &'static Encoding, head: &[u8]) -> &'static Encoding
 }
 
 /// Decodes UTF-8 with replacement characters, so that an invalid byte does not lose the line.
-fn utf8(bytes: &[u8]) -> String {
+fn decode_utf8(bytes: &[u8]) -> String {
     // Strict validation is much faster, and almost all lines are valid.
     match str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
@@ -385,7 +386,11 @@ mod tests {
     use super::*;
 
     /// Feeds `bytes` in chunks of `size` and returns the lines and the end of the last one.
-    fn read(default_encoding: &'static Encoding, bytes: &[u8], size: usize) -> (Vec<String>, u64) {
+    fn split_in_chunks(
+        default_encoding: &'static Encoding,
+        bytes: &[u8],
+        size: usize,
+    ) -> (Vec<String>, u64) {
         let mut lines = LineSplitter::new(default_encoding);
         let mut found = Vec::new();
         for piece in bytes.chunks(size) {
@@ -413,7 +418,7 @@ mod tests {
         ] {
             let bytes = [mark, text].concat();
             for size in 1..bytes.len() {
-                let (lines, end) = read(default_encoding, &bytes, size);
+                let (lines, end) = split_in_chunks(default_encoding, &bytes, size);
                 assert_eq!(
                     lines,
                     expected,
@@ -428,19 +433,22 @@ mod tests {
     #[test]
     fn detects_encoding_from_first_bytes() {
         let wide: Vec<u8> = "log\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(read(UTF_8, &wide, 99).0, ["log"]);
-        assert_eq!(read(UTF_16LE, b"plain\ntext\n", 99).0, ["plain", "text"]);
+        assert_eq!(split_in_chunks(UTF_8, &wide, 99).0, ["log"]);
+        assert_eq!(
+            split_in_chunks(UTF_16LE, b"plain\ntext\n", 99).0,
+            ["plain", "text"]
+        );
         let windows = Encoding::for_label(b"windows-1252").unwrap();
-        assert_eq!(read(windows, b"gr\xfc\xdfe\n", 99).0, ["grüße"]);
-        assert_eq!(read(UTF_8, b"a\xffb\n", 99).0, ["a\u{fffd}b"]);
-        assert_eq!(read(UTF_8, b"\n", 99).0, [""]);
+        assert_eq!(split_in_chunks(windows, b"gr\xfc\xdfe\n", 99).0, ["grüße"]);
+        assert_eq!(split_in_chunks(UTF_8, b"a\xffb\n", 99).0, ["a\u{fffd}b"]);
+        assert_eq!(split_in_chunks(UTF_8, b"\n", 99).0, [""]);
     }
 
     #[test]
     fn skips_nul_bytes_before_a_line() {
         let mut bytes = vec![0; 100_000];
         bytes.extend(b"one\n\0\0two\n");
-        assert_eq!(read(UTF_8, &bytes, 999).0, ["one", "two"]);
+        assert_eq!(split_in_chunks(UTF_8, &bytes, 999).0, ["one", "two"]);
     }
 
     #[test]
@@ -455,7 +463,10 @@ mod tests {
         assert_eq!((line.as_str(), end), ("two", (1 << 40) + 4));
         let head = [b"one\n".as_slice(), &[0; HEAD_BYTES - 4]].concat();
         let tail = [&[0; TAIL_BYTES - 4], b"two\n".as_slice()].concat();
-        assert_eq!(sum, position::sum(position::head_sum(&head), &tail));
+        assert_eq!(
+            sum,
+            position::combine_sums(position::head_sum(&head), &tail)
+        );
     }
 
     #[test]
@@ -463,7 +474,7 @@ mod tests {
         let long = "a\u{1f600}".repeat(LINE_BYTES_MAX / 4);
         let wide: Vec<u8> = long.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (default_encoding, bytes) in [(UTF_8, long.as_bytes()), (UTF_16LE, &wide)] {
-            let (lines, _) = read(default_encoding, bytes, 1 << 16);
+            let (lines, _) = split_in_chunks(default_encoding, bytes, 1 << 16);
             assert!(lines.len() > 1);
             assert_eq!(lines.concat(), long);
         }

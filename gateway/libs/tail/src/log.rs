@@ -119,7 +119,7 @@ pub struct Tailer<D: FileSystem> {
     /// Finished files that may still receive late writes, oldest first.
     late: VecDeque<LogFile<D>>,
     /// The file at the path when the last search for a successor found nothing.
-    pub(crate) looked_for: Option<FileVersion>,
+    pub(crate) searched_version: Option<FileVersion>,
     /// The file at the path, if it is compressed and must be skipped.
     pub(crate) archive: FileVersion,
     /// The last seen modification time of the directory.
@@ -127,7 +127,7 @@ pub struct Tailer<D: FileSystem> {
     /// Whether tailing is ending permanently.
     is_over: bool,
     /// The time of the last poll.
-    looked: u64,
+    polled_at: u64,
     left: Vec<ReadPosition>,
     last_error: Option<ErrorKind>,
     pub(crate) notices: Vec<TailNotice>,
@@ -153,11 +153,11 @@ impl<D: FileSystem> Tailer<D> {
             part: None,
             held: VecDeque::new(),
             late: VecDeque::new(),
-            looked_for: None,
+            searched_version: None,
             archive: None,
             directory: None,
             is_over: false,
-            looked: 0,
+            polled_at: 0,
             left: Vec::new(),
             last_error: None,
             notices: Vec::new(),
@@ -196,8 +196,8 @@ impl<D: FileSystem> Tailer<D> {
 
     /// Returns the start of the next line, or `None` if no file has been opened.
     #[must_use]
-    pub fn place(&self) -> Option<ReadPosition> {
-        self.part.as_ref().map(LogFile::place)
+    pub fn position(&self) -> Option<ReadPosition> {
+        self.part.as_ref().map(LogFile::position)
     }
 
     /// Returns the size of the file being read.
@@ -217,16 +217,16 @@ impl<D: FileSystem> Tailer<D> {
         let mut late = self.late.iter_mut();
         late.any(|part| {
             let found = self.disk.stat_open(part.text.file());
-            let is_there = found.is_ok();
+            let exists = found.is_ok();
             found
                 .into_iter()
                 .for_each(|stat| part.update_stat(stat, now));
-            !is_there || !part.is_done() || !part.may_be_late(now)
+            !exists || !part.is_done() || !part.may_be_late(now)
         })
     }
 
     fn poll_path(&mut self, now: u64) -> bool {
-        self.looked = now;
+        self.polled_at = now;
         if self.part.is_none() {
             let is_open = self.open(now);
             if !is_open {
@@ -259,7 +259,7 @@ impl<D: FileSystem> Tailer<D> {
         }
         // Close a deleted file promptly, because it occupies disk space until then.
         let has_more = !part.is_done() || !part.is_quiet(now) || part.stat.links == 0;
-        if has_more || self.looked_for != Some(file_version(found)) {
+        if has_more || self.searched_version != Some(file_version(found)) {
             return true;
         }
         self.known.settle(&self.real, now);
@@ -320,15 +320,15 @@ impl<D: FileSystem> Tailer<D> {
                 Ok(ReadProgress::CutOff) | Err(_) => continue,
             };
             if !lines.is_empty() && part.stat.links > 0 {
-                let place = part.place();
-                self.known.remember(place);
-                self.left.push(place);
+                let position = part.position();
+                self.known.remember(position);
+                self.left.push(position);
             }
             if part.may_be_late(now) {
                 self.late.push_back(part);
             }
             if !lines.is_empty() {
-                let end = self.place().into_iter();
+                let end = self.position().into_iter();
                 end.for_each(|end| lines.iter_mut().for_each(|line| line.end = end));
                 return lines;
             }
@@ -350,7 +350,7 @@ impl<D: FileSystem> Tailer<D> {
                 self.known.read(part.end());
             }
             if part.is_current() && matches!(read, Ok(ReadProgress::Lines(_) | ReadProgress::End)) {
-                self.known.settle(&self.real, self.looked);
+                self.known.settle(&self.real, self.polled_at);
             }
             let (lines, is_continuation) = match read {
                 Ok(ReadProgress::Lines(lines)) => (lines, false),
@@ -378,12 +378,12 @@ impl<D: FileSystem> Tailer<D> {
             error.kind(),
             ErrorKind::StaleNetworkFileHandle | ErrorKind::NotConnected
         );
-        let place = self.place().filter(|_| is_lost);
-        if let Some(place) = place {
+        let position = self.position().filter(|_| is_lost);
+        if let Some(position) = position {
             self.leave_part();
-            self.start = TailStart::At(place);
+            self.start = TailStart::At(position);
         }
-        place.is_some()
+        position.is_some()
     }
 
     /// Switches to a copy if the log was truncated and has grown again while little had been read.
@@ -400,12 +400,13 @@ impl<D: FileSystem> Tailer<D> {
         let Some(mut part) = self.part.take() else {
             return;
         };
-        let place = part.place();
-        let times = place.time + 1..=part.stat.modified;
-        let mut copy = self.copy_of_old(&place, times, &mut part.text, now);
+        let position = part.position();
+        let times = position.time + 1..=part.stat.modified;
+        let mut copy = self.copy_of_old(&position, times, &mut part.text, now);
         // For a renamed file, an older file with the same beginning is not its copy.
         if !part.is_current() {
-            copy = copy.filter(|copy| copy.stat.size > place.offset || copy.text.is_compressed());
+            copy =
+                copy.filter(|copy| copy.stat.size > position.offset || copy.text.is_compressed());
         }
         self.part = Some(part);
         if let Some(copy) = copy {
@@ -423,7 +424,7 @@ impl<D: FileSystem> Tailer<D> {
         copy.is_finished = true;
         // The file still exists, but its old contents are gone.
         if let Some(part) = self.part.take() {
-            self.known.leave(part.place(), &self.path, false);
+            self.known.leave(part.position(), &self.path, false);
         }
         self.enter(copy, false);
     }
@@ -449,9 +450,9 @@ impl<D: FileSystem> Tailer<D> {
 
     fn leave_part(&mut self) -> Option<LogFile<D>> {
         let part = self.part.take()?;
-        let (place, is_there) = (part.place(), part.stat.links > 0);
-        if self.known.leave(place, &self.path, is_there) {
-            self.left.push(place);
+        let (position, exists) = (part.position(), part.stat.links > 0);
+        if self.known.leave(position, &self.path, exists) {
+            self.left.push(position);
         }
         Some(part)
     }
@@ -459,13 +460,13 @@ impl<D: FileSystem> Tailer<D> {
     /// Switches to another file.
     pub(crate) fn enter(&mut self, mut part: LogFile<D>, is_current: bool) {
         self.leave_part();
-        part.set_current(is_current, self.looked);
+        part.set_current(is_current, self.polled_at);
         part.lines.cut_at(self.options.line_bytes_max);
         part.is_finished |= self.is_over;
         self.held.retain(|(_, stat)| stat.id != part.stat.id);
         self.known.enter(part.stat.id, &self.path);
         self.part = Some(part);
-        self.looked_for = None;
+        self.searched_version = None;
         self.last_error = None;
         if is_current {
             self.resolve();
@@ -509,7 +510,7 @@ impl<D: FileSystem> Tailer<D> {
             EofAction::Nothing if is_removed => (None, false),
             // The writer may not have noticed the rename yet.
             EofAction::Nothing => {
-                self.looked_for = Some(file_version(found));
+                self.searched_version = Some(file_version(found));
                 return (Vec::new(), false);
             }
         };
@@ -547,7 +548,8 @@ impl<D: FileSystem> Tailer<D> {
             return false;
         };
         let other = self.part.as_mut().filter(|part| part.stat.id != stat.id);
-        let Some(start) = other.and_then(|part| part.kept(Some((&mut text, &stat)))) else {
+        let Some(start) = other.and_then(|part| part.find_resume_point(Some((&mut text, &stat))))
+        else {
             return false;
         };
         let part = LogFile::new(text, stat, self.next_encoding(), Some(start), now);
@@ -559,12 +561,12 @@ impl<D: FileSystem> Tailer<D> {
     /// the beginning. If only the end was rewritten, as with a JSON array, resumes there. Returns
     /// the remaining lines of the old contents.
     fn restart(&mut self, now: u64) -> Vec<TailedLine> {
-        let Some(place) = self.place() else {
+        let Some(position) = self.position() else {
             return Vec::new();
         };
         // If little was read, a file with the same modification time may be unrelated.
-        let times = place.time + u64::from(place.is_weak())..=u64::MAX;
-        if let Some(copy) = self.copy(&place, times, now) {
+        let times = position.time + u64::from(position.is_weak())..=u64::MAX;
+        if let Some(copy) = self.copy(&position, times, now) {
             self.enter_copy(copy);
             return Vec::new();
         }
@@ -572,8 +574,8 @@ impl<D: FileSystem> Tailer<D> {
         let Some(part) = &mut self.part else {
             return Vec::new();
         };
-        if let Some(kept) = part.kept(None) {
-            part.restart(default_encoding, Some(kept));
+        if let Some(resume_point) = part.find_resume_point(None) {
+            part.restart(default_encoding, Some(resume_point));
             return Vec::new();
         }
         if part.has_lost() {
@@ -589,8 +591,9 @@ impl<D: FileSystem> Tailer<D> {
     /// Reports an error, unless it repeats the previous one.
     pub(crate) fn report_error(&mut self, error: &io::Error) {
         if self.last_error.replace(error.kind()) != Some(error.kind()) {
-            let (path, why) = (self.path.to_path_buf(), error.to_string());
-            self.notices.push(TailNotice::Unreadable { path, why });
+            let (path, reason) = (self.path.to_path_buf(), error.to_string());
+            self.notices
+                .push(TailNotice::Unreadable { path, why: reason });
         }
     }
 }
@@ -603,7 +606,9 @@ pub(crate) fn file_version(found: Option<FileStat>) -> FileVersion {
 impl fmt::Display for TailNotice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreadable { path, why } => write!(f, "failed to read {}: {why}", path.display()),
+            Self::Unreadable { path, why: reason } => {
+                write!(f, "failed to read {}: {reason}", path.display())
+            }
             Self::CutOff { path, offset } => {
                 let path = path.display();
                 write!(

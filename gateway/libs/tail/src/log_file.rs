@@ -91,7 +91,9 @@ impl<D: FileSystem> LogFile<D> {
             has_begun: start.as_ref().is_some_and(|(offset, _)| *offset > 0),
             marks: Vec::new(),
             lines: match start {
-                Some((offset, around)) => LineSplitter::from(default_encoding, offset, around),
+                Some((offset, fingerprint)) => {
+                    LineSplitter::from(default_encoding, offset, fingerprint)
+                }
                 None => LineSplitter::new(default_encoding),
             },
             stat,
@@ -181,16 +183,16 @@ impl<D: FileSystem> LogFile<D> {
     }
 
     /// Returns the start of the next line.
-    pub(crate) fn place(&self) -> ReadPosition {
-        self.place_at(self.lines.place())
+    pub(crate) fn position(&self) -> ReadPosition {
+        self.position_at(self.lines.position())
     }
 
     /// Returns the end of the data read so far.
     pub(crate) fn end(&self) -> ReadPosition {
-        self.place_at(self.lines.end())
+        self.position_at(self.lines.end())
     }
 
-    fn place_at(&self, (offset, text, line): ContentPosition) -> ReadPosition {
+    fn position_at(&self, (offset, text, line): ContentPosition) -> ReadPosition {
         ReadPosition {
             file: self.stat.id,
             offset,
@@ -209,7 +211,7 @@ impl<D: FileSystem> LogFile<D> {
             text.truncate(text.len() - usize::from(has_carriage_return));
             TailedLine {
                 text,
-                end: self.place_at(end),
+                end: self.position_at(end),
                 is_first: std::mem::take(&mut is_first),
                 has_carriage_return,
                 is_partial: split_offsets.contains(&end.0),
@@ -219,10 +221,10 @@ impl<D: FileSystem> LogFile<D> {
         let last = lines.len().saturating_sub(MARKS_AT_ONCE);
         self.marks.extend(lines[last..].iter().map(|line| line.end));
         if self.marks.len() > MARKS_MAX {
-            let (mut place, young) = (0, self.marks.len() - MARKS_MAX / 2);
+            let (mut index, young) = (0, self.marks.len() - MARKS_MAX / 2);
             self.marks.retain(|_| {
-                place += 1;
-                place > young || place % 2 == 0
+                index += 1;
+                index > young || index % 2 == 0
             });
         }
         lines
@@ -231,25 +233,26 @@ impl<D: FileSystem> LogFile<D> {
     /// Finds where to resume in contents that match this file except for the end. Short contents
     /// can match by chance, so then only an unterminated line may differ, or the contents must end
     /// at the match.
-    pub(crate) fn kept(
+    pub(crate) fn find_resume_point(
         &mut self,
         other: Option<(&mut DecompressingReader<D>, &FileStat)>,
     ) -> Option<(u64, FileFingerprint)> {
-        let (end, place, is_cut) = (self.end(), self.place(), self.is_cut);
+        let (end, position, is_cut) = (self.end(), self.position(), self.is_cut);
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
-        let places = self
+        let positions = self
             .marks
             .iter()
             .rev()
-            .filter(|mark| mark.offset < place.offset);
-        let mut places = [&place].into_iter().chain(places);
-        places.find_map(|mark| {
+            .filter(|mark| mark.offset < position.offset);
+        let mut positions = [&position].into_iter().chain(positions);
+        positions.find_map(|mark| {
             let may_be = !mark.is_weak()
                 || mark.offset == stat.size
-                || mark.offset == place.offset && place.offset < end.offset && !is_cut;
+                || mark.offset == position.offset && position.offset < end.offset && !is_cut;
             let is_most = mark.offset > 0 && mark.offset >= end.offset / 2;
-            let around = (may_be && is_most).then(|| recognise(text, stat, mark))??;
-            Some((mark.offset, around))
+            let fingerprint =
+                (may_be && is_most).then(|| match_fingerprint(text, stat, mark))??;
+            Some((mark.offset, fingerprint))
         })
     }
 
@@ -265,7 +268,9 @@ impl<D: FileSystem> LogFile<D> {
         self.marks.retain(|mark| mark.offset <= offset);
         self.has_begun = offset > 0;
         self.lines = match start {
-            Some((offset, around)) => LineSplitter::from(default_encoding, offset, around),
+            Some((offset, fingerprint)) => {
+                LineSplitter::from(default_encoding, offset, fingerprint)
+            }
             None => LineSplitter::new(default_encoding),
         };
         self.lines.cut_at(bytes_max);
@@ -381,25 +386,25 @@ pub(crate) fn begins_with<D: FileSystem>(
     other: &mut DecompressingReader<D>,
     size: u64,
 ) -> bool {
-    let around = [text.around(size), other.around(size)];
-    match around {
+    let fingerprint = [text.around(size), other.around(size)];
+    match fingerprint {
         [Ok(Some(one)), Ok(Some(other))] => one.head == other.head && one.tail == other.tail,
         _ => false,
     }
 }
 
 /// Returns the bytes that identify `place` if the file's contents match it.
-pub(crate) fn recognise<D: FileSystem>(
+pub(crate) fn match_fingerprint<D: FileSystem>(
     text: &mut DecompressingReader<D>,
     stat: &FileStat,
-    place: &ReadPosition,
+    position: &ReadPosition,
 ) -> Option<FileFingerprint> {
-    let is_too_short = !text.is_compressed() && stat.size < place.offset;
-    if is_too_short || place.text == 0 && place.file != stat.id {
+    let is_too_short = !text.is_compressed() && stat.size < position.offset;
+    if is_too_short || position.text == 0 && position.file != stat.id {
         return None;
     }
-    let mut around = text.around(place.offset).ok()??;
-    around.line = place.line;
-    let sum = position::sum(position::head_sum(&around.head), &around.tail);
-    (place.text == 0 || sum == place.text).then_some(around)
+    let mut fingerprint = text.around(position.offset).ok()??;
+    fingerprint.line = position.line;
+    let sum = position::combine_sums(position::head_sum(&fingerprint.head), &fingerprint.tail);
+    (position.text == 0 || sum == position.text).then_some(fingerprint)
 }

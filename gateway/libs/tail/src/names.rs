@@ -34,13 +34,13 @@ pub(crate) struct RotatedName {
 }
 
 /// Parses `name` as a rotated file of `log`.
-pub(crate) fn rotated(log: &str, name: &str) -> Option<RotatedName> {
-    let (plain, format) = unpacked(name);
+pub(crate) fn parse_rotated(log: &str, name: &str) -> Option<RotatedName> {
+    let (plain, format) = split_compression(name);
     if plain == log {
         return format.map(|_| RotatedName { rank: 0, format });
     }
     if log == SUPERVISOR_LOG
-        && let Some(rank) = tai64n(plain)
+        && let Some(rank) = parse_tai64n(plain)
     {
         return Some(RotatedName { rank, format });
     }
@@ -68,9 +68,9 @@ pub(crate) fn rotated(log: &str, name: &str) -> Option<RotatedName> {
 
 /// Returns candidate names for the log of which `name` is a rotated file. The list includes false
 /// positives.
-pub(crate) fn logs(name: &str) -> Vec<String> {
-    let (name, _) = unpacked(name);
-    if tai64n(name).is_some() {
+pub(crate) fn candidate_logs(name: &str) -> Vec<String> {
+    let (name, _) = split_compression(name);
+    if parse_tai64n(name).is_some() {
         return vec![SUPERVISOR_LOG.to_owned()];
     }
     let cuts = name.char_indices().skip(1);
@@ -95,14 +95,14 @@ pub(crate) fn holds_rotated_files(directory: &str) -> bool {
 }
 
 /// Splits off the compression extension and returns its format.
-pub(crate) fn unpacked(name: &str) -> (&str, Option<ArchiveFormat>) {
+pub(crate) fn split_compression(name: &str) -> (&str, Option<ArchiveFormat>) {
     let parts = name.rsplit_once('.');
     let found = parts.and_then(|(plain, end)| Some((plain, ArchiveFormat::of_extension(end)?)));
     found.map_or((name, None), |(plain, format)| (plain, Some(format)))
 }
 
 /// Parses a TAI64N name to nanoseconds: 16 hex digits of seconds and 8 of nanoseconds.
-fn tai64n(name: &str) -> Option<i64> {
+fn parse_tai64n(name: &str) -> Option<i64> {
     const EPOCH: u64 = 1 << 62;
     let digits = name.strip_prefix('@')?;
     let digits = digits.split_once('.').map_or(digits, |(digits, _)| digits);
@@ -167,9 +167,9 @@ mod tests {
             ("current", "@400000006895b3c72a3b1c4c.s"),
             ("current", "@400000006895b3c72a3b1c4c.u"),
         ] {
-            assert!(rotated(log, name).is_some(), "{log} {name}");
+            assert!(parse_rotated(log, name).is_some(), "{log} {name}");
             // A log that was only compressed is not among the candidates.
-            let found = logs(name).iter().any(|found| found == log);
+            let found = candidate_logs(name).iter().any(|found| found == log);
             assert!(found || name == "app.log.gz", "{log} {name}");
         }
         for (log, name) in [
@@ -185,7 +185,7 @@ mod tests {
             ("current", "@home"),
             ("app.log", "@400000006895b3c72a3b1c4c.s"),
         ] {
-            assert_eq!(rotated(log, name), None, "{log} {name}");
+            assert_eq!(parse_rotated(log, name), None, "{log} {name}");
         }
     }
 
@@ -206,12 +206,12 @@ mod tests {
 
     #[test]
     fn ranks_rotated_files_by_age() {
-        let rank = |name| rotated("app.log", name).unwrap().rank;
+        let rank = |name| parse_rotated("app.log", name).unwrap().rank;
         assert!(rank("app.log.2") < rank("app.log.1"));
         assert!(rank("app.log.10.gz") < rank("app.log.9.gz"));
         assert!(rank("app.log-20260107") < rank("app.log-20260108"));
         assert!(rank("app-2026-01-07T10-00-00.log") < rank("app-2026-01-07T10-00-01.log"));
-        let rank = |name| rotated("current", name).unwrap().rank;
+        let rank = |name| parse_rotated("current", name).unwrap().rank;
         assert!(rank("@400000006895b3c72a3b1c4c.s") < rank("@400000006895b3c80a3b1c4c.u"));
     }
 }

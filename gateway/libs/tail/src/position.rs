@@ -34,13 +34,13 @@ impl ReadPosition {
 
     /// Returns the position before the last line, if enough precedes it to identify the file.
     pub(crate) fn before_line(&self) -> Option<Self> {
-        let place = Self {
+        let position = Self {
             offset: self.offset.checked_sub(self.line >> 32)?,
             text: self.text & !TAIL_SUM | self.line & TAIL_SUM,
             line: 0,
             ..*self
         };
-        (self.line != 0 && !place.is_weak()).then_some(place)
+        (self.line != 0 && !position.is_weak()).then_some(position)
     }
 
     /// Returns a key shared by all positions in the same contents. Short contents are keyed by
@@ -55,7 +55,7 @@ impl ReadPosition {
 }
 
 /// Returns the number of leading and trailing bytes hashed for a position at `offset`.
-pub(crate) fn lengths(offset: u64) -> (usize, usize) {
+pub(crate) fn hashed_lengths(offset: u64) -> (usize, usize) {
     let up_to = |most: usize| usize::try_from(offset).map_or(most, |offset| offset.min(most));
     (up_to(HEAD_BYTES), up_to(TAIL_BYTES))
 }
@@ -66,7 +66,7 @@ pub(crate) fn head_sum(head: &[u8]) -> u64 {
 }
 
 /// Combines both hashes into a fingerprint, which is never 0.
-pub(crate) fn sum(head_sum: u64, tail: &[u8]) -> u64 {
+pub(crate) fn combine_sums(head_sum: u64, tail: &[u8]) -> u64 {
     (head_sum | (xxh3_64(tail) & TAIL_SUM)).max(1)
 }
 

@@ -49,7 +49,7 @@ struct TailedPath {
 #[derive(Debug, Default)]
 struct TrackedFile {
     /// How far the file was read.
-    place: Option<ReadPosition>,
+    position: Option<ReadPosition>,
     /// The path of the tailer that reads it.
     reader: Option<Arc<Path>>,
 }
@@ -57,10 +57,10 @@ struct TrackedFile {
 impl FileRegistry {
     /// Creates a registry with the saved positions of earlier files.
     #[must_use]
-    pub fn new(places: impl IntoIterator<Item = ReadPosition>) -> Self {
+    pub fn new(positions: impl IntoIterator<Item = ReadPosition>) -> Self {
         let known = Self::default();
-        for place in places {
-            known.0.lock().remember(place);
+        for position in positions {
+            known.0.lock().remember(position);
         }
         known
     }
@@ -116,7 +116,7 @@ impl FileRegistry {
     /// Records that a tailer starts reading a file.
     pub(crate) fn enter(&self, id: u64, log: &Arc<Path>) {
         let file = TrackedFile {
-            place: None,
+            position: None,
             reader: Some(log.clone()),
         };
         let mut state = self.0.lock();
@@ -130,10 +130,10 @@ impl FileRegistry {
     }
 
     /// Returns the position in a file that is no longer being read.
-    pub(crate) fn place(&self, id: u64) -> Option<ReadPosition> {
+    pub(crate) fn position(&self, id: u64) -> Option<ReadPosition> {
         let state = self.0.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_none());
-        file?.place
+        file?.position
     }
 
     /// Returns the positions with this [`ReadPosition::text_key`].
@@ -146,73 +146,73 @@ impl FileRegistry {
     pub(crate) fn progress(&self, id: u64) -> Option<ReadPosition> {
         let state = self.0.lock();
         let file = state.files.get(&id).filter(|file| file.reader.is_some());
-        file?.place
+        file?.position
     }
 
     /// Updates the position in a file that is being read.
-    pub(crate) fn read(&self, place: ReadPosition) {
-        if let Some(file) = self.0.lock().files.get_mut(&place.file) {
-            file.place = Some(place);
+    pub(crate) fn read(&self, position: ReadPosition) {
+        if let Some(file) = self.0.lock().files.get_mut(&position.file) {
+            file.position = Some(position);
         }
     }
 
     /// Records the position in a file that its tailer has moved on from.
-    pub(crate) fn remember(&self, place: ReadPosition) {
-        self.0.lock().remember(place);
+    pub(crate) fn remember(&self, position: ReadPosition) {
+        self.0.lock().remember(position);
     }
 
     /// Records that a tailer stops reading a file. Returns whether the position is kept, which is
     /// useful only while the file exists.
-    pub(crate) fn leave(&self, place: ReadPosition, log: &Arc<Path>, is_there: bool) -> bool {
+    pub(crate) fn leave(&self, position: ReadPosition, log: &Arc<Path>, exists: bool) -> bool {
         let mut state = self.0.lock();
-        let file = state.files.get(&place.file);
+        let file = state.files.get(&position.file);
         let is_readers = file.and_then(|file| file.reader.as_ref()) == Some(log);
         if is_readers {
-            state.files.remove(&place.file);
-            if is_there {
-                state.remember(place)
+            state.files.remove(&position.file);
+            if exists {
+                state.remember(position)
             } else {
-                state.remember_text(place)
+                state.remember_text(position)
             }
         }
-        is_readers && is_there
+        is_readers && exists
     }
 }
 
 impl RegistryState {
     /// Indexes a position by its contents.
-    fn remember_text(&mut self, place: ReadPosition) {
-        if place.offset == 0 || place.text == 0 {
+    fn remember_text(&mut self, position: ReadPosition) {
+        if position.offset == 0 || position.text == 0 {
             return;
         }
-        let places = self.texts.entry(place.text_key()).or_default();
-        if places.contains(&place) {
+        let positions = self.texts.entry(position.text_key()).or_default();
+        if positions.contains(&position) {
             return;
         }
-        places.push(place);
+        positions.push(position);
         self.texts_count += 1;
         if self.texts_count > 2 * LEFT_MAX {
             let all = self.texts.values().flatten();
-            let mut times: Vec<u64> = all.map(|place| place.time).collect();
+            let mut times: Vec<u64> = all.map(|position| position.time).collect();
             times.sort_unstable_by(|one, other| other.cmp(one));
             let oldest = times[LEFT_MAX];
-            self.texts.retain(|_, places| {
-                places.retain(|place| place.time > oldest);
-                !places.is_empty()
+            self.texts.retain(|_, positions| {
+                positions.retain(|position| position.time > oldest);
+                !positions.is_empty()
             });
             self.texts_count = self.texts.values().map(Vec::len).sum();
         }
     }
 
-    fn remember(&mut self, place: ReadPosition) {
-        self.remember_text(place);
-        let file = self.files.entry(place.file).or_default();
-        let how_far = |place: ReadPosition| (place.time, place.offset);
+    fn remember(&mut self, position: ReadPosition) {
+        self.remember_text(position);
+        let file = self.files.entry(position.file).or_default();
+        let progress = |position: ReadPosition| (position.time, position.offset);
         if file
-            .place
-            .is_none_or(|known| how_far(known) <= how_far(place))
+            .position
+            .is_none_or(|known| progress(known) <= progress(position))
         {
-            file.place = Some(place);
+            file.position = Some(position);
         }
         self.remembered += 1;
         if self.remembered > LEFT_MAX {
@@ -224,11 +224,12 @@ impl RegistryState {
     /// Evicts the least recently modified files if too many finished ones are remembered.
     fn forget(&mut self) {
         let left = self.files.values().filter(|file| file.reader.is_none());
-        let mut times: Vec<u64> = left.filter_map(|file| Some(file.place?.time)).collect();
+        let mut times: Vec<u64> = left.filter_map(|file| Some(file.position?.time)).collect();
         if times.len() > LEFT_MAX {
             times.sort_unstable_by(|one, other| other.cmp(one));
             let oldest = times[LEFT_MAX];
-            let is_young = |file: &TrackedFile| file.place.is_some_and(|place| place.time > oldest);
+            let is_young =
+                |file: &TrackedFile| file.position.is_some_and(|position| position.time > oldest);
             self.files
                 .retain(|_, file| file.reader.is_some() || is_young(file));
         }

@@ -19,19 +19,23 @@ pub struct Gateway {
     pub admin: String,
     /// Its process.
     pub process: ChildProcess,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Gateway {
     /// Starts a gateway with a configuration and flags. `folder` holds `config.alloy`, `log` and
     /// the storage directory `data`, which may remain from an earlier run.
-    pub async fn start(folder: &Path, configuration: &str, flags: &[&str]) -> Result<Self, Error> {
-        Self::start_in(folder, configuration, flags, &[]).await
+    pub async fn start(
+        directory: &Path,
+        configuration: &str,
+        flags: &[&str],
+    ) -> Result<Self, Error> {
+        Self::start_in(directory, configuration, flags, &[]).await
     }
 
     /// Like `start`, with additional environment variables.
     pub async fn start_in(
-        folder: &Path,
+        directory: &Path,
         configuration: &str,
         flags: &[&str],
         environment: &[(&str, &str)],
@@ -39,12 +43,12 @@ impl Gateway {
         let environment = environment
             .iter()
             .map(|(name, value)| ((*name).to_owned(), value.into()));
-        let kubeconfig = ("KUBECONFIG".to_owned(), folder.join("kubeconfig").into());
+        let kubeconfig = ("KUBECONFIG".to_owned(), directory.join("kubeconfig").into());
         let admin = free_address().to_string();
-        let file = folder.join("config.alloy");
+        let file = directory.join("config.alloy");
         std::fs::write(&file, configuration)
             .with_context(|| format!("write {}", file.display()))?;
-        let data = folder.join("data");
+        let data = directory.join("data");
         let own = [
             OsString::from("run"),
             file.into(),
@@ -58,12 +62,12 @@ impl Gateway {
                 .chain(flags.iter().map(OsString::from))
                 .collect(),
             environment: environment.chain([kubeconfig]).collect(),
-            log: folder.join("log"),
+            log: directory.join("log"),
         })?;
         let mut gateway = Self {
             admin,
             process,
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
         };
         gateway.ready().await?;
         Ok(gateway)
@@ -78,7 +82,7 @@ impl Gateway {
 
     /// Returns the gateway's output.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        std::fs::read_to_string(self.directory.join("log")).unwrap_or_default()
     }
 
     /// Returns the status and body of an admin server path.

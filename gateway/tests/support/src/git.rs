@@ -49,14 +49,14 @@ impl BareRepository {
         for (path, text) in files {
             match path.split_once('/') {
                 None => top.push(entry(path, EntryKind::Blob, blob(text))),
-                Some((folder, name)) => {
-                    let inside: &mut Vec<Entry> = below.entry(folder).or_default();
+                Some((directory, name)) => {
+                    let inside: &mut Vec<Entry> = below.entry(directory).or_default();
                     inside.push(entry(name, EntryKind::Blob, blob(text)));
                 }
             }
         }
-        for (folder, entries) in below {
-            top.push(entry(folder, EntryKind::Tree, self.tree(entries)));
+        for (directory, entries) in below {
+            top.push(entry(directory, EntryKind::Tree, self.tree(entries)));
         }
         let tree = self.tree(top);
         let name = format!("refs/heads/{branch}");

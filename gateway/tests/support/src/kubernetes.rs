@@ -33,7 +33,7 @@ struct ApiState {
     forgotten: u64,
     /// The response override, if any.
     instead: Option<Instead>,
-    asked: Vec<(String, String, String)>,
+    requests: Vec<(String, String, String)>,
     /// Each open watch holds a reference.
     watches: Arc<()>,
     /// Container logs by pod path, with one entry per container instance.
@@ -68,9 +68,10 @@ impl MockApiServer {
         let (address, behind) = (front.local_addr().unwrap(), listener.local_addr().unwrap());
         let state: Arc<Mutex<ApiState>> = Arc::default();
         let changed = watch::channel(0).0;
-        let (shared, told) = (state.clone(), changed.clone());
-        let router = Router::new()
-            .fallback(async move |request: Request| answer(&shared, told.subscribe(), &request));
+        let (shared, notifier) = (state.clone(), changed.clone());
+        let router = Router::new().fallback(async move |request: Request| {
+            handle_request(&shared, notifier.subscribe(), &request)
+        });
         let (mut server, mut relay) = (JoinSet::new(), JoinSet::new());
         server.spawn(async move { axum::serve(listener, router).await.unwrap() });
         relay.spawn(pass_on(front, behind));
@@ -203,16 +204,16 @@ impl MockApiServer {
         state.log.clear();
     }
 
-    pub fn instead(&self, answer: Option<Instead>) {
-        self.state.lock().instead = answer;
+    pub fn instead(&self, respond: Option<Instead>) {
+        self.state.lock().instead = respond;
     }
 
     /// The watch requests, or the other requests: path, query and authorization.
-    pub fn asked(&self, is_watch: bool) -> Vec<(String, String, String)> {
-        let asked = self.state.lock().asked.clone();
+    pub fn requests(&self, is_watch: bool) -> Vec<(String, String, String)> {
+        let requests = self.state.lock().requests.clone();
         let fits =
             |(_, query, _): &(String, String, String)| query.contains("watch=true") == is_watch;
-        asked.into_iter().filter(fits).collect()
+        requests.into_iter().filter(fits).collect()
     }
 }
 
@@ -229,7 +230,7 @@ async fn pass_on(front: TcpListener, behind: SocketAddr) {
     }
 }
 
-fn answer(
+fn handle_request(
     state: &Arc<Mutex<ApiState>>,
     changed: watch::Receiver<u64>,
     request: &Request,
@@ -242,26 +243,26 @@ fn answer(
     if request.method() != "GET" {
         // Deny all access reviews, which Corten requests before it writes.
         let review = json!({ "metadata": {}, "spec": {}, "status": { "allowed": false } });
-        return json(review.to_string());
+        return json_response(review.to_string());
     }
     let mut locked = state.lock();
-    let asked = (path.clone(), query.clone(), authorization.to_owned());
-    locked.asked.push(asked);
-    if let Some(answer) = locked
+    let record = (path.clone(), query.clone(), authorization.to_owned());
+    locked.requests.push(record);
+    if let Some(response) = locked
         .instead
         .and_then(|instead| instead(&format!("{path}?{query}")))
     {
-        return answer;
+        return response;
     }
     if let Some(pod) = path.strip_suffix("/log") {
         drop(locked);
-        return log(state, changed, pod, &query);
+        return stream_log(state, changed, pod, &query);
     }
     let object = path
         .rsplit_once('/')
         .and_then(|(list, name)| locked.objects.get(list)?.get(name));
     if let Some(object) = object {
-        return json(object.to_string());
+        return json_response(object.to_string());
     }
     if path
         .rsplit_once('/')
@@ -269,9 +270,9 @@ fn answer(
     {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 404,
             "reason": "NotFound", "message": "there is no such object" });
-        let mut answer = json(status.to_string());
-        *answer.status_mut() = StatusCode::NOT_FOUND;
-        return answer;
+        let mut response = json_response(status.to_string());
+        *response.status_mut() = StatusCode::NOT_FOUND;
+        return response;
     }
     if !is_watch {
         let items: Vec<_> = locked.objects.get(&path).into_iter().flatten().collect();
@@ -279,14 +280,14 @@ fn answer(
         let metadata = json!({ "resourceVersion": locked.version.to_string() });
         let list =
             json!({ "kind": "List", "apiVersion": "v1", "metadata": metadata, "items": items });
-        return json(list.to_string());
+        return json_response(list.to_string());
     }
     let version = query
         .split('&')
         .find_map(|pair| pair.strip_prefix("resourceVersion="));
     let version: u64 = version.unwrap().parse().unwrap();
     if version < locked.forgotten {
-        return line(&gone());
+        return event_response(&gone());
     }
     let open = locked.watches.clone();
     drop(locked);
@@ -297,7 +298,7 @@ fn answer(
                 let found = {
                     let locked = state.lock();
                     let mut log = locked.log.iter();
-                    log.find(|(version, of, _)| *version > seen && *of == path)
+                    log.find(|(version, list, _)| *version > seen && *list == path)
                         .cloned()
                 };
                 if let Some((version, _, event)) = found {
@@ -313,24 +314,24 @@ fn answer(
 }
 
 /// Streams a container's log as a kubelet does.
-fn log(
+fn stream_log(
     state: &Arc<Mutex<ApiState>>,
     changed: watch::Receiver<u64>,
     pod: &str,
     query: &str,
 ) -> Response<Body> {
-    let asked: BTreeMap<&str, &str> = query
+    let parameters: BTreeMap<&str, &str> = query
         .split('&')
         .filter_map(|pair| pair.split_once('='))
         .collect();
-    assert_eq!(asked["timestamps"], "true");
-    assert_eq!(asked["container"], "main");
-    let since = asked.get("sinceTime").map(|since| {
+    assert_eq!(parameters["timestamps"], "true");
+    assert_eq!(parameters["container"], "main");
+    let since = parameters.get("sinceTime").map(|since| {
         let since = percent_encoding::percent_decode_str(since);
         since.decode_utf8().unwrap().parse::<Timestamp>().unwrap()
     });
-    let before = usize::from(asked.contains_key("previous"));
-    let follows = asked.contains_key("follow");
+    let before = usize::from(parameters.contains_key("previous"));
+    let follows = parameters.contains_key("follow");
     let (instance, reader) = {
         let instances = &state.lock().logs[pod];
         let instance = instances.len() - 1 - before;
@@ -373,11 +374,11 @@ pub fn gone() -> Value {
     } })
 }
 
-fn line(event: &Value) -> Response<Body> {
+fn event_response(event: &Value) -> Response<Body> {
     Response::new(Body::from(format!("{event}\n")))
 }
 
-fn json(body: String) -> Response<Body> {
-    let answer = Response::builder().header(header::CONTENT_TYPE, "application/json");
-    answer.body(Body::from(body)).unwrap()
+fn json_response(body: String) -> Response<Body> {
+    let response = Response::builder().header(header::CONTENT_TYPE, "application/json");
+    response.body(Body::from(body)).unwrap()
 }

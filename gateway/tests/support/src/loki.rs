@@ -36,7 +36,7 @@ impl Loki {
     /// The uncompressed size of the largest request.
     pub fn largest(&self) -> usize {
         let inner = self.lock();
-        let bytes = inner.answers.iter().map(|(_, bytes)| *bytes);
+        let bytes = inner.responses.iter().map(|(_, bytes)| *bytes);
         bytes.max().unwrap_or_default()
     }
 
@@ -55,13 +55,13 @@ impl Loki {
         let plain = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
         protos::loki::check(&plain).unwrap();
         let mut inner = loki.lock();
-        let (status, words) = inner.ingest(&header("x-scope-orgid"), &plain);
-        inner.answers.push((status.as_u16(), plain.len()));
+        let (status, message) = inner.ingest(&header("x-scope-orgid"), &plain);
+        inner.responses.push((status.as_u16(), plain.len()));
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
-                (status, [("retry-after", "1")], words).into_response()
+                (status, [("retry-after", "1")], message).into_response()
             }
-            status => (status, words).into_response(),
+            status => (status, message).into_response(),
         }
     }
 }

@@ -65,7 +65,7 @@ impl Pyroscope {
     async fn push(State(pyroscope): State<Self>, headers: HeaderMap, body: Bytes) -> Response {
         assert_eq!(headers["content-type"], "application/proto");
         protos::pyroscope::check(&body).unwrap();
-        let mut came = Vec::new();
+        let mut received = Vec::new();
         for series in protos::pyroscope::series(&body) {
             let labels = series
                 .labels()
@@ -77,10 +77,15 @@ impl Pyroscope {
                 gzip.read_to_end(&mut plain).unwrap();
                 protos::pprof::check(&plain).unwrap();
                 let profile = PprofProfile::decode(&*plain).unwrap();
-                came.push((labels.clone(), ReceivedProfile::Pushed(profile)));
+                received.push((labels.clone(), ReceivedProfile::Pushed(profile)));
             }
         }
-        pyroscope.ingest_request(&headers, body.len(), came, StatusCode::SERVICE_UNAVAILABLE)
+        pyroscope.ingest_request(
+            &headers,
+            body.len(),
+            received,
+            StatusCode::SERVICE_UNAVAILABLE,
+        )
     }
 
     async fn ingest(
@@ -118,7 +123,7 @@ impl Pyroscope {
         &self,
         headers: &HeaderMap,
         bytes: usize,
-        came: Vec<(String, ReceivedProfile)>,
+        received: Vec<(String, ReceivedProfile)>,
         down: StatusCode,
     ) -> Response {
         let tenant = headers.get("x-scope-orgid");
@@ -129,25 +134,25 @@ impl Pyroscope {
         let refused = match inner.mood {
             ResponseMode::Down => Some((down, "unavailable", "no healthy ingester")),
             ResponseMode::Busy => {
-                let words = "push rate limit (4 MiB) exceeded while adding 1 MiB";
-                Some((StatusCode::TOO_MANY_REQUESTS, "resource_exhausted", words))
+                let message = "push rate limit (4 MiB) exceeded while adding 1 MiB";
+                Some((StatusCode::TOO_MANY_REQUESTS, "resource_exhausted", message))
             }
-            ResponseMode::Strict if came.iter().any(|(_, arrived)| is_old(arrived)) => {
-                let words = "profile with labels '{}' is outside of ingestion window";
-                Some((StatusCode::BAD_REQUEST, "invalid_argument", words))
+            ResponseMode::Strict if received.iter().any(|(_, arrived)| is_old(arrived)) => {
+                let message = "profile with labels '{}' is outside of ingestion window";
+                Some((StatusCode::BAD_REQUEST, "invalid_argument", message))
             }
-            ResponseMode::Strict if came.iter().any(|(_, arrived)| is_bad(arrived)) => {
+            ResponseMode::Strict if received.iter().any(|(_, arrived)| is_bad(arrived)) => {
                 Some((down, "unknown", "cannot make a profile of it"))
             }
             ResponseMode::Well | ResponseMode::Strict => None,
         };
         if let Some((status, code, message)) = refused {
-            inner.answers.push((status.as_u16(), bytes));
+            inner.responses.push((status.as_u16(), bytes));
             let fault = serde_json::json!({ "code": code, "message": message });
             return (status, Json(fault)).into_response();
         }
-        inner.answers.push((200, bytes));
-        for (labels, arrived) in came {
+        inner.responses.push((200, bytes));
+        for (labels, arrived) in received {
             let key = (tenant.to_owned(), labels);
             inner.taken.entry(key).or_default().push(arrived);
         }

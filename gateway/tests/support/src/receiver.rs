@@ -15,13 +15,13 @@ pub struct ReceiverGateway {
 
 impl ReceiverGateway {
     /// Starts a gateway, replacing `PORT` in the configuration with `api`.
-    pub async fn start(folder: &Path, configuration: &str, api: u16) -> Self {
+    pub async fn start(directory: &Path, configuration: &str, api: u16) -> Self {
         let configuration = configuration.replace("PORT", &api.to_string());
         let flags = [
             "--storage.deduplication-window=10m",
             "--stability.level=experimental",
         ];
-        let program = Gateway::start(folder, &configuration, &flags).await;
+        let program = Gateway::start(directory, &configuration, &flags).await;
         Self {
             program: program.unwrap(),
             api: format!("127.0.0.1:{api}"),
@@ -55,8 +55,8 @@ impl ReceiverGateway {
         headers: &[(&str, &str)],
         body: impl Into<bytes::Bytes>,
     ) -> (StatusCode, String) {
-        let answer = http_request(&self.api, Method::POST, path, headers, body);
-        let (status, text) = answer.await.unwrap();
+        let response = http_request(&self.api, Method::POST, path, headers, body);
+        let (status, text) = response.await.unwrap();
         (StatusCode::from_u16(status).unwrap(), text)
     }
 }

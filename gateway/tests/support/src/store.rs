@@ -33,7 +33,7 @@ pub struct StoreState<T> {
     /// Items by tenant and labels, in arrival order.
     pub taken: BTreeMap<(String, String), Vec<T>>,
     /// The status of each response, with the uncompressed size of its request.
-    pub answers: Vec<(u16, usize)>,
+    pub responses: Vec<(u16, usize)>,
 }
 
 impl<T> Clone for MockStore<T> {
@@ -49,7 +49,7 @@ impl<T: Clone + Send + 'static> MockStore<T> {
             mood: ResponseMode::Well,
             blocked_tenant: None,
             taken: BTreeMap::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
         })));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -80,8 +80,8 @@ impl<T: Clone + Send + 'static> MockStore<T> {
     /// The number of responses with this status.
     pub fn answered(&self, status: u16) -> usize {
         let inner = self.lock();
-        let answers = inner.answers.iter();
-        answers.filter(|(found, _)| *found == status).count()
+        let responses = inner.responses.iter();
+        responses.filter(|(found, _)| *found == status).count()
     }
 
     /// Waits until the condition holds.

@@ -8,9 +8,9 @@ use opentelemetry_proto::tonic::{
 use rand::{Rng, rngs::StdRng};
 
 use super::{PodShare, ip_address, pick, random_id};
-use crate::generate::{integer, scope, string, text};
+use crate::generate::{build_scope, integer_attribute, string_attribute, text};
 
-pub(super) fn request(
+pub(super) fn build_request(
     pods: Vec<PodShare>,
     time: u64,
     rng: &mut StdRng,
@@ -18,9 +18,9 @@ pub(super) fn request(
     let resources = pods.into_iter().map(|pod| ResourceLogs {
         resource: Some(pod.resource),
         scope_logs: vec![ScopeLogs {
-            scope: Some(scope()),
+            scope: Some(build_scope()),
             log_records: (0..pod.items as u64)
-                .map(|index| record(time + index * 10_000, rng))
+                .map(|index| build_record(time + index * 10_000, rng))
                 .collect(),
             ..Default::default()
         }],
@@ -31,8 +31,8 @@ pub(super) fn request(
     }
 }
 
-fn record(time: u64, rng: &mut StdRng) -> LogRecord {
-    let (severity_number, severity, body) = message(rng);
+fn build_record(time: u64, rng: &mut StdRng) -> LogRecord {
+    let (severity_number, severity, body) = draw_message(rng);
     let time = time + rng.random_range(0..10_000_u64);
     let mut record = LogRecord {
         time_unix_nano: time,
@@ -43,9 +43,9 @@ fn record(time: u64, rng: &mut StdRng) -> LogRecord {
             value: Some(Value::StringValue(body)),
         }),
         attributes: vec![
-            string("log.iostream", "stdout"),
-            string("thread.name", format!("worker-{}", rng.random_range(0..32))),
-            integer("code.line.number", pick(rng, &[41, 87, 152, 310])),
+            string_attribute("log.iostream", "stdout"),
+            string_attribute("thread.name", format!("worker-{}", rng.random_range(0..32))),
+            integer_attribute("code.line.number", pick(rng, &[41, 87, 152, 310])),
         ],
         ..Default::default()
     };
@@ -58,8 +58,8 @@ fn record(time: u64, rng: &mut StdRng) -> LogRecord {
 }
 
 /// Returns a severity number, its name and a body.
-fn message(rng: &mut StdRng) -> (i32, &'static str, String) {
-    let (id, peer) = (text::hex(rng, 12), ip_address(rng));
+fn draw_message(rng: &mut StdRng) -> (i32, &'static str, String) {
+    let (id, peer) = (text::random_hex(rng, 12), ip_address(rng));
     let path = pick(rng, &text::ROUTES).replace("{id}", &id);
     let service = pick(rng, &text::SERVICES);
     let number: u32 = rng.random_range(1..20_000);
@@ -76,7 +76,7 @@ fn message(rng: &mut StdRng) -> (i32, &'static str, String) {
         1..5 => (
             13,
             "WARN",
-            format!("{service}: {}", text::sentence(rng, 160)),
+            format!("{service}: {}", text::random_sentence(rng, 160)),
         ),
         5..20 => (
             9,

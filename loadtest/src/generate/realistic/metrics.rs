@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::{
 use rand::{Rng, rngs::StdRng};
 
 use super::{PodShare, pick};
-use crate::generate::{BASE_TIME, integer, scope, string, text::ROUTES};
+use crate::generate::{BASE_TIME, build_scope, integer_attribute, string_attribute, text::ROUTES};
 
 /// The bounds that the semantic conventions recommend for HTTP durations, in seconds.
 const BOUNDS: [f64; 14] = [
@@ -32,7 +32,11 @@ const METRICS: [(&str, &str); 8] = [
 ];
 
 /// `export` counts the earlier requests of these pods.
-pub(super) fn request(pods: Vec<PodShare>, time: u64, export: u64) -> ExportMetricsServiceRequest {
+pub(super) fn build_request(
+    pods: Vec<PodShare>,
+    time: u64,
+    export: u64,
+) -> ExportMetricsServiceRequest {
     let resources = pods.into_iter().map(
         |PodShare {
              resource,
@@ -41,12 +45,12 @@ pub(super) fn request(pods: Vec<PodShare>, time: u64, export: u64) -> ExportMetr
          }| {
             let metrics = (0..items.div_ceil(ROUTES.len())).map(|index| {
                 let points = ROUTES.len().min(items - index * ROUTES.len());
-                metric(index, &ROUTES[..points], time, export, &mut rng)
+                build_metric(index, &ROUTES[..points], time, export, &mut rng)
             });
             ResourceMetrics {
                 resource: Some(resource),
                 scope_metrics: vec![ScopeMetrics {
-                    scope: Some(scope()),
+                    scope: Some(build_scope()),
                     metrics: metrics.collect(),
                     ..Default::default()
                 }],
@@ -59,11 +63,11 @@ pub(super) fn request(pods: Vec<PodShare>, time: u64, export: u64) -> ExportMetr
     }
 }
 
-fn metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut StdRng) -> Metric {
+fn build_metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut StdRng) -> Metric {
     let total =
         |rng: &mut StdRng| rng.random_range(0..50_000_u64) + export * rng.random_range(0..100_u64);
     let number = |route: &str, rng: &mut StdRng| NumberDataPoint {
-        attributes: attributes(route, rng),
+        attributes: build_attributes(route, rng),
         start_time_unix_nano: BASE_TIME,
         time_unix_nano: time,
         value: Some(Value::AsInt(total(rng) as i64)),
@@ -75,7 +79,7 @@ fn metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut StdRn
             .collect();
         let count: u64 = bucket_counts.iter().sum();
         HistogramDataPoint {
-            attributes: attributes(route, rng),
+            attributes: build_attributes(route, rng),
             start_time_unix_nano: BASE_TIME,
             time_unix_nano: time,
             count,
@@ -114,14 +118,14 @@ fn metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut StdRn
     }
 }
 
-fn attributes(route: &str, rng: &mut StdRng) -> Vec<KeyValue> {
+fn build_attributes(route: &str, rng: &mut StdRng) -> Vec<KeyValue> {
     vec![
-        string("http.request.method", pick(rng, &["GET", "POST", "PUT"])),
-        integer(
+        string_attribute("http.request.method", pick(rng, &["GET", "POST", "PUT"])),
+        integer_attribute(
             "http.response.status_code",
             pick(rng, &[200, 204, 404, 500]),
         ),
-        string("http.route", route),
-        string("url.scheme", "https"),
+        string_attribute("http.route", route),
+        string_attribute("url.scheme", "https"),
     ]
 }

@@ -11,13 +11,13 @@ use crate::{BodyEncoding, CheckLevel, DeliveredItems, generate::BASE_TIME};
 
 const ITEMS: u64 = 500;
 
-fn body(signal: Signal, stream: u32, turn: u64) -> Vec<u8> {
+fn encode_body(signal: Signal, stream: u32, turn: u64) -> Vec<u8> {
     let first = ItemNumber {
         run: 1,
         stream,
         sequence: turn * ITEMS,
     };
-    request(
+    encode_request(
         &RequestProfile::new(signal, ITEMS as usize),
         first,
         BASE_TIME,
@@ -32,8 +32,8 @@ fn requests_are_deterministic_and_compressible() {
         (Signal::Traces, 6..12),
         (Signal::Metrics, 8..20),
     ] {
-        let plain = body(signal, 0, 0);
-        assert!(plain == body(signal, 0, 0), "{signal}");
+        let plain = encode_body(signal, 0, 0);
+        assert!(plain == encode_body(signal, 0, 0), "{signal}");
         let delivered = DeliveredItems::read(signal, &plain, CheckLevel::Skim).unwrap();
         assert_eq!(delivered.items, ITEMS);
         let ratio = plain.len() / BodyEncoding::Gzip.compress(&plain).unwrap().len();
@@ -44,7 +44,7 @@ fn requests_are_deterministic_and_compressible() {
 #[test]
 fn traces_have_several_spans_and_uniform_ids() {
     let bodies: Vec<u8> = (0..20)
-        .flat_map(|turn| body(Signal::Traces, 0, turn))
+        .flat_map(|turn| encode_body(Signal::Traces, 0, turn))
         .collect();
     let resources = ExportTraceServiceRequest::decode(&bodies[..])
         .unwrap()
@@ -71,7 +71,8 @@ fn traces_have_several_spans_and_uniform_ids() {
 #[test]
 fn pods_recur_only_within_their_stream() {
     let pod = |stream, turn| {
-        let request = ExportMetricsServiceRequest::decode(&body(Signal::Metrics, stream, turn)[..]);
+        let request =
+            ExportMetricsServiceRequest::decode(&encode_body(Signal::Metrics, stream, turn)[..]);
         request.unwrap().resource_metrics.remove(0).resource
     };
     assert_eq!(pod(0, 0), pod(0, REQUESTS_PER_CYCLE));

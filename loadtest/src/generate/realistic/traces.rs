@@ -7,11 +7,11 @@ use opentelemetry_proto::tonic::{
 use rand::{Rng, rngs::StdRng};
 
 use super::{PodShare, ip_address, pick, random_id};
-use crate::generate::{integer, scope, string, text};
+use crate::generate::{build_scope, integer_attribute, string_attribute, text};
 
 const TRACE_SPANS_MAX: usize = 15;
 
-pub(super) fn request(
+pub(super) fn build_request(
     pods: Vec<PodShare>,
     time: u64,
     rng: &mut StdRng,
@@ -29,7 +29,7 @@ pub(super) fn request(
         });
         for next in root + 1..end {
             let parent = rng.random_range(root..next);
-            spans.push(child(&spans[parent], rng));
+            spans.push(build_child(&spans[parent], rng));
         }
     }
     // Spreads each trace over the pods, and keeps the traces in order within a pod.
@@ -38,7 +38,7 @@ pub(super) fn request(
     let resources = pods.into_iter().map(|pod| ResourceSpans {
         resource: Some(pod.resource),
         scope_spans: vec![ScopeSpans {
-            scope: Some(scope()),
+            scope: Some(build_scope()),
             spans: spans.by_ref().take(pod.items).collect(),
             ..Default::default()
         }],
@@ -49,7 +49,7 @@ pub(super) fn request(
     }
 }
 
-fn child(parent: &Span, rng: &mut StdRng) -> Span {
+fn build_child(parent: &Span, rng: &mut StdRng) -> Span {
     let start = rng.random_range(parent.start_time_unix_nano..=parent.end_time_unix_nano);
     let span = if rng.random_bool(0.5) {
         server_span(rng)
@@ -73,20 +73,23 @@ fn server_span(rng: &mut StdRng) -> Span {
         name: format!("GET {route}"),
         kind: SpanKind::Server as i32,
         attributes: vec![
-            string("http.request.method", "GET"),
-            string("http.route", route),
-            integer("http.response.status_code", if failed { 500 } else { 200 }),
-            string("url.path", route.replace("{id}", &text::hex(rng, 12))),
-            string("url.scheme", "https"),
-            string("server.address", "shop.example.com"),
-            string("client.address", ip_address(rng)),
-            integer("client.port", rng.random_range(30_000..60_000)),
-            string(
+            string_attribute("http.request.method", "GET"),
+            string_attribute("http.route", route),
+            integer_attribute("http.response.status_code", if failed { 500 } else { 200 }),
+            string_attribute(
+                "url.path",
+                route.replace("{id}", &text::random_hex(rng, 12)),
+            ),
+            string_attribute("url.scheme", "https"),
+            string_attribute("server.address", "shop.example.com"),
+            string_attribute("client.address", ip_address(rng)),
+            integer_attribute("client.port", rng.random_range(30_000..60_000)),
+            string_attribute(
                 "user_agent.original",
                 "Mozilla/5.0 (X11; Linux x86_64) Firefox/128.0",
             ),
-            string("network.protocol.version", "1.1"),
-            integer("thread.id", rng.random_range(1..64)),
+            string_attribute("network.protocol.version", "1.1"),
+            integer_attribute("thread.id", rng.random_range(1..64)),
         ],
         status: Some(Status {
             code: if failed { 2 } else { 0 },
@@ -107,13 +110,13 @@ fn database_span(rng: &mut StdRng) -> Span {
         name: format!("SELECT {table}"),
         kind: SpanKind::Client as i32,
         attributes: vec![
-            string("db.system.name", "postgresql"),
-            string("db.namespace", "shop"),
-            string("db.collection.name", table),
-            string("db.query.text", query),
-            integer("db.response.returned_rows", rng.random_range(0..200)),
-            string("server.address", "postgres.shop.svc.cluster.local"),
-            integer("thread.id", rng.random_range(1..64)),
+            string_attribute("db.system.name", "postgresql"),
+            string_attribute("db.namespace", "shop"),
+            string_attribute("db.collection.name", table),
+            string_attribute("db.query.text", query),
+            integer_attribute("db.response.returned_rows", rng.random_range(0..200)),
+            string_attribute("server.address", "postgres.shop.svc.cluster.local"),
+            integer_attribute("thread.id", rng.random_range(1..64)),
         ],
         ..Default::default()
     }

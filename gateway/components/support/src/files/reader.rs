@@ -73,7 +73,7 @@ impl<L: LineForwarder> TailedFile<L> {
         self.save_position(&work.positions);
         let tailer = self.tailer.as_ref().filter(|_| self.lines.is_empty());
         if let Some((position, bytes)) =
-            tailer.and_then(|tailer| Some((tailer.place()?, tailer.size())))
+            tailer.and_then(|tailer| Some((tailer.position()?, tailer.size())))
         {
             self.lines.reached_end(&position, bytes);
         }
@@ -139,7 +139,7 @@ impl<L: LineForwarder> TailedFile<L> {
         let Some(tailer) = self.tailer.as_mut().filter(|_| is_forwarded) else {
             return;
         };
-        if let Some(position) = tailer.place() {
+        if let Some(position) = tailer.position() {
             self.lines.position().set(numbers(&position));
         }
         positions.leave(tailer.take_left());

@@ -43,7 +43,7 @@ pub(crate) enum LookupError {
 ///
 /// # Errors
 /// Fails if the host has no address of an allowed IP version.
-pub(super) async fn find(
+pub(super) async fn resolve_target(
     host: &str,
     protocol: &IpProtocol,
     report: &mut ProbeReport,
@@ -52,11 +52,11 @@ pub(super) async fn find(
         report.set(gauge, 0.0);
     }
     report.begin(ProbeStep::Lookup);
-    let begun = Instant::now();
-    let found = lookup(host).await;
-    let took = begun.elapsed();
-    report.set(&LOOKUP_TIME, took.as_secs_f64());
-    let address = choose(&found?, protocol).ok_or_else(|| {
+    let started_at = Instant::now();
+    let addresses = resolve_host(host).await;
+    let elapsed = started_at.elapsed();
+    report.set(&LOOKUP_TIME, elapsed.as_secs_f64());
+    let address = choose_address(&addresses?, protocol).ok_or_else(|| {
         let wanted = if protocol.prefers_ip4 { "IPv4" } else { "IPv6" };
         LookupError::NoAddress {
             host: host.to_owned(),
@@ -64,15 +64,15 @@ pub(super) async fn find(
         }
     })?;
     report.set(&IP_PROTOCOL, if address.is_ipv4() { 4.0 } else { 6.0 });
-    report.set(&IP_HASH, hash(address.ip()));
+    report.set(&IP_HASH, hash_ip(address.ip()));
     report.begin(ProbeStep::Connect);
-    Ok((address, took))
+    Ok((address, elapsed))
 }
 
 /// Resolves all addresses of a host. `getaddrinfo` is avoided because it cannot be cancelled, and
 /// blocks a thread while name servers are down.
-pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, LookupError> {
-    if let Some(address) = literal(host) {
+pub(super) async fn resolve_host(host: &str) -> Result<Vec<SocketAddr>, LookupError> {
+    if let Some(address) = parse_ip_literal(host) {
         return Ok(vec![address]);
     }
     let hosts = tokio::fs::read_to_string(HOSTS).await.unwrap_or_default();
@@ -89,9 +89,9 @@ pub(super) async fn lookup(host: &str) -> Result<Vec<SocketAddr>, LookupError> {
     builder.options_mut().cache_size = 0;
     builder.options_mut().ip_strategy = hickory_resolver::config::LookupIpStrategy::Ipv4AndIpv6;
     let resolver = builder.build().map_err(|error| failed(error.into()))?;
-    let found = resolver.lookup_ip(host).await;
-    let found = found.map_err(|error| failed(error.into()))?;
-    Ok(found.iter().map(|ip| SocketAddr::new(ip, 0)).collect())
+    let addresses = resolver.lookup_ip(host).await;
+    let addresses = addresses.map_err(|error| failed(error.into()))?;
+    Ok(addresses.iter().map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 
 /// Looks up a host in the contents of a hosts file.
@@ -102,13 +102,13 @@ fn in_hosts(text: &str, host: &str) -> Vec<SocketAddr> {
         let (address, names) = line.trim().split_once(char::is_whitespace)?;
         let mut names = names.split_whitespace();
         names.find(|name| name.eq_ignore_ascii_case(host))?;
-        literal(address)
+        parse_ip_literal(address)
     };
     text.lines().filter_map(address).collect()
 }
 
 /// Parses an IP literal with an optional zone, such as `fe80::1%eth0`.
-fn literal(host: &str) -> Option<SocketAddr> {
+fn parse_ip_literal(host: &str) -> Option<SocketAddr> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Some(SocketAddr::new(ip.to_canonical(), 0));
     }
@@ -120,10 +120,10 @@ fn literal(host: &str) -> Option<SocketAddr> {
     Some(SocketAddrV6::new(ip.parse().ok()?, 0, 0, scope).into())
 }
 
-fn choose(found: &[SocketAddr], protocol: &IpProtocol) -> Option<SocketAddr> {
+fn choose_address(addresses: &[SocketAddr], protocol: &IpProtocol) -> Option<SocketAddr> {
     let wanted = |address: &&SocketAddr| address.is_ipv4() == protocol.prefers_ip4;
-    let others = found.iter().filter(|_| protocol.falls_back);
-    found
+    let others = addresses.iter().filter(|_| protocol.falls_back);
+    addresses
         .iter()
         .find(wanted)
         .or_else(|| others.into_iter().next())
@@ -131,7 +131,7 @@ fn choose(found: &[SocketAddr], protocol: &IpProtocol) -> Option<SocketAddr> {
 }
 
 /// FNV-1a of the address's bytes.
-fn hash(ip: IpAddr) -> f64 {
+fn hash_ip(ip: IpAddr) -> f64 {
     let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     let hash = match ip {
         IpAddr::V4(ip) => ip.octets().iter().fold(0x811c_9dc5, add),
@@ -155,38 +155,45 @@ mod tests {
             ("ip4", true, &addresses[1..2], Some(addresses[1])),
             ("ip4", true, &[], None),
         ];
-        for (preferred, falls_back, found, expected) in table {
+        for (preferred, falls_back, addresses, expected) in table {
             let protocol = IpProtocol::new(preferred, falls_back);
-            assert_eq!(choose(found, &protocol), expected, "{protocol:?}");
+            assert_eq!(
+                choose_address(addresses, &protocol),
+                expected,
+                "{protocol:?}"
+            );
         }
     }
 
     /// Expected values are those of blackbox_exporter.
     #[test]
     fn address_hash_matches_blackbox_exporter() {
-        assert_eq!(hash("127.0.0.1".parse().unwrap()), 3_668_918_509.0);
-        assert_eq!(hash("::1".parse().unwrap()), 1_751_717_746.0);
+        assert_eq!(hash_ip("127.0.0.1".parse().unwrap()), 3_668_918_509.0);
+        assert_eq!(hash_ip("::1".parse().unwrap()), 1_751_717_746.0);
     }
 
     #[test]
     fn resolves_from_hosts_file() {
         let text = "# all\n127.0.0.1 localhost vm # this\n\n::1\tLocalhost\n10.0.0.1 other\n";
-        let found = |host| {
-            let found = in_hosts(text, host).into_iter();
-            found
-                .map(|found| found.ip().to_string())
+        let addresses = |host| {
+            let addresses = in_hosts(text, host).into_iter();
+            addresses
+                .map(|addresses| addresses.ip().to_string())
                 .collect::<Vec<_>>()
         };
-        assert_eq!(found("localhost."), ["127.0.0.1", "::1"]);
-        assert_eq!(found("vm"), ["127.0.0.1"]);
-        assert!(found("this").is_empty() && found("all").is_empty());
+        assert_eq!(addresses("localhost."), ["127.0.0.1", "::1"]);
+        assert_eq!(addresses("vm"), ["127.0.0.1"]);
+        assert!(addresses("this").is_empty() && addresses("all").is_empty());
     }
 
     #[test]
     fn parses_ipv6_zone() {
-        let address = literal("fe80::1%1").unwrap();
+        let address = parse_ip_literal("fe80::1%1").unwrap();
         assert_eq!(address.to_string(), "[fe80::1%1]:0");
-        assert_eq!(literal("::ffff:127.0.0.1"), literal("127.0.0.1"));
-        assert_eq!(literal("example.com"), None);
+        assert_eq!(
+            parse_ip_literal("::ffff:127.0.0.1"),
+            parse_ip_literal("127.0.0.1")
+        );
+        assert_eq!(parse_ip_literal("example.com"), None);
     }
 }

@@ -31,7 +31,7 @@ pub(super) const VERSION: ProbeGauge =
 const NO_TIME: f64 = -62_135_596_800.0;
 
 /// Returns the validity period of a certificate, as Unix times.
-fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
+fn read_validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let validity = parsed.validity();
     Some((
@@ -41,12 +41,15 @@ fn validity(certificate: &CertificateDer<'_>) -> Option<(i64, i64)> {
 }
 
 /// Reports the certificates that a server presented, leaf first.
-pub(super) fn report_certificates(report: &mut ProbeReport, shown: &[CertificateDer<'_>]) {
-    let earliest = shown.iter().filter_map(validity).map(|(_, until)| until);
+pub(super) fn report_certificates(report: &mut ProbeReport, presented: &[CertificateDer<'_>]) {
+    let earliest = presented
+        .iter()
+        .filter_map(read_validity)
+        .map(|(_, until)| until);
     if let Some(earliest) = earliest.min() {
         report.set(&EARLIEST_EXPIRY, earliest as f64);
     }
-    let Some(own) = shown.first() else { return };
+    let Some(own) = presented.first() else { return };
     let Ok((_, parsed)) = X509Certificate::from_der(own) else {
         return;
     };
@@ -55,9 +58,9 @@ pub(super) fn report_certificates(report: &mut ProbeReport, shown: &[Certificate
             "fingerprint_sha256",
             &*HEXLOWER.encode(&Sha256::digest(own)),
         ),
-        ("issuer", &text(parsed.issuer())),
-        ("subject", &text(parsed.subject())),
-        ("subjectalternative", &names(&parsed).join(",")),
+        ("issuer", &format_name(parsed.issuer())),
+        ("subject", &format_name(parsed.subject())),
+        ("subjectalternative", &list_dns_names(&parsed).join(",")),
     ];
     report.set_with(&INFORMATION, &labels, 1.0);
 }
@@ -83,7 +86,7 @@ const NAMED: [(&str, &str); 9] = [
 
 /// Formats a distinguished name as Go does (RFC 2253): most specific attribute first, and unnamed
 /// attributes by OID.
-fn text(name: &X509Name<'_>) -> String {
+fn format_name(name: &X509Name<'_>) -> String {
     let attributes: Vec<(String, &AttributeTypeAndValue<'_>)> = name
         .iter_attributes()
         .map(|attribute| (attribute.attr_type().to_id_string(), attribute))
@@ -91,14 +94,17 @@ fn text(name: &X509Name<'_>) -> String {
     let mut parts = Vec::new();
     for (id, attribute) in &attributes {
         if !NAMED.iter().any(|(named, _)| named == id) {
-            parts.push(format!("{id}=#{}", encoded(attribute.attr_value().data)));
+            parts.push(format!(
+                "{id}=#{}",
+                encode_hex_der(attribute.attr_value().data)
+            ));
         }
     }
     for (id, short) in NAMED {
         let found = attributes.iter().filter(|(found, _)| found == id);
         let values = found.filter_map(|(_, attribute)| attribute.as_str().ok());
         let mut values: Vec<String> = values
-            .map(|value| format!("{short}={}", escaped(value)))
+            .map(|value| format!("{short}={}", escape_value(value)))
             .collect();
         // Go keeps only the last value of these attributes.
         if matches!(short, "CN" | "SERIALNUMBER") {
@@ -113,7 +119,7 @@ fn text(name: &X509Name<'_>) -> String {
 }
 
 /// Encodes a string as hexadecimal DER, with the tag that Go would choose.
-fn encoded(text: &[u8]) -> String {
+fn encode_hex_der(text: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b" '()+,-./:=?".contains(byte);
     let tag = if text.iter().all(is_plain) {
         0x13
@@ -129,7 +135,7 @@ fn encoded(text: &[u8]) -> String {
 }
 
 /// The DNS subject alternative names of a certificate.
-fn names<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str> {
+fn list_dns_names<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.map_or(&[][..], |names| &names.value.general_names);
     let names = names.iter().filter_map(|name| match name {
@@ -139,17 +145,17 @@ fn names<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str> {
     names.collect()
 }
 
-fn escaped(value: &str) -> String {
+fn escape_value(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     let last = value.chars().count().saturating_sub(1);
-    for (index, letter) in value.chars().enumerate() {
-        let is_special = matches!(letter, ',' | '+' | '"' | '\\' | '<' | '>' | ';')
-            || (letter == ' ' && (index == 0 || index == last))
-            || (letter == '#' && index == 0);
+    for (index, character) in value.chars().enumerate() {
+        let is_special = matches!(character, ',' | '+' | '"' | '\\' | '<' | '>' | ';')
+            || (character == ' ' && (index == 0 || index == last))
+            || (character == '#' && index == 0);
         if is_special {
             text.push('\\');
         }
-        text.push(letter);
+        text.push(character);
     }
     text
 }

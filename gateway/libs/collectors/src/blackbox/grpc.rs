@@ -16,7 +16,7 @@ use super::{
     address,
     report::{ProbeGauge, ProbeReport, ProbeStep},
     settings::{IpProtocol, SettingsError, ValidateSettings, null_as_default},
-    tcp::{connect, split},
+    tcp::{connect_tcp, split_host_port},
     tls::{HandshakeResult, TlsSettings, encrypt},
 };
 use crate::rpc;
@@ -112,34 +112,35 @@ impl GrpcSettings {
             .or_else(|| target.strip_prefix("https://"))
             .unwrap_or(target);
         let target = target.split('/').next().unwrap_or_default();
-        let usual = if self.tls { 443 } else { 80 };
-        let (host, port) = split(target).unwrap_or((target.trim_matches(['[', ']']), usual));
+        let default_port = if self.tls { 443 } else { 80 };
+        let (host, port) =
+            split_host_port(target).unwrap_or((target.trim_matches(['[', ']']), default_port));
         let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
-        let (mut address, took) = address::find(host, &protocol, report).await?;
+        let (mut address, elapsed) = address::resolve_target(host, &protocol, report).await?;
         address.set_port(port);
-        report.add(&DURATION, "resolve", took.as_secs_f64());
+        report.add(&DURATION, "resolve", elapsed.as_secs_f64());
         for health in HEALTHS {
             report.set_with(&HEALTH, &[("serving_status", health)], 0.0);
         }
         // This value remains if the probe times out.
         report.set(&STATUS, f64::from(Code::DeadlineExceeded as i32));
-        let begun = Instant::now();
-        let asked = async {
-            let stream = connect(address, "").await.map_err(unavailable)?;
+        let started_at = Instant::now();
+        let check = async {
+            let stream = connect_tcp(address, "").await.map_err(to_unavailable)?;
             report.begin(ProbeStep::HttpResponse);
             if !self.tls {
                 return self.check_health(stream, target).await;
             }
             let encrypted = encrypt(stream, &self.tls_config, host, &["h2"], report).await;
-            let (stream, handshake) = encrypted.map_err(unavailable)?;
+            let (stream, handshake) = encrypted.map_err(to_unavailable)?;
             self.report_tls(&handshake, report);
             self.check_health(stream, target).await
         };
-        let answer = asked.await;
-        report.add(&DURATION, "check", begun.elapsed().as_secs_f64());
-        let code = answer.as_ref().err().map_or(Code::Ok, Status::code);
+        let result = check.await;
+        report.add(&DURATION, "check", started_at.elapsed().as_secs_f64());
+        let code = result.as_ref().err().map_or(Code::Ok, Status::code);
         report.set(&STATUS, f64::from(code as i32));
-        let health = answer.map_err(GrpcError::Check)?;
+        let health = result.map_err(GrpcError::Check)?;
         let name = usize::try_from(health).ok();
         let name = name.and_then(|health| HEALTHS.get(health)).copied();
         let name = name.unwrap_or("UNKNOWN");
@@ -167,18 +168,22 @@ impl GrpcSettings {
             service: self.service.clone(),
         });
         for (name, values) in &self.metadata {
-            let wrong = || Status::invalid_argument(format!("invalid gRPC metadata {name:?}"));
-            let key: AsciiMetadataKey = name.to_lowercase().parse().map_err(|_| wrong())?;
+            let invalid_metadata =
+                || Status::invalid_argument(format!("invalid gRPC metadata {name:?}"));
+            let key: AsciiMetadataKey = name
+                .to_lowercase()
+                .parse()
+                .map_err(|_| invalid_metadata())?;
             for value in values {
-                let value: AsciiMetadataValue = value.parse().map_err(|_| wrong())?;
+                let value: AsciiMetadataValue = value.parse().map_err(|_| invalid_metadata())?;
                 request.metadata_mut().append(key.clone(), value);
             }
         }
-        let answer: HealthResponse = rpc::call_unary(stream, &origin, METHOD, request).await?;
-        Ok(answer.status)
+        let response: HealthResponse = rpc::call_unary(stream, &origin, METHOD, request).await?;
+        Ok(response.status)
     }
 }
 
-fn unavailable(error: impl std::error::Error) -> Status {
+fn to_unavailable(error: impl std::error::Error) -> Status {
     Status::unavailable(error.to_string())
 }

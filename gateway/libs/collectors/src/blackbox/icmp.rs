@@ -107,21 +107,22 @@ impl IcmpSettings {
             report.add(&DURATION, phase, 0.0);
         }
         let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
-        let (address, took) = address::find(target, &protocol, report).await?;
-        report.add(&DURATION, "resolve", took.as_secs_f64());
-        let begun = Instant::now();
+        let (address, elapsed) = address::resolve_target(target, &protocol, report).await?;
+        report.add(&DURATION, "resolve", elapsed.as_secs_f64());
+        let started_at = Instant::now();
         let socket = IcmpSocket::open(address, self).map_err(IcmpError::Open)?;
         let request = self.request(&socket);
-        report.add(&DURATION, "setup", begun.elapsed().as_secs_f64());
+        report.add(&DURATION, "setup", started_at.elapsed().as_secs_f64());
         report.begin(ProbeStep::HttpResponse);
-        let (took, hops) = socket
-            .exchange(&request)
-            .await
-            .map_err(|source| IcmpError::Ping {
-                address: address.ip(),
-                source,
-            })?;
-        report.add(&DURATION, "rtt", took.as_secs_f64());
+        let (elapsed, hops) =
+            socket
+                .exchange(&request)
+                .await
+                .map_err(|source| IcmpError::Ping {
+                    address: address.ip(),
+                    source,
+                })?;
+        report.add(&DURATION, "rtt", elapsed.as_secs_f64());
         if let Some(hops) = hops {
             report.set(&HOP_LIMIT, f64::from(hops));
         }
@@ -147,7 +148,7 @@ impl IcmpSettings {
                 .take(size),
         );
         if socket.address.is_ipv4() {
-            let sum = checksum(&packet).to_be_bytes();
+            let sum = compute_checksum(&packet).to_be_bytes();
             packet[2..4].copy_from_slice(&sum);
         }
         packet
@@ -175,11 +176,11 @@ impl IcmpSocket {
             Ok(descriptor) => (descriptor, false),
             Err(_) => {
                 let raw = socket(family, SockType::Raw, flags, protocol).map_err(|error| {
-                    let why = format!(
+                    let message = format!(
                         "{error}: grant the process CAP_NET_RAW, or add its group to \
                          net.ipv4.ping_group_range"
                     );
-                    io::Error::new(io::ErrorKind::PermissionDenied, why)
+                    io::Error::new(io::ErrorKind::PermissionDenied, message)
                 })?;
                 (raw, true)
             }
@@ -226,7 +227,7 @@ impl IcmpSocket {
     /// Sends a request and waits for the reply. Returns the round-trip time and the reply's hop
     /// limit.
     async fn exchange(&self, request: &[u8]) -> io::Result<(Duration, Option<u8>)> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let address = SockaddrStorage::from(self.address);
         let descriptor = self.socket.as_raw_fd();
         let send = || {
@@ -237,17 +238,17 @@ impl IcmpSocket {
         self.socket.async_io(Interest::WRITABLE, send).await?;
         let mut packet = vec![0; PACKET_BYTES];
         loop {
-            let receive = || receive(descriptor, &mut packet);
+            let receive = || receive_packet(descriptor, &mut packet);
             let (length, from, hops) = self.socket.async_io(Interest::READABLE, receive).await?;
             if from.is_none_or(|from| from == self.address.ip())
-                && self.answers(request, &packet[..length])
+                && self.is_reply_to(request, &packet[..length])
             {
-                return Ok((begun.elapsed(), hops));
+                return Ok((started_at.elapsed(), hops));
             }
         }
     }
 
-    fn answers(&self, request: &[u8], packet: &[u8]) -> bool {
+    fn is_reply_to(&self, request: &[u8], packet: &[u8]) -> bool {
         // A raw IPv4 socket also returns the IP header.
         let head = match packet.first() {
             Some(first) if self.is_raw && self.address.is_ipv4() => usize::from(first & 0xf) * 4,
@@ -264,7 +265,7 @@ impl IcmpSocket {
 
 type Received = (usize, Option<std::net::IpAddr>, Option<u8>);
 
-fn receive(descriptor: RawFd, packet: &mut [u8]) -> io::Result<Received> {
+fn receive_packet(descriptor: RawFd, packet: &mut [u8]) -> io::Result<Received> {
     let mut control = nix::cmsg_space!(i32, i32);
     let mut parts = [IoSliceMut::new(packet)];
     let flags = MsgFlags::empty();
@@ -284,7 +285,7 @@ fn receive(descriptor: RawFd, packet: &mut [u8]) -> io::Result<Received> {
 }
 
 /// The Internet checksum (RFC 1071).
-fn checksum(packet: &[u8]) -> u16 {
+fn compute_checksum(packet: &[u8]) -> u16 {
     let words = packet.chunks(2).map(|pair| {
         let low = pair.get(1).copied().unwrap_or_default();
         u32::from(u16::from_be_bytes([pair[0], low]))
@@ -305,9 +306,9 @@ mod tests {
         for packet in [&[8, 0, 0, 0, 1, 2, 3][..], &[255; 9], &[8, 0, 0, 0]] {
             let mut packet = packet.to_vec();
             packet[2..4].fill(0);
-            let sum = checksum(&packet);
+            let sum = compute_checksum(&packet);
             packet[2..4].copy_from_slice(&sum.to_be_bytes());
-            assert_eq!(checksum(&packet), 0, "{packet:?}");
+            assert_eq!(compute_checksum(&packet), 0, "{packet:?}");
         }
     }
 }

@@ -73,7 +73,7 @@ pub struct ProbeRequest<'a> {
     /// Overrides the `Host` header and the TLS server name.
     pub hostname: &'a str,
     /// The scrape timeout, if known.
-    pub patience: Option<Duration>,
+    pub scrape_timeout: Option<Duration>,
 }
 
 impl ProbeModules {
@@ -98,8 +98,8 @@ impl ProbeModules {
             return Err(InvalidRequestError::NoTarget);
         }
         let module = module.with_hostname(request.hostname)?;
-        let time = time(request.patience, module.timeout, offset);
-        let (begun, mut report) = (Instant::now(), ProbeReport::default());
+        let time = choose_timeout(request.scrape_timeout, module.timeout, offset);
+        let (started_at, mut report) = (Instant::now(), ProbeReport::default());
         report.set(&SUCCESS, 0.0);
         // Boxed because the future is large.
         let probing: Pin<Box<dyn Future<Output = _> + Send + '_>> =
@@ -112,7 +112,7 @@ impl ProbeModules {
                 step: report.step().to_string(),
             }),
         };
-        report.set(&DURATION, begun.elapsed().as_secs_f64());
+        report.set(&DURATION, started_at.elapsed().as_secs_f64());
         report.set(&SUCCESS, f64::from(u8::from(probed.is_ok())));
         report.write(page);
         Ok(probed.err())
@@ -166,15 +166,19 @@ impl ProbeModule {
 }
 
 /// The probe timeout: the scrape timeout minus the offset, capped by the module's timeout.
-fn time(patience: Option<Duration>, own: Duration, offset: Duration) -> Duration {
-    let patience = patience.filter(|patience| !patience.is_zero());
-    let patience = patience.unwrap_or(DEFAULT_TIMEOUT);
-    match patience.checked_sub(offset) {
-        Some(left) if own.is_zero() => left,
-        Some(left) => left.min(own),
+fn choose_timeout(
+    scrape_timeout: Option<Duration>,
+    module_timeout: Duration,
+    offset: Duration,
+) -> Duration {
+    let scrape_timeout = scrape_timeout.filter(|scrape_timeout| !scrape_timeout.is_zero());
+    let scrape_timeout = scrape_timeout.unwrap_or(DEFAULT_TIMEOUT);
+    match scrape_timeout.checked_sub(offset) {
+        Some(left) if module_timeout.is_zero() => left,
+        Some(left) => left.min(module_timeout),
         // The offset exceeds the scrape timeout, so ignore it.
-        None if own.is_zero() => patience,
-        None => own,
+        None if module_timeout.is_zero() => scrape_timeout,
+        None => module_timeout,
     }
 }
 
@@ -194,10 +198,14 @@ mod tests {
             (None, 0.0, 0.5, 119.5),
             (None, 30.0, 0.5, 30.0),
         ];
-        for (patience, own, offset, expected) in table {
+        for (scrape_timeout, own, offset, expected) in table {
             let seconds = Duration::from_secs_f64;
-            let found = time(patience.map(seconds), seconds(own), seconds(offset));
-            assert_eq!(found, seconds(expected), "{patience:?} {own} {offset}");
+            let found = choose_timeout(scrape_timeout.map(seconds), seconds(own), seconds(offset));
+            assert_eq!(
+                found,
+                seconds(expected),
+                "{scrape_timeout:?} {own} {offset}"
+            );
         }
     }
 }

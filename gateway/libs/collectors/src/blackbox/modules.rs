@@ -10,7 +10,7 @@ use super::{
     grpc::GrpcSettings,
     http::HttpSettings,
     icmp::IcmpSettings,
-    settings::{checked, duration, null_as_default},
+    settings::{deserialize_checked, deserialize_duration, null_as_default},
     tcp::{TcpSettings, UnixSettings},
 };
 
@@ -28,19 +28,19 @@ pub struct ProbeModules {
 pub(super) struct ProbeModule {
     pub(super) prober: String,
     /// Probe timeout. If zero, the scrape timeout applies.
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(super) timeout: Duration,
-    #[serde(deserialize_with = "checked")]
+    #[serde(deserialize_with = "deserialize_checked")]
     pub(super) http: HttpSettings,
-    #[serde(deserialize_with = "checked")]
+    #[serde(deserialize_with = "deserialize_checked")]
     pub(super) tcp: TcpSettings,
-    #[serde(deserialize_with = "checked")]
+    #[serde(deserialize_with = "deserialize_checked")]
     pub(super) icmp: IcmpSettings,
-    #[serde(deserialize_with = "checked")]
+    #[serde(deserialize_with = "deserialize_checked")]
     pub(super) dns: DnsSettings,
-    #[serde(deserialize_with = "checked")]
+    #[serde(deserialize_with = "deserialize_checked")]
     pub(super) grpc: GrpcSettings,
-    #[serde(deserialize_with = "checked")]
+    #[serde(deserialize_with = "deserialize_checked")]
     pub(super) unix: UnixSettings,
 }
 
@@ -64,7 +64,7 @@ impl ProbeModules {
             return Ok(Self::default());
         }
         let options = options! { with_snippet: false, null_as_string: true };
-        serde_saphyr::from_str_with_options(text, options).map_err(|error| explain(&error))
+        serde_saphyr::from_str_with_options(text, options).map_err(|error| to_config_error(&error))
     }
 
     /// The names of all modules.
@@ -79,17 +79,17 @@ impl ProbeModules {
 
 /// An error in a `blackbox_exporter` configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{why}")]
+#[error("{message}")]
 pub struct ConfigError {
     /// The line number, if known.
     pub line: Option<u64>,
     /// The error message. It can quote the configuration, which may be secret.
-    pub why: String,
+    pub message: String,
 }
 
-fn explain(error: &serde_saphyr::Error) -> ConfigError {
+fn to_config_error(error: &serde_saphyr::Error) -> ConfigError {
     ConfigError {
         line: error.location().map(|location| location.line()),
-        why: error.without_snippet().to_string(),
+        message: error.without_snippet().to_string(),
     }
 }

@@ -102,37 +102,37 @@ pub(super) async fn run_steps(
 ) -> Result<(), DialogueError> {
     let mut stream: Stream = BufReader::new(Box::new(stream));
     if is_secure {
-        stream = secure(stream, tls, host, report).await?;
+        stream = start_tls(stream, tls, host, report).await?;
     }
     report.begin(report::ProbeStep::HttpResponse);
     for step in steps {
-        let mut answer = step.send.clone().into_bytes();
+        let mut reply = step.send.clone().into_bytes();
         if let Some(expected) = &step.expect {
-            let line = expect(&mut stream, expected, report).await?;
-            if let Some(found) = expected.regex().captures(&line) {
-                answer.clear();
-                found.expand(step.send.as_bytes(), &mut answer);
-                report_expect_info(&step.labels, &found, report);
+            let line = expect_line(&mut stream, expected, report).await?;
+            if let Some(captures) = expected.regex().captures(&line) {
+                reply.clear();
+                captures.expand(step.send.as_bytes(), &mut reply);
+                report_expect_info(&step.labels, &captures, report);
             }
         }
         if !step.expect_bytes.is_empty() {
             expect_bytes(&mut stream, step.expect_bytes.as_bytes(), report).await?;
         }
-        if !answer.is_empty() {
-            answer.push(b'\n');
-            let sent = stream.get_mut().write_all(&answer).await;
+        if !reply.is_empty() {
+            reply.push(b'\n');
+            let sent = stream.get_mut().write_all(&reply).await;
             sent.map_err(DialogueError::Send)?;
             let flushed = stream.get_mut().flush().await;
             flushed.map_err(DialogueError::Send)?;
         }
         if step.starttls {
-            stream = secure(stream, tls, host, report).await?;
+            stream = start_tls(stream, tls, host, report).await?;
         }
     }
     Ok(())
 }
 
-async fn secure(
+async fn start_tls(
     stream: Stream,
     tls: &TlsSettings,
     host: &str,
@@ -144,7 +144,7 @@ async fn secure(
 }
 
 /// Reads lines until one matches.
-async fn expect<S: AsyncRead + Unpin>(
+async fn expect_line<S: AsyncRead + Unpin>(
     stream: &mut BufReader<S>,
     expected: &RegexPattern,
     report: &mut ProbeReport,
@@ -179,8 +179,8 @@ async fn read_line<S: AsyncRead + Unpin>(stream: &mut BufReader<S>) -> io::Resul
             return Ok(None);
         }
         if line.len() as u64 == LINE_BYTES {
-            let why = format!("line is longer than {LINE_BYTES} bytes");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            let message = format!("line is longer than {LINE_BYTES} bytes");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
     }
     line.pop_if(|byte| *byte == b'\r');
@@ -193,10 +193,10 @@ async fn expect_bytes<S: AsyncRead + Unpin>(
     report: &mut ProbeReport,
 ) -> Result<(), DialogueError> {
     report.set(&FAILED_BY_BYTES, 0.0);
-    let mut found = vec![0; expected.len()];
-    let read = stream.read_exact(&mut found).await;
+    let mut captures = vec![0; expected.len()];
+    let read = stream.read_exact(&mut captures).await;
     read.map_err(DialogueError::ReadBytes)?;
-    if found != expected {
+    if captures != expected {
         report.set(&FAILED_BY_BYTES, 1.0);
         return Err(DialogueError::BytesMismatch);
     }
@@ -205,7 +205,7 @@ async fn expect_bytes<S: AsyncRead + Unpin>(
 
 fn report_expect_info(
     labels: &[CaptureLabel],
-    found: &regex::bytes::Captures<'_>,
+    captures: &regex::bytes::Captures<'_>,
     report: &mut ProbeReport,
 ) {
     if labels.is_empty() {
@@ -213,7 +213,7 @@ fn report_expect_info(
     }
     let value = |label: &CaptureLabel| {
         let mut value = Vec::new();
-        found.expand(label.value.as_bytes(), &mut value);
+        captures.expand(label.value.as_bytes(), &mut value);
         String::from_utf8_lossy(&value).into_owned()
     };
     let values: Vec<String> = labels.iter().map(value).collect();

@@ -88,17 +88,21 @@ impl<'de> Deserialize<'de> for RegexPattern {
 }
 
 /// A duration such as `5s` or `1m30s`.
-pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+pub(super) fn deserialize_duration<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Duration, D::Error> {
     let text = String::deserialize(deserializer)?;
-    parse_duration(&text).map_err(|why| D::Error::custom(format!("{text:?} {why}")))
+    parse_duration(&text).map_err(|error| D::Error::custom(format!("{text:?} {error}")))
 }
 
 /// A size such as `10MB`, in bytes.
-pub(super) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+pub(super) fn deserialize_size<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<u64, D::Error> {
     let text = String::deserialize(deserializer)?;
     let size: Result<ByteSize, _> = text.parse();
     size.map(ByteSize::bytes)
-        .map_err(|why| D::Error::custom(format!("size {why}")))
+        .map_err(|error| D::Error::custom(format!("size {error}")))
 }
 
 /// The settings of a prober are invalid.
@@ -132,7 +136,7 @@ pub(super) trait ValidateSettings {
 }
 
 /// Deserializes and validates a prober's section. An empty section gives the defaults.
-pub(super) fn checked<
+pub(super) fn deserialize_checked<
     'de,
     D: Deserializer<'de>,
     T: Deserialize<'de> + ValidateSettings + Default,

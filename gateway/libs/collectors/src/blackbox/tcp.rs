@@ -101,11 +101,12 @@ impl TcpSettings {
         report: &mut ProbeReport,
     ) -> Result<(), TcpError> {
         report.set(&FAILED_BY_REGEX, 0.0);
-        let (host, port) = split(target).ok_or_else(|| TcpError::Target(target.to_owned()))?;
+        let (host, port) =
+            split_host_port(target).ok_or_else(|| TcpError::Target(target.to_owned()))?;
         let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
-        let (mut address, _) = address::find(host, &protocol, report).await?;
+        let (mut address, _) = address::resolve_target(host, &protocol, report).await?;
         address.set_port(port);
-        let stream = connect(address, &self.source_ip_address).await?;
+        let stream = connect_tcp(address, &self.source_ip_address).await?;
         let (steps, tls) = (&self.query_response, &self.tls_config);
         Ok(run_steps(stream, self.tls, steps, tls, host, report).await?)
     }
@@ -138,7 +139,10 @@ impl UnixSettings {
 }
 
 /// Connects to `address`, from the source IP address if one is set.
-pub(super) async fn connect(address: SocketAddr, source: &str) -> Result<TcpStream, SocketError> {
+pub(super) async fn connect_tcp(
+    address: SocketAddr,
+    source: &str,
+) -> Result<TcpStream, SocketError> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
         SocketAddr::V6(_) => TcpSocket::new_v6(),
@@ -166,7 +170,7 @@ pub(super) fn source_address(text: &str) -> Result<Option<IpAddr>, SocketError> 
 }
 
 /// Splits `host:port`, where the host can be in brackets.
-pub(super) fn split(target: &str) -> Option<(&str, u16)> {
+pub(super) fn split_host_port(target: &str) -> Option<(&str, u16)> {
     let (host, port) = target.rsplit_once(':')?;
     let bare = host
         .strip_prefix('[')
@@ -190,7 +194,7 @@ mod tests {
             ("example.com:ssh", None),
         ];
         for (target, expected) in table {
-            assert_eq!(split(target), expected, "{target}");
+            assert_eq!(split_host_port(target), expected, "{target}");
         }
     }
 }

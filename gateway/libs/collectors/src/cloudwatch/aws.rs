@@ -154,36 +154,36 @@ impl RegionClient {
     async fn pages(
         &self,
         (api, target, name): (AwsApi, &'static str, &'static str),
-        mut question: Value,
+        mut request: Value,
         (list, token): (&str, &str),
     ) -> Result<Vec<Value>, AwsError> {
-        let mut all = Vec::new();
+        let mut items = Vec::new();
         for _ in 0..PAGES {
             match api {
                 AwsApi::Tagging => self.counts.add(RESOURCES, "", 1.0),
                 _ => self.counts.add(REQUESTS, name, 1.0),
             }
-            let answer = self
-                .send_request(api, Some(target), question.to_string().into())
+            let response = self
+                .send_request(api, Some(target), request.to_string().into())
                 .await;
-            let answer =
-                answer.and_then(|answer| serde_json::from_slice(&answer).map_err(AwsError::Decode));
-            let mut answer: Value = answer.map_err(|why| {
+            let response = response
+                .and_then(|response| serde_json::from_slice(&response).map_err(AwsError::Decode));
+            let mut response: Value = response.map_err(|error| {
                 self.counts.add(ERRORS, name, 1.0);
                 AwsError::Call {
                     name,
-                    source: Box::new(why),
+                    source: Box::new(error),
                 }
             })?;
-            if let Some(Value::Array(found)) = answer.get_mut(list).map(Value::take) {
-                all.extend(found);
+            if let Some(Value::Array(page)) = response.get_mut(list).map(Value::take) {
+                items.extend(page);
             }
-            match answer.get(token).and_then(Value::as_str) {
-                Some(next) if !next.is_empty() => question[token] = next.into(),
+            match response.get(token).and_then(Value::as_str) {
+                Some(next) if !next.is_empty() => request[token] = next.into(),
                 _ => break,
             }
         }
-        Ok(all)
+        Ok(items)
     }
 
     /// Calls `ListMetrics`.
@@ -193,50 +193,51 @@ impl RegionClient {
         metric: &str,
         is_recent: bool,
     ) -> Result<Vec<Value>, AwsError> {
-        let mut question = json!({"Namespace": namespace, "MetricName": metric});
+        let mut request = json!({"Namespace": namespace, "MetricName": metric});
         if is_recent {
-            question["RecentlyActive"] = "PT3H".into();
+            request["RecentlyActive"] = "PT3H".into();
         }
-        let what = (
+        let operation = (
             AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.ListMetrics",
             "ListMetrics",
         );
-        self.pages(what, question, ("Metrics", "NextToken")).await
+        self.pages(operation, request, ("Metrics", "NextToken"))
+            .await
     }
 
     /// Calls `GetMetricData`, which returns the newest values first.
-    pub(super) async fn data(&self, question: Value) -> Result<Vec<Value>, AwsError> {
-        let what = (
+    pub(super) async fn data(&self, request: Value) -> Result<Vec<Value>, AwsError> {
+        let operation = (
             AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricData",
             "GetMetricData",
         );
-        self.pages(what, question, ("MetricDataResults", "NextToken"))
+        self.pages(operation, request, ("MetricDataResults", "NextToken"))
             .await
     }
 
     /// Calls `GetMetricStatistics`.
-    pub(super) async fn statistics(&self, question: Value) -> Result<Vec<Value>, AwsError> {
-        let what = (
+    pub(super) async fn statistics(&self, request: Value) -> Result<Vec<Value>, AwsError> {
+        let operation = (
             AwsApi::CloudWatch,
             "GraniteServiceVersion20100801.GetMetricStatistics",
             "GetMetricStatistics",
         );
-        self.pages(what, question, ("Datapoints", "NextToken"))
+        self.pages(operation, request, ("Datapoints", "NextToken"))
             .await
     }
 
     /// Calls `GetResources`, which returns resources with their tags.
-    pub(super) async fn resources(&self, question: Value) -> Result<Vec<Value>, AwsError> {
-        let what = (
+    pub(super) async fn resources(&self, request: Value) -> Result<Vec<Value>, AwsError> {
+        let operation = (
             AwsApi::Tagging,
             "ResourceGroupsTaggingAPI_20170126.GetResources",
             "GetResources",
         );
         self.pages(
-            what,
-            question,
+            operation,
+            request,
             ("ResourceTagMappingList", "PaginationToken"),
         )
         .await
@@ -245,13 +246,13 @@ impl RegionClient {
     /// Returns the account ID of the credentials.
     pub(super) async fn account(&self) -> Result<String, AwsError> {
         let form = "Action=GetCallerIdentity&Version=2011-06-15";
-        let answer = self.send_request(AwsApi::Sts, None, Bytes::from_static(form.as_bytes()));
-        let answer = answer.await.map_err(|why| AwsError::Call {
+        let response = self.send_request(AwsApi::Sts, None, Bytes::from_static(form.as_bytes()));
+        let response = response.await.map_err(|error| AwsError::Call {
             name: "GetCallerIdentity",
-            source: Box::new(why),
+            source: Box::new(error),
         })?;
-        let answer = String::from_utf8_lossy(&answer);
-        let account = answer
+        let response = String::from_utf8_lossy(&response);
+        let account = response
             .split_once("<Account>")
             .and_then(|(_, rest)| rest.split_once("</Account>"));
         account

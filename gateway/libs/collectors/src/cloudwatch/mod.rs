@@ -28,7 +28,7 @@ use aws::{AwsError, RegionClient, RequestCounts};
 use resources::{TaggedResource, TaggedResources};
 
 /// Maximum concurrent requests per region and role, as upstream.
-const AT_ONCE: usize = 5;
+const CONCURRENCY: usize = 5;
 
 /// AWS's limit on metrics per request.
 const QUERIES_PER_REQUEST: usize = 500;
@@ -115,7 +115,7 @@ pub struct CloudWatch {
     jobs: Vec<CloudWatchJob>,
     is_snake: bool,
     counts: Arc<RequestCounts>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 /// One statistic of a metric for one resource.
@@ -145,53 +145,53 @@ impl CloudWatch {
             jobs,
             is_snake,
             counts: Arc::default(),
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Runs all jobs in all their regions and roles, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let page = &mut ExpositionWriter::new(exposition);
-        let places = self.jobs.iter().flat_map(|job| {
+        let targets = self.jobs.iter().flat_map(|job| {
             let roles = job.roles.iter();
             roles.flat_map(move |role| job.regions.iter().map(move |region| (job, role, region)))
         });
-        let looks = places.map(async |(job, role, region)| {
-            let place = RegionClient {
+        let results = targets.map(async |(job, role, region)| {
+            let client = RegionClient {
                 aws: self.aws.clone(),
                 region: region.clone(),
                 role: role.clone(),
                 counts: self.counts.clone(),
             };
-            let (account, found) = match place.account().await {
-                Ok(account) => (account, self.run_job(job, &place).await),
+            let (account, result) = match client.account().await {
+                Ok(account) => (account, self.run_job(job, &client).await),
                 Err(error) => (String::new(), Err(error)),
             };
-            let who = match &*role.arn {
+            let role_suffix = match &*role.arn {
                 "" => String::new(),
                 arn => format!(" as {arn}"),
             };
             let part = format!(
-                "CloudWatch namespace {} in {region}{who}",
+                "CloudWatch namespace {} in {region}{role_suffix}",
                 job.kind.namespace()
             );
-            self.said.failed(&part, found.as_ref().err());
+            self.error_log.failed(&part, result.as_ref().err());
 
-            (job, region, account, found.unwrap_or_default())
+            (job, region, account, result.unwrap_or_default())
         });
-        let looks: Vec<_> = run_concurrently(AT_ONCE, looks.collect()).await;
+        let results: Vec<_> = run_concurrently(CONCURRENCY, results.collect()).await;
         // Two jobs can return the same series.
         let mut seen = BTreeSet::new();
-        for (job, region, account, found) in &looks {
+        for (job, region, account, result) in &results {
             let own = [("region", *region), ("account_id", account)];
             let mut labels: Vec<(String, String)> = own
                 .map(|(name, value)| (name.to_owned(), value.clone()))
                 .into();
             labels.extend(self.labels("custom_tag", &job.custom_tags));
-            for series in &found.series {
+            for series in &result.series {
                 self.write(series, &labels, &mut seen, page);
             }
-            for resource in &found.resources {
+            for resource in &result.resources {
                 self.write_resource(job.kind.namespace(), resource, &mut seen, page);
             }
         }
@@ -213,7 +213,7 @@ impl CloudWatch {
         pairs: impl IntoIterator<Item = (&'a String, &'a String)>,
     ) -> Vec<(String, String)> {
         let pairs = pairs.into_iter().filter_map(|(name, value)| {
-            let label = names::label(prefix, name, self.is_snake)?;
+            let label = names::build_label_name(prefix, name, self.is_snake)?;
             Some((label, value.clone()))
         });
         pairs.collect()
@@ -241,7 +241,7 @@ impl CloudWatch {
         labels.extend(pairs(&series.tags, "tag"));
         labels.extend_from_slice(common);
         labels.sort_unstable();
-        let name = names::metric(series.namespace, &metric.name, series.statistic);
+        let name = names::build_metric_name(series.namespace, &metric.name, series.statistic);
         if !seen.insert((name.clone(), labels.clone())) {
             return;
         }
@@ -264,7 +264,7 @@ impl CloudWatch {
         seen: &mut BTreeSet<(String, Vec<(String, String)>)>,
         page: &mut ExpositionWriter,
     ) {
-        let name = names::metric(namespace, "info", "");
+        let name = names::build_metric_name(namespace, "info", "");
         let mut labels = vec![("name".to_owned(), resource.arn.clone())];
         labels.extend(self.labels("tag", &resource.tags));
         if seen.insert((name.clone(), labels.clone())) {
@@ -279,7 +279,7 @@ impl CloudWatch {
     async fn run_job<'a>(
         &self,
         job: &'a CloudWatchJob,
-        place: &RegionClient,
+        client: &RegionClient,
     ) -> Result<JobResults<'a>, AwsError> {
         match &job.kind {
             JobKind::Static {
@@ -287,16 +287,16 @@ impl CloudWatch {
                 namespace,
                 dimensions,
             } => {
-                let looks = job
+                let queries = job
                     .metrics
                     .iter()
-                    .map(|metric| statistics(place, metric, (name, namespace), dimensions));
-                let looks: Vec<_> = run_concurrently(AT_ONCE, looks.collect()).await;
-                let mut found = JobResults::default();
-                for series in looks {
-                    found.series.extend(series?);
+                    .map(|metric| fetch_statistics(client, metric, (name, namespace), dimensions));
+                let queries: Vec<_> = run_concurrently(CONCURRENCY, queries.collect()).await;
+                let mut results = JobResults::default();
+                for series in queries {
+                    results.series.extend(series?);
                 }
-                Ok(found)
+                Ok(results)
             }
             JobKind::Namespace {
                 name,
@@ -305,19 +305,19 @@ impl CloudWatch {
                 is_recent,
             } => {
                 let find = |metric: &'a MetricConfig| {
-                    list(place, namespace, metric, dimensions, *is_recent)
+                    list_dimensions(client, namespace, metric, dimensions, *is_recent)
                 };
                 let listed =
-                    run_concurrently(AT_ONCE, job.metrics.iter().map(find).collect()).await;
+                    run_concurrently(CONCURRENCY, job.metrics.iter().map(find).collect()).await;
                 let mut series = Vec::new();
                 for listed in listed {
                     let (metric, all) = listed?;
                     for dimensions in all {
                         let resource = (name.clone(), Vec::new());
-                        series.extend(of_metric(metric, namespace, &resource, &dimensions));
+                        series.extend(build_series(metric, namespace, &resource, &dimensions));
                     }
                 }
-                fill(place, &mut series).await?;
+                fetch_values(client, &mut series).await?;
                 Ok(JobResults {
                     series,
                     resources: Vec::new(),
@@ -331,17 +331,18 @@ impl CloudWatch {
                 exported_tags,
             } => {
                 let namespace = service.namespace;
-                let resources = TaggedResources::find(place, service, search_tags).await?;
+                let resources = TaggedResources::find(client, service, search_tags).await?;
                 let find = |metric: &'a MetricConfig| {
-                    list(place, namespace, metric, dimensions, *is_recent)
+                    list_dimensions(client, namespace, metric, dimensions, *is_recent)
                 };
                 let listed =
-                    run_concurrently(AT_ONCE, job.metrics.iter().map(find).collect()).await;
+                    run_concurrently(CONCURRENCY, job.metrics.iter().map(find).collect()).await;
                 let mut series = Vec::new();
                 for listed in listed {
                     let (metric, all) = listed?;
                     for dimensions in all {
-                        let Some(resource) = resources.of(namespace, &dimensions) else {
+                        let Some(resource) = resources.find_by_dimensions(namespace, &dimensions)
+                        else {
                             continue;
                         };
                         let tag = |name: &String| {
@@ -350,10 +351,10 @@ impl CloudWatch {
                         };
                         let arn = resource.map_or("global", |resource| &resource.arn);
                         let resource = (arn.to_owned(), exported_tags.iter().map(tag).collect());
-                        series.extend(of_metric(metric, namespace, &resource, &dimensions));
+                        series.extend(build_series(metric, namespace, &resource, &dimensions));
                     }
                 }
-                fill(place, &mut series).await?;
+                fetch_values(client, &mut series).await?;
                 Ok(JobResults {
                     series,
                     resources: resources.all,
@@ -375,14 +376,14 @@ impl JobKind {
 type Dimensions = Vec<(String, String)>;
 
 /// Lists the dimension sets that exist for a metric.
-async fn list<'a>(
-    place: &RegionClient,
+async fn list_dimensions<'a>(
+    client: &RegionClient,
     namespace: &str,
     metric: &'a MetricConfig,
     wanted: &[String],
     is_recent: bool,
 ) -> Result<(&'a MetricConfig, Vec<Dimensions>), AwsError> {
-    let found = place.list(namespace, &metric.name, is_recent).await?;
+    let found = client.list(namespace, &metric.name, is_recent).await?;
     let dimensions = found.iter().map(|found| {
         let dimensions = found["Dimensions"].as_array().into_iter().flatten();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -399,7 +400,7 @@ async fn list<'a>(
 }
 
 /// Builds one series per statistic.
-fn of_metric<'a>(
+fn build_series<'a>(
     metric: &'a MetricConfig,
     namespace: &'a str,
     (resource, tags): &(String, Vec<(String, String)>),
@@ -419,7 +420,7 @@ fn of_metric<'a>(
 
 /// Returns the query window as Unix times. It is aligned to the period, because only whole periods
 /// are complete.
-fn window(metric: &MetricConfig, length: Duration) -> (u64, u64) {
+fn compute_window(metric: &MetricConfig, length: Duration) -> (u64, u64) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
     let period = metric.period.as_secs().max(1);
@@ -427,7 +428,7 @@ fn window(metric: &MetricConfig, length: Duration) -> (u64, u64) {
     (end.saturating_sub(length.as_secs()), end)
 }
 
-fn of_json(dimensions: &[(String, String)]) -> Value {
+fn dimensions_to_json(dimensions: &[(String, String)]) -> Value {
     let pairs = dimensions.iter();
     pairs
         .map(|(name, value)| json!({"Name": name, "Value": value}))
@@ -435,46 +436,49 @@ fn of_json(dimensions: &[(String, String)]) -> Value {
 }
 
 /// Fetches the values of `series`, batching those with the same period and delay.
-async fn fill(place: &RegionClient, series: &mut [MetricSeries<'_>]) -> Result<(), AwsError> {
+async fn fetch_values(
+    client: &RegionClient,
+    series: &mut [MetricSeries<'_>],
+) -> Result<(), AwsError> {
     let mut groups: BTreeMap<(Duration, Duration), Vec<usize>> = BTreeMap::new();
     for (index, series) in series.iter().enumerate() {
         let key = (series.metric.period, series.metric.delay);
         groups.entry(key).or_default().push(index);
     }
-    let mut questions = Vec::new();
+    let mut requests = Vec::new();
     for group in groups.values() {
         let lengths = group.iter().map(|index| series[*index].metric.length);
         let longest = lengths.max().unwrap_or_default();
         for part in group.chunks(QUERIES_PER_REQUEST) {
-            let (begin, end) = window(series[part[0]].metric, longest);
+            let (begin, end) = compute_window(series[part[0]].metric, longest);
             let queries = part.iter().map(|index| {
                 let series = &series[*index];
                 let metric = json!({
                     "Namespace": series.namespace, "MetricName": series.metric.name,
-                    "Dimensions": of_json(&series.dimensions),
+                    "Dimensions": dimensions_to_json(&series.dimensions),
                 });
                 let period = series.metric.period.as_secs();
                 let wanted = json!({"Metric": metric, "Period": period, "Stat": series.statistic});
                 json!({"Id": format!("id_{index}"), "MetricStat": wanted, "ReturnData": true})
             });
             let queries: Value = queries.collect();
-            questions.push(json!({
+            requests.push(json!({
                 "StartTime": begin, "EndTime": end, "ScanBy": "TimestampDescending",
                 "MetricDataQueries": queries, "MaxDatapoints": VALUES,
             }));
-            place.counts.add(aws::METRICS, "", part.len() as f64);
+            client.counts.add(aws::METRICS, "", part.len() as f64);
         }
     }
-    let answers = questions.into_iter().map(|question| place.data(question));
-    let answers: Vec<_> = run_concurrently(AT_ONCE, answers.collect()).await;
-    for answer in answers {
-        for found in answer? {
-            let index = found["Id"].as_str().and_then(|id| id.strip_prefix("id_"));
+    let responses = requests.into_iter().map(|request| client.data(request));
+    let responses: Vec<_> = run_concurrently(CONCURRENCY, responses.collect()).await;
+    for response in responses {
+        for result in response? {
+            let index = result["Id"].as_str().and_then(|id| id.strip_prefix("id_"));
             let index = index.and_then(|index| index.parse::<usize>().ok());
             let series = index.and_then(|index| series.get_mut(index));
-            let newest = found["Values"][0]
+            let newest = result["Values"][0]
                 .as_f64()
-                .zip(seconds(&found["Timestamps"][0]));
+                .zip(parse_timestamp(&result["Timestamps"][0]));
             if let (Some(series), Some(newest)) = (series, newest) {
                 series.value.get_or_insert(newest);
             }
@@ -484,36 +488,36 @@ async fn fill(place: &RegionClient, series: &mut [MetricSeries<'_>]) -> Result<(
 }
 
 /// Parses an AWS JSON timestamp, which is a number of seconds or a string.
-fn seconds(time: &Value) -> Option<f64> {
+fn parse_timestamp(time: &Value) -> Option<f64> {
     let text = || time.as_str()?.parse::<jiff::Timestamp>().ok();
     time.as_f64()
         .or_else(|| text().map(|time| time.as_second() as f64))
 }
 
 /// Fetches the statistics of a metric with fixed dimensions.
-async fn statistics<'a>(
-    place: &RegionClient,
+async fn fetch_statistics<'a>(
+    client: &RegionClient,
     metric: &'a MetricConfig,
     (name, namespace): (&str, &'a str),
     dimensions: &BTreeMap<String, String>,
 ) -> Result<Vec<MetricSeries<'a>>, AwsError> {
     let dimensions: Dimensions = dimensions.clone().into_iter().collect();
-    let (begin, end) = window(metric, metric.length);
-    let is_share = |name: &&String| name.starts_with('p');
-    let (shares, others): (Vec<_>, Vec<_>) = metric.statistics.iter().partition(is_share);
-    let mut question = json!({
-        "Namespace": namespace, "MetricName": metric.name, "Dimensions": of_json(&dimensions),
+    let (begin, end) = compute_window(metric, metric.length);
+    let is_percentile = |name: &&String| name.starts_with('p');
+    let (percentiles, others): (Vec<_>, Vec<_>) = metric.statistics.iter().partition(is_percentile);
+    let mut request = json!({
+        "Namespace": namespace, "MetricName": metric.name, "Dimensions": dimensions_to_json(&dimensions),
         "StartTime": begin, "EndTime": end, "Period": metric.period.as_secs(),
     });
-    for (name, list) in [("Statistics", others), ("ExtendedStatistics", shares)] {
+    for (name, list) in [("Statistics", others), ("ExtendedStatistics", percentiles)] {
         if !list.is_empty() {
-            question[name] = json!(list);
+            request[name] = json!(list);
         }
     }
-    let mut points = place.statistics(question).await?;
-    let time = |point: &Value| seconds(&point["Timestamp"]).unwrap_or_default();
+    let mut points = client.statistics(request).await?;
+    let time = |point: &Value| parse_timestamp(&point["Timestamp"]).unwrap_or_default();
     points.sort_by(|a, b| time(b).total_cmp(&time(a)));
-    let mut series = of_metric(
+    let mut series = build_series(
         metric,
         namespace,
         &(name.to_owned(), Vec::new()),

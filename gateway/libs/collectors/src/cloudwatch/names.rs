@@ -2,9 +2,9 @@
 
 /// Builds a metric name: `AWS/EC2`, `CPUUtilization` and `Average` give
 /// `aws_ec2_cpuutilization_average`.
-pub(super) fn metric(namespace: &str, name: &str, statistic: &str) -> String {
-    let space = snake(&namespace.trim_start_matches('/').to_lowercase());
-    let name = snake(name);
+pub(super) fn build_metric_name(namespace: &str, name: &str, statistic: &str) -> String {
+    let space = to_snake_case(&namespace.trim_start_matches('/').to_lowercase());
+    let name = to_snake_case(name);
     // Some names repeat part of the namespace, such as `glue.driver...` in `Glue`.
     let mut repeated = 0;
     for part in space.split('_') {
@@ -20,48 +20,48 @@ pub(super) fn metric(namespace: &str, name: &str, statistic: &str) -> String {
     let prefix = if space.starts_with("aws") { "" } else { "aws_" };
     match statistic {
         "" => format!("{prefix}{space}_{name}"),
-        statistic => format!("{prefix}{space}_{name}_{}", snake(statistic)),
+        statistic => format!("{prefix}{space}_{name}_{}", to_snake_case(statistic)),
     }
 }
 
 /// Builds the label name for a dimension or tag. Returns `None` if the result is invalid.
-pub(super) fn label(prefix: &str, name: &str, is_snake: bool) -> Option<String> {
+pub(super) fn build_label_name(prefix: &str, name: &str, is_snake: bool) -> Option<String> {
     let name = if is_snake {
-        snake(name)
+        to_snake_case(name)
     } else {
-        name.chars().fold(String::new(), |mut text, letter| {
-            match letter {
+        name.chars().fold(String::new(), |mut text, character| {
+            match character {
                 '%' => text.push_str("_percent"),
-                letter if is_separator(letter) => text.push('_'),
-                letter => text.push(letter),
+                character if is_separator(character) => text.push('_'),
+                character => text.push(character),
             }
             text
         })
     };
-    let is_fine = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    let begins_well = name.starts_with(|letter: char| !letter.is_ascii_digit());
+    let is_fine = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let begins_well = name.starts_with(|character: char| !character.is_ascii_digit());
     (begins_well && name.chars().all(is_fine)).then(|| format!("{prefix}_{name}"))
 }
 
-fn is_separator(letter: char) -> bool {
-    " ,\t/\\.-:=@<>()\u{201c}".contains(letter)
+fn is_separator(character: char) -> bool {
+    " ,\t/\\.-:=@<>()\u{201c}".contains(character)
 }
 
 /// Converts to snake case.
-fn snake(text: &str) -> String {
+fn to_snake_case(text: &str) -> String {
     let (mut name, mut before) = (String::new(), ' ');
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '%' => name.push_str("_percent"),
-            letter if is_separator(letter) => name.push('_'),
-            letter => {
-                if letter.is_uppercase() && (before.is_lowercase() || before.is_numeric()) {
+            character if is_separator(character) => name.push('_'),
+            character => {
+                if character.is_uppercase() && (before.is_lowercase() || before.is_numeric()) {
                     name.push('_');
                 }
-                name.extend(letter.to_lowercase());
+                name.extend(character.to_lowercase());
             }
         }
-        before = letter;
+        before = character;
     }
     name
 }
@@ -110,16 +110,16 @@ mod tests {
                 "aws_cwagent_disk_used_percent_maximum",
             ),
         ] {
-            assert_eq!(metric(namespace, name, statistic), expected);
+            assert_eq!(build_metric_name(namespace, name, statistic), expected);
         }
         assert_eq!(
-            label("tag", "aws:team name", false).unwrap(),
+            build_label_name("tag", "aws:team name", false).unwrap(),
             "tag_aws_team_name"
         );
         assert_eq!(
-            label("dimension", "InstanceId", true).unwrap(),
+            build_label_name("dimension", "InstanceId", true).unwrap(),
             "dimension_instance_id"
         );
-        assert_eq!(label("tag", "größe", false), None);
+        assert_eq!(build_label_name("tag", "größe", false), None);
     }
 }

@@ -37,7 +37,7 @@ impl TaggedResources {
     /// # Errors
     /// Fails if the request fails or no resource matches.
     pub(super) async fn find(
-        place: &RegionClient,
+        client: &RegionClient,
         service: &SupportedService,
         search_tags: &[(String, Regex)],
     ) -> Result<Self, AwsError> {
@@ -45,11 +45,11 @@ impl TaggedResources {
             return Ok(Self::default());
         }
         let tags = search_tags.iter().map(|(name, _)| json!({"Key": name}));
-        let question = json!({
+        let request = json!({
             "ResourceTypeFilters": service.resources, "ResourcesPerPage": PER_PAGE,
             "TagFilters": tags.collect::<Value>(),
         });
-        let found = place.resources(question).await?;
+        let found = client.resources(request).await?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let found = found.iter().map(|found| {
             let tags = found["Tags"].as_array().into_iter().flatten();
@@ -97,12 +97,12 @@ impl TaggedResources {
 
     /// Finds the resource with these dimensions. Returns `Some(None)` if they identify no resource,
     /// and `None` if they identify one that was filtered out.
-    pub(super) fn of(
+    pub(super) fn find_by_dimensions(
         &self,
         namespace: &str,
         dimensions: &[(String, String)],
     ) -> Option<Option<&TaggedResource>> {
-        let mut is_of_one = false;
+        let mut names_resource = false;
         for (names, known) in &self.by_dimensions {
             let value = |name: &String| {
                 let mut dimensions = dimensions.iter();
@@ -111,14 +111,14 @@ impl TaggedResources {
             let Some(values) = names.iter().map(value).collect::<Option<Vec<_>>>() else {
                 continue;
             };
-            is_of_one = true;
+            names_resource = true;
             let other = other_form(namespace, &values);
             let found = known.get(&values).or_else(|| known.get(&other));
             if let Some(index) = found {
                 return Some(self.all.get(*index));
             }
         }
-        (!is_of_one).then_some(None)
+        (!names_resource).then_some(None)
     }
 }
 

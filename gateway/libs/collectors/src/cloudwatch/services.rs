@@ -178,19 +178,19 @@ impl ArnPattern {
             return Self { dimensions, parts };
         }
         for piece in text.split('{') {
-            let Some((place, text)) = piece.split_once('}') else {
+            let Some((placeholder, text)) = piece.split_once('}') else {
                 parts.push(ArnPart::Text(piece));
                 continue;
             };
-            match place.split_once('=') {
+            match placeholder.split_once('=') {
                 Some((dimension, begin)) => {
                     name(dimension);
                     parts.push(ArnPart::Rest(begin.trim_end_matches('*')));
                 }
                 None => {
-                    parts.push(ArnPart::Word(!place.is_empty()));
-                    if !place.is_empty() {
-                        name(place);
+                    parts.push(ArnPart::Word(!placeholder.is_empty()));
+                    if !placeholder.is_empty() {
+                        name(placeholder);
                     }
                 }
             }
@@ -207,8 +207,8 @@ impl ArnPattern {
             _ => "",
         };
         // The literal prefix can occur more than once.
-        let mut places = arn.match_indices(begin);
-        places.find_map(|(at, _)| self.values_from(&arn[at..]))
+        let mut starts = arn.match_indices(begin);
+        starts.find_map(|(at, _)| self.values_from(&arn[at..]))
     }
 
     fn values_from(&self, mut rest: &str) -> Option<Vec<String>> {

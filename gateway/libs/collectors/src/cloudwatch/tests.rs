@@ -14,23 +14,23 @@ const METRICS: &str = r#"{"Metrics": [
     {"Dimensions": [{"Name": "InstanceType", "Value": "m5"}]}]}"#;
 
 /// A mock that returns the metric list in two pages.
-fn aws() -> AwsTransport {
-    AwsTransport::new(move |question| {
-        let body = String::from_utf8(question.body.to_vec()).unwrap();
-        let asked: Value = serde_json::from_str(&body).unwrap_or_default();
-        let target = question.target.unwrap_or_default();
-        let (status, answer) = match target.split('.').next_back().unwrap() {
+fn mock_aws() -> AwsTransport {
+    AwsTransport::new(move |request| {
+        let body = String::from_utf8(request.body.to_vec()).unwrap();
+        let parameters: Value = serde_json::from_str(&body).unwrap_or_default();
+        let target = request.target.unwrap_or_default();
+        let (status, response) = match target.split('.').next_back().unwrap() {
             "" => (200, "<R><Account>123</Account></R>".to_owned()),
             "GetResources" => (200, INSTANCES.to_owned()),
-            "ListMetrics" if asked["NextToken"].is_null() => {
+            "ListMetrics" if parameters["NextToken"].is_null() => {
                 (200, r#"{"Metrics": [], "NextToken": "t"}"#.to_owned())
             }
             "ListMetrics" => (200, METRICS.to_owned()),
             "GetMetricData" => {
-                let queries = asked["MetricDataQueries"].as_array().unwrap();
+                let queries = parameters["MetricDataQueries"].as_array().unwrap();
                 let results = queries.iter().map(|query| {
-                    let of = &query["MetricStat"]["Metric"]["Dimensions"][0]["Value"];
-                    let (values, times) = if of == "m5" {
+                    let dimension = &query["MetricStat"]["Metric"]["Dimensions"][0]["Value"];
+                    let (values, times) = if dimension == "m5" {
                         (json!([]), json!([]))
                     } else {
                         (json!([7.5, 1]), json!([1_700_000_000, 1_600_000_000]))
@@ -51,12 +51,14 @@ fn aws() -> AwsTransport {
             }
             other => (400, format!("{{\"message\": \"no {other}\"}}")),
         };
-        let answer = Response::builder().status(status).body(Bytes::from(answer));
-        Box::pin(async { Ok(answer?) })
+        let response = Response::builder()
+            .status(status)
+            .body(Bytes::from(response));
+        Box::pin(async { Ok(response?) })
     })
 }
 
-fn metric(name: &str, statistics: &[&str], has_time: bool) -> MetricConfig {
+fn build_metric(name: &str, statistics: &[&str], has_time: bool) -> MetricConfig {
     MetricConfig {
         name: name.to_owned(),
         statistics: statistics.iter().map(|name| (*name).to_owned()).collect(),
@@ -68,7 +70,7 @@ fn metric(name: &str, statistics: &[&str], has_time: bool) -> MetricConfig {
     }
 }
 
-fn job(kind: JobKind, metrics: Vec<MetricConfig>) -> CloudWatchJob {
+fn build_job(kind: JobKind, metrics: Vec<MetricConfig>) -> CloudWatchJob {
     CloudWatchJob {
         kind,
         regions: vec!["eu-west-1".to_owned()],
@@ -92,49 +94,51 @@ async fn metrics_match_yace() {
         namespace: "AWS/SQS".to_owned(),
         dimensions: BTreeMap::from([("QueueName".to_owned(), "q".to_owned())]),
     };
-    let own = JobKind::Namespace {
+    let custom = JobKind::Namespace {
         name: "mine".to_owned(),
         namespace: "Shop".to_owned(),
         dimensions: vec!["InstanceType".to_owned()],
         is_recent: true,
     };
     let jobs = vec![
-        job(
+        build_job(
             discovery,
             vec![
-                metric("CPUUtilization", &["Average"], false),
-                metric("X", &["Sum"], true),
+                build_metric("CPUUtilization", &["Average"], false),
+                build_metric("X", &["Sum"], true),
             ],
         ),
-        job(
+        build_job(
             fixed,
-            vec![metric("Age", &["Average", "Maximum", "p99"], false)],
+            vec![build_metric("Age", &["Average", "Maximum", "p99"], false)],
         ),
-        job(own, vec![metric("Orders", &["Sum"], false)]),
+        build_job(custom, vec![build_metric("Orders", &["Sum"], false)]),
     ];
     let mut page = Exposition::new();
-    CloudWatch::new(aws(), jobs, false).collect(&mut page).await;
+    CloudWatch::new(mock_aws(), jobs, false)
+        .collect(&mut page)
+        .await;
     let text = page.finish();
-    let place = "region=\"eu-west-1\"";
+    let region = "region=\"eu-west-1\"";
     let arn = "name=\"arn:aws:ec2:eu-west-1:1:instance/i-1\"";
     let common = "account_id=\"123\",custom_tag_env=\"test\"";
     for line in [
         &format!(
-            "ec2_cpuutilization_average{{{common},dimension_InstanceId=\"i-1\",{arn},{place},tag_team=\"shop\"}} 7.5"
+            "ec2_cpuutilization_average{{{common},dimension_InstanceId=\"i-1\",{arn},{region},tag_team=\"shop\"}} 7.5"
         ),
         // A metric with no resource and no value.
         &format!(
-            "ec2_cpuutilization_average{{{common},dimension_InstanceType=\"m5\",name=\"global\",{place},tag_team=\"\"}} 0"
+            "ec2_cpuutilization_average{{{common},dimension_InstanceType=\"m5\",name=\"global\",{region},tag_team=\"\"}} 0"
         ),
         &format!(
-            "ec2_x_sum{{{common},dimension_InstanceId=\"i-1\",{arn},{place},tag_team=\"shop\"}} 7.5 1700000000000"
+            "ec2_x_sum{{{common},dimension_InstanceId=\"i-1\",{arn},{region},tag_team=\"shop\"}} 7.5 1700000000000"
         ),
         &format!("ec2_info{{{arn},tag_team=\"shop\"}} 0"),
-        &format!("sqs_age_average{{{common},dimension_QueueName=\"q\",name=\"queue\",{place}}} 3"),
-        &format!("sqs_age_maximum{{{common},dimension_QueueName=\"q\",name=\"queue\",{place}}} 4"),
-        &format!("sqs_age_p99{{{common},dimension_QueueName=\"q\",name=\"queue\",{place}}} 4"),
+        &format!("sqs_age_average{{{common},dimension_QueueName=\"q\",name=\"queue\",{region}}} 3"),
+        &format!("sqs_age_maximum{{{common},dimension_QueueName=\"q\",name=\"queue\",{region}}} 4"),
+        &format!("sqs_age_p99{{{common},dimension_QueueName=\"q\",name=\"queue\",{region}}} 4"),
         &format!(
-            "shop_orders_sum{{{common},dimension_InstanceType=\"m5\",name=\"mine\",{place}}} 0"
+            "shop_orders_sum{{{common},dimension_InstanceType=\"m5\",name=\"mine\",{region}}} 0"
         ),
     ] {
         let line = format!("\naws_{line}\n");

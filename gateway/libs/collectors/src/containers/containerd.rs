@@ -67,14 +67,14 @@ pub async fn containers(
 ) -> Result<Vec<ContainerdContainer>, ContainerdError> {
     let stream = UnixStream::connect(socket).await;
     let stream = stream.map_err(ContainerdError::Connect)?;
-    let mut question = Request::new(ListRequest {});
+    let mut request = Request::new(ListRequest {});
     let namespace: AsciiMetadataValue = namespace
         .parse()
         .map_err(|_| ContainerdError::Namespace(namespace.to_owned()))?;
-    question.metadata_mut().insert(NAMESPACE, namespace);
-    let answer = rpc::call_unary(stream, "http://containerd", METHOD, question).await;
-    let answer: ListResponse = answer.map_err(ContainerdError::Request)?;
-    Ok(answer.containers)
+    request.metadata_mut().insert(NAMESPACE, namespace);
+    let response = rpc::call_unary(stream, "http://containerd", METHOD, request).await;
+    let response: ListResponse = response.map_err(ContainerdError::Request)?;
+    Ok(response.containers)
 }
 
 #[cfg(test)]
@@ -92,12 +92,12 @@ mod tests {
 
     #[tokio::test]
     async fn lists_containers_with_labels() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("containerd.sock");
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("containerd.sock");
         let listener = UnixListener::bind(&socket).unwrap();
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
-            let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
+            let response = service_fn(async |request: http::Request<hyper::body::Incoming>| {
                 assert_eq!(request.uri().path(), METHOD);
                 assert_eq!(request.headers()[NAMESPACE], "k8s.io");
                 let container = |id: &str, kind: &str| ContainerdContainer {
@@ -113,11 +113,13 @@ mod tests {
                 trailers.insert("grpc-status", HeaderValue::from_static("0"));
                 let frames = [Frame::data(Bytes::from(frame)), Frame::trailers(trailers)];
                 let body = stream::iter(frames.map(Ok::<_, std::io::Error>));
-                let answer = Response::builder().header("content-type", "application/grpc");
-                answer.body(StreamBody::new(body))
+                let response = Response::builder().header("content-type", "application/grpc");
+                response.body(StreamBody::new(body))
             });
             let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            server.serve_connection(TokioIo::new(stream), answer).await
+            server
+                .serve_connection(TokioIo::new(stream), response)
+                .await
         });
         let found = containers(&socket, "k8s.io").await.unwrap();
         let found: Vec<_> = found
@@ -125,9 +127,9 @@ mod tests {
             .map(|known| (&*known.id, &*known.image, known.shares_network()))
             .collect();
         assert_eq!(found, [("a", "web:1", false), ("b", "web:1", true)]);
-        let nowhere = containers(&folder.path().join("no"), "k8s.io").await;
+        let missing = containers(&directory.path().join("no"), "k8s.io").await;
         assert!(
-            nowhere
+            missing
                 .unwrap_err()
                 .to_string()
                 .contains("failed to connect")

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::samples::CgroupSamples;
-use crate::files::{count, number};
+use crate::files::{count, parse_number};
 
 /// cgroup v1 reports "no limit" as a value above this.
 const UNLIMITED: f64 = 9.2e18;
@@ -92,7 +92,7 @@ impl StatFields {
             let rest = line.strip_prefix(name)?;
             rest.strip_prefix(' ')
         });
-        number(value?.trim())
+        parse_number(value?.trim())
     }
 }
 
@@ -108,11 +108,11 @@ impl Cgroup<'_> {
         }
         path.push(&self.path);
         path.push(file);
-        read(&path)
+        read_trimmed(&path)
     }
 
     fn number(&self, controller: &str, file: &str) -> Option<f64> {
-        number(&self.text(controller, file)?)
+        parse_number(&self.text(controller, file)?)
     }
 
     fn fields(&self, controller: &str, file: &str) -> StatFields {
@@ -143,23 +143,23 @@ impl Cgroup<'_> {
     pub(super) fn cpu(&self, activity: &CgroupActivity, each: bool, samples: &mut CgroupSamples) {
         const USAGE: &str = "container_cpu_usage_seconds_total";
         const USAGE_HELP: &str = "CPU time used by the container, in seconds.";
-        let own = activity.cpu.clone().unwrap_or_default();
+        let cpu_stat = activity.cpu.clone().unwrap_or_default();
         let total = || vec![("cpu", "total".to_owned())];
         let (stat, user, system, quota, period, shares);
         if self.hierarchy.is_unified {
-            stat = StatFields(own);
+            stat = StatFields(cpu_stat);
             let seconds = |name| stat.get(name).map(|microseconds| microseconds / 1e6);
             samples.part(USAGE, USAGE_HELP, total(), seconds("usage_usec"));
             (user, system) = (seconds("user_usec"), seconds("system_usec"));
             let limit = self.text("cpu", "cpu.max").unwrap_or_default();
             let (of, each) = limit.split_once(' ').unwrap_or((&limit, ""));
-            (quota, period) = (number(of), number(each));
+            (quota, period) = (parse_number(of), parse_number(each));
             // The inverse of how runtimes convert shares to a weight.
             shares = self
                 .number("cpu", "cpu.weight")
                 .map(|weight| (2.0 + (weight - 1.0) * 262_142.0 / 9999.0).floor());
         } else {
-            let seconds = |text: &str| number(text).map(|nanoseconds| nanoseconds / 1e9);
+            let seconds = |text: &str| parse_number(text).map(|nanoseconds| nanoseconds / 1e9);
             // cgroup v2 has only the total.
             let by_cpu = each.then(|| self.text("cpuacct", "cpuacct.usage_percpu"));
             match by_cpu.flatten() {
@@ -170,7 +170,7 @@ impl Cgroup<'_> {
                         samples.part(USAGE, USAGE_HELP, labels, usage);
                     }
                 }
-                None => samples.part(USAGE, USAGE_HELP, total(), seconds(&own)),
+                None => samples.part(USAGE, USAGE_HELP, total(), seconds(&cpu_stat)),
             }
             let ticks = self.fields("cpuacct", "cpuacct.stat");
             let seconds = |name| ticks.get(name).map(|ticks| ticks / 100.0);
@@ -224,7 +224,7 @@ impl Cgroup<'_> {
             }
         };
         // The cgroup v2 root has no such file.
-        let usage = activity.memory.as_deref().and_then(number);
+        let usage = activity.memory.as_deref().and_then(parse_number);
         let usage = usage.or_else(|| Some(stat.get("anon")? + stat.get("file")?));
         let inactive = get("inactive_file", "total_inactive_file");
         let (peak, swap, kernel) = if is_unified {
@@ -274,19 +274,19 @@ impl Cgroup<'_> {
         let failures = event("max").or_else(|| self.number("memory", "memory.failcnt"));
         let help = "Number of times the container hit its memory limit.";
         samples.counter("container_memory_failcnt", help, failures);
-        let of_new = |name| is_unified.then(|| stat.get(name)).flatten();
+        let unified_stat = |name| is_unified.then(|| stat.get(name)).flatten();
         for (name, value) in [
             ("container_memory_events_high_total", event("high")),
             ("container_memory_events_max_total", event("max")),
-            ("container_memory_pgscan_total", of_new("pgscan")),
-            ("container_memory_pgsteal_total", of_new("pgsteal")),
+            ("container_memory_pgscan_total", unified_stat("pgscan")),
+            ("container_memory_pgsteal_total", unified_stat("pgsteal")),
             (
                 "container_memory_workingset_refault_anon_total",
-                of_new("workingset_refault_anon"),
+                unified_stat("workingset_refault_anon"),
             ),
             (
                 "container_memory_workingset_refault_file_total",
-                of_new("workingset_refault_file"),
+                unified_stat("workingset_refault_file"),
             ),
         ] {
             let help = "Memory paging events of the container.";
@@ -308,7 +308,7 @@ impl Cgroup<'_> {
         let limit = |new: &str, old: &str| {
             let text = self.text("memory", if is_unified { new } else { old })?;
             // As in cAdvisor, 0 means no limit.
-            let limit = number(&text).filter(|limit| *limit < UNLIMITED);
+            let limit = parse_number(&text).filter(|limit| *limit < UNLIMITED);
             Some(limit.unwrap_or_default())
         };
         for (name, value) in [
@@ -353,7 +353,10 @@ impl Cgroup<'_> {
                         .iter()
                         .find(|known| **known == key)
                     {
-                        values.insert((device.to_owned(), key), number(value).unwrap_or_default());
+                        values.insert(
+                            (device.to_owned(), key),
+                            parse_number(value).unwrap_or_default(),
+                        );
                     }
                 }
             }
@@ -369,7 +372,7 @@ impl Cgroup<'_> {
                         Some(&"Write") => write,
                         _ => continue,
                     };
-                    let value = fields.get(2).copied().and_then(number);
+                    let value = fields.get(2).copied().and_then(parse_number);
                     values.insert((fields[0].to_owned(), key), value.unwrap_or_default());
                 }
             }
@@ -428,7 +431,7 @@ impl Cgroup<'_> {
                     stalled
                 };
                 let total = line.split_once("total=");
-                let total = total.and_then(|(_, total)| number(total));
+                let total = total.and_then(|(_, total)| parse_number(total));
                 let help =
                     "Time that tasks in the container were stalled on the resource, in seconds.";
                 samples.counter(name, help, total.map(|microseconds| microseconds / 1e6));
@@ -444,7 +447,7 @@ impl Cgroup<'_> {
             threads,
         );
         let most = self.text("pids", "pids.max");
-        let most = most.map(|most| number(&most).unwrap_or_default());
+        let most = most.map(|most| parse_number(&most).unwrap_or_default());
         let help = "Thread limit of the container, or 0 if unlimited.";
         samples.gauge("container_threads_max", help, most);
         let processes = self.text("pids", "cgroup.procs");
@@ -459,7 +462,7 @@ impl Cgroup<'_> {
 
 /// Reads and trims a file. cgroup files return short contents in one read, which saves the read
 /// that would find the end.
-fn read(path: &Path) -> Option<String> {
+fn read_trimmed(path: &Path) -> Option<String> {
     let mut file = File::open(path).ok()?;
     let mut bytes = vec![0; FILE_BYTES];
     let length = file.read(&mut bytes).ok()?;

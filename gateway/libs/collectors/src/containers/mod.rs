@@ -28,7 +28,7 @@ use self::{
     samples::CgroupSamples,
 };
 use crate::{
-    files::{self, HostPaths, SysfsDirectory, count, subdirectories},
+    files::{self, HostPaths, SysfsDirectory, count, list_subdirectories},
     mounts::PendingMounts,
     page::ExpositionWriter,
 };
@@ -118,27 +118,27 @@ pub struct ContainerCollector {
 #[derive(Debug)]
 struct CachedSamples {
     /// Inode of the directory, which detects a recreated cgroup.
-    folder: u64,
+    inode: u64,
     /// Creation time as a Unix time.
-    made: Option<f64>,
+    created_at: Option<f64>,
     activity: CgroupActivity,
     at: Instant,
     samples: CgroupSamples,
 }
 
 impl CachedSamples {
-    fn holds(&self, folder: &Metadata, activity: &CgroupActivity) -> bool {
-        let is_same = self.folder == folder.ino() && self.activity == *activity;
+    fn holds(&self, metadata: &Metadata, activity: &CgroupActivity) -> bool {
+        let is_same = self.inode == metadata.ino() && self.activity == *activity;
         activity.is_available() && is_same && self.at.elapsed() < REST_MAX
     }
 }
 
 /// Estimates when a cgroup was created, as a Unix time. The directory's mtime changes with its
 /// children, so an earlier estimate is preferred.
-fn made(folder: &Metadata, before: Option<&CachedSamples>) -> Option<f64> {
-    let before = before.filter(|found| found.folder == folder.ino());
-    before.and_then(|found| found.made).or_else(|| {
-        let changed = folder.modified().ok()?.duration_since(UNIX_EPOCH);
+fn read_creation_time(metadata: &Metadata, before: Option<&CachedSamples>) -> Option<f64> {
+    let before = before.filter(|cached| cached.inode == metadata.ino());
+    before.and_then(|cached| cached.created_at).or_else(|| {
+        let changed = metadata.modified().ok()?.duration_since(UNIX_EPOCH);
         Some(changed.ok()?.as_secs_f64().floor())
     })
 }
@@ -177,60 +177,60 @@ impl ContainerCollector {
     ) -> Result<(), NoHierarchyError> {
         let root = self.options.paths.sys.join("fs/cgroup");
         let hierarchy = group::CgroupHierarchy::at(&root)?;
-        let devices = devices(&self.options.paths);
+        let devices = read_device_names(&self.options.paths);
         // A concurrent collection sees an empty cache and reads everything.
-        let mut before = self.swap_cache(HashMap::new());
-        let mut found = HashMap::with_capacity(before.len());
+        let mut old_cache = self.swap_cache(HashMap::new());
+        let mut new_cache = HashMap::with_capacity(old_cache.len());
         let mut page = ExpositionWriter::new(exposition);
         let mut pending = vec![(hierarchy.top().to_owned(), 0)];
-        while let Some((folder, depth)) = pending.pop() {
-            let path = folder
+        while let Some((directory, depth)) = pending.pop() {
+            let path = directory
                 .strip_prefix(hierarchy.top())
                 .unwrap_or(Path::new(""));
             let id = format!("/{}", path.to_string_lossy());
             let container = container_id(path);
             // The cgroup may have been removed in the meantime.
-            let Ok(about_folder) = fs::metadata(&folder) else {
+            let Ok(metadata) = fs::metadata(&directory) else {
                 continue;
             };
-            if depth < DEPTH_MAX && may_have_subdirectories(&about_folder) {
-                let inner = subdirectories(&folder).unwrap_or_default();
+            if depth < DEPTH_MAX && may_have_subdirectories(&metadata) {
+                let inner = list_subdirectories(&directory).unwrap_or_default();
                 pending.extend(inner.into_iter().map(|inner| (inner.path, depth + 1)));
             }
             if self.is_selected(&id, container.is_some()) {
-                let about = container.and_then(|id| known.get(id));
-                let nobody = ContainerInfo::default();
-                let about = about.unwrap_or(&nobody);
-                let name = match (container, about.name.is_empty()) {
+                let info = container.and_then(|id| known.get(id));
+                let unknown = ContainerInfo::default();
+                let info = info.unwrap_or(&unknown);
+                let name = match (container, info.name.is_empty()) {
                     (Some(id), true) => id,
-                    _ => &about.name,
+                    _ => &info.name,
                 };
-                let mut own = vec![("id", &*id), ("name", name), ("image", &*about.image)];
-                own.extend(about.labels.iter().map(|(name, value)| (&**name, &**value)));
+                let mut own = vec![("id", &*id), ("name", name), ("image", &*info.image)];
+                own.extend(info.labels.iter().map(|(name, value)| (&**name, &**value)));
                 // Prometheus treats an empty label as absent.
                 own.retain(|(_, value)| !value.is_empty());
                 let group = hierarchy.group(path.to_owned());
                 let activity = group.activity();
-                let last = before.remove(path);
-                let made = made(&about_folder, last.as_ref());
-                let of_group = match last {
-                    Some(last) if last.holds(&about_folder, &activity) => last,
+                let last = old_cache.remove(path);
+                let created_at = read_creation_time(&metadata, last.as_ref());
+                let cached = match last {
+                    Some(last) if last.holds(&metadata, &activity) => last,
                     _ => CachedSamples {
-                        folder: about_folder.ino(),
-                        made,
+                        inode: metadata.ino(),
+                        created_at,
                         samples: self.read_cgroup(&group, &activity, &devices),
                         activity,
                         at: Instant::now(),
                     },
                 };
-                of_group.samples.write_metrics(&mut page, &own);
-                let about = (about, container.is_some());
-                self.write_metrics(&mut page, &group, &CgroupLabels { own }, about, made);
-                found.insert(path.to_owned(), of_group);
+                cached.samples.write_metrics(&mut page, &own);
+                let info = (info, container.is_some());
+                self.write_metrics(&mut page, &group, &CgroupLabels { own }, info, created_at);
+                new_cache.insert(path.to_owned(), cached);
             }
         }
-        self.swap_cache(found);
-        machine(&self.options.paths, &mut page);
+        self.swap_cache(new_cache);
+        write_machine_metrics(&self.options.paths, &mut page);
         Ok(())
     }
 
@@ -269,7 +269,7 @@ impl ContainerCollector {
         }
         if self.has("memory") {
             // The limit of the root cgroup is the host's total memory.
-            let all = || memory(&self.options.paths, "MemTotal:");
+            let all = || read_meminfo_bytes(&self.options.paths, "MemTotal:");
             let all = group.is_root().then(all).flatten();
             group.memory(activity, all, &mut samples);
         }
@@ -294,8 +294,8 @@ impl ContainerCollector {
         page: &mut ExpositionWriter,
         group: &Cgroup,
         labels: &CgroupLabels,
-        (about, is_container): (&ContainerInfo, bool),
-        made: Option<f64>,
+        (info, is_container): (&ContainerInfo, bool),
+        created_at: Option<f64>,
     ) {
         let own = &labels.own;
         let now = SystemTime::now()
@@ -307,19 +307,19 @@ impl ContainerCollector {
             own,
             now.as_secs_f64().floor(),
         );
-        if let Some(started) = made.or(about.created) {
+        if let Some(started) = created_at.or(info.created) {
             let help = "Unix time at which the container started.";
             page.gauge("container_start_time_seconds", help, own, started);
             let help = "Unix time at which the container was created.";
-            let created = about.created.unwrap_or(started);
+            let created = info.created.unwrap_or(started);
             page.gauge("container_creation_time_seconds", help, own, created);
         }
-        if let Some(health) = about.health {
+        if let Some(health) = info.health {
             let help = "Health check status: 1 healthy, 0 unhealthy or starting, -1 no check.";
             page.gauge("container_health_state", help, own, health);
         }
         if self.has("disk")
-            && let Some(written) = about.written_bytes
+            && let Some(written) = info.written_bytes
         {
             let help = "Size of the container's writable layer, in bytes.";
             page.gauge("container_fs_usage_bytes", help, own, count(written));
@@ -328,7 +328,7 @@ impl ContainerCollector {
             filesystems::write_metrics(&self.options.paths, &self.mounts, page, labels);
         }
         // Other cgroups have no network namespace of their own.
-        let has_network = group.is_root() || is_container && !about.shares_network;
+        let has_network = group.is_root() || is_container && !info.shares_network;
         if self.has("network") && has_network {
             network::write_metrics(&self.options.paths, group, page, labels);
         }
@@ -337,8 +337,8 @@ impl ContainerCollector {
 
 /// Whether a directory can have subdirectories. It has two links plus one per subdirectory, or one
 /// link if the file system does not count them.
-fn may_have_subdirectories(folder: &Metadata) -> bool {
-    folder.nlink() != 2
+fn may_have_subdirectories(metadata: &Metadata) -> bool {
+    metadata.nlink() != 2
 }
 
 /// Extracts the container ID from a cgroup path: `docker/<id>`, `system.slice/docker-<id>.scope`,
@@ -355,7 +355,7 @@ fn container_id(path: &Path) -> Option<&str> {
 }
 
 /// Maps device numbers to disk names.
-fn devices(paths: &HostPaths) -> BTreeMap<String, String> {
+fn read_device_names(paths: &HostPaths) -> BTreeMap<String, String> {
     let text = paths.proc("diskstats").unwrap_or_default();
     let lines = text.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
@@ -366,7 +366,7 @@ fn devices(paths: &HostPaths) -> BTreeMap<String, String> {
 }
 
 /// Reads a field of `/proc/meminfo`, in bytes.
-fn memory(paths: &HostPaths, key: &str) -> Option<f64> {
+fn read_meminfo_bytes(paths: &HostPaths, key: &str) -> Option<f64> {
     let text = paths.proc("meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(key))?;
     let kibibytes: f64 = line.split_ascii_whitespace().next()?.parse().ok()?;
@@ -374,8 +374,8 @@ fn memory(paths: &HostPaths, key: &str) -> Option<f64> {
 }
 
 /// Writes the `machine_*` metrics.
-fn machine(paths: &HostPaths, page: &mut ExpositionWriter) {
-    let text = |path: &Path| files::text(path).unwrap_or_default().trim().to_owned();
+fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
+    let text = |path: &Path| files::read_text(path).unwrap_or_default().trim().to_owned();
     let id = text(&paths.root.join("etc/machine-id"));
     let uuid = text(&paths.sys.join("class/dmi/id/product_uuid"));
     let boot = text(&paths.proc.join("sys/kernel/random/boot_id"));
@@ -425,7 +425,7 @@ fn machine(paths: &HostPaths, page: &mut ExpositionWriter) {
             "Total swap space, in bytes.",
         ),
     ] {
-        if let Some(bytes) = memory(paths, key) {
+        if let Some(bytes) = read_meminfo_bytes(paths, key) {
             page.gauge(name, help, &labels, bytes);
         }
     }
@@ -445,18 +445,18 @@ fn machine(paths: &HostPaths, page: &mut ExpositionWriter) {
 
 /// Builds a label name. As in cAdvisor, invalid characters become underscores.
 pub fn label_name(prefix: &str, name: &str) -> String {
-    let letters = name.chars().map(|letter| {
-        if letter.is_ascii_alphanumeric() {
-            letter
+    let characters = name.chars().map(|character| {
+        if character.is_ascii_alphanumeric() {
+            character
         } else {
             '_'
         }
     });
-    prefix.chars().chain(letters).collect()
+    prefix.chars().chain(characters).collect()
 }
 
 /// The procfs directory of a process.
-fn process(paths: &HostPaths, pid: &str) -> SysfsDirectory {
+fn process_directory(paths: &HostPaths, pid: &str) -> SysfsDirectory {
     SysfsDirectory::new(PathBuf::from(&paths.proc).join(pid))
 }
 
@@ -491,20 +491,20 @@ mod tests {
     /// Uses the files of a Docker container on a cgroup v2 host.
     #[test]
     fn container_metrics_have_name_label() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let id = "0123456789abcdef".repeat(4);
-        let group = folder
+        let group = directory
             .path()
             .join(format!("sys/fs/cgroup/system.slice/docker-{id}.scope"));
         fs::create_dir_all(&group).unwrap();
-        fs::create_dir_all(folder.path().join("proc")).unwrap();
+        fs::create_dir_all(directory.path().join("proc")).unwrap();
         fs::write(
-            folder.path().join("proc/diskstats"),
+            directory.path().join("proc/diskstats"),
             "   8       0 sda 1 2 3\n",
         )
         .unwrap();
         fs::write(
-            folder.path().join("sys/fs/cgroup/cgroup.controllers"),
+            directory.path().join("sys/fs/cgroup/cgroup.controllers"),
             "cpu memory",
         )
         .unwrap();
@@ -531,8 +531,8 @@ mod tests {
         }
         let containers = ContainerCollector::new(ContainerOptions {
             paths: HostPaths {
-                proc: folder.path().join("proc"),
-                sys: folder.path().join("sys"),
+                proc: directory.path().join("proc"),
+                sys: directory.path().join("sys"),
                 ..HostPaths::default()
             },
             kinds: KINDS.into_iter().collect(),
@@ -589,8 +589,8 @@ mod tests {
 
     #[test]
     fn idle_cgroup_is_not_read_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("sys/fs/cgroup");
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().join("sys/fs/cgroup");
         let group = root.join("web");
         fs::create_dir_all(&group).unwrap();
         fs::write(root.join("cgroup.controllers"), "cpu memory").unwrap();
@@ -600,8 +600,8 @@ mod tests {
         write("memory.stat", "anon 5\n");
         let containers = ContainerCollector::new(ContainerOptions {
             paths: HostPaths {
-                proc: folder.path().join("proc"),
-                sys: folder.path().join("sys"),
+                proc: directory.path().join("proc"),
+                sys: directory.path().join("sys"),
                 ..HostPaths::default()
             },
             kinds: KINDS.into_iter().collect(),

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::{CgroupLabels, group::Cgroup, process};
+use super::{CgroupLabels, group::Cgroup, process_directory};
 use crate::{
-    files::{HostPaths, number},
+    files::{HostPaths, parse_number},
     page::ExpositionWriter,
 };
 
@@ -28,17 +28,20 @@ pub(super) fn write_metrics(
     page: &mut ExpositionWriter,
     labels: &CgroupLabels,
 ) {
-    let of = |pid: &str| fs::read_link(process(paths, pid).path.join("ns/net")).ok();
-    let machines = of("1");
+    let namespace_of =
+        |pid: &str| fs::read_link(process_directory(paths, pid).path.join("ns/net")).ok();
+    let machines = namespace_of("1");
     let pid = if group.is_root() {
         "1".to_owned()
     } else {
         match group.first_process() {
-            Some(pid) if of(&pid).is_some_and(|own| Some(own) != machines) => pid,
+            Some(pid) if namespace_of(&pid).is_some_and(|own| Some(own) != machines) => pid,
             _ => return,
         }
     };
-    let text = process(paths, &pid).text("net/dev").unwrap_or_default();
+    let text = process_directory(paths, &pid)
+        .text("net/dev")
+        .unwrap_or_default();
     for line in text.lines() {
         let Some((device, values)) = line.rsplit_once(':') else {
             continue;
@@ -53,7 +56,7 @@ pub(super) fn write_metrics(
             let value = values
                 .get(column)
                 .copied()
-                .and_then(number)
+                .and_then(parse_number)
                 .unwrap_or_default();
             let name = format!("container_network_{name}");
             let help = "Network device counter of the container.";

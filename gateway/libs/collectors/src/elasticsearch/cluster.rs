@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::rows::{rows, text, write_metrics};
+use super::rows::{parse_mappings, text_at, write_metrics};
 use crate::page::ExpositionWriter;
 
 const HEALTH: &str = "\
@@ -27,25 +27,30 @@ store_size_bytes data_stream_store_size_bytes counter - Size of the data stream,
 ";
 
 /// Writes the response of `/_cluster/health`.
-pub(super) fn write_health(answer: &Value, page: &mut ExpositionWriter) {
-    let cluster = ("cluster", text(answer, &["cluster_name"]));
-    write_metrics(answer, &rows(HEALTH), &[cluster], page);
+pub(super) fn write_health(response: &Value, page: &mut ExpositionWriter) {
+    let cluster = ("cluster", text_at(response, &["cluster_name"]));
+    write_metrics(response, &parse_mappings(HEALTH), &[cluster], page);
     for color in ["green", "yellow", "red"] {
-        let is_so = text(answer, &["status"]) == color;
+        let is_current = text_at(response, &["status"]) == color;
         let help = "Whether the cluster health has the given color.";
         let labels = [cluster, ("color", color)];
-        let is_so = f64::from(u8::from(is_so));
-        page.gauge("elasticsearch_cluster_health_status", help, &labels, is_so);
+        let is_current = f64::from(u8::from(is_current));
+        page.gauge(
+            "elasticsearch_cluster_health_status",
+            help,
+            &labels,
+            is_current,
+        );
     }
 }
 
 /// Writes the response of `/_cluster/settings`, or zeros if the request failed.
-pub(super) fn write_settings(answer: Option<&Value>, page: &mut ExpositionWriter) {
+pub(super) fn write_settings(response: Option<&Value>, page: &mut ExpositionWriter) {
     // Ordered by precedence.
     let setting = |path: &str| {
         let mut levels = ["transient", "persistent", "defaults"].into_iter();
         levels.find_map(|level| {
-            answer?
+            response?
                 .pointer(&format!("/{level}/cluster/{path}"))?
                 .as_str()
         })
@@ -67,18 +72,18 @@ pub(super) fn write_settings(answer: Option<&Value>, page: &mut ExpositionWriter
 
 /// Writes the response of `/_all/_settings`. If the request failed, no indices are reported.
 pub(super) fn write_index_settings(
-    answer: Option<&BTreeMap<String, Value>>,
+    response: Option<&BTreeMap<String, Value>>,
     page: &mut ExpositionWriter,
 ) {
     let mut read_only = 0.0;
-    for (index, found) in answer.into_iter().flatten() {
-        let of_index = |path: &str| found.pointer(&format!("/settings/index/{path}"));
+    for (index, settings) in response.into_iter().flatten() {
+        let setting = |path: &str| settings.pointer(&format!("/settings/index/{path}"));
         // Elasticsearch sets this itself when a disk is nearly full.
-        let block = of_index("blocks/read_only_allow_delete");
+        let block = setting("blocks/read_only_allow_delete");
         if block.and_then(Value::as_str) == Some("true") {
             read_only += 1.0;
         }
-        let limit = of_index("mapping/total_fields/limit").and_then(Value::as_str);
+        let limit = setting("mapping/total_fields/limit").and_then(Value::as_str);
         let limit = limit.and_then(|limit| limit.parse().ok());
         let help = "Maximum number of fields in the index.";
         let name = "elasticsearch_indices_settings_total_fields";
@@ -93,11 +98,11 @@ pub(super) fn write_index_settings(
 const FIELDS: f64 = 1000.0;
 
 /// Writes the response of `/_data_stream/*/_stats`.
-pub(super) fn write_streams(answer: &Value, page: &mut ExpositionWriter) {
-    let rows = rows(STREAM);
-    let streams = answer.get("data_streams").and_then(Value::as_array);
+pub(super) fn write_streams(response: &Value, page: &mut ExpositionWriter) {
+    let rows = parse_mappings(STREAM);
+    let streams = response.get("data_streams").and_then(Value::as_array);
     for stream in streams.into_iter().flatten() {
-        let name = text(stream, &["data_stream"]);
+        let name = text_at(stream, &["data_stream"]);
         write_metrics(stream, &rows, &[("data_stream", name)], page);
     }
 }

@@ -5,14 +5,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::rows::text;
+use super::rows::text_at;
 use crate::page::ExpositionWriter;
 
 /// The last response, and when it was requested.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClusterInfo {
-    answer: Option<Value>,
-    asked: Option<Instant>,
+    response: Option<Value>,
+    requested_at: Option<Instant>,
     is_up: bool,
     /// Unix times of the last success and the last failure.
     succeeded: Option<f64>,
@@ -22,40 +22,44 @@ pub(super) struct ClusterInfo {
 impl ClusterInfo {
     /// Whether a refresh is due: after `interval`, or immediately after a failure.
     pub(super) fn is_due(&self, interval: Duration) -> bool {
-        let is_old = |asked: Instant| !interval.is_zero() && asked.elapsed() >= interval;
-        !self.is_up || self.asked.is_none_or(is_old)
+        let is_old =
+            |requested_at: Instant| !interval.is_zero() && requested_at.elapsed() >= interval;
+        !self.is_up || self.requested_at.is_none_or(is_old)
     }
 
     /// Records a response, or a failure if `None`.
-    pub(super) fn update(&mut self, answer: Option<Value>) {
+    pub(super) fn update(&mut self, response: Option<Value>) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = Some(now.unwrap_or_default().as_secs_f64().floor());
-        self.asked = Some(Instant::now());
-        self.is_up = answer.is_some();
-        match answer {
-            Some(answer) => (self.answer, self.succeeded) = (Some(answer), now),
+        self.requested_at = Some(Instant::now());
+        self.is_up = response.is_some();
+        match response {
+            Some(response) => (self.response, self.succeeded) = (Some(response), now),
             None => self.failed = now,
         }
     }
 
     /// The cluster's name.
     pub(super) fn cluster(&self) -> &str {
-        let name = self.answer.as_ref().map(|it| text(it, &["cluster_name"]));
+        let name = self
+            .response
+            .as_ref()
+            .map(|it| text_at(it, &["cluster_name"]));
         name.unwrap_or("unknown_cluster")
     }
 
     pub(super) fn write(&self, url: &str, page: &mut ExpositionWriter) {
         let labels = [("url", url)];
-        if let Some(answer) = &self.answer {
+        if let Some(response) = &self.response {
             let labels = [
-                ("cluster", text(answer, &["cluster_name"])),
-                ("cluster_uuid", text(answer, &["cluster_uuid"])),
-                ("build_date", text(answer, &["version", "build_date"])),
-                ("build_hash", text(answer, &["version", "build_hash"])),
-                ("version", text(answer, &["version", "number"])),
+                ("cluster", text_at(response, &["cluster_name"])),
+                ("cluster_uuid", text_at(response, &["cluster_uuid"])),
+                ("build_date", text_at(response, &["version", "build_date"])),
+                ("build_hash", text_at(response, &["version", "build_hash"])),
+                ("version", text_at(response, &["version", "number"])),
                 (
                     "lucene_version",
-                    text(answer, &["version", "lucene_version"]),
+                    text_at(response, &["version", "lucene_version"]),
                 ),
             ];
             let help = "Cluster name and server version.";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 
-use super::rows::{rows, text, write_metrics};
+use super::rows::{parse_mappings, text_at, write_metrics};
 use crate::page::ExpositionWriter;
 
 const INDEX: &str = "\
@@ -103,7 +103,7 @@ pub(super) type Aliases = BTreeMap<String, Value>;
 impl IndexStats {
     /// Writes the metrics of each index, and of its shards if they were requested.
     pub(super) fn write(&self, cluster: &str, page: &mut ExpositionWriter) {
-        let (index_rows, shard_rows) = (rows(INDEX), rows(SHARD));
+        let (index_rows, shard_rows) = (parse_mappings(INDEX), parse_mappings(SHARD));
         for (index, found) in &self.indices {
             // This cannot fail: the whole response was valid JSON.
             let Ok(found) = serde_json::from_str::<Value>(found.get()) else {
@@ -118,7 +118,7 @@ impl IndexStats {
                     let labels = [
                         ("index", &**index),
                         ("shard", number),
-                        ("node", text(copy, &["routing", "node"])),
+                        ("node", text_at(copy, &["routing", "node"])),
                         ("primary", if is_primary { "true" } else { "false" }),
                         ("cluster", cluster),
                     ];

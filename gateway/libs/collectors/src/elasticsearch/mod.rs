@@ -60,15 +60,15 @@ pub struct ElasticsearchCollector {
     /// The server's URL, without credentials.
     url: String,
     options: ElasticsearchOptions,
-    about: Mutex<ClusterInfo>,
-    past: Mutex<BTreeMap<&'static str, ScrapeCounters>>,
-    said: LogOnce,
+    cluster_info: Mutex<ClusterInfo>,
+    counters: Mutex<BTreeMap<&'static str, ScrapeCounters>>,
+    error_log: LogOnce,
 }
 
 /// Request counters for one group of metrics.
 #[derive(Clone, Copy, Debug, Default)]
 struct ScrapeCounters {
-    asked: f64,
+    requests: f64,
     unreadable: f64,
 }
 
@@ -79,25 +79,35 @@ impl ElasticsearchCollector {
             web,
             url,
             options,
-            about: Mutex::default(),
-            past: Mutex::default(),
-            said: LogOnce::default(),
+            cluster_info: Mutex::default(),
+            counters: Mutex::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let (options, web) = (&self.options, &self.web);
-        let of_nodes = match &options.node {
+        let nodes_path = match &options.node {
             None => "/_nodes/stats".to_owned(),
             Some(node) => format!("/_nodes/{}/stats", utf8_percent_encode(node, PATH)),
         };
         let has_indices = options.indices || options.shards;
         let settings = "/_cluster/settings?include_defaults=true";
-        let (about, health, nodes, indices, snapshots, policies, settings, of_indices, streams) = tokio::join!(
-            self.about(),
+        let (
+            cluster_info,
+            health,
+            nodes,
+            indices,
+            snapshots,
+            policies,
+            settings,
+            index_settings,
+            streams,
+        ) = tokio::join!(
+            self.cluster_info(),
             self.fetch_if_enabled(true, web.json::<Value>("/_cluster/health")),
-            self.fetch_if_enabled(true, web.json::<Value>(&of_nodes)),
+            self.fetch_if_enabled(true, web.json::<Value>(&nodes_path)),
             self.fetch_if_enabled(has_indices, self.indices()),
             self.fetch_if_enabled(options.snapshots, self.snapshots()),
             self.fetch_if_enabled(options.snapshot_policies, self.policies()),
@@ -113,37 +123,37 @@ impl ElasticsearchCollector {
         );
 
         let page = &mut ExpositionWriter::new(exposition);
-        about.write(&self.url, page);
-        if let Some(answer) = self.write_scrape_status("cluster_health", health, page) {
-            cluster::write_health(&answer, page);
+        cluster_info.write(&self.url, page);
+        if let Some(response) = self.write_scrape_status("cluster_health", health, page) {
+            cluster::write_health(&response, page);
         }
-        if let Some(answer) = self.write_scrape_status("node_stats", nodes, page) {
-            nodes::write(&answer, page);
+        if let Some(response) = self.write_scrape_status("node_stats", nodes, page) {
+            nodes::write_nodes(&response, page);
         }
         if let Some((indices, aliases)) = self.write_scrape_status("index_stats", indices, page) {
-            indices.write(about.cluster(), page);
-            indices::write_aliases(&aliases, about.cluster(), page);
+            indices.write(cluster_info.cluster(), page);
+            indices::write_aliases(&aliases, cluster_info.cluster(), page);
         }
-        for (repository, answer) in self
+        for (repository, response) in self
             .write_scrape_status("snapshot_stats", snapshots, page)
             .into_iter()
             .flatten()
         {
-            snapshots::write(&repository, &answer, page);
+            snapshots::write_snapshots(&repository, &response, page);
         }
         if let Some((status, stats)) = self.write_scrape_status("slm_stats", policies, page) {
             snapshots::write_policies(&status, &stats, page);
         }
         if options.cluster_settings {
-            let answer = self.write_scrape_status("clustersettings_stats", settings, page);
-            cluster::write_settings(answer.as_ref(), page);
+            let response = self.write_scrape_status("clustersettings_stats", settings, page);
+            cluster::write_settings(response.as_ref(), page);
         }
         if options.index_settings {
-            let answer = self.write_scrape_status("indices_settings_stats", of_indices, page);
-            cluster::write_index_settings(answer.as_ref(), page);
+            let response = self.write_scrape_status("indices_settings_stats", index_settings, page);
+            cluster::write_index_settings(response.as_ref(), page);
         }
-        if let Some(answer) = self.write_scrape_status("data_stream_stats", streams, page) {
-            cluster::write_streams(&answer, page);
+        if let Some(response) = self.write_scrape_status("data_stream_stats", streams, page) {
+            cluster::write_streams(&response, page);
         }
     }
 
@@ -157,8 +167,8 @@ impl ElasticsearchCollector {
             return None;
         }
         let limit = self.options.timeout;
-        let answer = timeout(limit, part).await;
-        Some(answer.unwrap_or(Err(RequestError::Timeout(limit))))
+        let response = timeout(limit, part).await;
+        Some(response.unwrap_or(Err(RequestError::Timeout(limit))))
     }
 
     async fn indices(&self) -> Result<(IndexStats, Aliases), RequestError> {
@@ -181,15 +191,15 @@ impl ElasticsearchCollector {
     /// Fetches the snapshots of each repository, skipping those that fail.
     async fn snapshots(&self) -> Result<Vec<(String, Value)>, RequestError> {
         let repositories: BTreeMap<String, Value> = self.web.json("/_snapshot").await?;
-        let answers = repositories.into_keys().map(async |repository| {
+        let requests = repositories.into_keys().map(async |repository| {
             let name = utf8_percent_encode(&repository, PATH);
             let path = format!("/_snapshot/{name}/_all");
-            let answer = self.web.json(&path).await;
+            let response = self.web.json(&path).await;
             let part = format!("snapshot repository {repository} at {}", self.url);
-            self.said.failed(&part, answer.as_ref().err());
-            Some((repository, answer.ok()?))
+            self.error_log.failed(&part, response.as_ref().err());
+            Some((repository, response.ok()?))
         });
-        Ok(join_all(answers).await.into_iter().flatten().collect())
+        Ok(join_all(requests).await.into_iter().flatten().collect())
     }
 
     async fn policies(&self) -> Result<(Value, Value), RequestError> {
@@ -201,25 +211,25 @@ impl ElasticsearchCollector {
     fn write_scrape_status<T>(
         &self,
         part: &'static str,
-        answer: Option<Result<T, RequestError>>,
+        response: Option<Result<T, RequestError>>,
         page: &mut ExpositionWriter,
     ) -> Option<T> {
-        let answer = answer?;
-        self.said.failed(
+        let response = response?;
+        self.error_log.failed(
             &format!("Elasticsearch at {} ({part})", self.url),
-            answer.as_ref().err(),
+            response.as_ref().err(),
         );
-        let past = {
-            let mut all = self.past.lock();
-            let past = all.entry(part).or_default();
-            past.asked += 1.0;
-            if let Err(RequestError::Decode { .. }) = answer {
-                past.unreadable += 1.0;
+        let counters = {
+            let mut all = self.counters.lock();
+            let counters = all.entry(part).or_default();
+            counters.requests += 1.0;
+            if let Err(RequestError::Decode { .. }) = response {
+                counters.unreadable += 1.0;
             }
-            *past
+            *counters
         };
-        let name = |what: &str| format!("elasticsearch_{part}_{what}");
-        let is_up = f64::from(u8::from(answer.is_ok()));
+        let name = |suffix: &str| format!("elasticsearch_{part}_{suffix}");
+        let is_up = f64::from(u8::from(response.is_ok()));
         page.gauge(
             &name("up"),
             "Whether the last request succeeded.",
@@ -227,26 +237,26 @@ impl ElasticsearchCollector {
             is_up,
         );
         let help = "Number of requests sent.";
-        page.counter(&name("total_scrapes"), help, &[], past.asked);
+        page.counter(&name("total_scrapes"), help, &[], counters.requests);
         let help = "Number of responses that could not be parsed.";
-        page.counter(&name("json_parse_failures"), help, &[], past.unreadable);
-        answer.ok()
+        page.counter(&name("json_parse_failures"), help, &[], counters.unreadable);
+        response.ok()
     }
 
     /// Returns the cluster information, refreshing it if it is due.
-    async fn about(&self) -> ClusterInfo {
-        let known = {
-            let about = self.about.lock();
-            about.clone()
+    async fn cluster_info(&self) -> ClusterInfo {
+        let cached = {
+            let cluster_info = self.cluster_info.lock();
+            cluster_info.clone()
         };
-        if !known.is_due(self.options.about_interval) {
-            return known;
+        if !cached.is_due(self.options.about_interval) {
+            return cached;
         }
-        let answer = self
+        let response = self
             .fetch_if_enabled(true, self.web.json::<Value>("/"))
             .await;
-        let mut about = self.about.lock();
-        about.update(answer.and_then(Result::ok));
-        about.clone()
+        let mut cluster_info = self.cluster_info.lock();
+        cluster_info.update(response.and_then(Result::ok));
+        cluster_info.clone()
     }
 }

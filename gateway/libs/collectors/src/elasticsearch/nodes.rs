@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::rows::{rows, text, write_metrics};
+use super::rows::{parse_mappings, text_at, write_metrics};
 use crate::page::ExpositionWriter;
 
 const NODE: &str = "\
@@ -149,25 +149,25 @@ write_kilobytes filesystem_io_stats_device_write_size_kilobytes_sum counter - Ki
 ";
 
 /// Writes the response of `/_nodes/stats`.
-pub(super) fn write(answer: &Value, page: &mut ExpositionWriter) {
-    let cluster = text(answer, &["cluster_name"]);
-    let tables = [NODE, COLLECTOR, BREAKER, THREAD_POOL, DATA, DEVICE].map(rows);
+pub(super) fn write_nodes(response: &Value, page: &mut ExpositionWriter) {
+    let cluster = text_at(response, &["cluster_name"]);
+    let tables = [NODE, COLLECTOR, BREAKER, THREAD_POOL, DATA, DEVICE].map(parse_mappings);
     let [node_rows, collectors, breakers, pools, data, devices] = &tables;
-    for (_, node) in members(answer, &["nodes"]) {
-        let roles = NodeRoles::of(node);
-        let place = [
+    for (_, node) in members_at(response, &["nodes"]) {
+        let roles = NodeRoles::from_node(node);
+        let node_labels = [
             ("cluster", cluster),
-            ("host", text(node, &["host"])),
-            ("name", text(node, &["name"])),
+            ("host", text_at(node, &["host"])),
+            ("name", text_at(node, &["name"])),
         ];
         for role in &roles.0 {
-            let [cluster, host, name] = place;
+            let [cluster, host, name] = node_labels;
             let labels = [cluster, host, name, ("role", *role)];
             page.info("elasticsearch_nodes_roles", "Role of a node.", &labels);
         }
-        let labels: Vec<_> = place.into_iter().chain(roles.labels()).collect();
+        let labels: Vec<_> = node_labels.into_iter().chain(roles.labels()).collect();
         write_metrics(node, node_rows, &labels, page);
-        let more = |name, value| {
+        let with_label = |name, value| {
             let own = [(name, value)];
             labels.iter().copied().chain(own).collect::<Vec<_>>()
         };
@@ -176,18 +176,18 @@ pub(super) fn write(answer: &Value, page: &mut ExpositionWriter) {
             (&["breakers"], "breaker", breakers),
             (&["thread_pool"], "type", pools),
         ] {
-            for (key, found) in members(node, path) {
-                write_metrics(found, table, &more(name, key), page);
+            for (key, stats) in members_at(node, path) {
+                write_metrics(stats, table, &with_label(name, key), page);
             }
         }
-        for found in elements(node, &["fs", "data"]) {
-            let mut labels = more("mount", text(found, &["mount"]));
-            labels.push(("path", text(found, &["path"])));
-            write_metrics(found, data, &labels, page);
+        for stats in elements_at(node, &["fs", "data"]) {
+            let mut labels = with_label("mount", text_at(stats, &["mount"]));
+            labels.push(("path", text_at(stats, &["path"])));
+            write_metrics(stats, data, &labels, page);
         }
-        for found in elements(node, &["fs", "io_stats", "devices"]) {
-            let device = text(found, &["device_name"]);
-            write_metrics(found, devices, &more("device", device), page);
+        for stats in elements_at(node, &["fs", "io_stats", "devices"]) {
+            let device = text_at(stats, &["device_name"]);
+            write_metrics(stats, devices, &with_label("device", device), page);
         }
     }
 }
@@ -196,8 +196,8 @@ pub(super) fn write(answer: &Value, page: &mut ExpositionWriter) {
 struct NodeRoles<'a>(Vec<&'a str>);
 
 impl<'a> NodeRoles<'a> {
-    fn of(node: &'a Value) -> Self {
-        let named = elements(node, &["roles"]).filter_map(Value::as_str);
+    fn from_node(node: &'a Value) -> Self {
+        let named = elements_at(node, &["roles"]).filter_map(Value::as_str);
         let mut roles: Vec<&str> = named
             .map(|role| match role {
                 // OpenSearch's name for the master role.
@@ -208,17 +208,17 @@ impl<'a> NodeRoles<'a> {
         let mut is_client = true;
         if roles.is_empty() {
             // Before version 5, roles are node attributes.
-            for (role, setting) in members(node, &["attributes"]) {
-                let is_so = setting.as_str() != Some("false");
+            for (role, setting) in members_at(node, &["attributes"]) {
+                let is_enabled = setting.as_str() != Some("false");
                 match role {
-                    "client" => is_client = is_so,
-                    "master" | "data" | "ingest" if is_so => roles.push(role),
+                    "client" => is_client = is_enabled,
+                    "master" | "data" | "ingest" if is_enabled => roles.push(role),
                     _ => {}
                 }
             }
         }
-        let answers = members(node, &["http"]).next().is_some();
-        if is_client && answers {
+        let serves_http = members_at(node, &["http"]).next().is_some();
+        if is_client && serves_http {
             roles.push("client");
         }
         roles.sort_unstable();
@@ -230,7 +230,7 @@ impl<'a> NodeRoles<'a> {
         let has = |wanted: &str| self.0.contains(&wanted);
         // Data tiers such as `data_hot` and `data_content` count as the data role.
         let has_data = self.0.iter().any(|role| role.starts_with("data"));
-        let word = |is_so| if is_so { "true" } else { "false" };
+        let word = |is_enabled| if is_enabled { "true" } else { "false" };
         [
             ("es_master_node", word(has("master"))),
             ("es_data_node", word(has_data)),
@@ -240,13 +240,13 @@ impl<'a> NodeRoles<'a> {
     }
 }
 
-fn members<'a>(found: &'a Value, path: &[&str]) -> impl Iterator<Item = (&'a str, &'a Value)> {
-    let found = path.iter().try_fold(found, |found, name| found.get(name));
-    let found = found.and_then(Value::as_object).into_iter().flatten();
-    found.map(|(name, value)| (name.as_str(), value))
+fn members_at<'a>(json: &'a Value, path: &[&str]) -> impl Iterator<Item = (&'a str, &'a Value)> {
+    let json = path.iter().try_fold(json, |json, name| json.get(name));
+    let json = json.and_then(Value::as_object).into_iter().flatten();
+    json.map(|(name, value)| (name.as_str(), value))
 }
 
-fn elements<'a>(found: &'a Value, path: &[&str]) -> impl Iterator<Item = &'a Value> {
-    let found = path.iter().try_fold(found, |found, name| found.get(name));
-    found.and_then(Value::as_array).into_iter().flatten()
+fn elements_at<'a>(json: &'a Value, path: &[&str]) -> impl Iterator<Item = &'a Value> {
+    let json = path.iter().try_fold(json, |json, name| json.get(name));
+    json.and_then(Value::as_array).into_iter().flatten()
 }

@@ -19,11 +19,11 @@ pub(super) struct MetricMapping {
 }
 
 /// Parses a table.
-pub(super) fn rows(table: &'static str) -> Vec<MetricMapping> {
-    table.lines().filter_map(row).collect()
+pub(super) fn parse_mappings(table: &'static str) -> Vec<MetricMapping> {
+    table.lines().filter_map(parse_mapping).collect()
 }
 
-fn row(line: &'static str) -> Option<MetricMapping> {
+fn parse_mapping(line: &'static str) -> Option<MetricMapping> {
     let mut words = line.splitn(5, ' ');
     let (path, metric, kind) = (words.next()?, words.next()?, words.next()?);
     let (label, help) = (words.next()?, words.next()?);
@@ -44,7 +44,7 @@ fn row(line: &'static str) -> Option<MetricMapping> {
 /// Writes the table's metrics from `found`. As upstream, fields that this server version lacks are
 /// zero, so sums across clusters keep working.
 pub(super) fn write_metrics(
-    found: &Value,
+    json: &Value,
     rows: &[MetricMapping],
     labels: Labels,
     page: &mut ExpositionWriter,
@@ -53,14 +53,14 @@ pub(super) fn write_metrics(
     for row in rows {
         all.truncate(labels.len());
         all.extend(row.label);
-        let value = number(found, &row.path) / row.unit;
+        let value = number_at(json, &row.path) / row.unit;
         page.sample(&row.metric, row.help, row.kind, &all, value);
     }
 }
 
 /// The number at a path, or zero.
-pub(super) fn number(found: &Value, path: &[&str]) -> f64 {
-    match at(found, path) {
+pub(super) fn number_at(json: &Value, path: &[&str]) -> f64 {
+    match value_at(json, path) {
         Some(Value::Bool(is_so)) => f64::from(u8::from(*is_so)),
         Some(value) => value.as_f64().unwrap_or_default(),
         None => 0.0,
@@ -68,10 +68,12 @@ pub(super) fn number(found: &Value, path: &[&str]) -> f64 {
 }
 
 /// The string at a path, or an empty string.
-pub(super) fn text<'a>(found: &'a Value, path: &[&str]) -> &'a str {
-    at(found, path).and_then(Value::as_str).unwrap_or_default()
+pub(super) fn text_at<'a>(json: &'a Value, path: &[&str]) -> &'a str {
+    value_at(json, path)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
-fn at<'a>(found: &'a Value, path: &[&str]) -> Option<&'a Value> {
-    path.iter().try_fold(found, |found, name| found.get(name))
+fn value_at<'a>(json: &'a Value, path: &[&str]) -> Option<&'a Value> {
+    path.iter().try_fold(json, |json, name| json.get(name))
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::rows::{number, rows, text, write_metrics};
+use super::rows::{number_at, parse_mappings, text_at, write_metrics};
 use crate::page::ExpositionWriter;
 
 const LAST: &str = "\
@@ -30,11 +30,12 @@ snapshot_deletion_failures slm_stats_snapshot_deletion_failures_total counter - 
 ";
 
 /// Writes the response of `/_snapshot/REPOSITORY/_all`.
-pub(super) fn write(repository: &str, answer: &Value, page: &mut ExpositionWriter) {
-    let snapshots = answer.get("snapshots").and_then(Value::as_array);
+pub(super) fn write_snapshots(repository: &str, response: &Value, page: &mut ExpositionWriter) {
+    let snapshots = response.get("snapshots").and_then(Value::as_array);
     let snapshots = snapshots.map_or(&[][..], Vec::as_slice);
-    let begun = |snapshot: &Value| seconds(snapshot, "start_time_in_millis");
-    let is_usable = |snapshot: &&Value| matches!(text(snapshot, &["state"]), "SUCCESS" | "PARTIAL");
+    let start_time = |snapshot: &Value| read_seconds(snapshot, "start_time_in_millis");
+    let is_usable =
+        |snapshot: &&Value| matches!(text_at(snapshot, &["state"]), "SUCCESS" | "PARTIAL");
     let latest = snapshots.iter().rev().find(is_usable);
     let labels = [("repository", repository)];
     let mut gauge = |name: &str, help: &str, labels: &[(&str, &str)], value| {
@@ -45,7 +46,7 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut ExpositionWrite
             value,
         );
     };
-    let count = |what: Option<usize>| what.unwrap_or_default() as f64;
+    let count = |total: Option<usize>| total.unwrap_or_default() as f64;
     gauge(
         "number_of_snapshots",
         "Snapshots.",
@@ -53,10 +54,10 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut ExpositionWrite
         count(Some(snapshots.len())),
     );
     let help = "Unix time at which the oldest snapshot started.";
-    let oldest = snapshots.first().map_or(0.0, begun);
+    let oldest = snapshots.first().map_or(0.0, start_time);
     gauge("oldest_snapshot_timestamp", help, &labels, oldest);
     let help = "Unix time at which the latest successful or partial snapshot started.";
-    let latest = latest.map_or(0.0, begun);
+    let latest = latest.map_or(0.0, start_time);
     gauge("latest_snapshot_timestamp_seconds", help, &labels, latest);
 
     let Some(last) = snapshots.last() else {
@@ -64,8 +65,8 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut ExpositionWrite
     };
     let labels = [
         ("repository", repository),
-        ("state", text(last, &["state"])),
-        ("version", text(last, &["version"])),
+        ("state", text_at(last, &["state"])),
+        ("version", text_at(last, &["version"])),
     ];
     let length = |name: &str| count(last.get(name).and_then(Value::as_array).map(Vec::len));
     let help = "Indices in the last snapshot.";
@@ -83,37 +84,42 @@ pub(super) fn write(repository: &str, answer: &Value, page: &mut ExpositionWrite
         length("failures"),
     );
     let help = "Unix time at which the last snapshot started.";
-    gauge("snapshot_start_time_timestamp", help, &labels, begun(last));
+    gauge(
+        "snapshot_start_time_timestamp",
+        help,
+        &labels,
+        start_time(last),
+    );
     let help = "Unix time at which the last snapshot finished.";
-    let ended = seconds(last, "end_time_in_millis");
+    let ended = read_seconds(last, "end_time_in_millis");
     gauge("snapshot_end_time_timestamp", help, &labels, ended);
-    write_metrics(last, &rows(LAST), &labels, page);
+    write_metrics(last, &parse_mappings(LAST), &labels, page);
 }
 
 /// Converts a millisecond field to whole seconds.
-fn seconds(snapshot: &Value, name: &str) -> f64 {
-    (number(snapshot, &[name]) / 1e3).trunc()
+fn read_seconds(snapshot: &Value, name: &str) -> f64 {
+    (number_at(snapshot, &[name]) / 1e3).trunc()
 }
 
 /// Writes the responses of `/_slm/status` and `/_slm/stats`.
 pub(super) fn write_policies(status: &Value, stats: &Value, page: &mut ExpositionWriter) {
     for mode in ["RUNNING", "STOPPING", "STOPPED"] {
-        let is_so = text(status, &["operation_mode"]) == mode;
+        let is_current = text_at(status, &["operation_mode"]) == mode;
         let help = "Whether snapshot lifecycle management is in the given mode.";
         let labels = [("operation_mode", mode)];
-        let is_so = f64::from(u8::from(is_so));
+        let is_current = f64::from(u8::from(is_current));
         page.gauge(
             "elasticsearch_slm_stats_operation_mode",
             help,
             &labels,
-            is_so,
+            is_current,
         );
     }
-    write_metrics(stats, &rows(ALL_POLICIES), &[], page);
+    write_metrics(stats, &parse_mappings(ALL_POLICIES), &[], page);
     let policies = stats.get("policy_stats").and_then(Value::as_array);
-    let rows = rows(POLICY);
+    let rows = parse_mappings(POLICY);
     for policy in policies.into_iter().flatten() {
-        let labels = [("policy", text(policy, &["policy"]))];
+        let labels = [("policy", text_at(policy, &["policy"]))];
         write_metrics(policy, &rows, &labels, page);
     }
 }

@@ -34,7 +34,7 @@ const SETTINGS: &str = r#"{"persistent": {"cluster": {"routing": {"allocation": 
 const OF_INDICES: &str = r#"{"logs": {"settings": {"index": {"blocks": {"read_only_allow_delete": "true"}}}},
     "big": {"settings": {"index": {"mapping": {"total_fields": {"limit": "2000"}}}}}}"#;
 
-fn all() -> ElasticsearchOptions {
+fn enable_all() -> ElasticsearchOptions {
     ElasticsearchOptions {
         node: Some("_local".to_owned()),
         indices: true,
@@ -78,7 +78,7 @@ async fn metrics_match_elasticsearch_exporter() {
             r#"{"data_streams": [{"data_stream": "s", "backing_indices": 2}]}"#,
         ),
     ]);
-    let server = ElasticsearchCollector::new(web, "http://es:9200".to_owned(), all());
+    let server = ElasticsearchCollector::new(web, "http://es:9200".to_owned(), enable_all());
     let mut page = Exposition::new();
     server.collect(&mut page).await;
     let text = page.finish();
@@ -135,7 +135,7 @@ async fn failed_request_omits_only_its_metrics() {
     let options = ElasticsearchOptions {
         indices: false,
         shards: false,
-        ..all()
+        ..enable_all()
     };
     let server = ElasticsearchCollector::new(web, "http://es:9200".to_owned(), options);
     let mut page = Exposition::new();

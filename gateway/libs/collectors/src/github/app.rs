@@ -18,7 +18,7 @@ use super::ApiError;
 use crate::web::HttpTransport;
 
 /// How long a token is reused. It expires after an hour.
-const KEPT: Duration = Duration::from_secs(50 * 60);
+const TOKEN_CACHE_TIME: Duration = Duration::from_secs(50 * 60);
 
 /// The private key of an App is invalid. The message follows the name of the argument.
 #[derive(Debug, thiserror::Error)]
@@ -65,36 +65,36 @@ impl GitHubApp {
 
     /// Returns the `Authorization` header, fetching a new token if needed.
     pub(super) async fn token(&self, web: &HttpTransport) -> Result<HeaderValue, ApiError> {
-        if let Some(token) = self.present() {
+        if let Some(token) = self.cached_token() {
             return Ok(token);
         }
         let path = format!("/app/installations/{}/access_tokens", self.installation);
         let request = Request::post(&path)
             .header(header::AUTHORIZATION, format!("Bearer {}", self.signed()?))
             .body(Bytes::new());
-        let answer = web.send(request?).await?;
-        if answer.status() != StatusCode::CREATED {
-            return Err(ApiError::TokenStatus(answer.status()));
+        let response = web.send(request?).await?;
+        if response.status() != StatusCode::CREATED {
+            return Err(ApiError::TokenStatus(response.status()));
         }
-        let given: TokenResponse = super::read(&path, answer.body())?;
-        let token = HeaderValue::from_str(&format!("token {}", given.token));
+        let issued: TokenResponse = super::decode_json(&path, response.body())?;
+        let token = HeaderValue::from_str(&format!("token {}", issued.token));
         let mut token = token.map_err(|_| ApiError::InvalidToken)?;
         token.set_sensitive(true);
-        let mut kept = self.token.lock();
-        *kept = Some((token.clone(), Instant::now()));
+        let mut cached = self.token.lock();
+        *cached = Some((token.clone(), Instant::now()));
         Ok(token)
     }
 
     /// Discards a token that GitHub rejected.
     pub(super) fn forget(&self) {
-        let mut kept = self.token.lock();
-        *kept = None;
+        let mut cached = self.token.lock();
+        *cached = None;
     }
 
-    fn present(&self) -> Option<HeaderValue> {
-        let kept = self.token.lock();
-        let (token, since) = kept.as_ref()?;
-        (since.elapsed() < KEPT).then(|| token.clone())
+    fn cached_token(&self) -> Option<HeaderValue> {
+        let cached = self.token.lock();
+        let (token, since) = cached.as_ref()?;
+        (since.elapsed() < TOKEN_CACHE_TIME).then(|| token.clone())
     }
 
     /// Creates a JSON Web Token that identifies the App.

@@ -30,7 +30,7 @@ const PER_PAGE: usize = 100;
 const PAGES: usize = 100;
 
 /// Maximum number of concurrent requests, which GitHub asks clients to keep low.
-const AT_ONCE: usize = 10;
+const CONCURRENCY: usize = 10;
 
 /// A request to the GitHub API failed.
 #[derive(Debug, thiserror::Error)]
@@ -79,8 +79,8 @@ pub struct GitHub {
     web: HttpTransport,
     options: GitHubOptions,
     /// Cached responses by path.
-    kept: Mutex<BTreeMap<String, CachedResponse>>,
-    said: LogOnce,
+    cache: Mutex<BTreeMap<String, CachedResponse>>,
+    error_log: LogOnce,
 }
 
 #[derive(Clone, Debug)]
@@ -152,8 +152,8 @@ impl GitHub {
         Self {
             web,
             options,
-            kept: Mutex::default(),
-            said: LogOnce::default(),
+            cache: Mutex::default(),
+            error_log: LogOnce::default(),
         }
     }
 
@@ -175,11 +175,11 @@ impl GitHub {
 
         let token = token.as_ref();
         let named = self.options.repositories.iter().map(async |name| {
-            let found = self.named(name, token).await;
-            self.said.failed(name, found.as_ref().err());
-            found.ok().into_iter().collect::<Vec<_>>()
+            let fetched = self.fetch_repository(name, token).await;
+            self.error_log.failed(name, fetched.as_ref().err());
+            fetched.ok().into_iter().collect::<Vec<_>>()
         });
-        let named = run_concurrently(AT_ONCE, named.collect()).await;
+        let named = run_concurrently(CONCURRENCY, named.collect()).await;
         let owners = [
             ("orgs", &self.options.organizations),
             ("users", &self.options.users),
@@ -188,36 +188,36 @@ impl GitHub {
             .into_iter()
             .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name)));
         let listed = owners.map(async |(kind, name)| {
-            let found = self.list(&format!("/{kind}/{name}/repos"), token).await;
-            self.said.failed(name, found.as_ref().err());
-            let found = found.unwrap_or_default().into_iter();
-            let found = found.map(|repository| RepositoryData {
+            let fetched = self.list(&format!("/{kind}/{name}/repos"), token).await;
+            self.error_log.failed(name, fetched.as_ref().err());
+            let fetched = fetched.unwrap_or_default().into_iter();
+            let fetched = fetched.map(|repository| RepositoryData {
                 repository,
                 pulls: None,
                 releases: Vec::new(),
             });
-            found.collect::<Vec<_>>()
+            fetched.collect::<Vec<_>>()
         });
-        let listed = run_concurrently(AT_ONCE, listed.collect()).await;
+        let listed = run_concurrently(CONCURRENCY, listed.collect()).await;
         // If a repository is both named and listed, the named result wins because it has more data.
-        let mut shown = BTreeSet::new();
-        for found in named.into_iter().chain(listed).flatten() {
-            let repository = &found.repository;
-            if shown.insert((repository.owner.login.clone(), repository.name.clone())) {
-                found.write(page);
+        let mut written = BTreeSet::new();
+        for fetched in named.into_iter().chain(listed).flatten() {
+            let repository = &fetched.repository;
+            if written.insert((repository.owner.login.clone(), repository.name.clone())) {
+                fetched.write(page);
             }
         }
         Ok(())
     }
 
-    async fn named(
+    async fn fetch_repository(
         &self,
         name: &str,
         token: Option<&HeaderValue>,
     ) -> Result<RepositoryData, ApiError> {
         let path = format!("/repos/{name}");
-        let answer = self.get(&path, token).await?;
-        let repository: Repository = read(&path, &answer.body)?;
+        let response = self.get(&path, token).await?;
+        let repository: Repository = decode_json(&path, &response.body)?;
         let (releases, pulls) = (format!("{path}/releases"), format!("{path}/pulls"));
         let (releases, pulls) = tokio::try_join!(
             self.list::<Release>(&releases, token),
@@ -236,16 +236,16 @@ impl GitHub {
         path: &str,
         token: Option<&HeaderValue>,
     ) -> Result<Vec<T>, ApiError> {
-        let mut all = Vec::new();
+        let mut items = Vec::new();
         for page in 1..=PAGES {
             let path = format!("{path}?per_page={PER_PAGE}&page={page}");
-            let answer = self.get(&path, token).await?;
-            all.extend(read::<Vec<T>>(&path, &answer.body)?);
-            if !answer.has_next {
+            let response = self.get(&path, token).await?;
+            items.extend(decode_json::<Vec<T>>(&path, &response.body)?);
+            if !response.has_next {
                 break;
             }
         }
-        Ok(all)
+        Ok(items)
     }
 
     /// Sends a conditional request, and returns the new or the cached response.
@@ -254,35 +254,35 @@ impl GitHub {
         path: &str,
         token: Option<&HeaderValue>,
     ) -> Result<CachedResponse, ApiError> {
-        let kept = {
-            let kept = self.kept.lock();
-            kept.get(path).cloned()
+        let cached = {
+            let cached = self.cache.lock();
+            cached.get(path).cloned()
         };
-        let tag = kept.as_ref().map(|kept| &kept.tag);
-        let answer = self.send(path, token, tag).await?;
-        match (answer.status, kept) {
-            (StatusCode::NOT_MODIFIED, Some(kept)) => Ok(kept),
+        let tag = cached.as_ref().map(|cached| &cached.tag);
+        let response = self.send(path, token, tag).await?;
+        match (response.status, cached) {
+            (StatusCode::NOT_MODIFIED, Some(cached)) => Ok(cached),
             (StatusCode::OK, _) => {
-                let links = answer.headers.get_all(header::LINK).iter();
+                let links = response.headers.get_all(header::LINK).iter();
                 let mut links = links.filter_map(|links| links.to_str().ok());
-                let tag = answer.headers.get(header::ETAG).cloned();
-                let found = CachedResponse {
+                let tag = response.headers.get(header::ETAG).cloned();
+                let entry = CachedResponse {
                     has_next: links.any(|links| links.contains("rel=\"next\"")),
                     tag: tag.unwrap_or_else(|| HeaderValue::from_static("")),
-                    body: answer.body,
+                    body: response.body,
                 };
-                let mut kept = self.kept.lock();
-                if found.tag.is_empty() {
-                    kept.remove(path)
+                let mut cached = self.cache.lock();
+                if entry.tag.is_empty() {
+                    cached.remove(path)
                 } else {
-                    kept.insert(path.to_owned(), found.clone())
+                    cached.insert(path.to_owned(), entry.clone())
                 };
-                Ok(found)
+                Ok(entry)
             }
             (status, _) => Err(ApiError::Status {
                 path: path.to_owned(),
                 status,
-                hint: answer.hint(),
+                hint: response.hint(),
             }),
         }
     }
@@ -322,7 +322,7 @@ struct ApiResponse {
 
 impl ApiResponse {
     fn number(&self, header: &str) -> Option<f64> {
-        number(&self.headers, header)
+        parse_header(&self.headers, header)
     }
 
     /// Explains an error status.
@@ -342,7 +342,7 @@ impl ApiResponse {
 impl RepositoryData {
     fn write(&self, page: &mut ExpositionWriter) {
         let repository = &self.repository;
-        let word = |is_so| if is_so { "true" } else { "false" };
+        let word = |flag| if flag { "true" } else { "false" };
         let license = repository.license.as_ref();
         let labels = [
             ("repo", &*repository.name),
@@ -408,17 +408,17 @@ fn write_rates(headers: &HeaderMap, page: &mut ExpositionWriter) {
         ),
         ("reset", "Unix time at which the rate limit resets."),
     ] {
-        if let Some(value) = number(headers, &format!("x-ratelimit-{name}")) {
+        if let Some(value) = parse_header(headers, &format!("x-ratelimit-{name}")) {
             page.gauge(&format!("github_rate_{name}"), help, &[], value);
         }
     }
 }
 
-fn number(headers: &HeaderMap, name: &str) -> Option<f64> {
+fn parse_header(headers: &HeaderMap, name: &str) -> Option<f64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
-fn read<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, ApiError> {
+fn decode_json<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, ApiError> {
     let read = serde_json::from_slice(body);
     read.map_err(|source| ApiError::Decode {
         path: path.to_owned(),

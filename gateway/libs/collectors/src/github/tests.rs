@@ -19,10 +19,10 @@ const RELEASES: &str = r#"[{"name": null, "tag_name": "v1", "assets":
     [{"name": "a.tar", "download_count": 7, "created_at": "2026-01-02T00:00:00Z"}]}]"#;
 
 /// A mock of GitHub that counts its responses other than 304.
-fn github(in_full: Arc<AtomicUsize>) -> HttpTransport {
+fn mock_github(full_responses: Arc<AtomicUsize>) -> HttpTransport {
     HttpTransport::new(move |request| {
         let path = request.uri().to_string();
-        let mut answer = Response::builder()
+        let mut response = Response::builder()
             .header("x-ratelimit-limit", "5000")
             .header("x-ratelimit-remaining", "4990")
             .header("x-ratelimit-reset", "1700000000")
@@ -35,36 +35,36 @@ fn github(in_full: Arc<AtomicUsize>) -> HttpTransport {
             "/repos/shop/gateway/pulls?per_page=100&page=1" => {
                 let next =
                     "<https://api/x?page=2>; rel=\"next\", <https://api/x?page=2>; rel=\"last\"";
-                answer = answer.header(header::LINK, next);
+                response = response.header(header::LINK, next);
                 pulls(100)
             }
             "/repos/shop/gateway/pulls?per_page=100&page=2" => pulls(1),
             "/orgs/shop/repos?per_page=100&page=1" => LISTED.to_owned(),
             _ => {
-                answer = answer.status(404);
+                response = response.status(404);
                 String::new()
             }
         };
         let is_known = request.headers().get(header::IF_NONE_MATCH).is_some();
-        let answer = if is_known {
-            answer.status(304).body(Bytes::new())
+        let response = if is_known {
+            response.status(304).body(Bytes::new())
         } else {
-            in_full.fetch_add(1, Ordering::Relaxed);
-            answer.body(body.into())
+            full_responses.fetch_add(1, Ordering::Relaxed);
+            response.body(body.into())
         };
-        Box::pin(async { Ok(answer?) })
+        Box::pin(async { Ok(response?) })
     })
 }
 
 #[tokio::test]
 async fn metrics_match_github_exporter() {
-    let in_full = Arc::new(AtomicUsize::new(0));
+    let full_responses = Arc::new(AtomicUsize::new(0));
     let options = GitHubOptions {
         repositories: vec!["shop/gateway".to_owned(), "shop/none".to_owned()],
         organizations: vec!["shop".to_owned()],
         ..GitHubOptions::default()
     };
-    let github = GitHub::new(github(in_full.clone()), options);
+    let github = GitHub::new(mock_github(full_responses.clone()), options);
     // The second collection gets full responses only for the rate limit and the missing repository.
     for questions in [7, 9] {
         let mut page = Exposition::new();
@@ -92,37 +92,37 @@ async fn metrics_match_github_exporter() {
             assert!(text.contains(&line), "{line} is missing in {text}");
         }
         assert_eq!(text.matches("github_repo_stars{").count(), 2, "{text}");
-        assert_eq!(in_full.load(Ordering::Relaxed), questions);
+        assert_eq!(full_responses.load(Ordering::Relaxed), questions);
     }
 }
 
 #[tokio::test]
 async fn app_fetches_and_caches_installation_token() {
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
-    let why = GitHubApp::new(1, 2, key.as_bytes())
+    let error = GitHubApp::new(1, 2, key.as_bytes())
         .unwrap_err()
         .to_string();
-    assert!(why.contains("RSA"), "{why}");
+    assert!(error.contains("RSA"), "{error}");
 
-    let given = Arc::new(AtomicUsize::new(0));
-    let count = given.clone();
+    let issued = Arc::new(AtomicUsize::new(0));
+    let count = issued.clone();
     let web = HttpTransport::new(move |request| {
-        let asked = request.headers().get(header::AUTHORIZATION).cloned();
-        let asked = asked.unwrap().to_str().unwrap().to_owned();
-        let answer = match request.uri().path() {
+        let authorization = request.headers().get(header::AUTHORIZATION).cloned();
+        let authorization = authorization.unwrap().to_str().unwrap().to_owned();
+        let response = match request.uri().path() {
             "/app/installations/2/access_tokens" => {
-                let signed = asked.strip_prefix("Bearer ").unwrap();
+                let signed = authorization.strip_prefix("Bearer ").unwrap();
                 assert_eq!(signed.split('.').count(), 3, "{signed}");
                 count.fetch_add(1, Ordering::Relaxed);
                 Response::builder().status(201).body(r#"{"token": "t"}"#)
             }
             _ => {
-                assert_eq!(asked, "token t");
+                assert_eq!(authorization, "token t");
                 Response::builder().body("")
             }
         };
-        let answer = answer.unwrap().map(Bytes::from);
-        Box::pin(async { Ok(answer) })
+        let response = response.unwrap().map(Bytes::from);
+        Box::pin(async { Ok(response) })
     });
     let options = GitHubOptions {
         app: Some(GitHubApp::new(1, 2, RSA.as_bytes()).unwrap()),
@@ -132,7 +132,7 @@ async fn app_fetches_and_caches_installation_token() {
     for _ in 0..2 {
         github.collect(&mut Exposition::new()).await.unwrap();
     }
-    assert_eq!(given.load(Ordering::Relaxed), 1);
+    assert_eq!(issued.load(Ordering::Relaxed), 1);
 }
 
 /// A key generated for this test only.

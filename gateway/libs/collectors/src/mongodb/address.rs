@@ -8,7 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use syntax::Secret;
 
 use super::error::MongoError;
-use crate::dial::decoded;
+use crate::dial::percent_decode;
 
 /// The default port.
 const PORT: u16 = 27017;
@@ -106,7 +106,7 @@ impl ConnectionString {
         let hosts: Vec<String> = hosts
             .split(',')
             .filter(|host| !host.is_empty())
-            .map(|host| place(host, is_service))
+            .map(|host| add_default_port(host, is_service))
             .collect();
         if hosts.is_empty() {
             return Err(AddressError::NoHost);
@@ -117,8 +117,8 @@ impl ConnectionString {
         let account = account.map(|account| {
             let (name, password) = account.split_once(':').unwrap_or((account, ""));
             UserCredentials {
-                name: decoded(name),
-                password: Secret::new(decoded(password)),
+                name: percent_decode(name),
+                password: Secret::new(percent_decode(password)),
                 source: String::new(),
                 mechanism: None,
             }
@@ -138,14 +138,14 @@ impl ConnectionString {
             account.source = match (account.mechanism.as_deref(), database) {
                 (Some("PLAIN" | "MONGODB-X509"), _) => "$external".to_owned(),
                 (_, "") => "admin".to_owned(),
-                (_, database) => decoded(database),
+                (_, database) => percent_decode(database),
             };
         }
         Ok(address)
     }
 
     /// Returns the hosts as written, for the `instance` label.
-    pub fn place(text: &str) -> String {
+    pub fn host_list(text: &str) -> String {
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let rest = rest.split('?').next().unwrap_or_default();
         let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
@@ -157,7 +157,7 @@ impl ConnectionString {
     fn parse_options(&mut self, options: &str) {
         for option in options.split(['&', ';']) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            let (value, is_set) = (decoded(value), value == "true");
+            let (value, is_set) = (percent_decode(value), value == "true");
             let account = self.account.as_mut();
             match &*name.to_ascii_lowercase() {
                 "authsource" => {
@@ -241,8 +241,8 @@ impl ConnectionString {
 }
 
 /// Adds the default port to a host, leaving socket paths unchanged.
-fn place(host: &str, is_service: bool) -> String {
-    let host = decoded(host);
+fn add_default_port(host: &str, is_service: bool) -> String {
+    let host = percent_decode(host);
     let has_port = host
         .rsplit_once(':')
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!((&*account.name, account.password.expose()), ("me", "p@ss"));
         assert_eq!((&*account.source, account.mechanism), ("shop", None));
         assert_eq!(address.tls.unwrap().ca_file, "/ca.pem");
-        assert_eq!(ConnectionString::place(text), "a,b:1");
+        assert_eq!(ConnectionString::host_list(text), "a,b:1");
 
         let address =
             ConnectionString::parse("mongodb+srv://me:p@c.example/?authSource=users").unwrap();
@@ -289,8 +289,8 @@ mod tests {
         let address =
             ConnectionString::parse("mongodb://a/?connect=direct&sslInsecure=true").unwrap();
         assert!(address.is_direct && address.tls.unwrap().is_insecure);
-        for wrong in ["localhost", "mongodb://", "http://a", "mongodb+srv://a,b"] {
-            assert!(ConnectionString::parse(wrong).is_err(), "{wrong}");
+        for invalid in ["localhost", "mongodb://", "http://a", "mongodb+srv://a,b"] {
+            assert!(ConnectionString::parse(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -10,11 +10,12 @@ use super::{ScrapeContext, error::MongoError, fields::DocumentExt};
 const SILENCE: f64 = 30.0;
 
 /// Writes the backup configuration, and the status of backups and agents.
-pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let config = find(look, "pbmConfig").await?;
+pub(super) async fn collect_backups(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    let config = find_documents(context, "pbmConfig").await?;
     let is_there = f64::from(u8::from(!config.is_empty()));
     let help = "Whether backups are configured.";
-    look.samples
+    context
+        .samples
         .gauge("pbm_cluster_backup_configured", help, Vec::new(), is_there);
     let Some(config) = config.first() else {
         return Ok(());
@@ -22,14 +23,15 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
     let is_on = config.at(&["pitr", "enabled"]) == Some(&Bson::Boolean(true));
     let help = "Whether point-in-time recovery is enabled.";
     let name = "pbm_cluster_pitr_backup_enabled";
-    look.samples
+    context
+        .samples
         .gauge(name, help, Vec::new(), f64::from(u8::from(is_on)));
 
-    let own = look.server.hello.text(&["me"]).to_owned();
-    let is_self = |host: &str| u8::from(host == own).to_string();
+    let own_host = context.server.hello.text(&["me"]).to_owned();
+    let is_self = |host: &str| u8::from(host == own_host).to_string();
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs_f64().floor();
-    for backup in find(look, "pbmBackups").await? {
+    for backup in find_documents(context, "pbmBackups").await? {
         let text = |name: &str| backup.text(&[name]).to_owned();
         let changed = backup.number(&["last_transition_ts"]);
         let is_over = matches!(&*text("status"), "done" | "canceled" | "error" | "down");
@@ -63,11 +65,11 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
                 ),
             ] {
                 let name = format!("pbm_backup_{name}");
-                look.samples.gauge(&name, help, labels.clone(), value);
+                context.samples.gauge(&name, help, labels.clone(), value);
             }
         }
     }
-    for agent in find(look, "pbmAgents").await? {
+    for agent in find_documents(context, "pbmAgents").await? {
         let part = |name| agent.at(&[name, "ok"]) == Some(&Bson::Boolean(true));
         let status = match () {
             () if agent.number(&["hb"]) + SILENCE < now => 2.0,
@@ -78,25 +80,27 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
         let labels = vec![
             ("host", host.to_owned()),
             ("replica_set", agent.text(&["rs"]).to_owned()),
-            ("role", role(&agent).to_owned()),
+            ("role", agent_role(&agent).to_owned()),
             ("self", is_self(host)),
         ];
         let help = "Agent status: 0 OK, 1 failing, 2 lost.";
-        look.samples.gauge("pbm_agent_status", help, labels, status);
+        context
+            .samples
+            .gauge("pbm_agent_status", help, labels, status);
     }
     Ok(())
 }
 
-async fn find(
-    look: &mut ScrapeContext<'_, '_>,
+async fn find_documents(
+    context: &mut ScrapeContext<'_, '_>,
     collection: &str,
 ) -> Result<Vec<Document>, MongoError> {
     let find = doc! { "find": collection };
-    look.server.all("admin", find).await
+    context.server.all("admin", find).await
 }
 
 /// The role of the replica set member that an agent runs on.
-fn role(agent: &Document) -> &str {
+fn agent_role(agent: &Document) -> &str {
     match agent.text(&["str"]) {
         "PRIMARY" => "P",
         "ARBITER" => "A",

@@ -66,39 +66,40 @@ impl ConnectedServer {
         is_direct: bool,
         end: Instant,
     ) -> Result<Self, MongoError> {
-        let (places, credential) = address.servers().await?;
-        let (mut other, mut why) = (None, MongoError::NoServers);
-        for place in &places {
-            let server = match Self::reach(credential.clone(), dialer, place, end).await {
+        let (hosts, credential) = address.servers().await?;
+        let (mut fallback, mut last_error) = (None, MongoError::NoServers);
+        for host in &hosts {
+            let server = match Self::connect_to_host(credential.clone(), dialer, host, end).await {
                 Ok(server) if is_direct || server.is_first() => return Ok(server),
                 Ok(server) => server,
                 Err(reason) => {
-                    why = reason;
+                    last_error = reason;
                     continue;
                 }
             };
             // Try the primary that this member reports.
             let primary = server.hello.text(&["primary"]).to_owned();
             if !primary.is_empty()
-                && let Ok(primary) = Self::reach(credential.clone(), dialer, &primary, end).await
+                && let Ok(primary) =
+                    Self::connect_to_host(credential.clone(), dialer, &primary, end).await
                 && primary.is_first()
             {
                 return Ok(primary);
             }
-            other = other.or(Some(server));
+            fallback = fallback.or(Some(server));
         }
-        other.ok_or(why)
+        fallback.ok_or(last_error)
     }
 
-    async fn reach(
+    async fn connect_to_host(
         credential: Option<Credential>,
         dialer: &Dialer,
-        place: &str,
+        host: &str,
         end: Instant,
     ) -> Result<Self, MongoError> {
-        let reached = Box::pin(Self::connect(credential, dialer, place, end)).await;
-        reached.map_err(|source| MongoError::Server {
-            address: place.to_owned(),
+        let result = Box::pin(Self::connect(credential, dialer, host, end)).await;
+        result.map_err(|source| MongoError::Server {
+            address: host.to_owned(),
             source: Box::new(source),
         })
     }
@@ -106,11 +107,11 @@ impl ConnectedServer {
     async fn connect(
         credential: Option<Credential>,
         dialer: &Dialer,
-        place: &str,
+        host: &str,
         end: Instant,
     ) -> Result<Self, MongoError> {
         let (sender, failures) = mpsc::channel(1);
-        let relay = DriverRelay::start(dialer.clone(), place.to_owned(), sender.clone())?;
+        let relay = DriverRelay::start(dialer.clone(), host.to_owned(), sender.clone())?;
         let mut options = ClientOptions::default();
         options.hosts = vec![relay.address()];
         options.app_name = Some(NAME.to_owned());
@@ -227,13 +228,13 @@ impl ConnectedServer {
     /// If the connection fails or the server rejects the command.
     pub(super) async fn count(
         &self,
-        place: (&str, &str),
+        namespace: (&str, &str),
         filter: Document,
     ) -> Result<f64, MongoError> {
         let one = doc! { "$sum": 1 };
         let group = doc! { "_id": Bson::Null, "n": one };
-        let steps = vec![step("$match", filter), step("$group", group)];
-        let found = self.aggregate(place, steps).await?;
+        let steps = vec![build_stage("$match", filter), build_stage("$group", group)];
+        let found = self.aggregate(namespace, steps).await?;
         Ok(found.first().map_or(0.0, |found| found.number(&["n"])))
     }
 
@@ -248,8 +249,8 @@ impl ConnectedServer {
 }
 
 /// Builds an aggregation stage.
-pub(super) fn step(name: &str, what: impl Into<Bson>) -> Bson {
-    doc! { name: what.into() }.into()
+pub(super) fn build_stage(name: &str, specification: impl Into<Bson>) -> Bson {
+    doc! { name: specification.into() }.into()
 }
 
 /// Secondaries, and routers with a shard that has no primary, reject the default read preference.

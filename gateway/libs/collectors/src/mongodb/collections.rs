@@ -5,9 +5,8 @@ use std::time::{Duration, SystemTime};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use super::{
-    ScrapeContext,
-    client::step,
-    command,
+    ScrapeContext, build_command,
+    client::build_stage,
     error::MongoError,
     fields::{BsonExt, DocumentExt},
 };
@@ -19,17 +18,19 @@ const OWN: [&str; 3] = ["admin", "config", "local"];
 const PROFILED: Duration = Duration::from_secs(30);
 
 /// Lists the databases that the user can access.
-async fn names(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<String>, MongoError> {
+async fn list_databases(context: &mut ScrapeContext<'_, '_>) -> Result<Vec<String>, MongoError> {
     let command = doc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": true };
-    let answer = look.server.run("admin", command).await?;
-    let found = answer.documents(&["databases"]).into_iter();
+    let response = context.server.run("admin", command).await?;
+    let found = response.documents(&["databases"]).into_iter();
     Ok(found.map(|it| it.text(&["name"]).to_owned()).collect())
 }
 
 /// Lists all collections with their databases. Views are skipped because they have no size.
-async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<(String, String)>, MongoError> {
+async fn list_collections(
+    context: &mut ScrapeContext<'_, '_>,
+) -> Result<Vec<(String, String)>, MongoError> {
     let mut all = Vec::new();
-    for database in names(look).await? {
+    for database in list_databases(context).await? {
         if OWN.contains(&&*database) {
             continue;
         }
@@ -41,7 +42,7 @@ async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<(String, String)>, 
             "nameOnly": true,
             "authorizedCollections": true,
         };
-        let found = look.server.all(&database, command).await?;
+        let found = context.server.all(&database, command).await?;
         let found = found.iter().map(|it| it.text(&["name"]).to_owned());
         let found = found.filter(|name| !name.starts_with("system."));
         all.extend(found.map(|name| (database.clone(), name)));
@@ -50,22 +51,24 @@ async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<Vec<(String, String)>, 
 }
 
 /// Writes database sizes.
-pub(super) async fn databases(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn collect_databases(
+    context: &mut ScrapeContext<'_, '_>,
+) -> Result<(), MongoError> {
     let mut failed = None;
-    for database in names(look).await? {
+    for database in list_databases(context).await? {
         let mut command = doc! { "dbStats": 1, "scale": 1 };
-        if look.options.free_storage {
+        if context.options.free_storage {
             command.insert("freeStorage", 1);
         }
-        match look.server.run(&database, command).await {
+        match context.server.run(&database, command).await {
             Ok(stats) => {
-                let labels = look.labels_with(&[("database", &database)]);
-                look.samples.document("dbstats", &stats, &labels);
+                let labels = context.labels_with(&[("database", &database)]);
+                context.samples.document("dbstats", &stats, &labels);
             }
-            Err(why) => {
+            Err(error) => {
                 failed = Some(MongoError::Namespace {
                     name: database,
-                    source: Box::new(why),
+                    source: Box::new(error),
                 })
             }
         }
@@ -74,59 +77,62 @@ pub(super) async fn databases(look: &mut ScrapeContext<'_, '_>) -> Result<(), Mo
 }
 
 /// Writes the size and latency of each collection.
-pub(super) async fn sizes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn collect_sizes(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let latency = doc! { "histograms": false };
-    let what = doc! { "latencyStats": latency, "storageStats": { "scale": 1 } };
+    let specification = doc! { "latencyStats": latency, "storageStats": { "scale": 1 } };
     // These fields have hundreds of values per collection and index.
     let without = doc! { "storageStats.wiredTiger": 0, "storageStats.indexDetails": 0 };
-    let steps = vec![step("$collStats", what), step("$project", without)];
-    each(look, &steps, |look, labels, found| {
-        let mut labels = look.labels_with(&labels);
+    let steps = vec![
+        build_stage("$collStats", specification),
+        build_stage("$project", without),
+    ];
+    aggregate_each(context, &steps, |context, labels, found| {
+        let mut labels = context.labels_with(&labels);
         if let Some(shard) = found.get("shard").and_then(Bson::as_str) {
             labels.push(("shard", shard.to_owned()));
         }
-        look.samples.new_document("collstats", found, &labels);
+        context.samples.new_document("collstats", found, &labels);
     })
     .await
 }
 
 /// Writes index usage.
-pub(super) async fn indexes(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let steps = vec![step("$indexStats", Document::new())];
-    each(look, &steps, |look, labels, found| {
+pub(super) async fn collect_indexes(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    let steps = vec![build_stage("$indexStats", Document::new())];
+    aggregate_each(context, &steps, |context, labels, found| {
         let uses = doc! { "ops": found.number(&["accesses", "ops"]) };
-        let mut shown = doc! { "accesses": uses };
+        let mut fields = doc! { "accesses": uses };
         if let Some(is_building) = found.get("building").and_then(Bson::number) {
-            shown.insert("building", is_building);
+            fields.insert("building", is_building);
         }
         let [database, collection] = labels;
         let key = ("key_name", found.text(&["name"]));
-        let labels = look.labels_with(&[database, collection, key]);
-        look.samples.new_document("indexstats", &shown, &labels);
+        let labels = context.labels_with(&[database, collection, key]);
+        context.samples.new_document("indexstats", &fields, &labels);
     })
     .await
 }
 
 /// Runs an aggregation on each collection and writes the results.
-async fn each(
-    look: &mut ScrapeContext<'_, '_>,
+async fn aggregate_each(
+    context: &mut ScrapeContext<'_, '_>,
     steps: &[Bson],
-    show: impl Fn(&mut ScrapeContext<'_, '_>, [(&'static str, &str); 2], &Document),
+    write: impl Fn(&mut ScrapeContext<'_, '_>, [(&'static str, &str); 2], &Document),
 ) -> Result<(), MongoError> {
     let mut failed = None;
-    for (database, collection) in all(look).await? {
-        let place = (&*database, &*collection);
-        match look.server.aggregate(place, steps.to_vec()).await {
+    for (database, collection) in list_collections(context).await? {
+        let namespace = (&*database, &*collection);
+        match context.server.aggregate(namespace, steps.to_vec()).await {
             Ok(found) => {
                 let labels = [("database", &*database), ("collection", &*collection)];
                 for found in &found {
-                    show(look, labels, found);
+                    write(context, labels, found);
                 }
             }
-            Err(why) => {
+            Err(error) => {
                 failed = Some(MongoError::Namespace {
                     name: format!("{database}.{collection}"),
-                    source: Box::new(why),
+                    source: Box::new(error),
                 })
             }
         }
@@ -135,32 +141,34 @@ async fn each(
 }
 
 /// Writes the time spent on each collection.
-pub(super) async fn top(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let answer = look.server.run("admin", command("top")).await?;
-    let totals = answer.get("totals").and_then(Bson::as_document);
-    for (place, used) in totals.into_iter().flat_map(Document::iter) {
+pub(super) async fn collect_top(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    let response = context.server.run("admin", build_command("top")).await?;
+    let totals = response.get("totals").and_then(Bson::as_document);
+    for (namespace, usage) in totals.into_iter().flat_map(Document::iter) {
         // Skip the `note` field.
-        let Some(used) = used.as_document() else {
+        let Some(usage) = usage.as_document() else {
             continue;
         };
-        let (database, collection) = place.split_once('.').unwrap_or((place, ""));
-        let labels = look.labels_with(&[("database", database), ("collection", collection)]);
-        look.samples.new_document("top", used, &labels);
+        let (database, collection) = namespace.split_once('.').unwrap_or((namespace, ""));
+        let labels = context.labels_with(&[("database", database), ("collection", collection)]);
+        context.samples.new_document("top", usage, &labels);
     }
     Ok(())
 }
 
 /// Writes the number of profiled slow operations in each database.
-pub(super) async fn profile(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn collect_profile(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let since = DateTime::from_system_time(SystemTime::now() - PROFILED);
-    for database in names(look).await? {
+    for database in list_databases(context).await? {
         let recent = doc! { "$gte": since };
         let recent = doc! { "ts": recent };
-        let place = (&*database, "system.profile");
-        let count = look.server.count(place, recent).await?;
-        let labels = look.labels_with(&[("database", &database)]);
+        let namespace = (&*database, "system.profile");
+        let count = context.server.count(namespace, recent).await?;
+        let labels = context.labels_with(&[("database", &database)]);
         let count = doc! { "count": count };
-        look.samples.document("profile_slow_query", &count, &labels);
+        context
+            .samples
+            .document("profile_slow_query", &count, &labels);
     }
     Ok(())
 }

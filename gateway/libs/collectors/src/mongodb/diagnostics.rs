@@ -5,9 +5,8 @@ use std::ops::Add;
 use mongodb::bson::{Bson, Document, doc};
 
 use super::{
-    ScrapeContext,
+    ScrapeContext, build_command,
     client::ServerRole,
-    command,
     error::MongoError,
     fields::{BsonExt, DocumentExt},
     replicas,
@@ -75,38 +74,47 @@ const SUMS: [(&str, &str, [&[&str]; 2]); 2] = [
 
 /// Writes all server statistics. Falls back to `serverStatus` if diagnostic data is disabled or not
 /// permitted.
-pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let role = look.server.role();
-    let told = match look.server.run("admin", command("getDiagnosticData")).await {
-        Ok(mut answer) => Ok(data(&mut answer)),
-        Err(why) => {
-            let status = look.server.run("admin", command("serverStatus")).await;
+pub(super) async fn collect_diagnostics(
+    context: &mut ScrapeContext<'_, '_>,
+) -> Result<(), MongoError> {
+    let role = context.server.role();
+    let diagnostics = match context
+        .server
+        .run("admin", build_command("getDiagnosticData"))
+        .await
+    {
+        Ok(mut response) => Ok(take_diagnostics(&mut response)),
+        Err(error) => {
+            let status = context
+                .server
+                .run("admin", build_command("serverStatus"))
+                .await;
             let status = status.map(|status| doc! { "serverStatus": status });
-            status.map_err(|_| why)
+            status.map_err(|_| error)
         }
     };
     // Arbiters reject both commands.
-    let told = match (told, role) {
+    let diagnostics = match (diagnostics, role) {
         (Err(_), ServerRole::Arbiter) => Ok(Document::new()),
-        (told, _) => told,
+        (diagnostics, _) => diagnostics,
     };
-    if let Ok(told) = &told {
-        counts(look, told).await;
+    if let Ok(diagnostics) = &diagnostics {
+        write_diagnostics(context, diagnostics).await;
     }
-    version(look).await;
-    if look.options.has_old_names {
+    collect_version(context).await;
+    if context.options.has_old_names {
         match role {
-            ServerRole::Arbiter => replicas::arbiter(look),
-            ServerRole::Mongos => shards::summary(look).await,
+            ServerRole::Arbiter => replicas::write_arbiter(context),
+            ServerRole::Mongos => shards::collect_summary(context).await,
             ServerRole::Mongod => {}
         }
     }
-    told.map(drop)
+    diagnostics.map(drop)
 }
 
 /// Extracts the data from a `getDiagnosticData` response.
-fn data(answer: &mut Document) -> Document {
-    let Some(Bson::Document(data)) = answer.remove("data") else {
+fn take_diagnostics(response: &mut Document) -> Document {
+    let Some(Bson::Document(data)) = response.remove("data") else {
         return Document::new();
     };
     if !data.contains_key("common") {
@@ -116,17 +124,17 @@ fn data(answer: &mut Document) -> Document {
     let mut merged = Document::new();
     for (_, section) in data {
         if let Bson::Document(section) = section {
-            merge(&mut merged, section);
+            merge_missing(&mut merged, section);
         }
     }
     merged
 }
 
 /// Adds the fields that `target` lacks, at any depth.
-fn merge(target: &mut Document, source: Document) {
+fn merge_missing(target: &mut Document, source: Document) {
     for (name, value) in source {
         match (target.get_mut(&name), value) {
-            (Some(Bson::Document(target)), Bson::Document(source)) => merge(target, source),
+            (Some(Bson::Document(target)), Bson::Document(source)) => merge_missing(target, source),
             (Some(_), _) => {}
             (None, value) => {
                 target.insert(name, value);
@@ -135,14 +143,14 @@ fn merge(target: &mut Document, source: Document) {
     }
 }
 
-async fn counts(look: &mut ScrapeContext<'_, '_>, told: &Document) {
-    let labels = look.labels.clone();
-    look.samples.document("", told, &labels);
-    let status = |path: &[&str]| told.at(&[&["serverStatus"], path].concat());
-    for (metric, resource, mode, place) in LOCKS {
-        let found = status(&["locks", resource, place, mode]);
+async fn write_diagnostics(context: &mut ScrapeContext<'_, '_>, diagnostics: &Document) {
+    let labels = context.labels.clone();
+    context.samples.document("", diagnostics, &labels);
+    let status = |path: &[&str]| diagnostics.at(&[&["serverStatus"], path].concat());
+    for (metric, resource, mode, statistic) in LOCKS {
+        let found = status(&["locks", resource, statistic, mode]);
         if let Some(value) = found.and_then(Bson::number) {
-            look.samples.write(FlattenedSample {
+            context.samples.write(FlattenedSample {
                 name: format!("mongodb_ss_locks_{metric}"),
                 help: format!("serverStatus.locks, {metric}"),
                 kind: MetricKind::Unknown,
@@ -154,34 +162,38 @@ async fn counts(look: &mut ScrapeContext<'_, '_>, told: &Document) {
             });
         }
     }
-    encryption(look).await;
-    if !look.options.has_old_names {
+    collect_encryption(context).await;
+    if !context.options.has_old_names {
         return;
     }
     for (name, help, paths) in SUMS {
         let found = paths.map(|path| status(path)?.number());
         // Arbiters do not report these fields.
         if let Some(sum) = found.into_iter().flatten().reduce(Add::add) {
-            look.samples.gauge(name, help, Vec::new(), sum);
+            context.samples.gauge(name, help, Vec::new(), sum);
         }
     }
-    if look.server.role() == ServerRole::Mongos {
+    if context.server.role() == ServerRole::Mongos {
         return;
     }
     if let Some(engine) = status(&["storageEngine", "name"]).and_then(Bson::as_str) {
         let labels = vec![("engine", engine.to_owned())];
         let help = "Storage engine of the server.";
-        look.samples
+        context
+            .samples
             .gauge("mongod_storage_engine", help, labels, 1.0);
     }
-    if look.server.role() == ServerRole::Mongod {
-        replicas::state(look, told).await;
+    if context.server.role() == ServerRole::Mongod {
+        replicas::collect_state(context, diagnostics).await;
     }
 }
 
 /// Writes whether encryption at rest is enabled, a feature of Percona Server.
-async fn encryption(look: &mut ScrapeContext<'_, '_>) {
-    let options = look.server.run("admin", command("getCmdLineOpts")).await;
+async fn collect_encryption(context: &mut ScrapeContext<'_, '_>) {
+    let options = context
+        .server
+        .run("admin", build_command("getCmdLineOpts"))
+        .await;
     let options = options.unwrap_or_default();
     let security = |name| options.at(&["parsed", "security", name]);
     if security("enableEncryption").is_none() {
@@ -197,21 +209,25 @@ async fn encryption(look: &mut ScrapeContext<'_, '_>) {
         .find_map(|(name, kind)| security(name).map(|_| kind));
     let labels = vec![("type", kind.unwrap_or_default().to_owned())];
     let help = "Whether encryption at rest is enabled, and its key source.";
-    look.samples
+    context
+        .samples
         .gauge("security_encryption_enabled", help, labels, 1.0);
 }
 
-async fn version(look: &mut ScrapeContext<'_, '_>) {
-    let built = look.server.run("admin", command("buildInfo")).await;
-    let Ok(built) = built else {
+async fn collect_version(context: &mut ScrapeContext<'_, '_>) {
+    let build_info = context
+        .server
+        .run("admin", build_command("buildInfo"))
+        .await;
+    let Ok(build_info) = build_info else {
         return;
     };
-    let is_enterprise = match built.get("modules") {
+    let is_enterprise = match build_info.get("modules") {
         Some(Bson::Array(modules)) => modules.first().and_then(Bson::as_str) == Some("enterprise"),
         _ => false,
     };
     let labels = vec![
-        ("mongodb", built.text(&["version"]).to_owned()),
+        ("mongodb", build_info.text(&["version"]).to_owned()),
         (
             "edition",
             if is_enterprise {
@@ -223,14 +239,14 @@ async fn version(look: &mut ScrapeContext<'_, '_>) {
         ),
         (
             "vendor",
-            match built.text(&["psmdbVersion"]) {
+            match build_info.text(&["psmdbVersion"]) {
                 "" => "MongoDB",
                 _ => "Percona",
             }
             .to_owned(),
         ),
     ];
-    look.samples.gauge(
+    context.samples.gauge(
         "version_info",
         "Version and edition of the server.",
         labels,
@@ -239,22 +255,26 @@ async fn version(look: &mut ScrapeContext<'_, '_>) {
 }
 
 /// Writes the feature compatibility version.
-pub(super) async fn compatibility(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn collect_compatibility(
+    context: &mut ScrapeContext<'_, '_>,
+) -> Result<(), MongoError> {
     let command = doc! { "getParameter": 1, "featureCompatibilityVersion": 1 };
-    let answer = look.server.run("admin", command).await?;
-    let version = answer.text(&["featureCompatibilityVersion", "version"]);
+    let response = context.server.run("admin", command).await?;
+    let version = response.text(&["featureCompatibilityVersion", "version"]);
     if let Ok(number) = version.parse() {
         let labels = vec![("version", version.to_owned())];
         let help = "Feature compatibility version.";
         let name = "fcv_feature_compatibility_version";
-        look.samples.gauge(name, help, labels, number);
+        context.samples.gauge(name, help, labels, number);
     }
     Ok(())
 }
 
 /// Writes long-running operations.
-pub(super) async fn operations(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    let slow = look.options.slow_operations.unwrap_or_default();
+pub(super) async fn collect_operations(
+    context: &mut ScrapeContext<'_, '_>,
+) -> Result<(), MongoError> {
+    let slow = context.options.slow_operations.unwrap_or_default();
     let slow = i64::try_from(slow.as_micros()).unwrap_or(i64::MAX);
     let command = doc! {
         "currentOp": true,
@@ -263,11 +283,11 @@ pub(super) async fn operations(look: &mut ScrapeContext<'_, '_>) -> Result<(), M
         "op": { "$ne": "" },
         "ns": { "$ne": "", "$not": { "$regex": "^admin.*|^local.*" } },
     };
-    let answer = look.server.run("admin", command).await?;
-    for operation in answer.documents(&["inprog"]) {
+    let response = context.server.run("admin", command).await?;
+    for operation in response.documents(&["inprog"]) {
         let text = |name: &str| operation.text(&[name]).to_owned();
-        let place = text("ns");
-        let (database, collection) = place.split_once('.').unwrap_or((&place, ""));
+        let namespace = text("ns");
+        let (database, collection) = namespace.split_once('.').unwrap_or((&namespace, ""));
         let id = match operation.get("opid") {
             // In a sharded cluster, the ID is a string prefixed with the shard name.
             Some(Bson::String(id)) => id.clone(),
@@ -279,12 +299,13 @@ pub(super) async fn operations(look: &mut ScrapeContext<'_, '_>) -> Result<(), M
             ("desc", operation.text(&["desc"])),
             ("database", database),
             ("collection", collection),
-            ("ns", &place),
+            ("ns", &namespace),
         ];
-        let labels = look.labels_with(&more);
+        let labels = context.labels_with(&more);
         let help = "Running time of the operation, in microseconds.";
         let running = operation.number(&["microsecs_running"]);
-        look.samples
+        context
+            .samples
             .gauge("currentop_query_uptime", help, labels, running);
     }
     Ok(())

@@ -92,17 +92,19 @@ ss_wt_concurrentTransactions ss_wt_concurrentTransactions_totalTickets txn_rw re
 ";
 
 /// Applies [`REPLACED`] to a sample.
-pub(super) fn replaced(sample: FlattenedSample) -> FlattenedSample {
-    let replaced = joined(REPLACED, &sample).next();
+pub(super) fn apply_replacements(sample: FlattenedSample) -> FlattenedSample {
+    let replaced = apply_joins(REPLACED, &sample).next();
     replaced.unwrap_or(sample)
 }
 
 /// Returns the legacy equivalents of a sample.
-pub(super) fn old(sample: &FlattenedSample) -> Vec<FlattenedSample> {
-    renamed(sample).chain(joined(JOINED, sample)).collect()
+pub(super) fn to_legacy_samples(sample: &FlattenedSample) -> Vec<FlattenedSample> {
+    apply_renames(sample)
+        .chain(apply_joins(JOINED, sample))
+        .collect()
 }
 
-fn renamed(sample: &FlattenedSample) -> impl Iterator<Item = FlattenedSample> {
+fn apply_renames(sample: &FlattenedSample) -> impl Iterator<Item = FlattenedSample> {
     let name = sample.name.strip_prefix("mongodb_").unwrap_or_default();
     RENAMED.lines().filter_map(move |row| {
         let mut words = row.split(' ');
@@ -125,7 +127,10 @@ fn renamed(sample: &FlattenedSample) -> impl Iterator<Item = FlattenedSample> {
     })
 }
 
-fn joined(table: &'static str, sample: &FlattenedSample) -> impl Iterator<Item = FlattenedSample> {
+fn apply_joins(
+    table: &'static str,
+    sample: &FlattenedSample,
+) -> impl Iterator<Item = FlattenedSample> {
     let name = sample.name.strip_prefix("mongodb_").unwrap_or_default();
     table.lines().filter_map(move |row| {
         let mut words = row.split(' ');

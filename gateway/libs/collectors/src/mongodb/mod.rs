@@ -76,8 +76,8 @@ pub struct MongoDb {
     dialer: Dialer,
     options: MongoDbOptions,
     /// The shared connection, which serializes collections.
-    kept: Mutex<Option<ConnectedServer>>,
-    said: LogOnce,
+    idle_server: Mutex<Option<ConnectedServer>>,
+    error_log: LogOnce,
 }
 
 /// The state of one collection.
@@ -100,55 +100,57 @@ impl MongoDb {
                 is_direct,
                 ..options
             },
-            kept: Mutex::default(),
-            said: LogOnce::default(),
+            idle_server: Mutex::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Runs the enabled collectors in order, and writes the results that arrive before the timeout.
     pub async fn collect(&self, exposition: &mut Exposition) {
         let end = Instant::now() + self.options.limit;
-        let mut kept = self.kept.lock().await;
-        let begun = Instant::now();
-        let server = self.server(kept.take(), end).await;
-        let place = self.address.hosts.join(",");
-        let part = format!("MongoDB at {place}");
-        self.said.failed(&part, server.as_ref().err());
+        let mut idle = self.idle_server.lock().await;
+        let started_at = Instant::now();
+        let server = self.server(idle.take(), end).await;
+        let hosts = self.address.hosts.join(",");
+        let part = format!("MongoDB at {hosts}");
+        self.error_log.failed(&part, server.as_ref().err());
         let page = &mut ExpositionWriter::new(exposition);
         let mut samples = SampleWriter::new(page, self.options.has_old_names);
         let role = server.as_ref().map_or("", |server| server.role().word());
         let labels = vec![("cluster_role", role.to_owned())];
         let is_up = f64::from(u8::from(server.is_ok()));
         samples.gauge("up", "Whether the server is reachable.", labels, is_up);
-        took("general", begun, &mut samples);
+        write_duration("general", started_at, &mut samples);
         let Ok(server) = server else {
             return;
         };
-        let mut look = ScrapeContext {
+        let mut context = ScrapeContext {
             server: &server,
             samples,
             labels: Labels::new(),
             options: self.options,
         };
         // A timeout leaves a response unread, so the connection cannot be reused.
-        let is_whole = timeout_at(end, look.all(&place, &self.said)).await.is_ok();
-        let late = (!is_whole).then(|| {
+        let is_complete = timeout_at(end, context.all(&hosts, &self.error_log))
+            .await
+            .is_ok();
+        let late = (!is_complete).then(|| {
             let limit = self.options.limit;
             format!("collection did not finish within {limit:?}")
         });
-        self.said
+        self.error_log
             .failed(&format!("{part} (remaining collectors)"), late.as_ref());
-        *kept = Some(server).filter(|_| is_whole);
+        *idle = Some(server).filter(|_| is_complete);
     }
 
     /// Reuses the previous connection if its server is still suitable, or selects another.
     async fn server(
         &self,
-        kept: Option<ConnectedServer>,
+        idle: Option<ConnectedServer>,
         end: Instant,
     ) -> Result<ConnectedServer, MongoError> {
         let is_direct = self.options.is_direct;
-        if let Some(server) = kept
+        if let Some(server) = idle
             && let Some(server) = server.again(is_direct, end).await
         {
             return Ok(server);
@@ -158,8 +160,8 @@ impl MongoDb {
 }
 
 impl ScrapeContext<'_, '_> {
-    async fn all(&mut self, place: &str, said: &LogOnce) {
-        self.labels = replicas::place(self.server).await;
+    async fn all(&mut self, hosts: &str, error_log: &LogOnce) {
+        self.labels = replicas::fetch_topology_labels(self.server).await;
         let options = self.options;
         let role = self.server.role();
         let (is_router, is_arbiter) = (role == ServerRole::Mongos, role == ServerRole::Arbiter);
@@ -168,53 +170,73 @@ impl ScrapeContext<'_, '_> {
         macro_rules! part {
             ($wanted:expr, $name:literal, $collect:expr) => {
                 if $wanted {
-                    let begun = Instant::now();
+                    let started_at = Instant::now();
                     let result: Result<(), MongoError> = $collect(self).await;
-                    said.failed(
-                        &format!("MongoDB at {place} ({})", $name),
+                    error_log.failed(
+                        &format!("MongoDB at {hosts} ({})", $name),
                         result.err().as_ref(),
                     );
-                    took($name, begun, &mut self.samples);
+                    write_duration($name, started_at, &mut self.samples);
                 }
             };
         }
-        part!(options.diagnostics, "diagnostic_data", diagnostics::all);
+        part!(
+            options.diagnostics,
+            "diagnostic_data",
+            diagnostics::collect_diagnostics
+        );
         part!(
             options.replica_status && has_data,
             "replset_status",
-            replicas::status
+            replicas::collect_status
         );
         part!(
             options.replica_config && !is_router,
             "replset_config",
-            replicas::config
+            replicas::collect_config
         );
         part!(
             options.databases && !is_arbiter,
             "dbstats",
-            collections::databases
+            collections::collect_databases
         );
         part!(
             options.compatibility && has_data,
             "fcv",
-            diagnostics::compatibility
+            diagnostics::collect_compatibility
         );
-        part!(options.top && has_data, "top", collections::top);
+        part!(options.top && has_data, "top", collections::collect_top);
         let slow = options.slow_operations.is_some();
-        part!(slow && has_data, "currentop", diagnostics::operations);
-        part!(options.profile && has_data, "profile", collections::profile);
-        part!(options.shards && is_router, "shards", shards::all);
-        part!(options.backups && !is_arbiter, "pbm", backups::all);
+        part!(
+            slow && has_data,
+            "currentop",
+            diagnostics::collect_operations
+        );
+        part!(
+            options.profile && has_data,
+            "profile",
+            collections::collect_profile
+        );
+        part!(
+            options.shards && is_router,
+            "shards",
+            shards::collect_chunks
+        );
+        part!(
+            options.backups && !is_arbiter,
+            "pbm",
+            backups::collect_backups
+        );
         // These run last because there can be thousands of collections.
         part!(
             options.collections && !is_arbiter,
             "collstats",
-            collections::sizes
+            collections::collect_sizes
         );
         part!(
             options.indexes && !is_arbiter,
             "indexstats",
-            collections::indexes
+            collections::collect_indexes
         );
     }
 
@@ -228,7 +250,7 @@ impl ScrapeContext<'_, '_> {
 }
 
 /// Writes the duration of a collector.
-fn took(part: &str, begun: Instant, samples: &mut SampleWriter) {
+fn write_duration(part: &str, started_at: Instant, samples: &mut SampleWriter) {
     samples.write(samples::FlattenedSample {
         name: "collector_scrape_time_ms".to_owned(),
         help: "Duration of the collector, in milliseconds.".to_owned(),
@@ -237,11 +259,11 @@ fn took(part: &str, begun: Instant, samples: &mut SampleWriter) {
             ("collector", part.to_owned()),
             ("exporter", "mongodb".to_owned()),
         ],
-        value: (begun.elapsed().as_secs_f64() * 1e3).floor(),
+        value: (started_at.elapsed().as_secs_f64() * 1e3).floor(),
     });
 }
 
 /// Builds a command without arguments.
-fn command(name: &str) -> Document {
+fn build_command(name: &str) -> Document {
     doc! { name: 1 }
 }

@@ -68,30 +68,30 @@ const GROUPED_BY: &[(&str, &str)] = &[
 ];
 
 /// Returns the label for the numeric fields under a path, which ends with a dot.
-pub(super) fn counted_by(place: &str) -> Option<&'static str> {
-    find(COUNTED_BY, place)
+pub(super) fn counted_by(path: &str) -> Option<&'static str> {
+    find_label(COUNTED_BY, path)
 }
 
 /// Returns the label for the subdocuments under a path.
-pub(super) fn grouped_by(place: &str) -> Option<&'static str> {
-    find(GROUPED_BY, place)
+pub(super) fn grouped_by(path: &str) -> Option<&'static str> {
+    find_label(GROUPED_BY, path)
 }
 
-fn find(table: &[(&str, &'static str)], place: &str) -> Option<&'static str> {
+fn find_label(table: &[(&str, &'static str)], path: &str) -> Option<&'static str> {
     let mut rows = table.iter();
-    rows.find_map(|(known, label)| (*known == place).then_some(*label))
+    rows.find_map(|(known, label)| (*known == path).then_some(*label))
 }
 
 /// Builds the metric name for a path such as `serverStatus.wiredTiger.cache.bytes read into cache`.
-pub(super) fn metric(path: &str) -> String {
+pub(super) fn build_metric_name(path: &str) -> String {
     let short = SHORT.iter().find_map(|(long, short)| {
         let rest = path.strip_prefix(long)?;
         rest.starts_with('.').then(|| format!("{short}{rest}"))
     });
     let mut name = String::from("mongodb_");
-    for letter in short.as_deref().unwrap_or(path).chars() {
-        match letter {
-            letter if letter.is_ascii_alphanumeric() => name.push(letter),
+    for character in short.as_deref().unwrap_or(path).chars() {
+        match character {
+            character if character.is_ascii_alphanumeric() => name.push(character),
             _ if name.ends_with('_') => {}
             _ => name.push('_'),
         }
@@ -127,7 +127,7 @@ mod tests {
             ("dbstats.dataSize", "mongodb_dbstats_dataSize"),
             ("start", "mongodb_start"),
         ] {
-            assert_eq!(metric(path), expected);
+            assert_eq!(build_metric_name(path), expected);
         }
     }
 }

@@ -58,7 +58,7 @@ impl DriverRelay {
                 }
                 let (dialer, server, failures) = (dialer.clone(), server.clone(), failures.clone());
                 connections.spawn(async move {
-                    if let Err(error) = forward(&mut driver, &dialer, &server).await {
+                    if let Err(error) = dial_and_relay(&mut driver, &dialer, &server).await {
                         let _ = failures.try_send(error);
                     }
                 });
@@ -84,13 +84,17 @@ fn is_own_process(stream: &UnixStream) -> bool {
     pid.is_some_and(|pid| u32::try_from(pid) == Ok(process::id()))
 }
 
-async fn forward(driver: &mut UnixStream, dialer: &Dialer, server: &str) -> Result<(), MongoError> {
+async fn dial_and_relay(
+    driver: &mut UnixStream,
+    dialer: &Dialer,
+    server: &str,
+) -> Result<(), MongoError> {
     let stream = dialer.dial(server, LIMIT).await?;
-    relay(driver, stream).await
+    relay_messages(driver, stream).await
 }
 
 /// Forwards messages until either side closes the connection.
-async fn relay(
+async fn relay_messages(
     driver: impl AsyncRead + AsyncWrite,
     server: impl AsyncRead + AsyncWrite,
 ) -> Result<(), MongoError> {
@@ -122,7 +126,7 @@ async fn relay(
                 server.flush().await?;
                 let last = read_message(&mut from_server).await?.unwrap_or_default();
                 let is_done =
-                    body(&last).is_some_and(|body| matches!(body.get_bool("done"), Ok(true)));
+                    parse_body(&last).is_some_and(|body| matches!(body.get_bool("done"), Ok(true)));
                 response = with_field(&response, "done", is_done.into())?;
             }
             to_driver.write_all(&response).await?;
@@ -152,14 +156,14 @@ async fn read_message(
     Ok(Some(message))
 }
 
-fn body(message: &[u8]) -> Option<&RawDocument> {
+fn parse_body(message: &[u8]) -> Option<&RawDocument> {
     RawDocument::from_bytes(message.get(BODY_OFFSET..)?).ok()
 }
 
 /// Whether this is the last SCRAM message of a server before 4.4. Those complete the login only
 /// after another, empty `saslContinue`, which the driver does not send.
 fn needs_empty_exchange(response: &[u8]) -> bool {
-    body(response).is_some_and(|body| {
+    parse_body(response).is_some_and(|body| {
         matches!(body.get_bool("done"), Ok(false))
             && body
                 .get_binary("payload")
@@ -197,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    fn sasl(payload: &[u8], done: bool) -> Vec<u8> {
+    fn build_sasl_message(payload: &[u8], done: bool) -> Vec<u8> {
         let payload = Binary {
             subtype: BinarySubtype::Generic,
             bytes: payload.to_vec(),
@@ -213,18 +217,27 @@ mod tests {
     #[tokio::test]
     async fn completes_the_scram_login_of_an_old_server() {
         let [(mut driver, near), (mut server, far)] = [1024; 2].map(tokio::io::duplex);
-        tokio::spawn(relay(near, far));
-        driver.write_all(&sasl(b"p=proof", false)).await.unwrap();
+        tokio::spawn(relay_messages(near, far));
+        driver
+            .write_all(&build_sasl_message(b"p=proof", false))
+            .await
+            .unwrap();
         for (request, response) in [
-            (sasl(b"p=proof", false), sasl(b"v=signature", false)),
-            (sasl(b"", false), sasl(b"", true)),
+            (
+                build_sasl_message(b"p=proof", false),
+                build_sasl_message(b"v=signature", false),
+            ),
+            (
+                build_sasl_message(b"", false),
+                build_sasl_message(b"", true),
+            ),
         ] {
             assert_eq!(read_message(&mut server).await.unwrap(), Some(request));
             server.write_all(&response).await.unwrap();
         }
         assert_eq!(
             read_message(&mut driver).await.unwrap(),
-            Some(sasl(b"v=signature", true))
+            Some(build_sasl_message(b"v=signature", true))
         );
     }
 }

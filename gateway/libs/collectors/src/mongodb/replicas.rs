@@ -3,9 +3,8 @@
 use mongodb::bson::{Bson, Document, doc};
 
 use super::{
-    ScrapeContext,
+    ScrapeContext, build_command,
     client::{ConnectedServer, ServerRole},
-    command,
     error::MongoError,
     fields::{BsonExt, DocumentExt},
     samples::Labels,
@@ -18,21 +17,21 @@ const UNKNOWN: f64 = 6.0;
 const ARBITER: f64 = 7.0;
 
 /// Builds the labels that identify a server's cluster and replica set.
-pub(super) async fn place(server: &ConnectedServer) -> Labels {
-    let options = server.run("admin", command("getCmdLineOpts")).await;
+pub(super) async fn fetch_topology_labels(server: &ConnectedServer) -> Labels {
+    let options = server.run("admin", build_command("getCmdLineOpts")).await;
     let options = options.unwrap_or_default();
     let role = match options.at(&["parsed", "sharding", "configDB"]) {
         Some(_) => "mongos",
         None => options.text(&["parsed", "sharding", "clusterRole"]),
     };
     let mut labels = vec![("cl_role", role.to_owned())];
-    let config = server.run("admin", command("replSetGetConfig")).await;
+    let config = server.run("admin", build_command("replSetGetConfig")).await;
     let config = config.unwrap_or_default();
     if config.get("config").is_some() {
         labels.push(("rs_nm", config.text(&["config", "_id"]).to_owned()));
     }
-    labels.push(("cl_id", cluster(server, &config).await));
-    let status = server.run("admin", command("replSetGetStatus")).await;
+    labels.push(("cl_id", fetch_cluster_id(server, &config).await));
+    let status = server.run("admin", build_command("replSetGetStatus")).await;
     if let Ok(status) = status {
         labels.push(("rs_state", status.number(&["myState"]).to_string()));
     }
@@ -40,24 +39,24 @@ pub(super) async fn place(server: &ConnectedServer) -> Labels {
 }
 
 /// Returns the ID of the server's sharded cluster, or else of its replica set.
-async fn cluster(server: &ConnectedServer, config: &Document) -> String {
+async fn fetch_cluster_id(server: &ConnectedServer, config: &Document) -> String {
     let shard = doc! { "_id": "shardIdentity" };
-    for (place, filter) in [
+    for (namespace, filter) in [
         (("config", "version"), Document::new()),
         (("admin", "system.version"), shard),
     ] {
-        let (database, collection) = place;
+        let (database, collection) = namespace;
         let find = doc! { "find": collection, "filter": filter, "limit": 1, "singleBatch": true };
-        let found = server.all(database, find).await.unwrap_or_default();
-        if let Some(found) = found.first() {
+        let documents = server.all(database, find).await.unwrap_or_default();
+        if let Some(documents) = documents.first() {
             // A missing ID is reported as all zeros.
-            return id(found.get("clusterId")).unwrap_or_else(|| "0".repeat(24));
+            return format_object_id(documents.get("clusterId")).unwrap_or_else(|| "0".repeat(24));
         }
     }
-    id(config.at(&["config", "settings", "replicaSetId"])).unwrap_or_default()
+    format_object_id(config.at(&["config", "settings", "replicaSetId"])).unwrap_or_default()
 }
 
-fn id(value: Option<&Bson>) -> Option<String> {
+fn format_object_id(value: Option<&Bson>) -> Option<String> {
     Some(value?.as_object_id()?.to_hex())
 }
 
@@ -67,37 +66,45 @@ fn is_alone(error: &MongoError) -> bool {
 }
 
 /// Writes the status of the replica set members.
-pub(super) async fn status(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    match look.server.run("admin", command("replSetGetStatus")).await {
+pub(super) async fn collect_status(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    match context
+        .server
+        .run("admin", build_command("replSetGetStatus"))
+        .await
+    {
         Ok(status) => {
-            let labels = look.labels.clone();
-            look.samples.document("", &status, &labels);
+            let labels = context.labels.clone();
+            context.samples.document("", &status, &labels);
             Ok(())
         }
-        Err(why) if is_alone(&why) => Ok(()),
-        Err(why) => Err(why),
+        Err(error) if is_alone(&error) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
 /// Writes the replica set configuration.
-pub(super) async fn config(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
-    match look.server.run("admin", command("replSetGetConfig")).await {
-        Ok(answer) => {
-            let labels = look.labels.clone();
-            let config = answer.get("config").and_then(Bson::as_document);
+pub(super) async fn collect_config(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+    match context
+        .server
+        .run("admin", build_command("replSetGetConfig"))
+        .await
+    {
+        Ok(response) => {
+            let labels = context.labels.clone();
+            let config = response.get("config").and_then(Bson::as_document);
             let config = config.cloned().unwrap_or_default();
-            look.samples.document("rs_cfg", &config, &labels);
+            context.samples.document("rs_cfg", &config, &labels);
             Ok(())
         }
         // Arbiters reject the command without authentication.
-        Err(why) if is_alone(&why) || look.server.role() == ServerRole::Arbiter => Ok(()),
-        Err(why) => Err(why),
+        Err(error) if is_alone(&error) || context.server.role() == ServerRole::Arbiter => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
 /// Writes the legacy replica set metrics of an arbiter.
-pub(super) fn arbiter(look: &mut ScrapeContext<'_, '_>) {
-    let hello = &look.server.hello;
+pub(super) fn write_arbiter(context: &mut ScrapeContext<'_, '_>) {
+    let hello = &context.server.hello;
     let set = vec![("set", hello.text(&["setName"]).to_owned())];
     let count = |name| match hello.get(name) {
         Some(Bson::Array(members)) => members.len(),
@@ -105,9 +112,11 @@ pub(super) fn arbiter(look: &mut ScrapeContext<'_, '_>) {
     };
     let members = (count("hosts") + count("arbiters")) as f64;
     let (state, number) = STATE_AND_NUMBER;
-    look.samples
+    context
+        .samples
         .gauge("mongod_replset_my_state", state, set.clone(), ARBITER);
-    look.samples
+    context
+        .samples
         .gauge("mongod_replset_number_of_members", number, set, members);
 }
 
@@ -117,18 +126,25 @@ const STATE_AND_NUMBER: (&str, &str) = (
 );
 
 /// Writes the legacy metrics for replica set state and the oplog window.
-pub(super) async fn state(look: &mut ScrapeContext<'_, '_>, told: &Document) {
-    let own = look.server.run("admin", command("replSetGetStatus")).await;
-    let own = own.unwrap_or_default();
-    let state = own.get("myState").and_then(Bson::number);
-    let set = vec![("set", own.text(&["set"]).to_owned())];
+pub(super) async fn collect_state(context: &mut ScrapeContext<'_, '_>, diagnostics: &Document) {
+    let own_status = context
+        .server
+        .run("admin", build_command("replSetGetStatus"))
+        .await;
+    let own_status = own_status.unwrap_or_default();
+    let state = own_status.get("myState").and_then(Bson::number);
+    let set = vec![("set", own_status.text(&["set"]).to_owned())];
     let (help, number) = STATE_AND_NUMBER;
     let name = "mongod_replset_my_state";
-    look.samples
+    context
+        .samples
         .gauge(name, help, set, state.unwrap_or(UNKNOWN));
 
-    if let Some(status) = told.get("replSetGetStatus").and_then(Bson::as_document) {
-        members(look, status, number);
+    if let Some(status) = diagnostics
+        .get("replSetGetStatus")
+        .and_then(Bson::as_document)
+    {
+        write_members(context, status, number);
     }
     for (order, name, help) in [
         (-1, "head", "Unix time of the newest oplog entry."),
@@ -141,25 +157,25 @@ pub(super) async fn state(look: &mut ScrapeContext<'_, '_>, told: &Document) {
             "limit": 1,
             "singleBatch": true,
         };
-        let found = look.server.all("local", find).await.unwrap_or_default();
-        if let Some(change) = found.first() {
+        let documents = context.server.all("local", find).await.unwrap_or_default();
+        if let Some(change) = documents.first() {
             let name = format!("mongod_replset_oplog_{name}_timestamp");
             let at = change.number(&["ts"]);
-            look.samples.gauge(&name, help, Vec::new(), at);
+            context.samples.gauge(&name, help, Vec::new(), at);
         }
     }
 }
 
-fn members(look: &mut ScrapeContext<'_, '_>, status: &Document, help: &str) {
+fn write_members(context: &mut ScrapeContext<'_, '_>, status: &Document, help: &str) {
     let set = status.text(&["set"]);
     let members = status.documents(&["members"]);
     let mut gauge = |name: &str, help: &str, labels: &Labels, value: f64| {
         let name = format!("mongod_replset_{name}");
-        look.samples.gauge(&name, help, labels.clone(), value);
+        context.samples.gauge(&name, help, labels.clone(), value);
     };
     let count = members.len() as f64;
-    let of_set = vec![("set", set.to_owned())];
-    gauge("number_of_members", help, &of_set, count);
+    let set_labels = vec![("set", set.to_owned())];
+    gauge("number_of_members", help, &set_labels, count);
     let state = |member: &Document| member.text(&["stateStr"]).to_owned();
     // Returns a Unix time, or `None` if the member never reported it.
     let seconds = |member: &Document, name: &str| {

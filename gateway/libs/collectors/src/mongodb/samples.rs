@@ -50,36 +50,36 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
     }
 
     /// Writes all numeric fields of a document. `place` is its path, and can be empty.
-    pub(super) fn document(&mut self, place: &str, document: &Document, labels: &Labels) {
-        let place = match place {
+    pub(super) fn document(&mut self, prefix: &str, document: &Document, labels: &Labels) {
+        let prefix = match prefix {
             "" => String::new(),
-            place => format!("{place}."),
+            prefix => format!("{prefix}."),
         };
-        self.all(&place, document, labels, self.has_old_names);
+        self.all(&prefix, document, labels, self.has_old_names);
     }
 
     /// Like [`Self::document`], for metrics that have no legacy names.
-    pub(super) fn new_document(&mut self, place: &str, document: &Document, labels: &Labels) {
-        self.all(&format!("{place}."), document, labels, false);
+    pub(super) fn new_document(&mut self, prefix: &str, document: &Document, labels: &Labels) {
+        self.all(&format!("{prefix}."), document, labels, false);
     }
 
-    fn all(&mut self, place: &str, document: &Document, labels: &Labels, has_old_names: bool) {
-        let group = names::grouped_by(place);
+    fn all(&mut self, prefix: &str, document: &Document, labels: &Labels, has_old_names: bool) {
+        let group = names::grouped_by(prefix);
         for (name, value) in document.iter().filter(|(name, _)| *name != "histograms") {
-            let mut own = labels.clone();
-            own.extend(group.map(|label| (label, name.to_owned())));
-            let next = format!("{place}{}.", group.unwrap_or(name));
+            let mut field_labels = labels.clone();
+            field_labels.extend(group.map(|label| (label, name.to_owned())));
+            let next = format!("{prefix}{}.", group.unwrap_or(name));
             match value {
-                Bson::Document(inner) => self.all(&next, inner, &own, has_old_names),
+                Bson::Document(inner) => self.all(&next, inner, &field_labels, has_old_names),
                 Bson::Array(values) => {
                     for member in values.iter().filter_map(Bson::as_document) {
-                        let own = with_member(&own, member);
-                        self.all(&next, member, &own, has_old_names);
+                        let field_labels = with_member(&field_labels, member);
+                        self.all(&next, member, &field_labels, has_old_names);
                     }
                 }
                 value => {
                     if let Some(value) = value.number() {
-                        self.number((place, name), value, own, has_old_names);
+                        self.number((prefix, name), value, field_labels, has_old_names);
                     }
                 }
             }
@@ -88,21 +88,21 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
 
     fn number(
         &mut self,
-        (place, name): (&str, &str),
+        (prefix, name): (&str, &str),
         value: f64,
         mut labels: Labels,
         has_old_names: bool,
     ) {
-        let path = match names::counted_by(place) {
+        let path = match names::counted_by(prefix) {
             Some(label) => {
                 labels.push((label, name.to_owned()));
-                place.trim_end_matches('.').to_owned()
+                prefix.trim_end_matches('.').to_owned()
             }
-            None => format!("{place}{name}"),
+            None => format!("{prefix}{name}"),
         };
         let is_count = name.to_ascii_lowercase().ends_with("count");
-        let sample = legacy::replaced(FlattenedSample {
-            name: names::metric(&path),
+        let sample = legacy::apply_replacements(FlattenedSample {
+            name: names::build_metric_name(&path),
             help: path,
             kind: if is_count {
                 MetricKind::Counter
@@ -113,7 +113,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
             value,
         });
         let old = if has_old_names {
-            legacy::old(&sample)
+            legacy::to_legacy_samples(&sample)
         } else {
             Vec::new()
         };

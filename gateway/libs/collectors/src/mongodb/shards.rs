@@ -4,7 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
-use super::{ScrapeContext, client::step, command, error::MongoError, fields::DocumentExt};
+use super::{
+    ScrapeContext, build_command, client::build_stage, error::MongoError, fields::DocumentExt,
+};
 
 /// Time window for counting changelog events.
 const CHANGES: Duration = Duration::from_secs(600);
@@ -12,43 +14,46 @@ const CHANGES: Duration = Duration::from_secs(600);
 fn count_by(key: impl Into<Bson>) -> Bson {
     let one = doc! { "$sum": 1 };
     let group = doc! { "_id": key.into(), "count": one };
-    step("$group", group)
+    build_stage("$group", group)
 }
 
 /// Writes the chunk distribution.
-pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
+pub(super) async fn collect_chunks(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let chunks = ("config", "chunks");
-    let all = look.server.count(chunks, Document::new()).await?;
+    let all = context.server.count(chunks, Document::new()).await?;
     let help = "Number of chunks in the cluster.";
-    look.samples
+    context
+        .samples
         .gauge("mongos_sharding_chunks_total", help, Vec::new(), all);
     let by_shard = vec![count_by("$shard")];
-    for found in look.server.aggregate(chunks, by_shard).await? {
-        let labels = vec![("shard", found.text(&["_id"]).to_owned())];
+    for document in context.server.aggregate(chunks, by_shard).await? {
+        let labels = vec![("shard", document.text(&["_id"]).to_owned())];
         let help = "Number of chunks on the shard.";
         let name = "mongos_sharding_shard_chunks_total";
-        look.samples
-            .gauge(name, help, labels, found.number(&["count"]));
+        context
+            .samples
+            .gauge(name, help, labels, document.number(&["count"]));
     }
 
     let find = doc! { "find": "collections", "filter": {} };
-    for collection in look.server.all("config", find).await? {
+    for collection in context.server.all("config", find).await? {
         // Since version 5, chunks refer to their collection by UUID.
         let key = match (collection.get("timestamp"), collection.get("uuid")) {
             (Some(_), Some(id)) => doc! { "uuid": id.clone() },
             _ => doc! { "ns": collection.text(&["_id"]) },
         };
-        let place = collection.text(&["_id"]);
-        let (database, name) = place.split_once('.').unwrap_or((place, ""));
-        let steps = vec![step("$match", key), count_by("$shard")];
-        for found in look.server.aggregate(chunks, steps).await? {
+        let namespace = collection.text(&["_id"]);
+        let (database, name) = namespace.split_once('.').unwrap_or((namespace, ""));
+        let steps = vec![build_stage("$match", key), count_by("$shard")];
+        for document in context.server.aggregate(chunks, steps).await? {
             let labels = vec![
                 ("database", database.to_owned()),
                 ("collection", name.to_owned()),
-                ("shard", found.text(&["_id"]).to_owned()),
+                ("shard", document.text(&["_id"]).to_owned()),
             ];
-            let count = doc! { "count": found.number(&["count"]) };
-            look.samples
+            let count = doc! { "count": document.number(&["count"]) };
+            context
+                .samples
                 .document("shards collection chunks", &count, &labels);
         }
     }
@@ -56,7 +61,7 @@ pub(super) async fn all(look: &mut ScrapeContext<'_, '_>) -> Result<(), MongoErr
 }
 
 /// Writes the legacy sharding metrics that the user is permitted to read.
-pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
+pub(super) async fn collect_summary(context: &mut ScrapeContext<'_, '_>) {
     let is = |name: &str, value: bool| doc! { name: value };
     let kind = |kind: &str| vec![("type", kind.to_owned())];
     for (name, help, labels, collection, filter) in [
@@ -97,34 +102,46 @@ pub(super) async fn summary(look: &mut ScrapeContext<'_, '_>) {
             is("draining", true),
         ),
     ] {
-        if let Ok(count) = look.server.count(("config", collection), filter).await {
+        if let Ok(count) = context.server.count(("config", collection), filter).await {
             let name = format!("mongos_sharding_{name}");
-            look.samples.gauge(&name, help, labels, count);
+            context.samples.gauge(&name, help, labels, count);
         }
     }
-    if let Ok(balancer) = look.server.run("admin", command("balancerStatus")).await {
+    if let Ok(balancer) = context
+        .server
+        .run("admin", build_command("balancerStatus"))
+        .await
+    {
         let is_on = f64::from(u8::from(balancer.text(&["mode"]) == "full"));
         let help = "Whether the balancer is enabled.";
-        look.samples
+        context
+            .samples
             .gauge("mongos_sharding_balancer_enabled", help, Vec::new(), is_on);
         // Upstream reports 1 while the balancer is idle, and alerts rely on that.
         let rests = balancer.get("inBalancerRound") != Some(&Bson::Boolean(true));
         let help = "0 during a balancer round, otherwise 1.";
         let name = "mongos_sharding_chunks_is_balancer_running";
-        look.samples
+        context
+            .samples
             .gauge(name, help, Vec::new(), f64::from(u8::from(rests)));
     }
-    changes(look).await;
-    databases(look).await;
+    collect_changes(context).await;
+    collect_databases(context).await;
 }
 
-async fn changes(look: &mut ScrapeContext<'_, '_>) {
+async fn collect_changes(context: &mut ScrapeContext<'_, '_>) {
     let since = DateTime::from_system_time(SystemTime::now() - CHANGES);
     let recent = doc! { "$gt": since };
     let key = doc! { "event": "$what", "note": "$details.note" };
-    let steps = vec![step("$match", doc! { "time": recent }), count_by(key)];
-    let found = look.server.aggregate(("config", "changelog"), steps).await;
-    for change in found.unwrap_or_default() {
+    let steps = vec![
+        build_stage("$match", doc! { "time": recent }),
+        count_by(key),
+    ];
+    let document = context
+        .server
+        .aggregate(("config", "changelog"), steps)
+        .await;
+    for change in document.unwrap_or_default() {
         let event = match change.text(&["_id", "note"]) {
             "" => change.text(&["_id", "event"]).to_owned(),
             note => format!("{}.{note}", change.text(&["_id", "event"])),
@@ -134,18 +151,23 @@ async fn changes(look: &mut ScrapeContext<'_, '_>) {
             "mongos_sharding_changelog_10min_total",
             change.number(&["count"]),
         );
-        look.samples
+        context
+            .samples
             .gauge(name, help, vec![("event", event)], count);
     }
 }
 
 /// Writes the size of each database on each shard.
-async fn databases(look: &mut ScrapeContext<'_, '_>) {
+async fn collect_databases(context: &mut ScrapeContext<'_, '_>) {
     let listed = doc! { "listDatabases": 1, "nameOnly": true };
-    let listed = look.server.run("admin", listed).await.unwrap_or_default();
+    let listed = context
+        .server
+        .run("admin", listed)
+        .await
+        .unwrap_or_default();
     for database in listed.documents(&["databases"]) {
         let command = doc! { "dbStats": 1, "scale": 1 };
-        let stats = look.server.run(database.text(&["name"]), command).await;
+        let stats = context.server.run(database.text(&["name"]), command).await;
         let stats = stats.unwrap_or_default();
         let shards = stats.get("raw").and_then(Bson::as_document);
         for (shard, stats) in shards.into_iter().flat_map(Document::iter) {
@@ -181,7 +203,7 @@ async fn databases(look: &mut ScrapeContext<'_, '_>) {
             ] {
                 let name = format!("mongos_db_{name}");
                 let value = stats.number(&[field]);
-                look.samples.gauge(&name, help, labels.clone(), value);
+                context.samples.gauge(&name, help, labels.clone(), value);
             }
         }
     }

@@ -111,28 +111,28 @@ impl sql::SqlConnection for TdsConnection {
                 "the connection exceeded its maximum lifetime".to_owned(),
             ));
         }
-        let answer = timeout_at(deadline, self.execute(&query.sql)).await;
-        let answer = answer.map_err(|_| QueryError::Timeout)?;
-        let answer = answer.map_err(|error| QueryError::Connection(error.to_string()))?;
-        answer
-            .error
-            .map_or(Ok(answer.rows), |why| Err(QueryError::Rejected(why)))
+        let response = timeout_at(deadline, self.execute(&query.sql)).await;
+        let response = response.map_err(|_| QueryError::Timeout)?;
+        let response = response.map_err(|error| QueryError::Connection(error.to_string()))?;
+        response.error.map_or(Ok(response.rows), |reason| {
+            Err(QueryError::Rejected(reason))
+        })
     }
 }
 
 impl TdsConnection {
     async fn log_in(login: &LoginSettings) -> Result<Self, TdsError> {
         let source = &login.source;
-        let mut place = (source.host.clone(), port(source).await?);
+        let mut address = (source.host.clone(), resolve_port(source).await?);
         for _ in 0..REDIRECTS_MAX {
-            let (host, port) = &place;
+            let (host, port) = &address;
             let stream = login.dialer.dial(&format!("{host}:{port}"), LIMIT).await?;
-            let (stream, answer) = greet(login, host, stream).await?;
-            match answer.elsewhere {
+            let (stream, response) = negotiate_login(login, host, stream).await?;
+            match response.redirect {
                 // A redirect can name `host\instance`; the port already identifies the instance.
                 Some((server, port)) => {
                     let host = server.split('\\').next().unwrap_or_default();
-                    place = (host.to_owned(), port);
+                    address = (host.to_owned(), port);
                 }
                 None => {
                     let lifetime = Some(login.lifetime).filter(|time| !time.is_zero());
@@ -149,68 +149,71 @@ impl TdsConnection {
         let mut batch = Vec::from([22, 0, 0, 0, 18, 0, 0, 0, 2, 0]);
         batch.extend([0; 8]);
         batch.extend([1, 0, 0, 0]);
-        batch.extend(wide(sql));
-        exchange(&mut self.stream, PacketKind::Batch, &batch).await
+        batch.extend(encode_utf16(sql));
+        exchange_message(&mut self.stream, PacketKind::Batch, &batch).await
     }
 }
 
 /// Encodes `text` as UTF-16LE.
-fn wide(text: &str) -> Vec<u8> {
+fn encode_utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-async fn exchange(
+async fn exchange_message(
     stream: &mut Stream,
     kind: PacketKind,
     message: &[u8],
 ) -> Result<TdsResponse, TdsError> {
-    packets::send(stream, kind, message).await?;
-    let answer = packets::receive(stream).await?;
-    TdsResponse::read(&answer).ok_or(TdsError::Decode)
+    packets::send_message(stream, kind, message).await?;
+    let response = packets::receive_message(stream).await?;
+    TdsResponse::read(&response).ok_or(TdsError::Decode)
 }
 
 /// Returns the configured port, or resolves the instance name to one.
-async fn port(source: &DataSource) -> Result<u16, TdsError> {
+async fn resolve_port(source: &DataSource) -> Result<u16, TdsError> {
     match source.port {
         Some(port) => Ok(port),
-        None => ask_browser((&source.host, BROWSER), &source.instance).await,
+        None => query_browser((&source.host, BROWSER), &source.instance).await,
     }
 }
 
-async fn ask_browser(place: (&str, u16), instance: &str) -> Result<u16, TdsError> {
-    let (host, _) = place;
+async fn query_browser(address: (&str, u16), instance: &str) -> Result<u16, TdsError> {
+    let (host, _) = address;
     let failed = |source: BoxError| TdsError::Browser {
         instance: instance.to_owned(),
         host: host.to_owned(),
         source,
     };
-    let asked = async {
+    let lookup = async {
         let socket = UdpSocket::bind(("0.0.0.0", 0)).await?;
-        socket.connect(place).await?;
-        let question = [&[4], instance.as_bytes(), &[0]].concat();
-        socket.send(&question).await?;
-        let mut answer = [0; 1 << 10];
-        let length = socket.recv(&mut answer).await?;
-        std::io::Result::Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+        socket.connect(address).await?;
+        let request = [&[4], instance.as_bytes(), &[0]].concat();
+        socket.send(&request).await?;
+        let mut response = [0; 1 << 10];
+        let length = socket.recv(&mut response).await?;
+        std::io::Result::Ok(String::from_utf8_lossy(&response[..length]).into_owned())
     };
-    let answer = timeout_at(Instant::now() + LIMIT, asked).await;
-    let answer = answer.map_err(|_| failed("timed out".into()))?;
-    let answer = answer.map_err(|error| failed(error.into()))?;
+    let response = timeout_at(Instant::now() + LIMIT, lookup).await;
+    let response = response.map_err(|_| failed("timed out".into()))?;
+    let response = response.map_err(|error| failed(error.into()))?;
     // Names and values, such as `...;tcp;49172;;`.
-    let mut words = answer.split(';').skip_while(|word| *word != "tcp").skip(1);
+    let mut words = response
+        .split(';')
+        .skip_while(|word| *word != "tcp")
+        .skip(1);
     let port = words.next().and_then(|port| port.parse().ok());
     port.ok_or_else(|| failed("the instance has no TCP port".into()))
 }
 
 /// Negotiates encryption and logs in.
-async fn greet(
+async fn negotiate_login(
     login: &LoginSettings,
     host: &str,
     stream: Stream,
 ) -> Result<(Stream, TdsResponse), TdsError> {
     let source = &login.source;
     let mut stream = match source.encryption {
-        EncryptionMode::Strict => encrypted(login, host, stream).await?,
+        EncryptionMode::Strict => encrypt_stream(login, host, stream).await?,
         _ => stream,
     };
     let wanted = match source.encryption {
@@ -222,10 +225,10 @@ async fn greet(
     let greeting = [
         0, 0, 11, 0, 6, 1, 0, 17, 0, 1, 0xff, 16, 0, 0, 0, 0, 0, wanted,
     ];
-    packets::send(&mut stream, PacketKind::Greeting, &greeting).await?;
-    let answer = packets::receive(&mut stream).await?;
-    let can = encryption(&answer).ok_or(TdsError::PreLogin)?;
-    match (source.encryption, can) {
+    packets::send_message(&mut stream, PacketKind::Greeting, &greeting).await?;
+    let response = packets::receive_message(&mut stream).await?;
+    let supported = parse_encryption(&response).ok_or(TdsError::PreLogin)?;
+    match (source.encryption, supported) {
         (EncryptionMode::Strict, _)
         | (EncryptionMode::Never | EncryptionMode::Preferred, NOT_ENCRYPTED) => {}
         (EncryptionMode::Never, _) => {
@@ -235,40 +238,45 @@ async fn greet(
             return Err(TdsError::EncryptionUnsupported);
         }
         _ => {
-            let mut wrapped = connect(login, host, TdsTlsStream::new(stream)).await?;
+            let mut wrapped = connect_tls(login, host, TdsTlsStream::new(stream)).await?;
             wrapped.get_mut().0.open();
             stream = Box::new(wrapped);
         }
     }
-    let answer = exchange(&mut stream, PacketKind::Login, &form(source, host)).await?;
-    match (answer.error, answer.is_logged_in) {
+    let response =
+        exchange_message(&mut stream, PacketKind::Login, &encode_login(source, host)).await?;
+    match (response.error, response.is_logged_in) {
         (Some(message), _) => Err(TdsError::Rejected(message)),
         (None, false) => Err(TdsError::NotAcknowledged),
         (None, true) => Ok((
             stream,
             TdsResponse {
                 error: None,
-                ..answer
+                ..response
             },
         )),
     }
 }
 
 /// Returns the encryption option of a pre-login response.
-fn encryption(greeting: &[u8]) -> Option<u8> {
-    let mut things = greeting.chunks(5);
-    let place = things.find_map(|thing| match thing {
+fn parse_encryption(greeting: &[u8]) -> Option<u8> {
+    let mut options = greeting.chunks(5);
+    let offset = options.find_map(|option| match option {
         [1, high, low, ..] => Some(u16::from_be_bytes([*high, *low])),
         _ => None,
     });
-    greeting.get(usize::from(place?)).copied()
+    greeting.get(usize::from(offset?)).copied()
 }
 
-async fn encrypted(login: &LoginSettings, host: &str, stream: Stream) -> Result<Stream, TdsError> {
-    Ok(Box::new(connect(login, host, stream).await?))
+async fn encrypt_stream(
+    login: &LoginSettings,
+    host: &str,
+    stream: Stream,
+) -> Result<Stream, TdsError> {
+    Ok(Box::new(connect_tls(login, host, stream).await?))
 }
 
-async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+async fn connect_tls<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     login: &LoginSettings,
     host: &str,
     stream: S,
@@ -286,50 +294,50 @@ async fn connect<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
 }
 
 /// Builds the LOGIN7 message.
-fn form(source: &DataSource, host: &str) -> Vec<u8> {
+fn encode_login(source: &DataSource, host: &str) -> Vec<u8> {
     /// The size of the fixed part before the strings.
     const HEAD: u16 = 94;
     // The protocol obfuscates the password; this is not encryption.
-    let password = wide(source.password.expose()).into_iter();
+    let password = encode_utf16(source.password.expose()).into_iter();
     let password = password.map(|byte| byte.rotate_left(4) ^ 0xa5).collect();
     let texts = [
         Vec::new(),
-        wide(&source.user),
+        encode_utf16(&source.user),
         password,
-        wide(&source.application),
-        wide(host),
+        encode_utf16(&source.application),
+        encode_utf16(host),
         Vec::new(),
-        wide("corten"),
+        encode_utf16("corten"),
         Vec::new(),
-        wide(&source.database),
+        encode_utf16(&source.database),
     ];
-    let mut form = Vec::new();
+    let mut packet = Vec::new();
     // TDS 7.4, 4096-byte packets, and zeroed client identifiers.
     for number in [0, 0x7400_0004, 4096, 0, 0, 0_u32] {
-        form.extend(number.to_le_bytes());
+        packet.extend(number.to_le_bytes());
     }
     // Flags: fail if the database is unavailable, ODBC defaults, and read-only intent.
-    form.extend([0xe0, 0x03, if source.is_read_only { 0x20 } else { 0 }, 0]);
-    form.extend([0; 8]);
-    let (mut place, mut all) = (HEAD, Vec::new());
+    packet.extend([0xe0, 0x03, if source.is_read_only { 0x20 } else { 0 }, 0]);
+    packet.extend([0; 8]);
+    let (mut offset, mut data) = (HEAD, Vec::new());
     for text in texts {
-        let letters = u16::try_from(text.len() / 2).unwrap_or_default();
-        form.extend(place.to_le_bytes());
-        form.extend(letters.to_le_bytes());
-        place = place.saturating_add(letters * 2);
-        all.extend(text);
+        let characters = u16::try_from(text.len() / 2).unwrap_or_default();
+        packet.extend(offset.to_le_bytes());
+        packet.extend(characters.to_le_bytes());
+        offset = offset.saturating_add(characters * 2);
+        data.extend(text);
     }
     // The client's MAC address and three empty strings.
-    form.extend([0; 6]);
+    packet.extend([0; 6]);
     for _ in 0..3 {
-        form.extend(place.to_le_bytes());
-        form.extend([0; 2]);
+        packet.extend(offset.to_le_bytes());
+        packet.extend([0; 2]);
     }
-    form.extend([0; 4]);
-    form.extend(all);
-    let length = u32::try_from(form.len()).unwrap_or_default();
-    form[..4].copy_from_slice(&length.to_le_bytes());
-    form
+    packet.extend([0; 4]);
+    packet.extend(data);
+    let length = u32::try_from(packet.len()).unwrap_or_default();
+    packet[..4].copy_from_slice(&length.to_le_bytes());
+    packet
 }
 
 #[cfg(test)]
@@ -340,15 +348,15 @@ mod tests {
     async fn resolves_instance_port() {
         let browser = UdpSocket::bind(("127.0.0.1", 0)).await.unwrap();
         let port = browser.local_addr().unwrap().port();
-        let asked = ask_browser(("127.0.0.1", port), "SECOND");
-        let answered = async {
-            let mut question = [0; 99];
-            let (length, client) = browser.recv_from(&mut question).await.unwrap();
-            assert_eq!(&question[..length], b"\x04SECOND\0");
-            let answer = b"\x05\x40\0ServerName;DB;InstanceName;SECOND;tcp;49172;;";
-            browser.send_to(answer, client).await.unwrap();
+        let lookup = query_browser(("127.0.0.1", port), "SECOND");
+        let server = async {
+            let mut request = [0; 99];
+            let (length, client) = browser.recv_from(&mut request).await.unwrap();
+            assert_eq!(&request[..length], b"\x04SECOND\0");
+            let response = b"\x05\x40\0ServerName;DB;InstanceName;SECOND;tcp;49172;;";
+            browser.send_to(response, client).await.unwrap();
         };
-        let (port, ()) = tokio::join!(asked, answered);
+        let (port, ()) = tokio::join!(lookup, server);
         assert_eq!(port.unwrap(), 49172);
     }
 }

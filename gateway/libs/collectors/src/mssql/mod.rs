@@ -64,7 +64,7 @@ pub struct SqlServer {
     name: String,
     queries: QuerySet,
     limit: Duration,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 impl SqlServer {
@@ -81,7 +81,7 @@ impl SqlServer {
             name: options.name,
             queries: options.queries,
             limit: options.limit,
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
@@ -90,7 +90,7 @@ impl SqlServer {
     /// # Errors
     /// Fails if connecting or logging in fails.
     pub async fn collect(&self, exposition: &mut Exposition) -> Result<(), ScrapeError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let plan = |_: &TdsConnection| {
             let queries = self.queries.0.iter().enumerate();
             let planned_queries = queries.map(|(part, query)| PlannedQuery {
@@ -100,36 +100,36 @@ impl SqlServer {
             });
             ((), planned_queries.collect())
         };
-        let looked = self.server.run_queries(plan, begun + self.limit).await;
+        let outcome = self.server.run_queries(plan, started_at + self.limit).await;
         if !self.name.is_empty() {
             let labels = [("target", &*self.name)];
-            let is_up = f64::from(u8::from(looked.is_ok()));
+            let is_up = f64::from(u8::from(outcome.is_ok()));
             let mut page = ExpositionWriter::new(exposition);
             page.gauge("up", "Whether the login succeeded.", &labels, is_up);
             let (name, help) = (
                 "scrape_duration_seconds",
                 "Duration of all queries, in seconds.",
             );
-            page.gauge(name, help, &labels, begun.elapsed().as_secs_f64());
+            page.gauge(name, help, &labels, started_at.elapsed().as_secs_f64());
         }
         let server = &self.server;
-        let why = looked.as_ref().err();
-        self.said.failed(&format!("{server:?}"), why);
-        let ((), answers) = looked.map_err(|source| ScrapeError {
+        let error = outcome.as_ref().err();
+        self.error_log.failed(&format!("{server:?}"), error);
+        let ((), results) = outcome.map_err(|source| ScrapeError {
             server: format!("{server:?}"),
             source,
         })?;
         for QueryResult {
             part, name, result, ..
-        } in answers
+        } in results
         {
             let name = format!("{server:?} ({name})");
             match result {
                 Ok(rows) => {
                     let written = self.queries.0[part].write(&rows, exposition);
-                    self.said.failed(&name, written.as_ref().err());
+                    self.error_log.failed(&name, written.as_ref().err());
                 }
-                Err(error) => self.said.failed(&name, Some(&error)),
+                Err(error) => self.error_log.failed(&name, Some(&error)),
             }
         }
         Ok(())

@@ -29,7 +29,7 @@ pub(super) enum PacketKind {
     Greeting = 0x12,
 }
 
-fn head(kind: PacketKind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
+fn encode_header(kind: PacketKind, length: usize, is_last: bool, number: usize) -> [u8; HEAD] {
     let [high, low] = u16::try_from(HEAD + length)
         .unwrap_or(u16::MAX)
         .to_be_bytes();
@@ -42,11 +42,20 @@ fn head(kind: PacketKind, length: usize, is_last: bool, number: usize) -> [u8; H
 ///
 /// # Errors
 /// If the connection fails.
-pub(super) async fn send(stream: &mut Stream, kind: PacketKind, message: &[u8]) -> io::Result<()> {
+pub(super) async fn send_message(
+    stream: &mut Stream,
+    kind: PacketKind,
+    message: &[u8],
+) -> io::Result<()> {
     let parts: Vec<&[u8]> = message.chunks(PACKET - HEAD).collect();
     let mut text = Vec::with_capacity(message.len() + parts.len() * HEAD);
     for (index, part) in parts.iter().enumerate() {
-        text.extend(head(kind, part.len(), index + 1 == parts.len(), index + 1));
+        text.extend(encode_header(
+            kind,
+            part.len(),
+            index + 1 == parts.len(),
+            index + 1,
+        ));
         text.extend_from_slice(part);
     }
     stream.write_all(&text).await?;
@@ -57,7 +66,7 @@ pub(super) async fn send(stream: &mut Stream, kind: PacketKind, message: &[u8]) 
 ///
 /// # Errors
 /// If the connection fails or the response is not valid TDS.
-pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
+pub(super) async fn receive_message(stream: &mut Stream) -> io::Result<Vec<u8>> {
     let mut message = Vec::new();
     loop {
         let mut head = [0; HEAD];
@@ -67,8 +76,8 @@ pub(super) async fn receive(stream: &mut Stream) -> io::Result<Vec<u8>> {
             .checked_sub(HEAD)
             .filter(|length| message.len() + length <= MAX_RESPONSE_BYTES);
         let Some(length) = length else {
-            let why = "the response is too large or not valid TDS";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            let reason = "the response is too large or not valid TDS";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         };
         let begin = message.len();
         message.resize(begin + length, 0);
@@ -146,8 +155,8 @@ impl AsyncRead for TdsTlsStream {
             }
         }
         let mut bytes = [0; PACKET];
-        let room = buffer.remaining().min(self.left).min(PACKET);
-        let read = ready!(self.next(context, &mut bytes[..room]))?;
+        let capacity = buffer.remaining().min(self.left).min(PACKET);
+        let read = ready!(self.next(context, &mut bytes[..capacity]))?;
         self.left -= read;
         buffer.put_slice(&bytes[..read]);
         Poll::Ready(Ok(()))
@@ -177,7 +186,7 @@ impl AsyncWrite for TdsTlsStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.sent == 0 && !self.out.is_empty() {
-            let head = head(PacketKind::Greeting, self.out.len() - HEAD, true, 1);
+            let head = encode_header(PacketKind::Greeting, self.out.len() - HEAD, true, 1);
             self.out[..HEAD].copy_from_slice(&head);
         }
         while self.sent < self.out.len() {

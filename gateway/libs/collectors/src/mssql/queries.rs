@@ -6,7 +6,7 @@ use protos::prometheus::{MetricKind, exposition::Exposition};
 use serde::Deserialize;
 use syntax::parse_duration;
 
-use crate::sql::{ResultSet, SqlQuery, number};
+use crate::sql::{ResultSet, SqlQuery, parse_number};
 
 /// The default queries.
 const STANDARD: &str = include_str!("standard.yml");
@@ -121,9 +121,9 @@ impl QuerySet {
         };
         let mut found: Vec<NamedQuery> = Vec::new();
         for metric in collector.metrics {
-            metric.check().map_err(|why| QueriesError::Metric {
+            metric.check().map_err(|error| QueriesError::Metric {
                 name: metric.name.clone(),
-                reason: why,
+                reason: error,
             })?;
             let (name, sql) = match &*metric.query_ref {
                 "" => (&metric.name, &metric.query),
@@ -219,7 +219,7 @@ impl MetricConfig {
         };
         let time = match &*self.timestamp_value {
             "" => None,
-            column => match value(column).and_then(milliseconds) {
+            column => match value(column).and_then(parse_unix_millis) {
                 None => return,
                 time => time,
             },
@@ -244,7 +244,7 @@ impl MetricConfig {
             if !self.value_label.is_empty() {
                 labels.push((&self.value_label, column));
             }
-            if let Some(value) = value(column).and_then(number) {
+            if let Some(value) = value(column).and_then(parse_number) {
                 sample(&labels, value);
             }
         }
@@ -255,7 +255,7 @@ impl MetricConfig {
 }
 
 /// Parses a timestamp to Unix milliseconds, assuming UTC if it has no offset.
-fn milliseconds(text: &str) -> Option<i64> {
+fn parse_unix_millis(text: &str) -> Option<i64> {
     if let Ok(time) = text.parse::<jiff::Timestamp>() {
         return Some(time.as_millisecond());
     }
@@ -321,7 +321,7 @@ metrics:
 queries: [{query_name: q, query: SELECT 1}]
 ";
         let queries = QuerySet::parse(text).unwrap();
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &["db", "r", "w", "at"],
             &[&["m", "1", "-", "2026-01-02T03:04:05.5"]],
         );
@@ -335,8 +335,9 @@ queries: [{query_name: q, query: SELECT 1}]
         ] {
             assert!(text.contains(line), "{line} is missing in {text}");
         }
-        let why = queries.0[0].write(&ResultSet::of(&["db"], &[]), &mut Exposition::new());
-        assert!(why.unwrap_err().to_string().contains("column r"));
+        let reason =
+            queries.0[0].write(&ResultSet::from_table(&["db"], &[]), &mut Exposition::new());
+        assert!(reason.unwrap_err().to_string().contains("column r"));
     }
 
     #[test]
@@ -345,7 +346,7 @@ queries: [{query_name: q, query: SELECT 1}]
             let text = format!("metrics: [{{metric_name: a, help: A, {rest}}}]");
             QuerySet::parse(&text).unwrap_err().to_string()
         };
-        for (rest, why) in [
+        for (rest, reason) in [
             ("type: histogram, values: [a], query: x", "type"),
             ("type: gauge, values: [a]", "query_ref"),
             ("type: gauge, query: x", "static_value"),
@@ -356,7 +357,7 @@ queries: [{query_name: q, query: SELECT 1}]
             ),
             ("type: gauge, values: [a], query: x, colour: red", "colour"),
         ] {
-            assert!(metric(rest).contains(why), "{}", metric(rest));
+            assert!(metric(rest).contains(reason), "{}", metric(rest));
         }
         assert!(QuerySet::parse("collector_name: a").is_err());
     }

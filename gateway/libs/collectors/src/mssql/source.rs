@@ -7,7 +7,7 @@ use std::fmt;
 
 use syntax::Secret;
 
-use crate::dial::decoded;
+use crate::dial::percent_decode;
 
 /// The port of the default instance.
 const PORT: u16 = 1433;
@@ -84,23 +84,23 @@ impl DataSource {
             .strip_prefix("sqlserver://")
             .ok_or(SourceError::Scheme)?;
         let (rest, parameters) = rest.split_once('?').unwrap_or((rest, ""));
-        let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (login, address) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (place, instance) = place.split_once('/').unwrap_or((place, ""));
-        let (host, port) = match place.rsplit_once(':') {
+        let (address, instance) = address.split_once('/').unwrap_or((address, ""));
+        let (host, port) = match address.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
                 let port = port.parse().map_err(|_| SourceError::Port)?;
                 (host, Some(port))
             }
-            _ => (place, None),
+            _ => (address, None),
         };
         let mut source = Self {
             host: host.to_owned(),
             port,
-            instance: decoded(instance),
+            instance: percent_decode(instance),
             database: String::new(),
-            user: decoded(user),
-            password: Secret::new(decoded(password)),
+            user: percent_decode(user),
+            password: Secret::new(percent_decode(password)),
             application: "corten".to_owned(),
             is_read_only: false,
             encryption: EncryptionMode::Preferred,
@@ -112,12 +112,12 @@ impl DataSource {
         let mut trusts_all = None;
         for parameter in parameters.split('&').filter(|text| !text.is_empty()) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let plain = |text: &str| decoded(&text.replace('+', " "));
-            match &*plain(name).to_lowercase() {
+            let decode = |text: &str| percent_decode(&text.replace('+', " "));
+            match &*decode(name).to_lowercase() {
                 "trustservercertificate" => {
-                    trusts_all = Some(matches!(&*plain(value).to_lowercase(), "true" | "1" | "t"));
+                    trusts_all = Some(matches!(&*decode(value).to_lowercase(), "true" | "1" | "t"));
                 }
-                name => source.set(name, plain(value))?,
+                name => source.set(name, decode(value))?,
             }
         }
         let is_optional = matches!(
@@ -135,7 +135,7 @@ impl DataSource {
     }
 
     /// Returns the host and port as written, for the `instance` label.
-    pub fn place(text: &str) -> String {
+    pub fn address(text: &str) -> String {
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let rest = rest.split('?').next().unwrap_or_default();
         let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
@@ -204,20 +204,20 @@ mod tests {
             (source.encryption, source.trusts_all),
             (EncryptionMode::Required, false)
         );
-        assert_eq!(DataSource::place(text), "db:1500");
+        assert_eq!(DataSource::address(text), "db:1500");
         assert_eq!(format!("{source:?}"), "SQL Server at db:1500");
 
         let source = DataSource::parse("sqlserver://me@db").unwrap();
         assert_eq!((source.port, source.trusts_all), (Some(1433), true));
         let source = DataSource::parse("sqlserver://me@db/SECOND?encrypt=disable").unwrap();
         assert_eq!((source.port, &*source.instance), (None, "SECOND"));
-        for wrong in [
+        for invalid in [
             "server=db",
             "sqlserver://",
             "sqlserver://a:b",
             "sqlserver://a?authenticator=ntlm",
         ] {
-            assert!(DataSource::parse(wrong).is_err(), "{wrong}");
+            assert!(DataSource::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -15,7 +15,7 @@ use super::{packets::TdsTlsStream, *};
 use crate::dial::{DialFuture, Stream};
 
 /// Sends a message as one packet.
-async fn reply(stream: &mut Stream, message: &[u8]) {
+async fn send_reply(stream: &mut Stream, message: &[u8]) {
     let length = u16::try_from(message.len() + 8).unwrap().to_be_bytes();
     let head = [4, 1, length[0], length[1], 0, 0, 1, 0];
     stream.write_all(&head).await.unwrap();
@@ -23,24 +23,28 @@ async fn reply(stream: &mut Stream, message: &[u8]) {
     stream.flush().await.unwrap();
 }
 
-fn letters(text: &str) -> Vec<u8> {
+fn encode_utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
 const DONE: [u8; 13] = [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// A result with the numeric column `n` and one row.
-fn seven() -> Vec<u8> {
-    let column = [&[0x81, 1, 0, 0, 0, 0, 0, 0, 0, 0x38, 1][..], &letters("n")].concat();
+fn encode_result() -> Vec<u8> {
+    let column = [
+        &[0x81, 1, 0, 0, 0, 0, 0, 0, 0, 0x38, 1][..],
+        &encode_utf16("n"),
+    ]
+    .concat();
     [&column[..], &[0xd1, 7, 0, 0, 0], &DONE].concat()
 }
 
-fn refusal(why: &str) -> Vec<u8> {
-    let length = u8::try_from(why.len()).unwrap();
+fn encode_error(reason: &str) -> Vec<u8> {
+    let length = u8::try_from(reason.len()).unwrap();
     let error = [
         &[0; 6][..],
         &[length, 0],
-        &letters(why),
+        &encode_utf16(reason),
         &[0, 0, 0, 0, 0, 0],
     ]
     .concat();
@@ -49,62 +53,62 @@ fn refusal(why: &str) -> Vec<u8> {
 }
 
 /// Handles pre-login, accepts the user `me`, and responds to `SELECT 7` and `SELECT 1`.
-async fn serve(mut stream: Stream, tls: Option<TlsAcceptor>) {
-    let can = if tls.is_some() { 1 } else { 2 };
-    let greeted = packets::receive(&mut stream).await.unwrap();
-    assert_eq!(greeted.len(), 18);
-    reply(&mut stream, &[1, 0, 6, 0, 1, 0xff, can]).await;
+async fn serve_queries(mut stream: Stream, tls: Option<TlsAcceptor>) {
+    let encryption = if tls.is_some() { 1 } else { 2 };
+    let prelogin = packets::receive_message(&mut stream).await.unwrap();
+    assert_eq!(prelogin.len(), 18);
+    send_reply(&mut stream, &[1, 0, 6, 0, 1, 0xff, encryption]).await;
     if let Some(tls) = tls {
         let mut encrypted = tls.accept(TdsTlsStream::new(stream)).await.unwrap();
         encrypted.get_mut().0.open();
         stream = Box::new(encrypted);
     }
-    let form = packets::receive(&mut stream).await.unwrap();
-    let user = usize::from(u16::from_le_bytes([form[40], form[41]]));
-    if form[user..user + 4] != letters("me") {
-        reply(&mut stream, &refusal("Login failed.")).await;
+    let login = packets::receive_message(&mut stream).await.unwrap();
+    let user = usize::from(u16::from_le_bytes([login[40], login[41]]));
+    if login[user..user + 4] != encode_utf16("me") {
+        send_reply(&mut stream, &encode_error("Login failed.")).await;
         return;
     }
-    reply(&mut stream, &[&[0xad, 0, 0][..], &DONE].concat()).await;
-    while let Ok(asked) = packets::receive(&mut stream).await {
-        let sql = asked[22..].to_vec();
-        let answer = if sql == letters("SELECT 7") || sql == letters("SELECT 1") {
-            seven()
+    send_reply(&mut stream, &[&[0xad, 0, 0][..], &DONE].concat()).await;
+    while let Ok(request) = packets::receive_message(&mut stream).await {
+        let sql = request[22..].to_vec();
+        let response = if sql == encode_utf16("SELECT 7") || sql == encode_utf16("SELECT 1") {
+            encode_result()
         } else {
-            refusal("Invalid object name.")
+            encode_error("Invalid object name.")
         };
-        reply(&mut stream, &answer).await;
+        send_reply(&mut stream, &response).await;
     }
 }
 
-fn server(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
-    SqlServer::new(options(user, is_encrypted, parameters))
+fn build_collector(user: &str, is_encrypted: bool, parameters: &str) -> SqlServer {
+    SqlServer::new(test_options(user, is_encrypted, parameters))
 }
 
 /// Each call creates a mock server with a new certificate, which only its own client trusts.
-fn options(user: &str, is_encrypted: bool, parameters: &str) -> SqlServerOptions {
+fn test_options(user: &str, is_encrypted: bool, parameters: &str) -> SqlServerOptions {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let made = rcgen::generate_simple_self_signed(["db".to_owned()]).unwrap();
+    let certified = rcgen::generate_simple_self_signed(["db".to_owned()]).unwrap();
     let mut roots = RootCertStore::empty();
-    roots.add(made.cert.der().clone()).unwrap();
+    roots.add(certified.cert.der().clone()).unwrap();
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
     // A handshake wrapped in TDS packets is limited to TLS 1.2.
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], PrivateKeyDer::from(key))
+        .with_single_cert(vec![certified.cert.der().clone()], PrivateKeyDer::from(key))
         .unwrap();
     let tls = is_encrypted.then(|| TlsAcceptor::from(Arc::new(config)));
-    let dialer = Dialer::new(move |place| -> DialFuture {
-        assert_eq!(place, "db:1433");
+    let dialer = Dialer::new(move |address| -> DialFuture {
+        assert_eq!(address, "db:1433");
         let (server, client) = duplex(1 << 12);
-        tokio::spawn(serve(Box::new(server), tls.clone()));
+        tokio::spawn(serve_queries(Box::new(server), tls.clone()));
         Box::pin(async { Ok(Box::new(client) as Stream) })
     });
     let text = "metrics:
@@ -124,7 +128,7 @@ fn options(user: &str, is_encrypted: bool, parameters: &str) -> SqlServerOptions
 #[tokio::test]
 async fn queries_succeed_with_and_without_tls() {
     for (is_encrypted, parameters) in [(false, ""), (true, ""), (true, "?encrypt=true")] {
-        let server = server("me", is_encrypted, parameters);
+        let server = build_collector("me", is_encrypted, parameters);
         for _ in 0..2 {
             let mut page = Exposition::new();
             server.collect(&mut page).await.unwrap();
@@ -144,17 +148,20 @@ async fn login_failures_name_the_cause() {
         ("me", true, "?encrypt=disable", "requires encryption"),
     ] {
         let mut page = Exposition::new();
-        let server = server(user, is_encrypted, parameters);
-        let why = server.collect(&mut page).await.unwrap_err().to_string();
-        assert!(why.contains(expected) && !why.contains("secret"), "{why}");
+        let server = build_collector(user, is_encrypted, parameters);
+        let error = server.collect(&mut page).await.unwrap_err().to_string();
+        assert!(
+            error.contains(expected) && !error.contains("secret"),
+            "{error}"
+        );
         assert!(page.finish().contains("\nup{target=\"first\"} 0\n"));
     }
 }
 
 #[tokio::test]
 async fn tls_configuration_decides_which_server_is_trusted() {
-    let mut mismatched = options("me", true, "?encrypt=true");
-    mismatched.tls = options("me", true, "?encrypt=true").tls;
+    let mut mismatched = test_options("me", true, "?encrypt=true");
+    mismatched.tls = test_options("me", true, "?encrypt=true").tls;
     let server = SqlServer::new(mismatched);
     let error = server.collect(&mut Exposition::new()).await.unwrap_err();
     assert!(error.to_string().contains("certificate"), "{error}");

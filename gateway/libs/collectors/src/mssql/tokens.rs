@@ -1,6 +1,6 @@
 //! Parses the TDS token stream: rows, errors and redirects.
 
-use super::values::{ColumnType, utf16};
+use super::values::{ColumnType, decode_utf16};
 use crate::sql::ResultSet;
 
 /// A parsed response.
@@ -12,13 +12,13 @@ pub(super) struct TdsResponse {
     pub(super) error: Option<String>,
     pub(super) is_logged_in: bool,
     /// The server to reconnect to, as Azure SQL may request.
-    pub(super) elsewhere: Option<(String, u16)>,
+    pub(super) redirect: Option<(String, u16)>,
 }
 
 impl TdsResponse {
     /// Parses a response, or returns `None` if it is malformed.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
-        let mut answer = Self::default();
+        let mut response = Self::default();
         let (mut reader, mut columns) = (TokenReader::new(message), Vec::new());
         // Later result sets are parsed and discarded.
         let mut is_first = true;
@@ -26,11 +26,11 @@ impl TdsResponse {
             match token {
                 // Column names and types.
                 0x81 => {
-                    is_first = answer.rows.columns.is_empty();
-                    columns = self::columns(&mut reader)?;
+                    is_first = response.rows.columns.is_empty();
+                    columns = read_columns(&mut reader)?;
                     if is_first {
                         let names = columns.iter().map(|(name, _)| name.clone());
-                        answer.rows.columns = names.collect();
+                        response.rows.columns = names.collect();
                     }
                 }
                 // A row, with or without a null bitmap.
@@ -51,7 +51,7 @@ impl TdsResponse {
                         });
                     }
                     if is_first {
-                        answer.rows.rows.push(row);
+                        response.rows.rows.push(row);
                     }
                 }
                 0xaa => {
@@ -59,8 +59,8 @@ impl TdsResponse {
                     let mut error = TokenReader::new(reader.take(length.into())?);
                     // The error number, state and severity.
                     error.take(6)?;
-                    let why = error.short_text()?;
-                    answer.error.get_or_insert(why);
+                    let reason = error.short_text()?;
+                    response.error.get_or_insert(reason);
                 }
                 0xe3 => {
                     let length = reader.short()?;
@@ -70,13 +70,13 @@ impl TdsResponse {
                         // The length and the protocol.
                         change.take(3)?;
                         let port = change.short()?;
-                        answer.elsewhere = Some((change.short_text()?, port));
+                        response.redirect = Some((change.short_text()?, port));
                     }
                 }
                 0xad => {
                     let length = reader.short()?;
                     reader.take(length.into())?;
-                    answer.is_logged_in = true;
+                    response.is_logged_in = true;
                 }
                 // Informational messages, ordering, and table and column names.
                 0xab | 0xa9 | 0xa4 | 0xa5 | 0xed => {
@@ -97,11 +97,11 @@ impl TdsResponse {
                 _ => return None,
             }
         }
-        Some(answer)
+        Some(response)
     }
 }
 
-fn columns(reader: &mut TokenReader<'_>) -> Option<Vec<(String, ColumnType)>> {
+fn read_columns(reader: &mut TokenReader<'_>) -> Option<Vec<(String, ColumnType)>> {
     let count = match reader.short()? {
         // "No metadata", which this client never requests.
         u16::MAX => 0,
@@ -154,13 +154,13 @@ impl<'a> TokenReader<'a> {
     /// Reads a string with a one-byte length.
     pub(super) fn byte_text(&mut self) -> Option<String> {
         let length = self.byte()?;
-        self.take(usize::from(length) * 2).map(utf16)
+        self.take(usize::from(length) * 2).map(decode_utf16)
     }
 
     /// Reads a string with a two-byte length.
     pub(super) fn short_text(&mut self) -> Option<String> {
         let length = self.short()?;
-        self.take(usize::from(length) * 2).map(utf16)
+        self.take(usize::from(length) * 2).map(decode_utf16)
     }
 }
 

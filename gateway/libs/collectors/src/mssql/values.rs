@@ -40,7 +40,7 @@ impl ColumnType {
     /// Reads a column's type information.
     pub(super) fn read(reader: &mut TokenReader<'_>) -> Option<Self> {
         let kind = reader.byte()?;
-        let mut found = Self {
+        let mut column_type = Self {
             kind,
             length: 0,
             scale: 0,
@@ -48,8 +48,8 @@ impl ColumnType {
         };
         match kind {
             0x1f | 0x30 | 0x32 | 0x34 | 0x38 | 0x3a..=0x3e | 0x7a | 0x7f => {
-                found.form = LengthPrefix::Fixed;
-                found.length = match kind {
+                column_type.form = LengthPrefix::Fixed;
+                column_type.length = match kind {
                     0x1f => 0,
                     0x30 | 0x32 => 1,
                     0x34 => 2,
@@ -62,14 +62,14 @@ impl ColumnType {
             }
             0x37 | 0x3f | 0x6a | 0x6c => {
                 let [_, _, scale] = reader.array()?;
-                found.scale = scale;
+                column_type.scale = scale;
             }
             0x28 => {}
-            0x29..=0x2b => found.scale = reader.byte()?,
+            0x29..=0x2b => column_type.scale = reader.byte()?,
             0xa5 | 0xa7 | 0xad | 0xaf | 0xe7 | 0xef => {
                 let length = reader.short()?;
                 let is_long = length == u16::MAX;
-                found.form = if is_long {
+                column_type.form = if is_long {
                     LengthPrefix::Parts
                 } else {
                     LengthPrefix::Short
@@ -83,7 +83,7 @@ impl ColumnType {
                 if kind != 0x22 {
                     reader.take(COLLATION)?;
                 }
-                found.form = LengthPrefix::Long;
+                column_type.form = LengthPrefix::Long;
                 // The name of the source table.
                 for _ in 0..reader.byte()? {
                     reader.short_text()?;
@@ -95,7 +95,7 @@ impl ColumnType {
                     reader.byte_text()?;
                     reader.short_text()?;
                 }
-                found.form = LengthPrefix::Parts;
+                column_type.form = LengthPrefix::Parts;
             }
             0xf0 => {
                 reader.short()?;
@@ -103,15 +103,15 @@ impl ColumnType {
                     reader.byte_text()?;
                 }
                 reader.short_text()?;
-                found.form = LengthPrefix::Parts;
+                column_type.form = LengthPrefix::Parts;
             }
             0x62 => {
                 reader.long()?;
-                found.form = LengthPrefix::Variant;
+                column_type.form = LengthPrefix::Variant;
             }
             _ => return None,
         }
-        Some(found)
+        Some(column_type)
     }
 
     /// Reads a value. The inner `None` means `NULL`.
@@ -152,7 +152,7 @@ impl ColumnType {
                 let length = usize::try_from(reader.long()?).ok()?;
                 return match length {
                     0 => Some(None),
-                    length => variant(reader.take(length)?).map(Some),
+                    length => decode_variant(reader.take(length)?).map(Some),
                 };
             }
         };
@@ -173,15 +173,15 @@ impl ColumnType {
         };
         match (self.kind, bytes.len()) {
             (0x30 | 0x32 | 0x34 | 0x38 | 0x7f | 0x26 | 0x68, _) => whole().to_string(),
-            (0x3b | 0x6d, 4) => f32::from_le_bytes(array(bytes)).to_string(),
-            (0x3e | 0x6d, 8) => f64::from_le_bytes(array(bytes)).to_string(),
-            (0x7a | 0x6e, 4) => decimal(whole().into(), 4),
+            (0x3b | 0x6d, 4) => f32::from_le_bytes(first_bytes(bytes)).to_string(),
+            (0x3e | 0x6d, 8) => f64::from_le_bytes(first_bytes(bytes)).to_string(),
+            (0x7a | 0x6e, 4) => format_decimal(whole().into(), 4),
             // The high half comes first.
             (0x3c | 0x6e, 8) => {
                 let (high, low) = bytes.split_at(4);
-                let high = i64::from(i32::from_le_bytes(array(high)));
-                let low = i64::from(u32::from_le_bytes(array(low)));
-                decimal(((high << 32) | low).into(), 4)
+                let high = i64::from(i32::from_le_bytes(first_bytes(high)));
+                let low = i64::from(u32::from_le_bytes(first_bytes(low)));
+                format_decimal(((high << 32) | low).into(), 4)
             }
             (0x37 | 0x3f | 0x6a | 0x6c, 5..=17) => {
                 let mut all = [0; 16];
@@ -189,11 +189,11 @@ impl ColumnType {
                     .zip(&bytes[1..])
                     .for_each(|(all, byte)| *all = *byte);
                 let value = i128::from_le_bytes(all);
-                decimal(if bytes[0] == 0 { -value } else { value }, self.scale)
+                format_decimal(if bytes[0] == 0 { -value } else { value }, self.scale)
             }
-            (0x24, 16) => format!("{:X}", Uuid::from_bytes_le(array(bytes))),
+            (0x24, 16) => format!("{:X}", Uuid::from_bytes_le(first_bytes(bytes))),
             (0x3a | 0x3d | 0x6f | 0x28..=0x2b, _) => self.time(bytes).unwrap_or_default(),
-            (0xe7 | 0xef | 0x63 | 0xf1, _) => utf16(bytes),
+            (0xe7 | 0xef | 0x63 | 0xf1, _) => decode_utf16(bytes),
             // One byte per character, unless the collation is UTF-8.
             (0x23 | 0x27 | 0x2f | 0xa7 | 0xaf, _) => match std::str::from_utf8(bytes) {
                 Ok(text) => text.to_owned(),
@@ -224,15 +224,15 @@ impl ColumnType {
         let split = |bytes: usize| bytes.checked_sub(3);
         match (self.kind, bytes.len()) {
             (0x3a | 0x6f, 4) => {
-                let [a, b, c, d] = array(bytes);
+                let [a, b, c, d] = first_bytes(bytes);
                 let minutes = i64::from(u16::from_le_bytes([c, d]));
                 let day = days(old, u16::from_le_bytes([a, b]).into()).ok()?;
                 Some(at(day, SignedDuration::from_mins(minutes))?.to_string())
             }
             (0x3d | 0x6f, 8) => {
                 let (day, ticks) = bytes.split_at(4);
-                let day = Span::new().days(i64::from(i32::from_le_bytes(array(day))));
-                let ticks = i64::from(u32::from_le_bytes(array(ticks)));
+                let day = Span::new().days(i64::from(i32::from_le_bytes(first_bytes(day))));
+                let ticks = i64::from(u32::from_le_bytes(first_bytes(ticks)));
                 let time = SignedDuration::from_millis((ticks * 1000 + 150) / 300);
                 Some(at(old.checked_add(day).ok()?, time)?.to_string())
             }
@@ -261,7 +261,7 @@ impl ColumnType {
 const COLLATION: usize = 5;
 
 /// Decodes a `sql_variant`, which carries its own type.
-fn variant(bytes: &[u8]) -> Option<String> {
+fn decode_variant(bytes: &[u8]) -> Option<String> {
     let mut reader = TokenReader::new(bytes);
     let (kind, count) = (reader.byte()?, reader.byte()?);
     let properties = reader.take(count.into())?;
@@ -270,30 +270,30 @@ fn variant(bytes: &[u8]) -> Option<String> {
         0x29..=0x2b => *properties.first()?,
         _ => 0,
     };
-    let found = ColumnType {
+    let column_type = ColumnType {
         kind,
         length: 0,
         scale,
         form: LengthPrefix::Fixed,
     };
-    Some(found.text(reader.rest()))
+    Some(column_type.text(reader.rest()))
 }
 
 /// Returns the first `N` bytes.
-fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
+fn first_bytes<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.first_chunk().copied().unwrap_or([0; N])
 }
 
-pub(super) fn utf16(bytes: &[u8]) -> String {
-    let letters = bytes.chunks_exact(2);
-    let letters: Vec<u16> = letters
-        .map(|pair| u16::from_le_bytes(array(pair)))
+pub(super) fn decode_utf16(bytes: &[u8]) -> String {
+    let units = bytes.chunks_exact(2);
+    let units: Vec<u16> = units
+        .map(|pair| u16::from_le_bytes(first_bytes(pair)))
         .collect();
-    String::from_utf16_lossy(&letters)
+    String::from_utf16_lossy(&units)
 }
 
 /// Formats `value` with `scale` decimal places.
-fn decimal(value: i128, scale: u8) -> String {
+fn format_decimal(value: i128, scale: u8) -> String {
     let scale = usize::from(scale);
     let sign = if value < 0 { "-" } else { "" };
     let digits = format!("{:0>width$}", value.unsigned_abs(), width = scale + 1);

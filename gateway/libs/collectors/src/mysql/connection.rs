@@ -44,7 +44,8 @@ impl sql::SqlConnection for MysqlConnection {
         query: &SqlQuery,
         deadline: Instant,
     ) -> Result<ResultSet, QueryError> {
-        let Ok(result) = timeout_at(deadline, rows(&mut self.connection, &query.sql)).await else {
+        let Ok(result) = timeout_at(deadline, fetch_rows(&mut self.connection, &query.sql)).await
+        else {
             return Err(QueryError::Timeout);
         };
         result.map_err(|error| match error {
@@ -66,9 +67,9 @@ impl MysqlConnection {
             connection = Conn::new(login.source.options(false)).await;
         }
         let mut connection = connection.map_err(LoginError)?;
-        let banner = rows(&mut connection, "SELECT @@version").await;
+        let banner = fetch_rows(&mut connection, "SELECT @@version").await;
         let banner = banner.map_err(LoginError)?;
-        let version = version(
+        let version = parse_version(
             banner
                 .rows
                 .iter()
@@ -77,7 +78,7 @@ impl MysqlConnection {
                 .next()
                 .map_or("", |text| text),
         );
-        for setting in settings(login, version) {
+        for setting in build_session_settings(login, version) {
             // A proxy or an old server may not support a setting, so continue without it.
             if let Err(error) = connection
                 .query_drop(format!("SET SESSION {setting}"))
@@ -97,7 +98,7 @@ impl MysqlConnection {
     }
 }
 
-fn settings(login: &LoginSettings, version: Version) -> Vec<String> {
+fn build_session_settings(login: &LoginSettings, version: Version) -> Vec<String> {
     let mut settings = vec![if version[0] >= MARIADB {
         format!("max_statement_time = {}", login.statement_seconds)
     } else {
@@ -114,7 +115,7 @@ fn settings(login: &LoginSettings, version: Version) -> Vec<String> {
     settings
 }
 
-async fn rows(connection: &mut Conn, sql: &str) -> Result<ResultSet, Error> {
+async fn fetch_rows(connection: &mut Conn, sql: &str) -> Result<ResultSet, Error> {
     let mut result = connection.query_iter(sql).await?;
     let columns = result.columns().unwrap_or_default();
     let columns = columns
@@ -150,7 +151,7 @@ fn describe_error(error: &Error) -> String {
 }
 
 /// Parses a version such as `8.0.36-28.1` or `10.11.6-MariaDB-0+deb12u1`.
-fn version(banner: &str) -> Version {
+fn parse_version(banner: &str) -> Version {
     // MariaDB adds the prefix 5.5.5 for old clients.
     let number = banner.strip_prefix("5.5.5-").unwrap_or(banner);
     let mut parts = number.split(['.', '-']).map(|part| {
@@ -178,7 +179,7 @@ mod tests {
             ("10.11.19-MariaDB-0+deb12u1-log", [110, 11, 19]),
             ("5.5.5-10.5.17-MariaDB", [110, 5, 17]),
         ] {
-            assert_eq!(version(banner), expected, "{banner}");
+            assert_eq!(parse_version(banner), expected, "{banner}");
         }
     }
 }

@@ -30,7 +30,7 @@ use crate::{
     page::ExpositionWriter,
     sql::{
         DatabaseServer, LogOnce, MetricQuery, PlannedQuery, QueryResult, ResultSet, SqlQuery,
-        Version, quoted,
+        Version, quote_literal,
     },
 };
 
@@ -137,27 +137,27 @@ const STATEMENTS: &[CustomCollector] = &[
     statement(
         "engine_innodb_status",
         |_| "SHOW ENGINE INNODB STATUS",
-        |_, rows, page| status::innodb(rows, page),
+        |_, rows, page| status::write_innodb(rows, page),
     ),
     statement(
         "engine_tokudb_status",
         |_| "SHOW ENGINE TOKUDB STATUS",
-        |_, rows, page| status::tokudb(rows, page),
+        |_, rows, page| status::write_tokudb(rows, page),
     ),
     statement(
         "global_status",
         |_| "SHOW GLOBAL STATUS",
-        |_, rows, page| status::status(rows, page),
+        |_, rows, page| status::write_status(rows, page),
     ),
     statement(
         "global_variables",
         |_| "SHOW GLOBAL VARIABLES",
-        |_, rows, page| status::variables(rows, page),
+        |_, rows, page| status::write_variables(rows, page),
     ),
     statement(
         "info_schema.clientstats",
         |_| "SELECT * FROM information_schema.client_statistics",
-        |_, rows, page| statistics::clients(rows, page),
+        |_, rows, page| statistics::write_clients(rows, page),
     ),
     statement(
         "info_schema.innodb_metrics",
@@ -172,7 +172,7 @@ const STATEMENTS: &[CustomCollector] = &[
                 WHERE id <> connection_id() AND time >= {process_seconds} GROUP BY 1, 2, 3, 4"
         },
         |options, rows, page| {
-            statistics::processes(
+            statistics::write_processes(
                 rows,
                 options.processes_by_user,
                 options.processes_by_host,
@@ -212,17 +212,17 @@ const STATEMENTS: &[CustomCollector] = &[
             "SELECT table_schema, table_name, partition_name, stat_type, value
                 FROM information_schema.rocksdb_perf_context"
         },
-        |_, rows, page| statistics::rocksdb(rows, page),
+        |_, rows, page| statistics::write_rocksdb(rows, page),
     ),
     statement(
         "info_schema.userstats",
         |_| "SELECT * FROM information_schema.user_statistics",
-        |_, rows, page| statistics::users(rows, page),
+        |_, rows, page| statistics::write_users(rows, page),
     ),
     statement(
         "perf_schema.replication_group_members",
         |_| "SELECT * FROM performance_schema.replication_group_members",
-        |_, rows, page| replicas::members(rows, page),
+        |_, rows, page| replicas::write_members(rows, page),
     ),
     statement(
         "slave_hosts",
@@ -230,7 +230,7 @@ const STATEMENTS: &[CustomCollector] = &[
             _ if is_renamed(version) => "SHOW REPLICAS",
             _ => "SHOW SLAVE HOSTS",
         },
-        |_, rows, page| replicas::hosts(rows, page),
+        |_, rows, page| replicas::write_hosts(rows, page),
     ),
     statement(
         "slave_status",
@@ -239,7 +239,7 @@ const STATEMENTS: &[CustomCollector] = &[
             _ if is_renamed(version) => "SHOW REPLICA STATUS",
             _ => "SHOW SLAVE STATUS",
         },
-        |_, rows, page| replicas::sources(rows, page),
+        |_, rows, page| replicas::write_sources(rows, page),
     ),
 ];
 
@@ -248,13 +248,13 @@ fn is_renamed(version: Version) -> bool {
     ([8, 4, 0]..[MARIADB, 0, 0]).contains(&version)
 }
 
-fn tables() -> impl Iterator<Item = &'static MetricQuery> {
+fn all_tables() -> impl Iterator<Item = &'static MetricQuery> {
     TABLES.iter().chain(PERFORMANCE)
 }
 
 /// The names of all collectors.
 pub fn collectors() -> impl Iterator<Item = &'static str> {
-    let tables = tables().map(|table| table.collector);
+    let tables = all_tables().map(|table| table.collector);
     let statements = STATEMENTS.iter().map(|statement| statement.collector);
     let all: BTreeSet<&str> = tables
         .chain(statements)
@@ -288,7 +288,7 @@ enum CollectorId {
 pub struct MysqlCollector {
     options: MysqlOptions,
     server: DatabaseServer<MysqlConnection>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 impl MysqlCollector {
@@ -303,28 +303,31 @@ impl MysqlCollector {
         Self {
             options,
             server: DatabaseServer::new(login),
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Collects and writes all metrics.
     pub async fn collect(&self, page: &mut Exposition) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let plan = |connection: &MysqlConnection| {
             (
-                (connection.version, begun.elapsed()),
+                (connection.version, started_at.elapsed()),
                 self.plan(connection.version),
             )
         };
-        let run_queries = self.server.run_queries(plan, begun + SCRAPE_TIMEOUT).await;
-        self.said.failed(
+        let outcome = self
+            .server
+            .run_queries(plan, started_at + SCRAPE_TIMEOUT)
+            .await;
+        self.error_log.failed(
             &format!("{:?}", self.options.source),
-            run_queries.as_ref().err(),
+            outcome.as_ref().err(),
         );
-        let is_up = f64::from(u8::from(run_queries.is_ok()));
+        let is_up = f64::from(u8::from(outcome.is_ok()));
         ExpositionWriter::new(page).gauge("mysql_up", "Whether the login succeeded.", &[], is_up);
-        if let Ok(((version, connecting), answers)) = run_queries {
-            self.write(version, connecting, &answers, page);
+        if let Ok(((version, connect_time), results)) = outcome {
+            self.write(version, connect_time, &results, page);
         }
     }
 
@@ -334,7 +337,7 @@ impl MysqlCollector {
             PRIVILEGES => self.options.privileges && self.options.collectors.contains("mysql.user"),
             collector => self.options.collectors.contains(collector),
         };
-        let ask = |part, name: &str, sql| PlannedQuery {
+        let plan_query = |part, name: &str, sql| PlannedQuery {
             part,
             name: name.to_owned(),
             query: SqlQuery {
@@ -355,12 +358,13 @@ impl MysqlCollector {
                     "{process_seconds}",
                     &self.options.process_seconds.to_string(),
                 );
-                ask(CollectorId::Statement(collector, *write), collector, sql)
+                plan_query(CollectorId::Statement(collector, *write), collector, sql)
             },
         );
-        let tables = tables().filter(|table| is_chosen(table.collector) && table.is_in(version));
+        let tables =
+            all_tables().filter(|table| is_chosen(table.collector) && table.is_in(version));
         let tables = tables.map(|table| {
-            ask(
+            plan_query(
                 CollectorId::Table(table),
                 table.collector,
                 table.query(version, &values),
@@ -372,7 +376,7 @@ impl MysqlCollector {
     /// Values for the `{placeholders}` in table queries.
     fn values(&self) -> [(&'static str, String); 10] {
         let options = &self.options;
-        let text = |text: &str| quoted(&text.replace('\\', r"\\"));
+        let text = |text: &str| quote_literal(&text.replace('\\', r"\\"));
         let list = |names: &[String]| {
             names
                 .iter()
@@ -380,7 +384,8 @@ impl MysqlCollector {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
-        let own = ["mysql", "performance_schema", "information_schema"].map(str::to_owned);
+        let system_schemas =
+            ["mysql", "performance_schema", "information_schema"].map(str::to_owned);
         let name = |name: &String| format!("`{}`", name.replace('`', "``"));
         let now = if options.heartbeat_utc {
             "utc_timestamp(6)"
@@ -402,7 +407,7 @@ impl MysqlCollector {
             ("text_limit", options.statement_letters.to_string()),
             (
                 "excluded_schemas",
-                list(&[&own, &options.excluded_schemas[..]].concat()),
+                list(&[&system_schemas, &options.excluded_schemas[..]].concat()),
             ),
             ("time_limit", options.statement_seconds.to_string()),
             ("limit", options.statements.to_string()),
@@ -415,49 +420,49 @@ impl MysqlCollector {
     fn write(
         &self,
         version: Version,
-        connecting: Duration,
-        answers: &[QueryResult<CollectorId>],
+        connect_time: Duration,
+        results: &[QueryResult<CollectorId>],
         page: &mut Exposition,
     ) {
         let mut collectors: BTreeMap<&str, (bool, Duration)> = BTreeMap::new();
-        for answer in answers {
-            let part = format!("{} of {:?}", answer.name, self.options.source);
-            self.said.failed(&part, answer.result.as_ref().err());
-            let collector = match &answer.part {
+        for query in results {
+            let part = format!("{} of {:?}", query.name, self.options.source);
+            self.error_log.failed(&part, query.result.as_ref().err());
+            let collector = match &query.part {
                 CollectorId::Table(table) if table.collector == PRIVILEGES => "mysql.user",
                 CollectorId::Table(table) => table.collector,
                 CollectorId::Statement(collector, _) => collector,
             };
-            let (is_good, took) = collectors
+            let (succeeded, elapsed) = collectors
                 .entry(collector)
                 .or_insert((true, Duration::ZERO));
-            *is_good &= answer.result.is_ok();
-            *took += answer.took;
-            match (&answer.part, &answer.result) {
+            *succeeded &= query.result.is_ok();
+            *elapsed += query.elapsed;
+            match (&query.part, &query.result) {
                 (CollectorId::Table(table), Ok(rows)) => table.write(version, rows, &[], page),
                 (CollectorId::Statement(_, write), Ok(rows)) => write(&self.options, rows, page),
                 (_, Err(_)) => {}
             }
         }
         let mut page = ExpositionWriter::new(page);
-        let mut took = |collector: &str, took: Duration| {
+        let mut elapsed = |collector: &str, elapsed: Duration| {
             page.gauge(
                 "mysql_exporter_collector_duration_seconds",
                 "Duration of the collector, in seconds.",
                 &[("collector", collector)],
-                took.as_secs_f64(),
+                elapsed.as_secs_f64(),
             );
         };
-        took("connection", connecting);
+        elapsed("connection", connect_time);
         for (collector, (_, duration)) in &collectors {
-            took(&format!("collect.{collector}"), *duration);
+            elapsed(&format!("collect.{collector}"), *duration);
         }
-        for (collector, (is_good, _)) in &collectors {
+        for (collector, (succeeded, _)) in &collectors {
             page.gauge(
                 "mysql_exporter_collector_success",
                 "Whether the collector succeeded.",
                 &[("collector", &format!("collect.{collector}"))],
-                f64::from(u8::from(*is_good)),
+                f64::from(u8::from(*succeeded)),
             );
         }
     }

@@ -25,48 +25,49 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         prefixes: &["mysql_perf_schema_events_statements_"],
         labels: OF_A_STATEMENT,
         metrics: &[
-            counter("total", "Number of executions.").of("count_star"),
+            counter("total", "Number of executions.").with_sql("count_star"),
             counter("seconds_total", "Total execution time, in seconds.")
-                .of("sum_timer_wait / 1e12"),
+                .with_sql("sum_timer_wait / 1e12"),
             counter(
                 "lock_time_seconds_total",
                 "Time spent waiting for locks, in seconds.",
             )
-            .of("sum_lock_time / 1e12"),
+            .with_sql("sum_lock_time / 1e12"),
             counter("cpu_time_seconds_total", "CPU time, in seconds.")
-                .of("sum_cpu_time / 1e12")
+                .with_sql("sum_cpu_time / 1e12")
                 .since([8, 0, 28])
                 .until([MARIADB, 0, 0]),
-            counter("errors_total", "Errors.").of("sum_errors"),
-            counter("warnings_total", "Warnings.").of("sum_warnings"),
-            counter("rows_affected_total", "Rows affected.").of("sum_rows_affected"),
-            counter("rows_sent_total", "Rows returned.").of("sum_rows_sent"),
-            counter("rows_examined_total", "Rows examined.").of("sum_rows_examined"),
-            counter("tmp_tables_total", "Temporary tables created.").of("sum_created_tmp_tables"),
+            counter("errors_total", "Errors.").with_sql("sum_errors"),
+            counter("warnings_total", "Warnings.").with_sql("sum_warnings"),
+            counter("rows_affected_total", "Rows affected.").with_sql("sum_rows_affected"),
+            counter("rows_sent_total", "Rows returned.").with_sql("sum_rows_sent"),
+            counter("rows_examined_total", "Rows examined.").with_sql("sum_rows_examined"),
+            counter("tmp_tables_total", "Temporary tables created.")
+                .with_sql("sum_created_tmp_tables"),
             counter("tmp_disk_tables_total", "On-disk temporary tables created.")
-                .of("sum_created_tmp_disk_tables"),
+                .with_sql("sum_created_tmp_disk_tables"),
             counter("sort_merge_passes_total", "Merge passes of sorts.")
-                .of("sum_sort_merge_passes"),
-            counter("sort_rows_total", "Rows sorted.").of("sum_sort_rows"),
+                .with_sql("sum_sort_merge_passes"),
+            counter("sort_rows_total", "Rows sorted.").with_sql("sum_sort_rows"),
             counter("no_index_used_total", "Executions that used no index.")
-                .of("sum_no_index_used"),
+                .with_sql("sum_no_index_used"),
             summary("latency", "", LATENCY)
-                .of("quantile_95 / 1e12")
+                .with_sql("quantile_95 / 1e12")
                 .with("quantile", "95")
                 .since([8, 0, 28])
                 .until([MARIADB, 0, 0]),
             summary("latency", "", LATENCY)
-                .of("quantile_99 / 1e12")
+                .with_sql("quantile_99 / 1e12")
                 .with("quantile", "99")
                 .since([8, 0, 28])
                 .until([MARIADB, 0, 0]),
             summary("latency", "", LATENCY)
-                .of("quantile_999 / 1e12")
+                .with_sql("quantile_999 / 1e12")
                 .with("quantile", "999")
                 .since([8, 0, 28])
                 .until([MARIADB, 0, 0]),
-            summary("latency", "_sum", LATENCY).of("sum_timer_wait / 1e12"),
-            summary("latency", "_count", LATENCY).of("count_star"),
+            summary("latency", "_sum", LATENCY).with_sql("sum_timer_wait / 1e12"),
+            summary("latency", "_count", LATENCY).with_sql("count_star"),
         ],
         from: "performance_schema.events_statements_summary_by_digest
             WHERE schema_name NOT IN ({excluded_schemas})
@@ -78,48 +79,51 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         collector: "perf_schema.eventsstatementssum",
         prefixes: &["mysql_perf_schema_events_statements_sum_"],
         metrics: &[
-            counter("total", "Statements.").of("sum(count_star)"),
+            counter("total", "Statements.").with_sql("sum(count_star)"),
             counter(
                 "created_tmp_disk_tables",
                 "On-disk temporary tables created.",
             )
-            .of("sum(sum_created_tmp_disk_tables)"),
+            .with_sql("sum(sum_created_tmp_disk_tables)"),
             counter("created_tmp_tables", "Temporary tables created.")
-                .of("sum(sum_created_tmp_tables)"),
-            counter("errors", "Errors.").of("sum(sum_errors)"),
+                .with_sql("sum(sum_created_tmp_tables)"),
+            counter("errors", "Errors.").with_sql("sum(sum_errors)"),
             counter("lock_time", "Time spent waiting for locks, in picoseconds.")
-                .of("sum(sum_lock_time)"),
+                .with_sql("sum(sum_lock_time)"),
             counter("no_good_index_used", "Executions that found no good index.")
-                .of("sum(sum_no_good_index_used)"),
-            counter("no_index_used", "Executions that used no index.").of("sum(sum_no_index_used)"),
-            counter("rows_affected", "Rows affected.").of("sum(sum_rows_affected)"),
-            counter("rows_examined", "Rows examined.").of("sum(sum_rows_examined)"),
-            counter("rows_sent", "Rows returned.").of("sum(sum_rows_sent)"),
-            counter("select_full_join", "Joins without an index.").of("sum(sum_select_full_join)"),
+                .with_sql("sum(sum_no_good_index_used)"),
+            counter("no_index_used", "Executions that used no index.")
+                .with_sql("sum(sum_no_index_used)"),
+            counter("rows_affected", "Rows affected.").with_sql("sum(sum_rows_affected)"),
+            counter("rows_examined", "Rows examined.").with_sql("sum(sum_rows_examined)"),
+            counter("rows_sent", "Rows returned.").with_sql("sum(sum_rows_sent)"),
+            counter("select_full_join", "Joins without an index.")
+                .with_sql("sum(sum_select_full_join)"),
             counter(
                 "select_full_range_join",
                 "Joins that used a range search on a reference table.",
             )
-            .of("sum(sum_select_full_range_join)"),
+            .with_sql("sum(sum_select_full_range_join)"),
             counter(
                 "select_range",
                 "Joins that used a range on the first table.",
             )
-            .of("sum(sum_select_range)"),
+            .with_sql("sum(sum_select_range)"),
             counter(
                 "select_range_check",
                 "Joins that checked for a usable index at each row.",
             )
-            .of("sum(sum_select_range_check)"),
+            .with_sql("sum(sum_select_range_check)"),
             counter("select_scan", "Joins that scanned the first table.")
-                .of("sum(sum_select_scan)"),
-            counter("sort_merge_passes", "Merge passes of sorts.").of("sum(sum_sort_merge_passes)"),
-            counter("sort_range", "Sorts that used a range.").of("sum(sum_sort_range)"),
-            counter("sort_rows", "Rows sorted.").of("sum(sum_sort_rows)"),
-            counter("sort_scan", "Sorts that scanned the table.").of("sum(sum_sort_scan)"),
+                .with_sql("sum(sum_select_scan)"),
+            counter("sort_merge_passes", "Merge passes of sorts.")
+                .with_sql("sum(sum_sort_merge_passes)"),
+            counter("sort_range", "Sorts that used a range.").with_sql("sum(sum_sort_range)"),
+            counter("sort_rows", "Rows sorted.").with_sql("sum(sum_sort_rows)"),
+            counter("sort_scan", "Sorts that scanned the table.").with_sql("sum(sum_sort_scan)"),
             counter("timer_wait", "Total execution time, in seconds.")
-                .of("sum(sum_timer_wait) / 1e12"),
-            counter("warnings", "Warnings.").of("sum(sum_warnings)"),
+                .with_sql("sum(sum_timer_wait) / 1e12"),
+            counter("warnings", "Warnings.").with_sql("sum(sum_warnings)"),
         ],
         from: "performance_schema.events_statements_summary_by_digest",
         ..TABLE
@@ -129,9 +133,9 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         prefixes: &["mysql_perf_schema_events_waits_"],
         labels: &[("event_name", "event_name")],
         metrics: &[
-            counter("total", "Number of wait events.").of("count_star"),
+            counter("total", "Number of wait events.").with_sql("count_star"),
             counter("seconds_total", "Time spent in wait events, in seconds.")
-                .of("sum_timer_wait / 1e12"),
+                .with_sql("sum_timer_wait / 1e12"),
         ],
         from: "performance_schema.events_waits_summary_global_by_event_name",
         ..TABLE
@@ -142,28 +146,28 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         labels: &[("event_name", "event_name")],
         metrics: &[
             counter("total", WAITS)
-                .of("count_read")
+                .with_sql("count_read")
                 .with("mode", "read"),
             counter("total", WAITS)
-                .of("count_write")
+                .with_sql("count_write")
                 .with("mode", "write"),
             counter("total", WAITS)
-                .of("count_misc")
+                .with_sql("count_misc")
                 .with("mode", "misc"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_read / 1e12")
+                .with_sql("sum_timer_read / 1e12")
                 .with("mode", "read"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_write / 1e12")
+                .with_sql("sum_timer_write / 1e12")
                 .with("mode", "write"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_misc / 1e12")
+                .with_sql("sum_timer_misc / 1e12")
                 .with("mode", "misc"),
             counter("bytes_total", "Bytes.")
-                .of("sum_number_of_bytes_read")
+                .with_sql("sum_number_of_bytes_read")
                 .with("mode", "read"),
             counter("bytes_total", "Bytes.")
-                .of("sum_number_of_bytes_write")
+                .with_sql("sum_number_of_bytes_write")
                 .with("mode", "write"),
         ],
         from: "performance_schema.file_summary_by_event_name",
@@ -182,16 +186,16 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         ],
         metrics: &[
             counter("total", "Number of read or write operations on the file.")
-                .of("count_read")
+                .with_sql("count_read")
                 .with("mode", "read"),
             counter("total", "Number of read or write operations on the file.")
-                .of("count_write")
+                .with_sql("count_write")
                 .with("mode", "write"),
             counter("bytes", "Bytes read or written.")
-                .of("sum_number_of_bytes_read")
+                .with_sql("sum_number_of_bytes_read")
                 .with("mode", "read"),
             counter("bytes", "Bytes read or written.")
-                .of("sum_number_of_bytes_write")
+                .with_sql("sum_number_of_bytes_write")
                 .with("mode", "write"),
         ],
         from: "performance_schema.file_summary_by_instance WHERE file_name REGEXP {files}",
@@ -207,31 +211,31 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         ],
         metrics: &[
             counter("total", WAITS)
-                .of("count_fetch")
+                .with_sql("count_fetch")
                 .with("operation", "fetch"),
             // Inserts are counted for the table as a whole.
             counter("total", WAITS)
-                .of("if(index_name IS NULL, count_insert, NULL)")
+                .with_sql("if(index_name IS NULL, count_insert, NULL)")
                 .with("operation", "insert")
                 .if_known(),
             counter("total", WAITS)
-                .of("count_update")
+                .with_sql("count_update")
                 .with("operation", "update"),
             counter("total", WAITS)
-                .of("count_delete")
+                .with_sql("count_delete")
                 .with("operation", "delete"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_fetch / 1e12")
+                .with_sql("sum_timer_fetch / 1e12")
                 .with("operation", "fetch"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("if(index_name IS NULL, sum_timer_insert / 1e12, NULL)")
+                .with_sql("if(index_name IS NULL, sum_timer_insert / 1e12, NULL)")
                 .with("operation", "insert")
                 .if_known(),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_update / 1e12")
+                .with_sql("sum_timer_update / 1e12")
                 .with("operation", "update"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_delete / 1e12")
+                .with_sql("sum_timer_delete / 1e12")
                 .with("operation", "delete"),
         ],
         from: "performance_schema.table_io_waits_summary_by_index_usage
@@ -247,9 +251,9 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
                 1 + if(locate({memory_prefix}, event_name) = 1, char_length({memory_prefix}), 0))",
         )],
         metrics: &[
-            counter("alloc_bytes_total", "Bytes allocated.").of("sum_number_of_bytes_alloc"),
-            counter("free_bytes_total", "Bytes freed.").of("sum_number_of_bytes_free"),
-            gauge("used_bytes", "Bytes in use.").of("current_number_of_bytes_used"),
+            counter("alloc_bytes_total", "Bytes allocated.").with_sql("sum_number_of_bytes_alloc"),
+            counter("free_bytes_total", "Bytes freed.").with_sql("sum_number_of_bytes_free"),
+            gauge("used_bytes", "Bytes in use.").with_sql("current_number_of_bytes_used"),
         ],
         from: "performance_schema.memory_summary_global_by_event_name WHERE count_alloc > 0",
         ..TABLE
@@ -264,38 +268,38 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
                 "Unix time at which the last applied transaction committed on its original \
                  source.",
             )
-            .of("unix_timestamp(last_applied_transaction_original_commit_timestamp)"),
+            .with_sql("unix_timestamp(last_applied_transaction_original_commit_timestamp)"),
             gauge(
                 "last_applied_transaction_immediate_commit_timestamp_seconds",
                 "Unix time at which the last applied transaction committed on the immediate \
                  source.",
             )
-            .of("unix_timestamp(last_applied_transaction_immediate_commit_timestamp)"),
+            .with_sql("unix_timestamp(last_applied_transaction_immediate_commit_timestamp)"),
             gauge(
                 "last_applied_transaction_start_apply_timestamp_seconds",
                 "Unix time at which the worker started applying the last transaction.",
             )
-            .of("unix_timestamp(last_applied_transaction_start_apply_timestamp)"),
+            .with_sql("unix_timestamp(last_applied_transaction_start_apply_timestamp)"),
             gauge(
                 "last_applied_transaction_end_apply_timestamp_seconds",
                 "Unix time at which the worker finished applying the last transaction.",
             )
-            .of("unix_timestamp(last_applied_transaction_end_apply_timestamp)"),
+            .with_sql("unix_timestamp(last_applied_transaction_end_apply_timestamp)"),
             gauge(
                 "applying_transaction_original_commit_timestamp_seconds",
                 "Unix time at which the current transaction committed on its original source.",
             )
-            .of("unix_timestamp(applying_transaction_original_commit_timestamp)"),
+            .with_sql("unix_timestamp(applying_transaction_original_commit_timestamp)"),
             gauge(
                 "applying_transaction_immediate_commit_timestamp_seconds",
                 "Unix time at which the current transaction committed on the immediate source.",
             )
-            .of("unix_timestamp(applying_transaction_immediate_commit_timestamp)"),
+            .with_sql("unix_timestamp(applying_transaction_immediate_commit_timestamp)"),
             gauge(
                 "applying_transaction_start_apply_timestamp_seconds",
                 "Unix time at which the worker started applying the current transaction.",
             )
-            .of("unix_timestamp(applying_transaction_start_apply_timestamp)"),
+            .with_sql("unix_timestamp(applying_transaction_start_apply_timestamp)"),
         ],
         from: "performance_schema.replication_applier_status_by_worker",
         since: [8, 0, 0],
@@ -309,45 +313,45 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
                 "transactions_in_queue",
                 "Transactions queued for conflict detection.",
             )
-            .of("count_transactions_in_queue"),
+            .with_sql("count_transactions_in_queue"),
             counter(
                 "transactions_checked_total",
                 "Transactions checked for conflicts.",
             )
-            .of("count_transactions_checked"),
+            .with_sql("count_transactions_checked"),
             counter(
                 "conflicts_detected_total",
                 "Transactions that had a conflict.",
             )
-            .of("count_conflicts_detected"),
+            .with_sql("count_conflicts_detected"),
             counter(
                 "transactions_rows_validating_total",
                 "Rows retained for conflict detection.",
             )
-            .of("count_transactions_rows_validating"),
+            .with_sql("count_transactions_rows_validating"),
             gauge(
                 "transactions_remote_in_applier_queue",
                 "Remote transactions waiting to be applied.",
             )
-            .of("count_transactions_remote_in_applier_queue")
+            .with_sql("count_transactions_remote_in_applier_queue")
             .since([8, 0, 0]),
             counter(
                 "transactions_remote_applied_total",
                 "Remote transactions applied.",
             )
-            .of("count_transactions_remote_applied")
+            .with_sql("count_transactions_remote_applied")
             .since([8, 0, 0]),
             counter(
                 "transactions_local_proposed_total",
                 "Local transactions sent to the group.",
             )
-            .of("count_transactions_local_proposed")
+            .with_sql("count_transactions_local_proposed")
             .since([8, 0, 0]),
             counter(
                 "transactions_local_rollback_total",
                 "Local transactions rolled back by the group.",
             )
-            .of("count_transactions_local_rollback")
+            .with_sql("count_transactions_local_rollback")
             .since([8, 0, 0]),
         ],
         from: "performance_schema.replication_group_member_stats WHERE member_id = @@server_uuid",
@@ -360,28 +364,28 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         labels: OF_AN_OBJECT,
         metrics: &[
             counter("total", WAITS)
-                .of("count_fetch")
+                .with_sql("count_fetch")
                 .with("operation", "fetch"),
             counter("total", WAITS)
-                .of("count_insert")
+                .with_sql("count_insert")
                 .with("operation", "insert"),
             counter("total", WAITS)
-                .of("count_update")
+                .with_sql("count_update")
                 .with("operation", "update"),
             counter("total", WAITS)
-                .of("count_delete")
+                .with_sql("count_delete")
                 .with("operation", "delete"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_fetch / 1e12")
+                .with_sql("sum_timer_fetch / 1e12")
                 .with("operation", "fetch"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_insert / 1e12")
+                .with_sql("sum_timer_insert / 1e12")
                 .with("operation", "insert"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_update / 1e12")
+                .with_sql("sum_timer_update / 1e12")
                 .with("operation", "update"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_delete / 1e12")
+                .with_sql("sum_timer_delete / 1e12")
                 .with("operation", "delete"),
         ],
         from: "performance_schema.table_io_waits_summary_by_table
@@ -394,52 +398,52 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         labels: OF_AN_OBJECT,
         metrics: &[
             counter("total", WAITS)
-                .of("count_read_normal")
+                .with_sql("count_read_normal")
                 .with("operation", "read_normal"),
             counter("total", WAITS)
-                .of("count_read_with_shared_locks")
+                .with_sql("count_read_with_shared_locks")
                 .with("operation", "read_with_shared_locks"),
             counter("total", WAITS)
-                .of("count_read_high_priority")
+                .with_sql("count_read_high_priority")
                 .with("operation", "read_high_priority"),
             counter("total", WAITS)
-                .of("count_read_no_insert")
+                .with_sql("count_read_no_insert")
                 .with("operation", "read_no_insert"),
             counter("total", WAITS)
-                .of("count_write_normal")
+                .with_sql("count_write_normal")
                 .with("operation", "write_normal"),
             counter("total", WAITS)
-                .of("count_write_allow_write")
+                .with_sql("count_write_allow_write")
                 .with("operation", "write_allow_write"),
             counter("total", WAITS)
-                .of("count_write_concurrent_insert")
+                .with_sql("count_write_concurrent_insert")
                 .with("operation", "write_concurrent_insert"),
             counter("total", WAITS)
-                .of("count_write_low_priority")
+                .with_sql("count_write_low_priority")
                 .with("operation", "write_low_priority"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_read_normal / 1e12")
+                .with_sql("sum_timer_read_normal / 1e12")
                 .with("operation", "read_normal"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_read_with_shared_locks / 1e12")
+                .with_sql("sum_timer_read_with_shared_locks / 1e12")
                 .with("operation", "read_with_shared_locks"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_read_high_priority / 1e12")
+                .with_sql("sum_timer_read_high_priority / 1e12")
                 .with("operation", "read_high_priority"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_read_no_insert / 1e12")
+                .with_sql("sum_timer_read_no_insert / 1e12")
                 .with("operation", "read_no_insert"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_write_normal / 1e12")
+                .with_sql("sum_timer_write_normal / 1e12")
                 .with("operation", "write_normal"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_write_allow_write / 1e12")
+                .with_sql("sum_timer_write_allow_write / 1e12")
                 .with("operation", "write_allow_write"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_write_concurrent_insert / 1e12")
+                .with_sql("sum_timer_write_concurrent_insert / 1e12")
                 .with("operation", "write_concurrent_insert"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_write_low_priority / 1e12")
+                .with_sql("sum_timer_write_low_priority / 1e12")
                 .with("operation", "write_low_priority"),
         ],
         from: LOCKS,
@@ -451,16 +455,16 @@ pub(super) const PERFORMANCE: &[MetricQuery] = &[
         labels: OF_AN_OBJECT,
         metrics: &[
             counter("total", WAITS)
-                .of("count_read_external")
+                .with_sql("count_read_external")
                 .with("operation", "read"),
             counter("total", WAITS)
-                .of("count_write_external")
+                .with_sql("count_write_external")
                 .with("operation", "write"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_read_external / 1e12")
+                .with_sql("sum_timer_read_external / 1e12")
                 .with("operation", "read"),
             counter("seconds_total", WAIT_SECONDS)
-                .of("sum_timer_write_external / 1e12")
+                .with_sql("sum_timer_write_external / 1e12")
                 .with("operation", "write"),
         ],
         from: LOCKS,

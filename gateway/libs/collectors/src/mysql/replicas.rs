@@ -2,34 +2,37 @@
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
-use super::status::number;
+use super::status::parse_number;
 use crate::{page::ExpositionWriter, sql::ResultSet};
 
 /// Returns the first non-empty value among these columns.
-fn column<'a>(rows: &ResultSet, row: &'a [Option<String>], names: &[&str]) -> &'a str {
+fn first_value<'a>(rows: &ResultSet, row: &'a [Option<String>], names: &[&str]) -> &'a str {
     let mut values = names.iter().filter_map(|name| rows.value(row, name));
     values.find(|value| !value.is_empty()).unwrap_or_default()
 }
 
 /// Writes `SHOW SLAVE STATUS`, or `SHOW REPLICA STATUS` since MySQL 8.4. The latter is exposed
 /// under both old and new names.
-pub(super) fn sources(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_sources(rows: &ResultSet, page: &mut Exposition) {
     const HELP: &str = "A value of SHOW SLAVE STATUS.";
     for row in &rows.rows {
         let labels = [
             (
                 "master_host",
-                column(rows, row, &["Master_Host", "Source_Host"]),
+                first_value(rows, row, &["Master_Host", "Source_Host"]),
             ),
             (
                 "master_uuid",
-                column(rows, row, &["Master_UUID", "Source_UUID"]),
+                first_value(rows, row, &["Master_UUID", "Source_UUID"]),
             ),
-            ("channel_name", column(rows, row, &["Channel_Name"])),
-            ("connection_name", column(rows, row, &["Connection_name"])),
+            ("channel_name", first_value(rows, row, &["Channel_Name"])),
+            (
+                "connection_name",
+                first_value(rows, row, &["Connection_name"]),
+            ),
         ];
         for (name, value) in rows.columns.iter().zip(row) {
-            let Some(value) = value.as_deref().and_then(number) else {
+            let Some(value) = value.as_deref().and_then(parse_number) else {
                 continue;
             };
             let name = name.to_lowercase();
@@ -42,7 +45,7 @@ pub(super) fn sources(rows: &ResultSet, page: &mut Exposition) {
             }
         }
         for name in ["Gtid_IO_Pos", "Gtid_Slave_Pos"] {
-            for position in column(rows, row, &[name]).split(',') {
+            for position in first_value(rows, row, &[name]).split(',') {
                 let [domain, server, sequence] = position.split('-').collect::<Vec<_>>()[..] else {
                     continue;
                 };
@@ -60,16 +63,19 @@ pub(super) fn sources(rows: &ResultSet, page: &mut Exposition) {
 }
 
 /// Writes `SHOW SLAVE HOSTS`, or `SHOW REPLICAS` since MySQL 8.4.
-pub(super) fn hosts(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_hosts(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let labels = [
-            ("server_id", column(rows, row, &["Server_id"])),
-            ("slave_host", column(rows, row, &["Host"])),
-            ("port", column(rows, row, &["Port"])),
-            ("master_id", column(rows, row, &["Master_id", "Source_Id"])),
+            ("server_id", first_value(rows, row, &["Server_id"])),
+            ("slave_host", first_value(rows, row, &["Host"])),
+            ("port", first_value(rows, row, &["Port"])),
+            (
+                "master_id",
+                first_value(rows, row, &["Master_id", "Source_Id"]),
+            ),
             (
                 "slave_uuid",
-                column(rows, row, &["Slave_UUID", "Replica_UUID"]),
+                first_value(rows, row, &["Slave_UUID", "Replica_UUID"]),
             ),
         ];
         ExpositionWriter::new(page).info(
@@ -81,7 +87,7 @@ pub(super) fn hosts(rows: &ResultSet, page: &mut Exposition) {
 }
 
 /// Writes the members of a replication group, with all columns as labels.
-pub(super) fn members(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_members(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let names: Vec<String> = rows
             .columns
@@ -135,7 +141,7 @@ pub(super) fn binary_logs(rows: &ResultSet, page: &mut Exposition) {
 mod tests {
     use super::*;
 
-    fn samples(write: fn(&ResultSet, &mut Exposition), rows: &ResultSet) -> Vec<String> {
+    fn render_samples(write: fn(&ResultSet, &mut Exposition), rows: &ResultSet) -> Vec<String> {
         let mut page = Exposition::new();
         write(rows, &mut page);
         let text = page.finish();
@@ -153,11 +159,11 @@ mod tests {
             "Seconds_Behind_Source",
             "Source_Log_File",
         ];
-        let rows = ResultSet::of(&columns, &[&["db1", "Yes", "-", "binlog.000003"]]);
+        let rows = ResultSet::from_table(&columns, &[&["db1", "Yes", "-", "binlog.000003"]]);
         let labels =
             "{master_host=\"db1\",master_uuid=\"\",channel_name=\"\",connection_name=\"\"}";
         assert_eq!(
-            samples(sources, &rows),
+            render_samples(write_sources, &rows),
             [
                 format!("mysql_slave_status_replica_io_running{labels} 1"),
                 format!("mysql_slave_status_slave_io_running{labels} 1"),
@@ -173,11 +179,11 @@ mod tests {
             "Seconds_Behind_Master",
             "Gtid_IO_Pos",
         ];
-        let rows = ResultSet::of(&columns, &[&["main", "db1", "4", "0-1-100,1-2-7"]]);
+        let rows = ResultSet::from_table(&columns, &[&["main", "db1", "4", "0-1-100,1-2-7"]]);
         let labels =
             "{master_host=\"db1\",master_uuid=\"\",channel_name=\"\",connection_name=\"main\"";
         assert_eq!(
-            samples(sources, &rows),
+            render_samples(write_sources, &rows),
             [
                 format!(
                     "mysql_slave_status_gtid_io_pos{labels},domain_id=\"0\",server_id=\"1\"}} 100"
@@ -192,12 +198,12 @@ mod tests {
 
     #[test]
     fn sums_binary_log_sizes() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &["Log_name", "File_size"],
             &[&["binlog.000009", "100"], &["binlog.000010", "50"]],
         );
         assert_eq!(
-            samples(binary_logs, &rows),
+            render_samples(binary_logs, &rows),
             [
                 "mysql_binlog_file_number 10",
                 "mysql_binlog_files 2",

@@ -56,7 +56,7 @@ pub enum SourceError {
 pub struct DataSource {
     user: String,
     password: String,
-    place: ServerEndpoint,
+    endpoint: ServerEndpoint,
     database: String,
     pub(super) encryption: EncryptionMode,
     sends_plain_password: bool,
@@ -100,15 +100,15 @@ impl DataSource {
             return Ok(Self::default());
         }
         // Passwords and socket paths can contain slashes.
-        let (before, behind) = name.rsplit_once('/').ok_or(SourceError::NoSlash)?;
-        let (login, place) = before.rsplit_once('@').unwrap_or(("", before));
+        let (before, after) = name.rsplit_once('/').ok_or(SourceError::NoSlash)?;
+        let (login, endpoint) = before.rsplit_once('@').unwrap_or(("", before));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (database, parameters) = behind.split_once('?').unwrap_or((behind, ""));
+        let (database, parameters) = after.split_once('?').unwrap_or((after, ""));
         let mut source = Self {
             user: user.to_owned(),
             password: password.to_owned(),
-            place: ServerEndpoint::parse(place)?,
-            database: decoded(database)?,
+            endpoint: ServerEndpoint::parse(endpoint)?,
+            database: percent_decode(database)?,
             ..Self::default()
         };
         for parameter in parameters.split('&') {
@@ -138,19 +138,19 @@ impl DataSource {
             name if DRIVER_OPTIONS.contains(&name) => {}
             name => self
                 .settings
-                .push((name.to_owned(), decoded(&value.replace('+', " "))?)),
+                .push((name.to_owned(), percent_decode(&value.replace('+', " "))?)),
         }
         Ok(())
     }
 
     /// Value of the `instance` label, as in Alloy.
     pub fn instance(&self) -> String {
-        format!("{}/{}", self.place, self.database)
+        format!("{}/{}", self.endpoint, self.database)
     }
 
     /// The server's host, or `None` for a Unix socket.
     pub(crate) fn host(&self) -> Option<&str> {
-        match &self.place {
+        match &self.endpoint {
             ServerEndpoint::Tcp { host, .. } => Some(host),
             ServerEndpoint::Unix(_) => None,
         }
@@ -158,12 +158,12 @@ impl DataSource {
 
     /// Builds the driver's options.
     pub(super) fn options(&self, is_encrypted: bool) -> Opts {
-        let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let settings = self.settings.iter();
         let mut options = OptsBuilder::default()
-            .user(some(&self.user))
-            .pass(some(&self.password))
-            .db_name(some(&self.database))
+            .user(non_empty(&self.user))
+            .pass(non_empty(&self.password))
+            .db_name(non_empty(&self.database))
             .enable_cleartext_plugin(self.sends_plain_password)
             .prefer_socket(false)
             .setup(
@@ -171,7 +171,7 @@ impl DataSource {
                     .map(|(name, value)| format!("SET {name} = {value}"))
                     .collect(),
             );
-        match &self.place {
+        match &self.endpoint {
             ServerEndpoint::Unix(path) => return options.socket(Some(path)).into(),
             ServerEndpoint::Tcp { host, port } => {
                 options = options.ip_or_hostname(host).tcp_port(*port)
@@ -181,11 +181,11 @@ impl DataSource {
             crate::dial::install_tls_provider();
             let tls = match self.encryption {
                 EncryptionMode::Verified => {
-                    let found = rustls_native_certs::load_native_certs().certs;
-                    let found = found
+                    let roots = rustls_native_certs::load_native_certs().certs;
+                    let roots = roots
                         .into_iter()
                         .map(|certificate| certificate.to_vec().into());
-                    SslOpts::default().with_root_certs(found.collect())
+                    SslOpts::default().with_root_certs(roots.collect())
                 }
                 _ => SslOpts::default().with_danger_accept_invalid_certs(true),
             };
@@ -248,7 +248,7 @@ impl fmt::Debug for DataSource {
     }
 }
 
-fn decoded(text: &str) -> Result<String, SourceError> {
+fn percent_decode(text: &str) -> Result<String, SourceError> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(|text| text.into_owned())

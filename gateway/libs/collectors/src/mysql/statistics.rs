@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
 
-use super::status::pages;
+use super::status::write_buffer_pages;
 use crate::{
     page::ExpositionWriter,
-    sql::{ResultSet, bound},
+    sql::{ResultSet, format_bound},
 };
 
 /// Columns whose metric name is not the column name plus `_total`.
@@ -57,19 +57,19 @@ const COUNTERS: [&str; 21] = [
 ];
 
 /// `client_statistics`.
-pub(super) fn clients(rows: &ResultSet, page: &mut Exposition) {
-    statistics(rows, "client", page);
+pub(super) fn write_clients(rows: &ResultSet, page: &mut Exposition) {
+    write_statistics(rows, "client", page);
 }
 
 /// `user_statistics`.
-pub(super) fn users(rows: &ResultSet, page: &mut Exposition) {
-    statistics(rows, "user", page);
+pub(super) fn write_users(rows: &ResultSet, page: &mut Exposition) {
+    write_statistics(rows, "user", page);
 }
 
 /// Writes a statistics table. The first column becomes the label.
-fn statistics(rows: &ResultSet, label: &str, page: &mut Exposition) {
+fn write_statistics(rows: &ResultSet, label: &str, page: &mut Exposition) {
     for row in &rows.rows {
-        let Some((Some(whose), values)) = row.split_first() else {
+        let Some((Some(owner), values)) = row.split_first() else {
             continue;
         };
         for (column, value) in rows.columns.iter().skip(1).zip(values) {
@@ -89,7 +89,7 @@ fn statistics(rows: &ResultSet, label: &str, page: &mut Exposition) {
             let name = format!("mysql_info_schema_{label}_statistics_{name}");
             let help = format!("Statistic per {label}.");
             page.family(&name, &help, kind)
-                .sample("", &[(label, whose)], value);
+                .sample("", &[(label, owner)], value);
         }
     }
 }
@@ -129,7 +129,7 @@ pub(super) fn innodb_metrics(rows: &ResultSet, page: &mut Exposition) {
             .strip_prefix("buffer_pool_pages_")
             .filter(|_| subsystem == "buffer")
         {
-            pages(&mut page, &format!("{PREFIX}_buffer_pool"), state, value);
+            write_buffer_pages(&mut page, &format!("{PREFIX}_buffer_pool"), state, value);
         } else if matches!(cell("type"), Some("counter" | "status_counter")) && value >= 0.0 {
             page.counter(
                 &format!("{PREFIX}_{subsystem}_{name}_total"),
@@ -161,7 +161,7 @@ pub(super) fn response_times(rows: &ResultSet, name: &str, page: &mut Exposition
         sum += number(2).unwrap_or(0.0);
         // The overflow row has text instead of a bound.
         if let Some(longest) = number(0) {
-            family.sample("_bucket", &[("le", &bound(longest))], count);
+            family.sample("_bucket", &[("le", &format_bound(longest))], count);
         }
     }
     family
@@ -171,7 +171,12 @@ pub(super) fn response_times(rows: &ResultSet, name: &str, page: &mut Exposition
 }
 
 /// `processlist`: user, host, command, state, threads, seconds.
-pub(super) fn processes(rows: &ResultSet, by_user: bool, by_host: bool, page: &mut Exposition) {
+pub(super) fn write_processes(
+    rows: &ResultSet,
+    by_user: bool,
+    by_host: bool,
+    page: &mut Exposition,
+) {
     let mut states: BTreeMap<[String; 2], (f64, f64)> = BTreeMap::new();
     let (mut users, mut hosts) = (BTreeMap::new(), BTreeMap::new());
     for row in &rows.rows {
@@ -202,9 +207,9 @@ pub(super) fn processes(rows: &ResultSet, by_user: bool, by_host: bool, page: &m
             *seconds,
         );
     }
-    let mut each = |wanted, by, label, found: BTreeMap<&str, f64>| {
+    let mut each = |wanted, by, label, samples: BTreeMap<&str, f64>| {
         let name = format!("mysql_info_schema_processlist_processes_by_{by}");
-        for (value, threads) in found.into_iter().filter(|_| wanted) {
+        for (value, threads) in samples.into_iter().filter(|_| wanted) {
             page.gauge(
                 &name,
                 "Number of threads by user or host.",
@@ -230,7 +235,7 @@ fn plain_state(state: &str) -> String {
 }
 
 /// `rocksdb_perf_context`: database, table, partition, name, value.
-pub(super) fn rocksdb(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_rocksdb(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let [schema, table, part, Some(name), Some(value)] = &row[..] else {
             continue;
@@ -261,7 +266,7 @@ pub(super) fn rocksdb(rows: &ResultSet, page: &mut Exposition) {
 mod tests {
     use super::*;
 
-    fn samples(write: impl Fn(&mut Exposition)) -> Vec<String> {
+    fn render_samples(write: impl Fn(&mut Exposition)) -> Vec<String> {
         let mut page = Exposition::new();
         write(&mut page);
         let text = page.finish();
@@ -280,9 +285,9 @@ mod tests {
             "ROWS_READ",
             "NEW_COLUMN",
         ];
-        let rows = ResultSet::of(&columns, &[&["app", "3", "1.5", "9", "1"]]);
+        let rows = ResultSet::from_table(&columns, &[&["app", "3", "1.5", "9", "1"]]);
         assert_eq!(
-            samples(|page| users(&rows, page)),
+            render_samples(|page| write_users(&rows, page)),
             [
                 "# TYPE mysql_info_schema_user_statistics_busy_seconds_total counter",
                 "mysql_info_schema_user_statistics_busy_seconds_total{user=\"app\"} 1.5",
@@ -298,7 +303,7 @@ mod tests {
 
     #[test]
     fn response_times_are_a_histogram() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[
                 &["0.000010", "4", "0.02"],
@@ -307,7 +312,7 @@ mod tests {
             ],
         );
         assert_eq!(
-            samples(|page| response_times(&rows, "", page)),
+            render_samples(|page| response_times(&rows, "", page)),
             [
                 "# TYPE mysql_info_schema_query_response_time_seconds histogram",
                 "mysql_info_schema_query_response_time_seconds_bucket{le=\"1e-05\"} 4",
@@ -321,21 +326,21 @@ mod tests {
 
     #[test]
     fn threads_are_counted_by_state_user_and_host() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[
                 &["app", "10.0.0.1", "Query", "Sending data", "2", "5"],
                 &["app", "", "Sleep", "", "1", "60"],
             ],
         );
-        let found = samples(|page| processes(&rows, true, false, page));
-        let found: Vec<&str> = found
+        let samples = render_samples(|page| write_processes(&rows, true, false, page));
+        let samples: Vec<&str> = samples
             .iter()
             .map(String::as_str)
             .filter(|line| !line.starts_with('#'))
             .collect();
         assert_eq!(
-            found,
+            samples,
             [
                 "mysql_info_schema_processlist_processes_by_user{mysql_user=\"app\"} 3",
                 "mysql_info_schema_processlist_seconds{command=\"query\",state=\"sending_data\"} 5",
@@ -349,7 +354,7 @@ mod tests {
     #[test]
     fn innodb_metrics_are_grouped_into_families() {
         let columns = ["NAME", "SUBSYSTEM", "COUNT", "TYPE", "COMMENT", "STATUS"];
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &columns,
             &[
                 &[
@@ -379,14 +384,14 @@ mod tests {
                 &["off", "lock", "3", "counter", "", "disabled"],
             ],
         );
-        let found = samples(|page| innodb_metrics(&rows, page));
-        let found: Vec<&str> = found
+        let samples = render_samples(|page| innodb_metrics(&rows, page));
+        let samples: Vec<&str> = samples
             .iter()
             .map(String::as_str)
             .filter(|line| !line.starts_with('#'))
             .collect();
         assert_eq!(
-            found,
+            samples,
             [
                 "mysql_info_schema_innodb_metrics_buffer_page_read_total{type=\"index_leaf\"} 7",
                 "mysql_info_schema_innodb_metrics_buffer_pool_dirty_pages 2",

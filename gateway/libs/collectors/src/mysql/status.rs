@@ -31,7 +31,7 @@ const LATENCIES: [&str; 5] = [
 
 /// Returns sanitized names and their values. The first duplicate wins: the `validate_password`
 /// component and plugin have variables that differ only by `.` and `_`.
-fn pairs(rows: &ResultSet) -> impl Iterator<Item = (String, &str)> {
+fn list_variables(rows: &ResultSet) -> impl Iterator<Item = (String, &str)> {
     let pairs = rows.rows.iter().filter_map(|row| match &row[..] {
         [Some(name), Some(value), ..] => Some((name, value)),
         _ => None,
@@ -44,26 +44,26 @@ fn pairs(rows: &ResultSet) -> impl Iterator<Item = (String, &str)> {
 
 /// Sanitizes a variable name for use in a metric name.
 pub(super) fn plain_name(name: &str) -> String {
-    let letter = |letter: char| {
-        if letter.is_ascii_alphanumeric() {
-            letter.to_ascii_lowercase()
+    let character = |character: char| {
+        if character.is_ascii_alphanumeric() {
+            character.to_ascii_lowercase()
         } else {
             '_'
         }
     };
-    name.chars().map(letter).collect()
+    name.chars().map(character).collect()
 }
 
 /// Returns a variable's value, unless it is empty.
-fn text<'a>(rows: &'a ResultSet, name: &str) -> Option<&'a str> {
-    let value = pairs(rows).find(|(known, _)| known == name);
+fn find_variable<'a>(rows: &'a ResultSet, name: &str) -> Option<&'a str> {
+    let value = list_variables(rows).find(|(known, _)| known == name);
     value
         .map(|(_, value)| value)
         .filter(|value| !value.is_empty())
 }
 
 /// Parses a value as a number, including words such as `ON` and timestamps.
-pub(super) fn number(text: &str) -> Option<f64> {
+pub(super) fn parse_number(text: &str) -> Option<f64> {
     match text.to_lowercase().as_str() {
         "yes" | "on" | "primary" => return Some(1.0),
         "no" | "off" | "disabled" | "connecting" | "non-primary" | "disconnected" => {
@@ -86,14 +86,14 @@ pub(super) fn number(text: &str) -> Option<f64> {
     })
 }
 
-pub(super) fn status(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_status(rows: &ResultSet, page: &mut Exposition) {
     let mut page = ExpositionWriter::new(page);
-    for (name, value) in pairs(rows) {
-        let Some(value) = number(value) else {
+    for (name, value) in list_variables(rows) {
+        let Some(value) = parse_number(value) else {
             continue;
         };
         if let Some(state) = name.strip_prefix("innodb_buffer_pool_pages_") {
-            pages(&mut page, "mysql_global_status_buffer_pool", state, value);
+            write_buffer_pages(&mut page, "mysql_global_status_buffer_pool", state, value);
         } else if let Some((part, family, label)) = PARTS
             .iter()
             .find_map(|(start, family, label)| Some((name.strip_prefix(start)?, family, *label)))
@@ -110,16 +110,16 @@ pub(super) fn status(rows: &ResultSet, page: &mut Exposition) {
             page.untyped(&name, "A value of SHOW GLOBAL STATUS.", &[], value);
         }
     }
-    if let Some(local) = text(rows, "wsrep_local_state_uuid") {
+    if let Some(local) = find_variable(rows, "wsrep_local_state_uuid") {
         let labels = [
             ("wsrep_local_state_uuid", local),
             (
                 "wsrep_cluster_state_uuid",
-                text(rows, "wsrep_cluster_state_uuid").unwrap_or_default(),
+                find_variable(rows, "wsrep_cluster_state_uuid").unwrap_or_default(),
             ),
             (
                 "wsrep_provider_version",
-                text(rows, "wsrep_provider_version").unwrap_or_default(),
+                find_variable(rows, "wsrep_provider_version").unwrap_or_default(),
             ),
         ];
         page.info(
@@ -128,7 +128,7 @@ pub(super) fn status(rows: &ResultSet, page: &mut Exposition) {
             &labels,
         );
     }
-    let latencies = text(rows, "wsrep_evs_repl_latency")
+    let latencies = find_variable(rows, "wsrep_evs_repl_latency")
         .unwrap_or_default()
         .split('/');
     let latencies: Vec<f64> = latencies.filter_map(|value| value.parse().ok()).collect();
@@ -147,7 +147,12 @@ pub(super) fn status(rows: &ResultSet, page: &mut Exposition) {
 
 /// Writes buffer pool pages. Dirty pages overlap the other states and the total is their sum, so
 /// neither is a `state`.
-pub(super) fn pages(page: &mut ExpositionWriter<'_>, prefix: &str, state: &str, value: f64) {
+pub(super) fn write_buffer_pages(
+    page: &mut ExpositionWriter<'_>,
+    prefix: &str,
+    state: &str,
+    value: f64,
+) {
     match state {
         "total" => {}
         "dirty" => page.gauge(
@@ -173,25 +178,26 @@ pub(super) fn pages(page: &mut ExpositionWriter<'_>, prefix: &str, state: &str, 
     }
 }
 
-pub(super) fn variables(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_variables(rows: &ResultSet, page: &mut Exposition) {
     let mut page = ExpositionWriter::new(page);
-    for (name, value) in pairs(rows) {
-        if let Some(value) = number(value) {
+    for (name, value) in list_variables(rows) {
+        if let Some(value) = parse_number(value) {
             let name = format!("mysql_global_variables_{name}");
             page.gauge(&name, "A value of SHOW GLOBAL VARIABLES.", &[], value);
         }
     }
     // A version can look like a number.
-    let shown = |name| {
-        text(rows, name)
-            .filter(|value| number(value).is_none())
+    let label_value = |name| {
+        find_variable(rows, name)
+            .filter(|value| parse_number(value).is_none())
             .unwrap_or_default()
     };
-    let labels = ["innodb_version", "version", "version_comment"].map(|name| (name, shown(name)));
+    let labels =
+        ["innodb_version", "version", "version_comment"].map(|name| (name, label_value(name)));
     page.info("mysql_version_info", "Version of the server.", &labels);
     let isolation = ["transaction_isolation", "tx_isolation"]
         .into_iter()
-        .find_map(|name| text(rows, name));
+        .find_map(|name| find_variable(rows, name));
     if let Some(level) = isolation {
         page.info(
             "mysql_transaction_isolation",
@@ -199,14 +205,14 @@ pub(super) fn variables(rows: &ResultSet, page: &mut Exposition) {
             &[("level", level)],
         );
     }
-    if let Some(name) = text(rows, "wsrep_cluster_name") {
+    if let Some(name) = find_variable(rows, "wsrep_cluster_name") {
         page.info(
             "mysql_galera_variables_info",
             "Name of the Galera cluster.",
             &[("wsrep_cluster_name", name)],
         );
     }
-    if let Some(options) = text(rows, "wsrep_provider_options") {
+    if let Some(options) = find_variable(rows, "wsrep_provider_options") {
         let help = "Size of the Galera write-set cache, in bytes.";
         page.gauge(
             "mysql_galera_gcache_size_bytes",
@@ -232,7 +238,7 @@ fn cache_bytes(options: &str) -> f64 {
 }
 
 /// Extracts values from the text of `SHOW ENGINE INNODB STATUS`.
-pub(super) fn innodb(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_innodb(rows: &ResultSet, page: &mut Exposition) {
     let text = rows
         .rows
         .iter()
@@ -272,12 +278,12 @@ pub(super) fn innodb(rows: &ResultSet, page: &mut Exposition) {
 }
 
 /// `SHOW ENGINE TOKUDB STATUS`.
-pub(super) fn tokudb(rows: &ResultSet, page: &mut Exposition) {
+pub(super) fn write_tokudb(rows: &ResultSet, page: &mut Exposition) {
     for row in &rows.rows {
         let [_, Some(name), Some(value), ..] = &row[..] else {
             continue;
         };
-        if let Some(value) = number(value) {
+        if let Some(value) = parse_number(value) {
             let name = name.to_lowercase().replace(['>', ',', ':', '(', ')'], "");
             let name = name.replace(['+', '/'], "and").replace([' ', '-'], "_");
             let name = format!("mysql_engine_tokudb_{name}");
@@ -296,9 +302,9 @@ mod tests {
     use super::*;
 
     /// Returns the samples written for `rows`.
-    fn samples(write: fn(&ResultSet, &mut Exposition), rows: &[&[&str]]) -> Vec<String> {
+    fn render_samples(write: fn(&ResultSet, &mut Exposition), rows: &[&[&str]]) -> Vec<String> {
         let mut page = Exposition::new();
-        write(&ResultSet::of(&[], rows), &mut page);
+        write(&ResultSet::from_table(&[], rows), &mut page);
         let text = page.finish();
         let samples = text.lines().filter(|line| !line.starts_with("# HELP"));
         samples.map(str::to_owned).collect()
@@ -318,7 +324,7 @@ mod tests {
             ("binlog.000012", None),
             ("", None),
         ] {
-            assert_eq!(number(text), expected, "{text}");
+            assert_eq!(parse_number(text), expected, "{text}");
         }
     }
 
@@ -337,7 +343,7 @@ mod tests {
             &["wsrep_evs_repl_latency", "0.1/0.2/0.3/0.4/5"],
         ];
         assert_eq!(
-            samples(status, rows),
+            render_samples(write_status, rows),
             [
                 "# TYPE mysql_galera_evs_repl_latency_avg_seconds gauge",
                 "mysql_galera_evs_repl_latency_avg_seconds 0.2",
@@ -383,7 +389,7 @@ mod tests {
                 "base_dir = /; gcache.size = 128M; x = 1",
             ],
         ];
-        let values = samples(variables, rows);
+        let values = render_samples(write_variables, rows);
         let values: Vec<&str> = values
             .iter()
             .map(String::as_str)
@@ -407,7 +413,7 @@ mod tests {
     fn parses_innodb_status_text() {
         let text = "ROW OPERATIONS\n0 queries inside InnoDB, 3 queries in queue\n\
                     1 read views open inside InnoDB\n";
-        let values = samples(innodb, &[&["InnoDB", "", text]]);
+        let values = render_samples(write_innodb, &[&["InnoDB", "", text]]);
         assert!(
             values.contains(&"mysql_engine_innodb_queries_in_queue 3".to_owned()),
             "{values:?}"

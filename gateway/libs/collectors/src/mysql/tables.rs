@@ -13,12 +13,12 @@ const OF_A_USER: &[(&str, &str)] = &[("mysql_user", "user"), ("hostmask", "host"
 pub(super) const PRIVILEGES: &str = "mysql.user.privileges";
 
 const fn privilege(name: &'static str, sql: &'static str) -> ColumnMetric {
-    gauge(name, "Whether the user has this global privilege.").of(sql)
+    gauge(name, "Whether the user has this global privilege.").with_sql(sql)
 }
 
 const TABLESPACES: MetricQuery = MetricQuery {
     prefixes: &["mysql_info_schema_innodb_tablespace_"],
-    metrics: &[gauge("space_info", "ID of the tablespace.").of("space")],
+    metrics: &[gauge("space_info", "ID of the tablespace.").with_sql("space")],
     ..TABLE
 };
 
@@ -30,12 +30,12 @@ const TABLESPACE_SIZES: MetricQuery = MetricQuery {
             "file_size_bytes",
             "Apparent size of the tablespace file, in bytes.",
         )
-        .of("file_size"),
+        .with_sql("file_size"),
         gauge(
             "allocated_size_bytes",
             "Disk space allocated to the tablespace file, in bytes.",
         )
-        .of("allocated_size"),
+        .with_sql("allocated_size"),
     ],
     ..TABLE
 };
@@ -55,12 +55,12 @@ pub(super) const TABLES: &[MetricQuery] = &[
                 "auto_increment_column",
                 "Next auto-increment value of the column.",
             )
-            .of("t.auto_increment"),
+            .with_sql("t.auto_increment"),
             gauge(
                 "auto_increment_column_max",
                 "Maximum value of the auto-increment column.",
             )
-            .of(
+            .with_sql(
                 "pow(2, CASE c.data_type WHEN 'tinyint' THEN 7 WHEN 'smallint' THEN 15
                     WHEN 'mediumint' THEN 23 WHEN 'int' THEN 31 ELSE 63 END
                     + (c.column_type LIKE '%unsigned%')) - 1",
@@ -78,12 +78,12 @@ pub(super) const TABLES: &[MetricQuery] = &[
         labels: &[("server_id", "server_id")],
         metrics: &[
             gauge("now_timestamp_seconds", "Current Unix time on the server.")
-                .of("unix_timestamp({now})"),
+                .with_sql("unix_timestamp({now})"),
             gauge(
                 "stored_timestamp_seconds",
                 "Unix time stored in the heartbeat table.",
             )
-            .of("unix_timestamp(ts)"),
+            .with_sql("unix_timestamp(ts)"),
         ],
         from: "{heartbeat}",
         ..TABLE
@@ -93,19 +93,20 @@ pub(super) const TABLES: &[MetricQuery] = &[
         prefixes: &["mysql_info_schema_innodb_cmp_"],
         labels: &[("page_size", "page_size")],
         metrics: &[
-            counter("compress_ops_total", "Page compression attempts.").of("compress_ops"),
-            counter("compress_ops_ok_total", "Successful page compressions.").of("compress_ops_ok"),
+            counter("compress_ops_total", "Page compression attempts.").with_sql("compress_ops"),
+            counter("compress_ops_ok_total", "Successful page compressions.")
+                .with_sql("compress_ops_ok"),
             counter(
                 "compress_time_seconds_total",
                 "Time spent compressing pages, in seconds.",
             )
-            .of("compress_time"),
-            counter("uncompress_ops_total", "Page decompressions.").of("uncompress_ops"),
+            .with_sql("compress_time"),
+            counter("uncompress_ops_total", "Page decompressions.").with_sql("uncompress_ops"),
             counter(
                 "uncompress_time_seconds_total",
                 "Time spent decompressing pages, in seconds.",
             )
-            .of("uncompress_time"),
+            .with_sql("uncompress_time"),
         ],
         from: "information_schema.innodb_cmp",
         ..TABLE
@@ -118,14 +119,14 @@ pub(super) const TABLES: &[MetricQuery] = &[
             ("buffer_pool", "buffer_pool_instance"),
         ],
         metrics: &[
-            counter("pages_used_total", "Blocks in use.").of("pages_used"),
-            counter("pages_free_total", "Free blocks.").of("pages_free"),
-            counter("relocation_ops_total", "Block relocations.").of("relocation_ops"),
+            counter("pages_used_total", "Blocks in use.").with_sql("pages_used"),
+            counter("pages_free_total", "Free blocks.").with_sql("pages_free"),
+            counter("relocation_ops_total", "Block relocations.").with_sql("relocation_ops"),
             counter(
                 "relocation_time_seconds_total",
                 "Time spent relocating blocks, in seconds.",
             )
-            .of("relocation_time / 1000"),
+            .with_sql("relocation_time / 1000"),
         ],
         from: "information_schema.innodb_cmpmem",
         ..TABLE
@@ -179,18 +180,18 @@ pub(super) const TABLES: &[MetricQuery] = &[
             ),
         ],
         metrics: &[
-            gauge("cpu_percent", "CPU usage, in percent.").of("cpu"),
+            gauge("cpu_percent", "CPU usage, in percent.").with_sql("cpu"),
             gauge(
                 "replica_latency_seconds",
                 "Latency between the source and the replica, in seconds.",
             )
-            .of("master_slave_latency_in_microseconds / 1e6"),
+            .with_sql("master_slave_latency_in_microseconds / 1e6"),
             gauge("lag_seconds", "Replica lag, in seconds.")
-                .of("replica_lag_in_milliseconds / 1e3"),
+                .with_sql("replica_lag_in_milliseconds / 1e3"),
             gauge("log_stream_speed", "Log stream speed, in KiB per second.")
-                .of("log_stream_speed_in_kib_per_second"),
+                .with_sql("log_stream_speed_in_kib_per_second"),
             gauge("replay_latency_seconds", "Replay latency, in seconds.")
-                .of("current_replay_latency_in_microseconds / 1e6"),
+                .with_sql("current_replay_latency_in_microseconds / 1e6"),
         ],
         from: "information_schema.replica_host_status",
         ..TABLE
@@ -200,13 +201,13 @@ pub(super) const TABLES: &[MetricQuery] = &[
         prefixes: &["mysql_info_schema_schema_statistics_"],
         labels: &[("schema", "table_schema")],
         metrics: &[
-            counter("rows_read_total", "Rows read.").of("sum(rows_read)"),
-            counter("rows_changed_total", "Rows changed.").of("sum(rows_changed)"),
+            counter("rows_read_total", "Rows read.").with_sql("sum(rows_read)"),
+            counter("rows_changed_total", "Rows changed.").with_sql("sum(rows_changed)"),
             counter(
                 "rows_changed_x_indexes_total",
                 "Rows changed, multiplied by the number of indexes changed.",
             )
-            .of("sum(rows_changed_x_indexes)"),
+            .with_sql("sum(rows_changed_x_indexes)"),
         ],
         from: "information_schema.table_statistics GROUP BY table_schema",
         ..TABLE
@@ -222,7 +223,7 @@ pub(super) const TABLES: &[MetricQuery] = &[
             ("row_format", "ifnull(row_format, 'NONE')"),
             ("create_options", "ifnull(create_options, 'NONE')"),
         ],
-        metrics: &[gauge("table_version", "The version of the table's file.").of("version")],
+        metrics: &[gauge("table_version", "The version of the table's file.").with_sql("version")],
         from: "information_schema.tables WHERE {tables}",
         ..TABLE
     },
@@ -233,13 +234,13 @@ pub(super) const TABLES: &[MetricQuery] = &[
         metrics: &[
             gauge("table_rows", "Estimated number of rows."),
             gauge("table_size", "Size of a table component, in bytes.")
-                .of("data_length")
+                .with_sql("data_length")
                 .with("component", "data_length"),
             gauge("table_size", "Size of a table component, in bytes.")
-                .of("index_length")
+                .with_sql("index_length")
                 .with("component", "index_length"),
             gauge("table_size", "Size of a table component, in bytes.")
-                .of("data_free")
+                .with_sql("data_free")
                 .with("component", "data_free"),
         ],
         from: "information_schema.tables WHERE {tables}",
@@ -250,13 +251,13 @@ pub(super) const TABLES: &[MetricQuery] = &[
         prefixes: &["mysql_info_schema_table_statistics_"],
         labels: &[("schema", "table_schema"), ("table", "table_name")],
         metrics: &[
-            counter("rows_read_total", "Rows read.").of("rows_read"),
-            counter("rows_changed_total", "Rows changed.").of("rows_changed"),
+            counter("rows_read_total", "Rows read.").with_sql("rows_read"),
+            counter("rows_changed_total", "Rows changed.").with_sql("rows_changed"),
             counter(
                 "rows_changed_x_indexes_total",
                 "Rows changed, multiplied by the number of indexes changed.",
             )
-            .of("rows_changed_x_indexes"),
+            .with_sql("rows_changed_x_indexes"),
         ],
         from: "information_schema.table_statistics",
         ..TABLE
@@ -329,29 +330,29 @@ pub(super) const TABLES: &[MetricQuery] = &[
         prefixes: &["mysql_sys_"],
         labels: &[("user", "user")],
         metrics: &[
-            counter("statements_total", "Statements.").of("statements"),
+            counter("statements_total", "Statements.").with_sql("statements"),
             counter(
                 "statement_latency",
                 "Total statement execution time, in seconds.",
             )
-            .of("statement_latency / 1e12"),
-            counter("table_scans_total", "Full table scans.").of("table_scans"),
-            counter("file_ios_total", "File I/O operations.").of("file_ios"),
+            .with_sql("statement_latency / 1e12"),
+            counter("table_scans_total", "Full table scans.").with_sql("table_scans"),
+            counter("file_ios_total", "File I/O operations.").with_sql("file_ios"),
             counter(
                 "file_io_seconds_total",
                 "Time spent on file I/O, in seconds.",
             )
-            .of("file_io_latency / 1e12"),
+            .with_sql("file_io_latency / 1e12"),
             gauge("current_connections", "Connections."),
-            counter("connections_total", "Connections opened.").of("total_connections"),
+            counter("connections_total", "Connections opened.").with_sql("total_connections"),
             counter(
                 "unique_hosts_total",
                 "Distinct hosts that the user connected from.",
             )
-            .of("unique_hosts"),
-            gauge("current_memory_bytes", "Bytes in use.").of("current_memory"),
+            .with_sql("unique_hosts"),
+            gauge("current_memory_bytes", "Bytes in use.").with_sql("current_memory"),
             counter("memory_allocated_bytes_total", "Bytes allocated.")
-                .of("total_memory_allocated"),
+                .with_sql("total_memory_allocated"),
         ],
         from: "sys.x$user_summary",
         ..TABLE

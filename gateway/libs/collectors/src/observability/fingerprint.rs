@@ -40,7 +40,7 @@ const BEFORE_VALUES: [&str; 24] = [
 
 /// Returns the fingerprint as 16 hexadecimal digits, or `None` for an empty statement.
 pub(super) fn fingerprint(statement: &str) -> Option<String> {
-    let parts = parts(statement);
+    let parts = normalize_tokens(statement);
     if parts.is_empty() {
         return None;
     }
@@ -49,11 +49,11 @@ pub(super) fn fingerprint(statement: &str) -> Option<String> {
 }
 
 /// Returns the lowercase tokens of a statement, with each list of values collapsed to one.
-fn parts(statement: &str) -> Vec<String> {
-    let is_said =
+fn normalize_tokens(statement: &str) -> Vec<String> {
+    let is_significant =
         |token: &SqlToken<'_>| !matches!(token.kind, TokenKind::Comment | TokenKind::Rest);
     let tokens: Vec<SqlToken<'_>> = tokens(statement, SqlDialect::PostgreSql)
-        .filter(is_said)
+        .filter(is_significant)
         .collect();
     let mut parts: Vec<String> = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
@@ -71,7 +71,7 @@ fn parts(statement: &str) -> Vec<String> {
             TokenKind::Quoted => parts.push(token.text.to_owned()),
             _ => {
                 parts.push(token.text.to_lowercase());
-                shorten(&mut parts);
+                collapse_rows(&mut parts);
             }
         }
     }
@@ -108,8 +108,9 @@ fn push_value(parts: &mut Vec<String>) {
 
 /// Whether an operand is expected after this token.
 fn begins_value(part: &str) -> bool {
-    let is_sign = !part
-        .starts_with(|letter: char| letter.is_alphanumeric() || letter == '_' || letter == '"');
+    let is_sign = !part.starts_with(|character: char| {
+        character.is_alphanumeric() || character == '_' || character == '"'
+    });
     let is_end = [")", "]", VALUE].contains(&part);
     is_sign && !is_end
         || BEFORE_VALUES
@@ -118,7 +119,7 @@ fn begins_value(part: &str) -> bool {
 }
 
 /// Collapses repeated rows, as in `VALUES (?), (?)`.
-fn shorten(parts: &mut Vec<String>) {
+fn collapse_rows(parts: &mut Vec<String>) {
     const ROW: [&str; 7] = ["(", VALUE, ")", ",", "(", VALUE, ")"];
     let before = parts.len().checked_sub(ROW.len());
     if before.is_some_and(|before| parts[before..] == ROW) {
@@ -158,7 +159,11 @@ mod tests {
                 "SELECT $1::interval, DATE $2, $3",
             ),
         ] {
-            assert_eq!(parts(logged), parts(counted), "{logged}");
+            assert_eq!(
+                normalize_tokens(logged),
+                normalize_tokens(counted),
+                "{logged}"
+            );
             assert_eq!(fingerprint(logged), fingerprint(counted));
         }
         assert_eq!(fingerprint("SELECT 1").map(|text| text.len()), Some(16));

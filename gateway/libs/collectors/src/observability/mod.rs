@@ -79,7 +79,7 @@ pub struct ServerIdentity {
 
 impl ServerIdentity {
     /// Hashes `parts`, so that the ID does not reveal them.
-    fn of(parts: &str, version: String) -> Self {
+    fn new(parts: &str, version: String) -> Self {
         let digest = Sha256::digest(parts);
         Self {
             id: HEXLOWER.encode(&digest),
@@ -125,7 +125,7 @@ pub trait DatabaseObserver: Debug + Send + Sync + 'static {
     fn run(
         &self,
         identity: &ServerIdentity,
-        teller: EventSender,
+        events: EventSender,
     ) -> impl Future<Output = ()> + Send;
 
     /// Writes the observer's metrics. Connection information is included once the identity is
@@ -177,29 +177,29 @@ trait DatabaseCollector: Send {
     /// Fails if any part could not be collected.
     fn collect(
         &mut self,
-        teller: &EventSender,
+        events: &EventSender,
     ) -> impl Future<Output = Result<(), ObserveError>> + Send;
 }
 
 /// Runs a collector immediately and then at its interval, until the receiver is dropped.
 fn run_periodically<'c, C: DatabaseCollector + 'c>(
     mut collector: C,
-    teller: &EventSender,
+    events: &EventSender,
 ) -> BoxFuture<'c, ()> {
-    let teller = teller.clone();
+    let events = events.clone();
     Box::pin(async move {
         let mut timer = interval(collector.interval().max(Duration::from_millis(1)));
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             timer.tick().await;
             let error = collector
-                .collect(&teller)
+                .collect(&events)
                 .await
                 .err()
                 .map(|error| error.to_string());
             let collector = C::NAME;
-            let told = teller.0.send(ObserverEvent::Looked { collector, error });
-            if told.await.is_err() {
+            let send = events.0.send(ObserverEvent::Looked { collector, error });
+            if send.await.is_err() {
                 return;
             }
         }
@@ -259,14 +259,14 @@ impl<C: sql::SqlConnection> DatabaseCollector for PingCollector<'_, C> {
     }
 
     async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
-        let answer = self.server.lease().await.map(drop);
-        match &answer {
+        let result = self.server.lease().await.map(drop);
+        match &result {
             Ok(()) => self.presence.misses.store(0, Ordering::Relaxed),
             Err(_) => {
                 self.presence.misses.fetch_add(1, Ordering::Relaxed);
             }
         }
-        Ok(answer?)
+        Ok(result?)
     }
 }
 
@@ -277,10 +277,12 @@ struct KeyThrottle(HashMap<String, Instant>);
 impl KeyThrottle {
     /// Whether a key is due to be sent again.
     fn is_due(&self, key: &str) -> bool {
-        self.0.get(key).is_none_or(|told| told.elapsed() >= REPEAT)
+        self.0
+            .get(key)
+            .is_none_or(|sent_at| sent_at.elapsed() >= REPEAT)
     }
 
-    fn told(&mut self, key: String) {
+    fn record(&mut self, key: String) {
         self.0.insert(key, Instant::now());
     }
 
@@ -299,7 +301,7 @@ type CheckResult = Result<(bool, String), ObserveError>;
 /// Lists the checks that could not run.
 async fn send_checks<const N: usize>(
     checks: [(&'static str, CheckResult); N],
-    teller: &EventSender,
+    events: &EventSender,
 ) -> Result<(), ObserveError> {
     let (mut lines, mut failed) = (Vec::new(), Vec::new());
     for (check, result) in checks {
@@ -313,10 +315,10 @@ async fn send_checks<const N: usize>(
                     .pair("value", value)
                     .finish(),
             }),
-            Err(why) => failed.push(ObserveError::within(check, why)),
+            Err(error) => failed.push(ObserveError::within(check, error)),
         }
     }
-    teller.send_lines(lines).await;
+    events.send_lines(lines).await;
     if failed.is_empty() {
         Ok(())
     } else {
@@ -325,7 +327,10 @@ async fn send_checks<const N: usize>(
 }
 
 /// Formats a non-empty SQL list.
-fn list<'n>(names: impl IntoIterator<Item = &'n str>, quoted: impl Fn(&str) -> String) -> String {
+fn format_list<'n>(
+    names: impl IntoIterator<Item = &'n str>,
+    quoted: impl Fn(&str) -> String,
+) -> String {
     let names: Vec<String> = names.into_iter().map(quoted).collect();
     format!("({})", names.join(", "))
 }
@@ -334,7 +339,7 @@ fn list<'n>(names: impl IntoIterator<Item = &'n str>, quoted: impl Fn(&str) -> S
 struct SqlRowReader<'r>(std::slice::Iter<'r, Option<String>>);
 
 impl<'r> SqlRowReader<'r> {
-    fn of(row: &'r [Option<String>]) -> Self {
+    fn new(row: &'r [Option<String>]) -> Self {
         Self(row.iter())
     }
 

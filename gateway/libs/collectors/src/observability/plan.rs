@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::{LogLine, table::encoded, text::LogfmtBuilder};
+use super::{LogLine, table::encode_json_base64, text::LogfmtBuilder};
 
 /// A plan node and its inputs.
 #[derive(Clone, Debug, Default, Serialize, PartialEq)]
@@ -76,7 +76,7 @@ impl PlanSubject<'_> {
         let nothing = PlanNode::default();
         let (plan, result, reason) = match outcome {
             Ok(step) => (step, "success", ""),
-            Err(why) => (&nothing, "skipped", *why),
+            Err(error) => (&nothing, "skipped", *error),
         };
         let output = PlanOutput {
             metadata: PlanMetadata {
@@ -92,7 +92,7 @@ impl PlanSubject<'_> {
         let text = LogfmtBuilder::new()
             .pair("schema", self.database)
             .pair("digest", self.statement)
-            .pair("explain_plan_output", encoded(&output));
+            .pair("explain_plan_output", encode_json_base64(&output));
         LogLine {
             op: "explain_plan_output",
             time: None,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::lexer::{SqlDialect, SqlToken, TokenKind, tokens};
 
 /// Replaces a literal.
-const PLACE: &str = "?";
+const PLACEHOLDER: &str = "?";
 
 /// The suffix that servers add to truncated text.
 const CUT: &str = "...";
@@ -108,7 +108,7 @@ const AFTER_TABLES: [&str; 17] = [
 ];
 
 /// Tokenizes a statement, without whitespace and comments.
-fn parts(statement: &str, dialect: SqlDialect) -> Vec<SqlToken<'_>> {
+fn significant_tokens(statement: &str, dialect: SqlDialect) -> Vec<SqlToken<'_>> {
     let is_part =
         |token: &SqlToken<'_>| !matches!(token.kind, TokenKind::Space | TokenKind::Comment);
     tokens(statement, dialect).filter(is_part).collect()
@@ -120,57 +120,59 @@ pub(super) fn is_cut(statement: &str) -> bool {
 }
 
 /// Replaces all literals with a placeholder.
-pub(super) fn redacted(statement: &str, dialect: SqlDialect) -> String {
-    let shown = |token: SqlToken<'_>| match token.kind {
-        TokenKind::Text | TokenKind::Number | TokenKind::Rest => PLACE.to_owned(),
+pub(super) fn redact_literals(statement: &str, dialect: SqlDialect) -> String {
+    let render = |token: SqlToken<'_>| match token.kind {
+        TokenKind::Text | TokenKind::Number | TokenKind::Rest => PLACEHOLDER.to_owned(),
         _ => token.text.to_owned(),
     };
-    tokens(statement, dialect).map(shown).collect::<String>()
+    tokens(statement, dialect).map(render).collect::<String>()
 }
 
 /// Removes comments and replaces string literals, because servers do not normalize passwords.
-pub(super) fn bare(statement: &str, dialect: SqlDialect) -> String {
-    let shown = |token: SqlToken<'_>| match token.kind {
+pub(super) fn strip_secrets(statement: &str, dialect: SqlDialect) -> String {
+    let render = |token: SqlToken<'_>| match token.kind {
         TokenKind::Comment | TokenKind::Rest => String::new(),
-        TokenKind::Text => PLACE.to_owned(),
+        TokenKind::Text => PLACEHOLDER.to_owned(),
         _ => token.text.to_owned(),
     };
-    let text: String = tokens(statement, dialect).map(shown).collect();
+    let text: String = tokens(statement, dialect).map(render).collect();
     text.trim().to_owned()
 }
 
 /// Normalizes a condition from a MySQL plan: lowercase, space-separated and redacted.
-pub(super) fn condition(text: &str) -> String {
-    let mut shown: Vec<String> = Vec::new();
-    let parts = parts(text, SqlDialect::MySql);
+pub(super) fn normalize_condition(text: &str) -> String {
+    let mut normalized: Vec<String> = Vec::new();
+    let parts = significant_tokens(text, SqlDialect::MySql);
     for (at, part) in parts.iter().enumerate() {
         let is_value = matches!(
             part.kind,
             TokenKind::Text | TokenKind::Number | TokenKind::Parameter
         ) || part.is("null")
-            || (part.is("*") && shown.last().is_some_and(|last| last == "("));
+            || (part.is("*") && normalized.last().is_some_and(|last| last == "("));
         let is_charset = part.kind == TokenKind::Word
             && part.text.starts_with('_')
             && parts
                 .get(at + 1)
                 .is_some_and(|next| next.kind == TokenKind::Text);
-        match (&mut shown[..], is_value) {
+        match (&mut normalized[..], is_value) {
             // Collapse a list of values.
-            ([.., value, comma], true) if comma == "," && (value == PLACE || value == CUT) => {
+            ([.., value, comma], true)
+                if comma == "," && (value == PLACEHOLDER || value == CUT) =>
+            {
                 CUT.clone_into(value);
-                shown.pop();
+                normalized.pop();
             }
-            (_, true) => shown.push(PLACE.to_owned()),
-            _ if is_charset => shown.push("(_charset)".to_owned()),
-            _ => shown.push(part.text.to_lowercase()),
+            (_, true) => normalized.push(PLACEHOLDER.to_owned()),
+            _ if is_charset => normalized.push("(_charset)".to_owned()),
+            _ => normalized.push(part.text.to_lowercase()),
         }
     }
-    shown.join(" ")
+    normalized.join(" ")
 }
 
 /// Whether the text is a single read-only statement, and so is safe to explain.
 pub(super) fn is_reading(statement: &str, dialect: SqlDialect) -> bool {
-    let parts = parts(statement, dialect);
+    let parts = significant_tokens(statement, dialect);
     let (mut locks, mut is_over) = (0, false);
     for (at, part) in parts.iter().enumerate() {
         if is_over || part.kind == TokenKind::Rest {
@@ -212,10 +214,10 @@ impl std::fmt::Display for TableName {
 }
 
 /// Returns the normalized names of the tables that a statement references.
-pub(super) fn tables(statement: &str, dialect: SqlDialect) -> BTreeSet<TableName> {
-    let parts = parts(statement.trim_end_matches(CUT), dialect);
-    let common = common(&parts, dialect);
-    let mut found = BTreeSet::new();
+pub(super) fn find_tables(statement: &str, dialect: SqlDialect) -> BTreeSet<TableName> {
+    let parts = significant_tokens(statement.trim_end_matches(CUT), dialect);
+    let common = find_cte_names(&parts, dialect);
+    let mut tables = BTreeSet::new();
     let (mut here, mut above) = (NestingLevel::default(), Vec::new());
     let (mut is_next, mut at) = (false, 0);
     while let Some(part) = parts.get(at) {
@@ -224,12 +226,12 @@ pub(super) fn tables(statement: &str, dialect: SqlDialect) -> BTreeSet<TableName
             && part.is_name()
             && (part.kind == TokenKind::Quoted || !NO_TABLES.iter().any(|word| part.is(word)));
         if is_table {
-            let (name, end) = name(&parts, at, dialect);
+            let (name, end) = parse_name(&parts, at, dialect);
             let is_filled = before.is_some_and(|before| before.is("INTO"));
             let is_called = parts.get(end).is_some_and(|next| next.is("("));
             let is_common = name.schema.is_none() && common.contains(&name.table);
             if !is_common && (is_filled || !is_called) {
-                found.insert(name);
+                tables.insert(name);
             }
             (is_next, at) = (false, end);
             continue;
@@ -256,7 +258,7 @@ pub(super) fn tables(statement: &str, dialect: SqlDialect) -> BTreeSet<TableName
         }
         at += 1;
     }
-    found
+    tables
 }
 
 /// Parser state for one level of parentheses.
@@ -289,14 +291,14 @@ fn is_keyword(word: &SqlToken<'_>) -> bool {
 }
 
 /// Parses a qualified name at `at`. Returns it and the index of the next token.
-fn name(parts: &[SqlToken<'_>], mut at: usize, dialect: SqlDialect) -> (TableName, usize) {
-    let mut steps = vec![plain(&parts[at], dialect)];
+fn parse_name(parts: &[SqlToken<'_>], mut at: usize, dialect: SqlDialect) -> (TableName, usize) {
+    let mut steps = vec![normalize_identifier(&parts[at], dialect)];
     at += 1;
     while let [dot, next, ..] = &parts[at..]
         && dot.is(".")
         && next.is_name()
     {
-        steps.push(plain(next, dialect));
+        steps.push(normalize_identifier(next, dialect));
         at += 2;
     }
     let table = steps.pop().unwrap_or_default();
@@ -305,7 +307,7 @@ fn name(parts: &[SqlToken<'_>], mut at: usize, dialect: SqlDialect) -> (TableNam
 }
 
 /// Unquotes an identifier, or folds its case as the server does.
-fn plain(part: &SqlToken<'_>, dialect: SqlDialect) -> String {
+fn normalize_identifier(part: &SqlToken<'_>, dialect: SqlDialect) -> String {
     match (part.kind, dialect) {
         (TokenKind::Quoted, _) => {
             let quote = &part.text[..1];
@@ -319,14 +321,14 @@ fn plain(part: &SqlToken<'_>, dialect: SqlDialect) -> String {
 }
 
 /// The names of common table expressions, which look like tables: `WITH name (...) AS (`.
-fn common(parts: &[SqlToken<'_>], dialect: SqlDialect) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
+fn find_cte_names(parts: &[SqlToken<'_>], dialect: SqlDialect) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
     if !parts.iter().any(|part| part.is("WITH")) {
-        return found;
+        return names;
     }
     for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.is("AS")) {
-        let mut behind = parts[at + 1..].iter();
-        let is_body = behind.find(|part| !part.is("NOT") && !part.is("MATERIALIZED"));
+        let mut following = parts[at + 1..].iter();
+        let is_body = following.find(|part| !part.is("NOT") && !part.is("MATERIALIZED"));
         if !is_body.is_some_and(|part| part.is("(")) {
             continue;
         }
@@ -335,16 +337,16 @@ fn common(parts: &[SqlToken<'_>], dialect: SqlDialect) -> BTreeSet<String> {
         if last.is_some_and(|part| part.is(")")) {
             last = before.find(|part| part.is("(")).and(before.next());
         }
-        found.extend(
+        names.extend(
             last.filter(|part| part.is_name())
-                .map(|part| plain(part, dialect)),
+                .map(|part| normalize_identifier(part, dialect)),
         );
     }
-    found
+    names
 }
 
 /// Extracts the trace context from a trailing SQLCommenter comment: `/*traceparent='00-...'*/`.
-pub(super) fn traceparent(statement: &str) -> Option<&str> {
+pub(super) fn find_traceparent(statement: &str) -> Option<&str> {
     let (_, comment) = statement.rsplit_once("/*")?;
     let (comment, _) = comment.split_once("*/")?;
     let value = comment.split(',').find_map(|pair| {
@@ -374,14 +376,14 @@ mod tests {
             ),
             ("SELECT $x$secret$x$, 'cut", "SELECT ?, ?"),
         ] {
-            assert_eq!(redacted(statement, PostgreSql), expected);
+            assert_eq!(redact_literals(statement, PostgreSql), expected);
         }
         assert_eq!(
-            bare(" /*a*/ ALTER ROLE x PASSWORD 'hunter2' -- why", PostgreSql),
+            strip_secrets(" /*a*/ ALTER ROLE x PASSWORD 'hunter2' -- why", PostgreSql),
             "ALTER ROLE x PASSWORD ?"
         );
         assert_eq!(
-            bare("SELECT $1::numeric(10,2)", PostgreSql),
+            strip_secrets("SELECT $1::numeric(10,2)", PostgreSql),
             "SELECT $1::numeric(10,2)"
         );
     }
@@ -402,7 +404,7 @@ mod tests {
                 "( `a` in ( ... ) and count ( ? ) * ? >= ? or `b` = (_charset) ? )",
             ),
         ] {
-            assert_eq!(condition(text), expected);
+            assert_eq!(normalize_condition(text), expected);
         }
     }
 
@@ -433,7 +435,7 @@ mod tests {
     #[test]
     fn extracts_table_names() {
         let found = |statement: &str, dialect| {
-            let names = tables(statement, dialect).into_iter();
+            let names = find_tables(statement, dialect).into_iter();
             names
                 .map(|name| name.to_string())
                 .collect::<Vec<_>>()
@@ -504,7 +506,7 @@ mod tests {
             ("/*traceparent='a'*/ SELECT 1 /*b*/", None),
             ("SELECT 1 /*traceparent='00-a...", None),
         ] {
-            assert_eq!(traceparent(statement), expected);
+            assert_eq!(find_traceparent(statement), expected);
         }
     }
 }

@@ -54,7 +54,7 @@ fn is_not(value: &bool) -> bool {
 }
 
 /// Encodes a value as JSON in Base64, which is opaque to logfmt parsers.
-pub(super) fn encoded(value: &impl Serialize) -> String {
+pub(super) fn encode_json_base64(value: &impl Serialize) -> String {
     let json = serde_json::to_vec(value).unwrap_or_default();
     BASE64_STANDARD.encode(json)
 }

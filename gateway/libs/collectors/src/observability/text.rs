@@ -13,16 +13,16 @@ impl LogfmtBuilder {
     /// Appends a quoted pair.
     pub(super) fn pair(mut self, name: &str, value: impl Display) -> Self {
         let _ = write!(self.0, " {name}=\"");
-        for letter in value.to_string().chars() {
-            match letter {
-                '"' | '\\' => self.0.extend(['\\', letter]),
+        for character in value.to_string().chars() {
+            match character {
+                '"' | '\\' => self.0.extend(['\\', character]),
                 '\n' => self.0.push_str("\\n"),
                 '\r' => self.0.push_str("\\r"),
                 '\t' => self.0.push_str("\\t"),
-                letter if letter.is_control() => {
-                    let _ = write!(self.0, "\\u{:04x}", u32::from(letter));
+                character if character.is_control() => {
+                    let _ = write!(self.0, "\\u{:04x}", u32::from(character));
                 }
-                letter => self.0.push(letter),
+                character => self.0.push(character),
             }
         }
         self.0.push('"');
@@ -50,7 +50,7 @@ impl LogfmtBuilder {
 }
 
 /// Formats a duration as Go does: `1h2m3.5s`.
-pub(super) fn duration(nanoseconds: i64) -> String {
+pub(super) fn format_duration(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let size = nanoseconds.unsigned_abs();
     let decimal = |unit: u64| {
@@ -102,7 +102,7 @@ mod tests {
             (3_600_000_000_000, "1h0m0s"),
             (10_000_000_001, "10.000000001s"),
         ] {
-            assert_eq!(duration(nanoseconds), text);
+            assert_eq!(format_duration(nanoseconds), text);
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) struct SessionDialer {
 #[derive(Clone)]
 struct LoginBackoff {
     until: Instant,
-    why: String,
+    reason: String,
 }
 
 /// A handle to a session thread, which exits when this is dropped.
@@ -63,7 +63,7 @@ pub(super) struct OracleConnection(mpsc::Sender<QueryRequest>);
 struct QueryRequest {
     sql: String,
     deadline: Instant,
-    answer: oneshot::Sender<Result<ResultSet, QueryError>>,
+    reply: oneshot::Sender<Result<ResultSet, QueryError>>,
 }
 
 /// The reason a login failed.
@@ -85,7 +85,7 @@ impl SessionDialer {
         let mut pause = self.pause.lock();
         let (now, threads) = (Instant::now(), Arc::strong_count(&self.pause) - 1);
         if let Some(pause) = pause.as_ref().filter(|pause| pause.until > now) {
-            return Err(pause.why.clone());
+            return Err(pause.reason.clone());
         }
         if threads >= THREADS_MAX {
             return Err(format!(
@@ -93,9 +93,12 @@ impl SessionDialer {
             ));
         }
         if threads + 1 >= THREADS_MANY {
-            let why = "several Oracle logins are hung; retrying every minute".to_owned();
+            let message = "several Oracle logins are hung; retrying every minute".to_owned();
             let until = now + LOGIN_PAUSE;
-            *pause = Some(LoginBackoff { until, why });
+            *pause = Some(LoginBackoff {
+                until,
+                reason: message,
+            });
         }
         Ok(())
     }
@@ -123,17 +126,17 @@ impl sql::SqlConnection for OracleConnection {
                 Ok(session) => {
                     set(None);
                     let _ = opened.send(Ok(()));
-                    serve(&session, &inbox);
+                    serve_queries(&session, &inbox);
                 }
-                Err(LoginFailure::Failed(why)) => drop(opened.send(Err(why))),
-                Err(LoginFailure::Denied(why)) => {
-                    let why = format!("{why}; retrying every five minutes");
+                Err(LoginFailure::Failed(error)) => drop(opened.send(Err(error))),
+                Err(LoginFailure::Denied(error)) => {
+                    let error = format!("{error}; retrying every five minutes");
                     let until = Instant::now() + DENIED_PAUSE;
                     set(Some(LoginBackoff {
                         until,
-                        why: why.clone(),
+                        reason: error.clone(),
                     }));
-                    let _ = opened.send(Err(why));
+                    let _ = opened.send(Err(error));
                 }
             }
         };
@@ -145,9 +148,9 @@ impl sql::SqlConnection for OracleConnection {
             Ok(Ok(opened)) => opened.map(|()| Self(calls)).map_err(ConnectError::failed),
             // The driver panics on protocol features that it does not support.
             Ok(Err(_)) => {
-                let why = "the driver failed to log in: it needs Oracle 12 or later, a password that \
+                let error = "the driver failed to log in: it needs Oracle 12 or later, a password that \
                      was set on such a version, and TLS instead of Native Network Encryption";
-                Err(ConnectError::failed(why))
+                Err(ConnectError::failed(error))
             }
             Err(_) => Err(ConnectError::LoginTimeout),
         }
@@ -158,19 +161,19 @@ impl sql::SqlConnection for OracleConnection {
         query: &SqlQuery,
         deadline: Instant,
     ) -> Result<ResultSet, QueryError> {
-        let gone =
+        let driver_stopped =
             || QueryError::Connection("the driver could not process the response".to_owned());
-        let (answer, answered) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let call = QueryRequest {
             sql: query.sql.clone(),
             deadline,
-            answer,
+            reply,
         };
-        self.0.send(call).map_err(|_| gone())?;
-        let answer = timeout_at(deadline, answered).await;
-        answer
+        self.0.send(call).map_err(|_| driver_stopped())?;
+        let reply = timeout_at(deadline, receiver).await;
+        reply
             .map_err(|_| QueryError::Timeout)?
-            .map_err(|_| gone())?
+            .map_err(|_| driver_stopped())?
     }
 }
 
@@ -181,8 +184,8 @@ fn log_in(source: &DataSource) -> Result<oracledb::Connection, LoginFailure> {
         .map_err(|error| LoginFailure::Failed(error.to_string()))?;
     let config = config.set_transport_connect_timeout(Some(CONNECT_TIMEOUT));
     oracledb::connect(config).map_err(|error| match error.kind() {
-        ErrorKind::DbError(said) if DENIED.contains(&said.code()) => {
-            LoginFailure::Denied(line(said))
+        ErrorKind::DbError(cause) if DENIED.contains(&cause.code()) => {
+            LoginFailure::Denied(first_line(cause))
         }
         ErrorKind::CallTimeoutExceeded => LoginFailure::Failed("connection timed out".to_owned()),
         // The driver's messages contain a connection ID, which would defeat log deduplication.
@@ -195,17 +198,19 @@ fn log_in(source: &DataSource) -> Result<oracledb::Connection, LoginFailure> {
         ErrorKind::UnexpectedRefuse(_) => {
             LoginFailure::Failed("the listener refused the connection".to_owned())
         }
-        _ => LoginFailure::Failed(line(&error)),
+        _ => LoginFailure::Failed(first_line(&error)),
     })
 }
 
-fn serve(session: &oracledb::Connection, inbox: &mpsc::Receiver<QueryRequest>) {
+fn serve_queries(session: &oracledb::Connection, inbox: &mpsc::Receiver<QueryRequest>) {
     for call in inbox {
-        let _ = call.answer.send(run(session, &call.sql, call.deadline));
+        let _ = call
+            .reply
+            .send(run_query(session, &call.sql, call.deadline));
     }
 }
 
-fn run(
+fn run_query(
     session: &oracledb::Connection,
     sql: &str,
     deadline: Instant,
@@ -216,13 +221,16 @@ fn run(
         let left = left
             .filter(|left| !left.is_zero())
             .ok_or(QueryError::Timeout)?;
-        session.set_call_timeout(Some(left)).map_err(fault)
+        session.set_call_timeout(Some(left)).map_err(to_query_error)
     };
     limit()?;
     if sql == PING {
-        return session.ping().map(|()| ResultSet::default()).map_err(fault);
+        return session
+            .ping()
+            .map(|()| ResultSet::default())
+            .map_err(to_query_error);
     }
-    let cursor = session.query(sql, &[]).map_err(fault)?;
+    let cursor = session.query(sql, &[]).map_err(to_query_error)?;
     let columns = cursor.columns().iter();
     let mut rows = ResultSet {
         columns: columns.map(|column| column.name().to_owned()).collect(),
@@ -234,8 +242,8 @@ fn run(
                 "the result has more than {ROWS_MAX} rows"
             )));
         }
-        let row = row.map_err(fault)?;
-        let values = (0..rows.columns.len()).map(|column| text(&row, column));
+        let row = row.map_err(to_query_error)?;
+        let values = (0..rows.columns.len()).map(|column| read_text(&row, column));
         rows.rows.push(values.collect());
         limit()?;
     }
@@ -243,7 +251,7 @@ fn run(
 }
 
 /// Returns a value as a string, or `None` for NULL and unsupported types.
-fn text(row: &Row, column: usize) -> Option<String> {
+fn read_text(row: &Row, column: usize) -> Option<String> {
     let text = row.get::<String>(column).ok();
     text.or_else(|| Some(row.get::<OracleNumber>(column).ok()?.to_string()))
         .or_else(|| Some(row.get::<f64>(column).ok()?.to_string()))
@@ -252,20 +260,20 @@ fn text(row: &Row, column: usize) -> Option<String> {
         .or_else(|| Some(row.get::<OracleTimestamp>(column).ok()?.to_string()))
 }
 
-fn fault(error: oracledb::Error) -> QueryError {
+fn to_query_error(error: oracledb::Error) -> QueryError {
     match error.kind() {
         ErrorKind::CallTimeoutExceeded => QueryError::Timeout,
-        ErrorKind::DbError(said) if said.code() == 942 => QueryError::Rejected(format!(
+        ErrorKind::DbError(cause) if cause.code() == 942 => QueryError::Rejected(format!(
             "{}; if it exists, grant the user SELECT on it",
-            line(said)
+            first_line(cause)
         )),
-        ErrorKind::DbError(said) => QueryError::Rejected(line(said)),
-        _ => QueryError::Connection(line(&error)),
+        ErrorKind::DbError(cause) => QueryError::Rejected(first_line(cause)),
+        _ => QueryError::Connection(first_line(&error)),
     }
 }
 
 /// Returns the first line of an error. Newer servers add a line with a link.
-fn line(error: &impl fmt::Display) -> String {
+fn first_line(error: &impl fmt::Display) -> String {
     let text = error.to_string();
     text.lines().next().unwrap_or_default().to_owned()
 }

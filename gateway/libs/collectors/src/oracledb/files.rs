@@ -32,7 +32,7 @@ struct MetricsFile {
     path: PathBuf,
     /// The last valid contents.
     last: Mutex<Option<(Vec<u8>, Metrics)>>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 impl MetricsFiles {
@@ -40,7 +40,7 @@ impl MetricsFiles {
         let file = |path| MetricsFile {
             path,
             last: Mutex::default(),
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         };
         Self {
             default: default.map(file),
@@ -71,20 +71,20 @@ impl MetricsFile {
     async fn metrics(&self) -> Option<Metrics> {
         let read = tokio::fs::read(&self.path).await;
         let mut last = self.last.lock();
-        let taken = read.map_err(FileError::Read).and_then(|bytes| {
+        let result = read.map_err(FileError::Read).and_then(|bytes| {
             if last.as_ref().is_none_or(|(known, _)| *known != bytes) {
-                let metrics = parse(&self.path, &bytes)?;
+                let metrics = parse_file(&self.path, &bytes)?;
                 *last = Some((bytes, metrics));
             }
             Ok(())
         });
         let name = self.path.display().to_string();
-        self.said.failed(&name, taken.as_ref().err());
+        self.error_log.failed(&name, result.as_ref().err());
         last.as_ref().map(|(_, metrics)| metrics.clone())
     }
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Metrics, FileError> {
+fn parse_file(path: &Path, bytes: &[u8]) -> Result<Metrics, FileError> {
     let file = SourceFile::from_bytes("", bytes);
     let text = file.text().trim_start_matches('\u{feff}');
     if path.to_string_lossy().to_lowercase().ends_with("toml") {

@@ -13,7 +13,7 @@ use syntax::parse_duration;
 
 use crate::{
     page::{ExpositionWriter, Labels, number_label},
-    sql::{LogOnce, QueryError, ResultSet, number},
+    sql::{LogOnce, QueryError, ResultSet, parse_number},
 };
 
 /// A file of custom metrics cannot be used.
@@ -57,7 +57,7 @@ pub(super) struct MetricQuery {
     databases: Option<Vec<String>>,
     pub(super) timeout: Option<Duration>,
     pub(super) interval: Option<Duration>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 /// A value column.
@@ -101,16 +101,16 @@ pub(super) fn from_toml(text: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> 
             message: error.message().to_owned(),
         }
     })?;
-    read(file, "metric")
+    read_queries(file, "metric")
 }
 
 /// Parses the `metrics` list of a YAML file.
 pub(super) fn from_yaml(text: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
     let file = serde_saphyr::from_str(text).map_err(|error| FileError::Yaml(Box::new(error)))?;
-    read(file, "metrics")
+    read_queries(file, "metrics")
 }
 
-fn read(file: Value, list: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
+fn read_queries(file: Value, list: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
     let entries = match small_keys(file) {
         Value::Null => Vec::new(),
         Value::Object(file) if file.is_empty() => Vec::new(),
@@ -122,9 +122,9 @@ fn read(file: Value, list: &str) -> Result<Vec<Arc<MetricQuery>>, FileError> {
     let metric = |(at, entry): (usize, Value)| {
         let entry = serde_json::from_value(entry).map_err(|error| error.to_string());
         let metric = entry.and_then(MetricQuery::new).map(Arc::new);
-        metric.map_err(|why| FileError::Metric {
+        metric.map_err(|error| FileError::Metric {
             number: at + 1,
-            reason: why,
+            reason: error,
         })
     };
     let metrics = entries.into_iter().enumerate().map(metric);
@@ -163,7 +163,7 @@ impl MetricQuery {
             "" => Ok(None),
             text => parse_duration(text)
                 .map(Some)
-                .map_err(|why| format!("{name} {why}")),
+                .map_err(|error| format!("{name} {error}")),
         };
         let mut values = Vec::new();
         for (name, help) in entry.metricsdesc {
@@ -186,7 +186,7 @@ impl MetricQuery {
             values,
             may_be_empty: entry.ignorezeroresult,
             databases: entry.databases,
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         })
     }
 
@@ -236,29 +236,32 @@ impl MetricQuery {
             .filter(|one| is_there(&one.name))
             .collect();
         let absent = self.labels.iter().find(|label| !is_there(label));
-        let why = absent.map(|label| {
+        let reason = absent.map(|label| {
             format!(
                 "the result has no column for the label {label}, so rows may be dropped as \
                  duplicates"
             )
         });
-        self.said.failed(&self.id(), why.as_ref());
+        self.error_log.failed(&self.id(), reason.as_ref());
         let mut has_samples = false;
         for row in &rows.rows {
             let text = |name: &str| rows.value(row, name).unwrap_or_default();
             let own = self.labels.iter().map(|name| (&**name, text(name)));
             let labels: Vec<_> = own.chain(common.iter().copied()).collect();
             for column in &values {
-                let Some(value) = rows.value(row, &column.name).map_or(Some(0.0), number) else {
+                let Some(value) = rows
+                    .value(row, &column.name)
+                    .map_or(Some(0.0), parse_number)
+                else {
                     continue;
                 };
                 let name = match &self.name_column {
-                    Some(name) => self.name(&cleaned(text(name))),
+                    Some(name) => self.name(&sanitize_name(text(name))),
                     None => self.name(&column.name),
                 };
                 has_samples = true;
                 if written.is_first(&name, &labels) {
-                    let count = |name: &str| rows.value(row, name).and_then(number);
+                    let count = |name: &str| rows.value(row, name).and_then(parse_number);
                     column.write(&name, &labels, value, count, page);
                 }
             }
@@ -273,7 +276,7 @@ impl MetricQuery {
     fn name(&self, end: &str) -> String {
         let parts = ["oracledb", &self.context, end].into_iter();
         let name = parts.filter(|part| !part.is_empty()).collect::<Vec<_>>();
-        let is_illegal = |letter: char| !letter.is_ascii_alphanumeric() && letter != ':';
+        let is_illegal = |character: char| !character.is_ascii_alphanumeric() && character != ':';
         name.join("_").replace(is_illegal, "_")
     }
 }
@@ -291,7 +294,7 @@ impl ValueColumn {
             Some("histogram") => {
                 let bounds = bounds.ok_or(format!("the histogram {name} needs metricsbuckets"))?;
                 for (column, bound) in bounds {
-                    let bound = bound.as_f64().or_else(|| number(bound.as_str()?));
+                    let bound = bound.as_f64().or_else(|| parse_number(bound.as_str()?));
                     let bound =
                         bound.ok_or(format!("the bound of the bucket {column} is not a number"))?;
                     buckets.push((bound, column));
@@ -351,6 +354,6 @@ impl SeenSeries {
 
 /// Sanitizes a name: `parse count (total)` becomes `parse_count_total`, and `User I/O` becomes
 /// `user_io`.
-fn cleaned(name: &str) -> String {
+fn sanitize_name(name: &str) -> String {
     name.replace(['(', ')', '/', '*'], "").to_lowercase()
 }

@@ -58,7 +58,7 @@ pub struct OracleCollector {
     files: MetricsFiles,
     query_timeout: Duration,
     counts: Mutex<ScrapeCounts>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 #[derive(Debug)]
@@ -91,30 +91,32 @@ impl OracleCollector {
             files: MetricsFiles::new(options.default_metrics, options.custom_metrics),
             query_timeout: options.query_timeout,
             counts: Mutex::default(),
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Runs all queries, and writes the results that arrive within `limit`.
     pub async fn collect(&self, limit: Duration, exposition: &mut Exposition) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let metrics = self.files.metrics().await;
-        let looks = self.targets.iter().map(async |target| {
-            let answers = self.query_database(target, &metrics, begun + limit).await;
-            (answers, begun.elapsed())
+        let scrapes = self.targets.iter().map(async |target| {
+            let results = self
+                .query_database(target, &metrics, started_at + limit)
+                .await;
+            (results, started_at.elapsed())
         });
-        let looks = join_all(looks).await;
+        let scrapes = join_all(scrapes).await;
 
         let mut page = ExpositionWriter::new(exposition);
         let mut counts = self.counts.lock();
         let mut errors = 0;
-        for (target, (answers, took)) in self.targets.iter().zip(looks) {
-            errors += self.write_metrics(target, answers, &mut counts, &mut page);
+        for (target, (results, elapsed)) in self.targets.iter().zip(scrapes) {
+            errors += self.write_metrics(target, results, &mut counts, &mut page);
             page.gauge(
                 "oracledb_exporter_last_database_scrape_duration_seconds",
                 "Duration of the database's queries, in seconds.",
                 &[("database", &target.name)],
-                took.as_secs_f64(),
+                elapsed.as_secs_f64(),
             );
         }
         counts.scrapes += 1;
@@ -129,7 +131,7 @@ impl OracleCollector {
             "oracledb_exporter_last_scrape_duration_seconds",
             "Duration of this scrape, in seconds.",
             &[],
-            begun.elapsed().as_secs_f64(),
+            started_at.elapsed().as_secs_f64(),
         );
     }
 
@@ -151,43 +153,43 @@ impl OracleCollector {
             },
         });
         let planned_queries = planned_queries.collect();
-        let looked = target
+        let outcome = target
             .server
             .run_queries(|_| ((), planned_queries), deadline)
             .await;
-        looked.map(|((), answers)| answers)
+        outcome.map(|((), results)| results)
     }
 
     /// Writes the results of a database, and returns the number of failures.
     fn write_metrics(
         &self,
         target: &DatabaseTarget,
-        answers: DatabaseResults,
+        results: DatabaseResults,
         counts: &mut ScrapeCounts,
         page: &mut ExpositionWriter,
     ) -> u32 {
-        let own = target.labels.iter().filter(|(name, _)| *name != "database");
-        let own = own.map(|(name, value)| (&**name, &**value));
-        let labels: Vec<_> = own.chain([("database", &*target.name)]).collect();
+        let target_labels = target.labels.iter().filter(|(name, _)| *name != "database");
+        let target_labels = target_labels.map(|(name, value)| (&**name, &**value));
+        let labels: Vec<_> = target_labels.chain([("database", &*target.name)]).collect();
         let help = "Whether the login succeeded.";
-        page.gauge(UP, help, &labels, f64::from(answers.is_ok()));
+        page.gauge(UP, help, &labels, f64::from(results.is_ok()));
         let database = format!("{:?} ({})", target.server, target.name);
-        self.said.failed(&database, answers.as_ref().err());
-        let Ok(answers) = answers else {
+        self.error_log.failed(&database, results.as_ref().err());
+        let Ok(results) = results else {
             return 1;
         };
         let (mut errors, mut written) = (0, SeenSeries::default());
         written.is_first(UP, &labels);
         for QueryResult {
             part, name, result, ..
-        } in answers
+        } in results
         {
-            let shown = result
+            let outcome = result
                 .map_err(metric::ResultError::Query)
                 .and_then(|rows| part.write(&rows, &labels, &mut written, page));
-            self.said
-                .failed(&format!("{database}, {name}"), shown.as_ref().err());
-            if shown.is_err() {
+            self.error_log
+                .failed(&format!("{database}, {name}"), outcome.as_ref().err());
+            if outcome.is_err() {
                 errors += 1;
                 let key = (part.context.clone(), target.name.clone());
                 *counts.errors.entry(key).or_default() += 1;

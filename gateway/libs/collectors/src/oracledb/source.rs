@@ -11,7 +11,7 @@ use regex::Regex;
 use syntax::Secret;
 
 use super::tnsnames::{self, AliasError};
-use crate::dial::decoded;
+use crate::dial::percent_decode;
 
 const SCHEME: &str = "oracle://";
 
@@ -96,7 +96,7 @@ pub struct LoginCredentials<'a> {
 #[derive(Clone, PartialEq, Eq)]
 pub struct DataSource {
     /// The hosts, or a descriptor up to its first slash.
-    place: String,
+    hosts: String,
     /// A descriptor, or an alias from `tnsnames.ora`.
     address: String,
     user: String,
@@ -125,7 +125,10 @@ impl DataSource {
             return Err(SourceError::CredentialsWithoutScheme);
         }
         let (user, role) = match user.to_ascii_lowercase().rfind(" as ") {
-            Some(at) => (user[..at].trim().to_owned(), role(user[at + 4..].trim())?),
+            Some(at) => (
+                user[..at].trim().to_owned(),
+                parse_role(user[at + 4..].trim())?,
+            ),
             None => (user, oracledb::AUTH_MODE_DEFAULT),
         };
         if user.is_empty() || password.is_empty() {
@@ -136,7 +139,7 @@ impl DataSource {
             _ => rest,
         };
         let mut source = Self {
-            place: hosts.split('/').next().unwrap_or_default().to_owned(),
+            hosts: hosts.split('/').next().unwrap_or_default().to_owned(),
             address: rest.to_owned(),
             user,
             password: Secret::new(password),
@@ -149,10 +152,10 @@ impl DataSource {
         let mut sid = None;
         for option in options.split('&').filter(|option| !option.is_empty()) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            let value = decoded(value).trim_matches('"').to_owned();
-            let name = decoded(name).to_lowercase().replace([' ', '+'], "_");
+            let value = percent_decode(value).trim_matches('"').to_owned();
+            let name = percent_decode(name).to_lowercase().replace([' ', '+'], "_");
             match &*name {
-                "as" | "dba_privilege" => source.role = self::role(&value)?,
+                "as" | "dba_privilege" => source.role = parse_role(&value)?,
                 "wallet" | "wallet_location" => source.wallet = Some(value),
                 "wallet_password" => source.wallet_password = Secret::new(value),
                 "ssl" => is_encrypted = is_on(&value)?,
@@ -161,22 +164,22 @@ impl DataSource {
             }
         }
         if !is_descriptor && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
-            source.address = descriptor(rest, is_encrypted, sid.as_deref())?;
+            source.address = build_descriptor(rest, is_encrypted, sid.as_deref())?;
         } else if is_encrypted || sid.is_some() {
             return Err(SourceError::OptionAfterDescriptor);
         } else if is_descriptor && Config::default().set_connect_string(rest).is_err() {
             return Err(SourceError::Descriptor);
         }
-        if !source.address.starts_with('(') && look_up(&source.address).is_err() {
+        if !source.address.starts_with('(') && resolve_alias(&source.address).is_err() {
             // An unknown alias may be a misplaced password.
-            source.place.clear();
+            source.hosts.clear();
         }
         Ok(source)
     }
 
     /// Value of the `instance` label. Empty for an alias that is not in `tnsnames.ora`.
-    pub fn place(&self) -> &str {
-        &self.place
+    pub fn hosts(&self) -> &str {
+        &self.hosts
     }
 
     /// Names of the options that are ignored.
@@ -189,7 +192,7 @@ impl DataSource {
         let address = if self.address.starts_with('(') {
             self.address.clone()
         } else {
-            look_up(&self.address)?
+            resolve_alias(&self.address)?
         };
         let mut config = Config::default()
             .set_connect_string(&address)
@@ -198,11 +201,11 @@ impl DataSource {
             .set_auth_mode(self.role)
             .set_wallet_password(self.wallet_password.expose());
         let named = || Some(WALLET_FOLDER.captures(&address)?[1].to_owned());
-        let usual = || {
-            let folder = admin_folder().filter(|folder| folder.join(WALLET).exists());
-            Some(folder?.to_str()?.to_owned())
+        let default = || {
+            let directory = admin_directory().filter(|directory| directory.join(WALLET).exists());
+            Some(directory?.to_str()?.to_owned())
         };
-        if let Some(wallet) = self.wallet.clone().or_else(named).or_else(usual) {
+        if let Some(wallet) = self.wallet.clone().or_else(named).or_else(default) {
             config = config.set_wallet_location(wallet);
         }
         Ok(config)
@@ -211,9 +214,9 @@ impl DataSource {
 
 impl fmt::Debug for DataSource {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.place {
+        match &*self.hosts {
             "" => formatter.write_str("Oracle Database"),
-            place => write!(formatter, "Oracle Database at {place}"),
+            hosts => write!(formatter, "Oracle Database at {hosts}"),
         }
     }
 }
@@ -236,7 +239,7 @@ fn split_login<'t>(
     let at = rest[..end].rfind('@');
     let (login, rest) = at.map_or(("", rest), |at| (&rest[..at], &rest[at + 1..]));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
-    Ok((decoded(user), decoded(password), rest))
+    Ok((percent_decode(user), percent_decode(password), rest))
 }
 
 fn is_easy(address: &str) -> bool {
@@ -244,23 +247,22 @@ fn is_easy(address: &str) -> bool {
 }
 
 /// The configuration directory of Oracle clients.
-fn admin_folder() -> Option<PathBuf> {
-    let folder = |name| {
+fn admin_directory() -> Option<PathBuf> {
+    let directory = |name| {
         env::var_os(name)
             .filter(|path| !path.is_empty())
             .map(PathBuf::from)
     };
-    folder("TNS_ADMIN").or_else(|| Some(folder("ORACLE_HOME")?.join("network/admin")))
+    directory("TNS_ADMIN").or_else(|| Some(directory("ORACLE_HOME")?.join("network/admin")))
 }
 
 /// Resolves an alias to a descriptor.
-fn look_up(name: &str) -> Result<String, SourceError> {
-    let folder = admin_folder().ok_or(SourceError::NoAdminDirectory)?;
-    match tnsnames::find(&folder, name)? {
+fn resolve_alias(name: &str) -> Result<String, SourceError> {
+    let directory = admin_directory().ok_or(SourceError::NoAdminDirectory)?;
+    match tnsnames::find_alias(&directory, name)? {
         found if found.starts_with('(') => Ok(found),
-        found => {
-            descriptor(&found, false, None).map_err(|why| SourceError::AliasEntry(Box::new(why)))
-        }
+        found => build_descriptor(&found, false, None)
+            .map_err(|error| SourceError::AliasEntry(Box::new(error))),
     }
 }
 
@@ -272,7 +274,7 @@ fn is_on(word: &str) -> Result<bool, SourceError> {
     }
 }
 
-fn role(name: &str) -> Result<u8, SourceError> {
+fn parse_role(name: &str) -> Result<u8, SourceError> {
     match &*name.to_lowercase() {
         "sysdba" => Ok(oracledb::AUTH_MODE_SYSDBA),
         "sysoper" => Ok(oracledb::AUTH_MODE_SYSOPER),
@@ -283,7 +285,11 @@ fn role(name: &str) -> Result<u8, SourceError> {
 }
 
 /// The descriptor for `[protocol://]host[:port][,host[:port]]/service[:server][/instance]`.
-fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<String, SourceError> {
+fn build_descriptor(
+    text: &str,
+    is_encrypted: bool,
+    sid: Option<&str>,
+) -> Result<String, SourceError> {
     let (protocol, rest) = match text.split_once("//") {
         Some((protocol, rest)) => (protocol.trim_end_matches(':'), rest),
         None => ("", text),
@@ -312,7 +318,7 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
             }
             _ => host,
         };
-        let host = plain(host.trim_matches(['[', ']']))?;
+        let host = check_name(host.trim_matches(['[', ']']))?;
         if host.is_empty() {
             return Err(SourceError::NoHost);
         }
@@ -326,7 +332,7 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
         ("INSTANCE_NAME", instance),
     ] {
         if !value.is_empty() {
-            data += &format!("({name}={})", plain(value)?);
+            data += &format!("({name}={})", check_name(value)?);
         }
     }
     Ok(format!(
@@ -335,7 +341,7 @@ fn descriptor(text: &str, is_encrypted: bool, sid: Option<&str>) -> Result<Strin
 }
 
 /// Rejects characters that would change the structure of a descriptor.
-fn plain(name: &str) -> Result<&str, SourceError> {
+fn check_name(name: &str) -> Result<&str, SourceError> {
     if name.contains(['(', ')', '=', '"', ' ']) {
         Err(SourceError::SpecialCharacter)
     } else {
@@ -365,7 +371,7 @@ mod tests {
         ] {
             let source = DataSource::parse(text, NO_CREDENTIALS).unwrap();
             assert_eq!((&*source.user, source.password.expose()), (user, password));
-            assert_eq!(source.place(), "db:1521");
+            assert_eq!(source.hosts(), "db:1521");
         }
     }
 
@@ -400,7 +406,7 @@ mod tests {
     fn instance_label_has_hosts_and_no_secrets() {
         let descriptor =
             "(DESCRIPTION=(ADDRESS=(PROTOCOL=tcps)(HOST=db)(PORT=1))(CONNECT_DATA=(SID=s)))";
-        for (address, place) in [
+        for (address, hosts) in [
             ("tcps://db:1/s", "db:1"),
             ("//db/s", "db"),
             ("hunter2", ""),
@@ -409,8 +415,8 @@ mod tests {
             let text = format!("oracle://me:x@{address}?wallet_password=a@b&wallet=/w");
             let source = DataSource::parse(&text, NO_CREDENTIALS).unwrap();
             assert_eq!(
-                (source.place(), source.wallet_password.expose()),
-                (place, "a@b")
+                (source.hosts(), source.wallet_password.expose()),
+                (hosts, "a@b")
             );
             assert_eq!(source.wallet.as_deref(), Some("/w"));
         }

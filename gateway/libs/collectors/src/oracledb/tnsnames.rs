@@ -29,8 +29,8 @@ pub enum AliasError {
 }
 
 /// Resolves an alias to a descriptor or an Easy Connect string, using the file in `folder`.
-pub(super) fn find(folder: &Path, name: &str) -> Result<String, AliasError> {
-    let file = folder.join(FILE);
+pub(super) fn find_alias(directory: &Path, name: &str) -> Result<String, AliasError> {
+    let file = directory.join(FILE);
     let found = find_in(&file, name, 0)?;
     found.ok_or(AliasError::Unknown(file))
 }
@@ -69,14 +69,15 @@ fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, Alia
     Ok(found)
 }
 
-fn is_filler(letter: char) -> bool {
-    letter.is_whitespace() || letter == ')'
+fn is_filler(character: char) -> bool {
+    character.is_whitespace() || character == ')'
 }
 
 /// `#` starts a comment unless it is inside a word, such as a service name.
 fn without_comment(line: &str) -> &str {
     let mut marks = line.match_indices('#').map(|(at, _)| &line[..at]);
-    let before = marks.find(|before| !before.ends_with(|letter: char| letter.is_alphanumeric()));
+    let before =
+        marks.find(|before| !before.ends_with(|character: char| character.is_alphanumeric()));
     before.unwrap_or(line)
 }
 
@@ -105,12 +106,12 @@ mod tests {
 
     #[test]
     fn parses_generated_and_handwritten_files() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let text = b"# tnsnames.ora Network Configuration File\r\n# f\xfcr alle\r\n\r\nORCL, other.world =\r\n  (A=\r\n\
             # (gone\r\n  (B=s#1)) # (\r\n)\nIFILE=\"more.ora\"\n# last\nquoted=(DN=\"a)\")\nshort = db/s";
-        fs::write(folder.path().join(FILE), text).unwrap();
-        fs::write(folder.path().join("more.ora"), "more=(C=1)\nshort=(D=2)").unwrap();
-        let find = |name| find(folder.path(), name);
+        fs::write(directory.path().join(FILE), text).unwrap();
+        fs::write(directory.path().join("more.ora"), "more=(C=1)\nshort=(D=2)").unwrap();
+        let find = |name| find_alias(directory.path(), name);
         for (name, value) in [
             ("orcl", "(A=\n\n  (B=s#1))"),
             ("OTHER.WORLD", "(A=\n\n  (B=s#1))"),
@@ -130,7 +131,7 @@ mod tests {
             ("a=(B=(C=1)", "of a is not closed"),
             ("ifile=more.ora", "nested too deeply"),
         ] {
-            fs::write(folder.path().join("more.ora"), text).unwrap();
+            fs::write(directory.path().join("more.ora"), text).unwrap();
             assert!(
                 find("orcl").unwrap_err().to_string().contains(words),
                 "{text}"

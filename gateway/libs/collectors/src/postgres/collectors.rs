@@ -19,7 +19,7 @@ pub(super) const DEFAULT: &[&str] = &[
 ];
 
 /// The definitions of all collectors.
-pub(super) fn tables() -> impl Iterator<Item = &'static MetricQuery> {
+pub(super) fn all_tables() -> impl Iterator<Item = &'static MetricQuery> {
     COLLECTORS.iter().chain(RELATIONS)
 }
 
@@ -51,12 +51,14 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "connection_limit",
                 "Connection limit of the database, or -1 if unlimited.",
             )
-            .of("datconnlimit"),
+            .with_sql("datconnlimit"),
             // Without the CONNECT privilege, `pg_database_size` would fail the whole query.
             gauge("size_bytes", "Disk space used by the database, in bytes.")
-                .of("CASE WHEN has_database_privilege(oid, 'CONNECT')
+                .with_sql(
+                    "CASE WHEN has_database_privilege(oid, 'CONNECT')
                         OR pg_has_role('pg_read_all_stats', 'USAGE')
-                    THEN pg_database_size(oid) END")
+                    THEN pg_database_size(oid) END",
+                )
                 .if_known(),
         ],
         from: "pg_database WHERE datname <> ALL (ARRAY[{excluded_databases}]::text[])",
@@ -71,12 +73,12 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "age_datfrozenxid_seconds",
                 "Age of the oldest unfrozen transaction ID, in transactions.",
             )
-            .of("age(datfrozenxid)"),
+            .with_sql("age(datfrozenxid)"),
             gauge(
                 "age_datminmxid_seconds",
                 "Age of the oldest multixact ID, in multixacts.",
             )
-            .of("mxid_age(datminmxid)"),
+            .with_sql("mxid_age(datminmxid)"),
         ],
         from: "pg_database WHERE datallowconn",
         ..TABLE
@@ -85,7 +87,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         collector: "locks",
         prefixes: &["pg_locks_"],
         labels: &[("datname", "d.datname"), ("mode", "m.mode")],
-        metrics: &[gauge("count", "Locks.").of("l.locks")],
+        metrics: &[gauge("count", "Locks.").with_sql("l.locks")],
         from: "pg_database d
             CROSS JOIN (VALUES ('accesssharelock'), ('rowsharelock'), ('rowexclusivelock'),
                 ('shareupdateexclusivelock'), ('sharelock'), ('sharerowexclusivelock'),
@@ -99,12 +101,12 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         collector: "long_running_transactions",
         prefixes: &["pg_long_running_transactions"],
         metrics: &[
-            gauge("", "Number of running transactions.").of("count(*)"),
+            gauge("", "Number of running transactions.").with_sql("count(*)"),
             gauge(
                 "_oldest_timestamp_seconds",
                 "Seconds since the oldest transaction began.",
             )
-            .of("max(extract(epoch FROM clock_timestamp() - xact_start))"),
+            .with_sql("max(extract(epoch FROM clock_timestamp() - xact_start))"),
         ],
         from: "pg_stat_activity
             WHERE state IS DISTINCT FROM 'idle' AND xact_start IS NOT NULL
@@ -118,7 +120,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             "start_time_seconds",
             "Unix time at which the server started.",
         )
-        .of("extract(epoch FROM pg_postmaster_start_time())")],
+        .with_sql("extract(epoch FROM pg_postmaster_start_time())")],
         ..TABLE
     },
     MetricQuery {
@@ -137,7 +139,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             "_bucket",
             "Idle time of connections, in seconds.",
         )
-        .of("count(*) FILTER (WHERE extract(epoch FROM now() - state_change) <= le)")],
+        .with_sql("count(*) FILTER (WHERE extract(epoch FROM now() - state_change) <= le)")],
         from: "pg_stat_activity
             CROSS JOIN unnest(ARRAY[1, 2, 5, 15, 30, 60, 90, 120, 300, 'infinity']::float8[]) le
             WHERE state LIKE 'idle%' AND pid <> pg_backend_pid()
@@ -150,8 +152,9 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         labels: &[("state", "state"), ("application_name", "application_name")],
         metrics: &[
             histogram("seconds", "_sum", "Idle time of connections, in seconds.")
-                .of("sum(extract(epoch FROM now() - state_change))"),
-            histogram("seconds", "_count", "Idle time of connections, in seconds.").of("count(*)"),
+                .with_sql("sum(extract(epoch FROM now() - state_change))"),
+            histogram("seconds", "_count", "Idle time of connections, in seconds.")
+                .with_sql("count(*)"),
         ],
         from: "pg_stat_activity WHERE state LIKE 'idle%' AND pid <> pg_backend_pid() GROUP BY 1, 2",
         ..TABLE
@@ -164,17 +167,20 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "lag_seconds",
                 "Replication lag of this standby, in seconds.",
             )
-            .of("CASE
+            .with_sql(
+                "CASE
                     WHEN NOT pg_is_in_recovery()
                         OR pg_last_wal_receive_lsn() = pg_last_wal_replay_lsn() THEN 0
                     ELSE greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp()))
-                    END"),
-            gauge("is_replica", "Whether the server is a standby.").of("pg_is_in_recovery()::int"),
+                    END",
+            ),
+            gauge("is_replica", "Whether the server is a standby.")
+                .with_sql("pg_is_in_recovery()::int"),
             gauge(
                 "last_replay_seconds",
                 "Seconds since the last replayed transaction.",
             )
-            .of("greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp()))"),
+            .with_sql("greatest(0, extract(epoch FROM now() - pg_last_xact_replay_timestamp()))"),
         ],
         ..TABLE
     },
@@ -184,7 +190,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         labels: &[("slot_name", "slot_name"), ("slot_type", "slot_type")],
         metrics: &[
             gauge("slot_current_wal_lsn", "Current WAL position, in bytes.")
-                .of(
+                .with_sql(
                     "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn()
                     ELSE pg_current_wal_lsn() END - '0/0'",
                 )
@@ -193,14 +199,14 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "slot_confirmed_flush_lsn",
                 "WAL position that the slot's consumer has confirmed, in bytes.",
             )
-            .of("CASE WHEN active THEN coalesce(confirmed_flush_lsn, '0/0') - '0/0' END")
+            .with_sql("CASE WHEN active THEN coalesce(confirmed_flush_lsn, '0/0') - '0/0' END")
             .if_known(),
-            gauge("slot_is_active", "Whether the slot is in use.").of("active::int"),
+            gauge("slot_is_active", "Whether the slot is in use.").with_sql("active::int"),
             gauge(
                 "safe_wal_size_bytes",
                 "Bytes that can be written before the slot may be lost.",
             )
-            .of("safe_wal_size")
+            .with_sql("safe_wal_size")
             .since([13, 0, 0])
             .if_known(),
         ],
@@ -215,7 +221,9 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             ("slot_type", "slot_type"),
             ("wal_status", "wal_status"),
         ],
-        metrics: &[gauge("wal_status", "Availability of the WAL that the slot needs.").of("1")],
+        metrics: &[
+            gauge("wal_status", "Availability of the WAL that the slot needs.").with_sql("1"),
+        ],
         from: "pg_replication_slots WHERE wal_status IS NOT NULL",
         since: [13, 0, 0],
         ..TABLE
@@ -228,7 +236,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             "connection_limit",
             "Connection limit of the role, or -1 if unlimited.",
         )
-        .of("rolconnlimit")],
+        .with_sql("rolconnlimit")],
         from: "pg_roles",
         ..TABLE
     },
@@ -241,7 +249,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             "timestamp_seconds",
             "Unix time at which the autovacuum started.",
         )
-        .of("max(extract(epoch FROM xact_start))")
+        .with_sql("max(extract(epoch FROM xact_start))")
         .if_known()],
         from: "pg_stat_activity WHERE query LIKE 'autovacuum:%' GROUP BY 1",
         ..TABLE
@@ -251,54 +259,54 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         prefixes: &["pg_stat_bgwriter_"],
         metrics: &[
             counter("checkpoints_timed_total", "Scheduled checkpoints.")
-                .of("checkpoints_timed")
+                .with_sql("checkpoints_timed")
                 .until([17, 0, 0]),
             counter("checkpoints_req_total", "Requested checkpoints.")
-                .of("checkpoints_req")
+                .with_sql("checkpoints_req")
                 .until([17, 0, 0]),
             counter(
                 "checkpoint_write_time_total",
                 "Time that checkpoints spent writing files, in milliseconds.",
             )
-            .of("checkpoint_write_time")
+            .with_sql("checkpoint_write_time")
             .until([17, 0, 0]),
             counter(
                 "checkpoint_sync_time_total",
                 "Time that checkpoints spent syncing files, in milliseconds.",
             )
-            .of("checkpoint_sync_time")
+            .with_sql("checkpoint_sync_time")
             .until([17, 0, 0]),
             counter(
                 "buffers_checkpoint_total",
                 "Buffers written by checkpoints.",
             )
-            .of("buffers_checkpoint")
+            .with_sql("buffers_checkpoint")
             .until([17, 0, 0]),
             counter(
                 "buffers_clean_total",
                 "Buffers written by the background writer.",
             )
-            .of("buffers_clean"),
+            .with_sql("buffers_clean"),
             counter(
                 "maxwritten_clean_total",
                 "Times the background writer stopped at its buffer limit.",
             )
-            .of("maxwritten_clean"),
+            .with_sql("maxwritten_clean"),
             counter("buffers_backend_total", "Buffers written by backends.")
-                .of("buffers_backend")
+                .with_sql("buffers_backend")
                 .until([17, 0, 0]),
             counter(
                 "buffers_backend_fsync_total",
                 "Times a backend had to call fsync itself.",
             )
-            .of("buffers_backend_fsync")
+            .with_sql("buffers_backend_fsync")
             .until([17, 0, 0]),
-            counter("buffers_alloc_total", "Buffers allocated.").of("buffers_alloc"),
+            counter("buffers_alloc_total", "Buffers allocated.").with_sql("buffers_alloc"),
             counter(
                 "stats_reset_total",
                 "Unix time of the last statistics reset.",
             )
-            .of("trunc(extract(epoch FROM stats_reset))"),
+            .with_sql("trunc(extract(epoch FROM stats_reset))"),
         ],
         from: "pg_stat_bgwriter",
         ..TABLE
@@ -307,29 +315,30 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         collector: "stat_checkpointer",
         prefixes: &["pg_stat_checkpointer_"],
         metrics: &[
-            counter("num_timed_total", "Scheduled checkpoints.").of("num_timed"),
-            counter("num_requested_total", "Requested checkpoints.").of("num_requested"),
+            counter("num_timed_total", "Scheduled checkpoints.").with_sql("num_timed"),
+            counter("num_requested_total", "Requested checkpoints.").with_sql("num_requested"),
             counter("restartpoints_timed_total", "Scheduled restartpoints.")
-                .of("restartpoints_timed"),
-            counter("restartpoints_req_total", "Requested restartpoints.").of("restartpoints_req"),
+                .with_sql("restartpoints_timed"),
+            counter("restartpoints_req_total", "Requested restartpoints.")
+                .with_sql("restartpoints_req"),
             counter("restartpoints_done_total", "Completed restartpoints.")
-                .of("restartpoints_done"),
+                .with_sql("restartpoints_done"),
             counter(
                 "write_time_total",
                 "Time spent writing files, in milliseconds.",
             )
-            .of("write_time"),
+            .with_sql("write_time"),
             counter(
                 "sync_time_total",
                 "Time spent syncing files, in milliseconds.",
             )
-            .of("sync_time"),
-            counter("buffers_written_total", "Buffers written.").of("buffers_written"),
+            .with_sql("sync_time"),
+            counter("buffers_written_total", "Buffers written.").with_sql("buffers_written"),
             counter(
                 "stats_reset_total",
                 "Unix time of the last statistics reset.",
             )
-            .of("trunc(extract(epoch FROM stats_reset))"),
+            .with_sql("trunc(extract(epoch FROM stats_reset))"),
         ],
         from: "pg_stat_checkpointer",
         since: [17, 0, 0],
@@ -363,12 +372,12 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "Time spent writing blocks, in milliseconds.",
             ),
             counter("stats_reset", "Unix time of the last statistics reset.")
-                .of("trunc(extract(epoch FROM stats_reset))"),
+                .with_sql("trunc(extract(epoch FROM stats_reset))"),
             counter(
                 "active_time_seconds_total",
                 "Time spent executing statements, in seconds.",
             )
-            .of("active_time / 1000")
+            .with_sql("active_time / 1000")
             .since([14, 0, 0]),
         ],
         from: "pg_stat_database WHERE datname IS NOT NULL",
@@ -383,20 +392,20 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             ("queryid", "s.queryid"),
         ],
         metrics: &[
-            counter("calls_total", "Number of executions.").of("sum(s.calls)"),
+            counter("calls_total", "Number of executions.").with_sql("sum(s.calls)"),
             counter("seconds_total", "Total execution time, in seconds.")
-                .of("sum(s.{time}) / 1000"),
-            counter("rows_total", "Rows returned or affected.").of("sum(s.rows)"),
+                .with_sql("sum(s.{time}) / 1000"),
+            counter("rows_total", "Rows returned or affected.").with_sql("sum(s.rows)"),
             counter(
                 "block_read_seconds_total",
                 "Time spent reading blocks, in seconds.",
             )
-            .of("sum(s.{read_time}) / 1000"),
+            .with_sql("sum(s.{read_time}) / 1000"),
             counter(
                 "block_write_seconds_total",
                 "Time spent writing blocks, in seconds.",
             )
-            .of("sum(s.{write_time}) / 1000"),
+            .with_sql("sum(s.{write_time}) / 1000"),
         ],
         from: "pg_stat_statements(false) s JOIN pg_database d ON d.oid = s.dbid
             WHERE {statements} GROUP BY 1, 2, 3 ORDER BY sum(s.{time}) DESC LIMIT {limit}",
@@ -409,7 +418,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
             ("queryid", "s.queryid"),
             ("query", "min(left(s.query, {length}))"),
         ],
-        metrics: &[counter("query_id", "Text of the statement with this query ID.").of("1")],
+        metrics: &[counter("query_id", "Text of the statement with this query ID.").with_sql("1")],
         from: "pg_stat_statements(true) s JOIN pg_database d ON d.oid = s.dbid
             WHERE {statements} GROUP BY 1 ORDER BY sum(s.{time}) DESC LIMIT {limit}",
         ..TABLE
@@ -430,9 +439,9 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "receive_start_lsn",
                 "WAL position at which the receiver started, in bytes.",
             )
-            .of("(receive_start_lsn - '0/0') % (2 ^ 52)::bigint"),
+            .with_sql("(receive_start_lsn - '0/0') % (2 ^ 52)::bigint"),
             counter("flushed_lsn", "WAL position flushed to disk, in bytes.")
-                .of("(flushed_lsn - '0/0') % (2 ^ 52)::bigint")
+                .with_sql("(flushed_lsn - '0/0') % (2 ^ 52)::bigint")
                 .since([13, 0, 0]),
             gauge(
                 "receive_start_tli",
@@ -443,27 +452,27 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
                 "last_msg_send_time",
                 "Unix time at which the sender sent the last message.",
             )
-            .of("extract(epoch FROM last_msg_send_time)"),
+            .with_sql("extract(epoch FROM last_msg_send_time)"),
             counter(
                 "last_msg_receipt_time",
                 "Unix time at which the last message was received.",
             )
-            .of("extract(epoch FROM last_msg_receipt_time)"),
+            .with_sql("extract(epoch FROM last_msg_receipt_time)"),
             counter(
                 "latest_end_lsn",
                 "Last WAL position reported to the sender, in bytes.",
             )
-            .of("(latest_end_lsn - '0/0') % (2 ^ 52)::bigint"),
+            .with_sql("(latest_end_lsn - '0/0') % (2 ^ 52)::bigint"),
             counter(
                 "latest_end_time",
                 "Unix time of the last position report to the sender.",
             )
-            .of("extract(epoch FROM latest_end_time)"),
+            .with_sql("extract(epoch FROM latest_end_time)"),
             gauge(
                 "upstream_node",
                 "ID of the upstream node, if repmgr named the slot.",
             )
-            .of("substring(slot_name FROM 'repmgr_slot_([0-9]*)')")
+            .with_sql("substring(slot_name FROM 'repmgr_slot_([0-9]*)')")
             .if_known(),
         ],
         from: "pg_stat_wal_receiver WHERE slot_name IS NOT NULL AND conninfo LIKE '%host=%'",
@@ -473,9 +482,9 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
         collector: "wal",
         prefixes: &["pg_wal_"],
         metrics: &[
-            gauge("segments", "Number of WAL segments.").of("count(*)"),
+            gauge("segments", "Number of WAL segments.").with_sql("count(*)"),
             gauge("size_bytes", "Total size of the WAL segments, in bytes.")
-                .of("sum(size)")
+                .with_sql("sum(size)")
                 .if_known(),
         ],
         from: "pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'",
@@ -484,7 +493,7 @@ pub(super) const COLLECTORS: &[MetricQuery] = &[
     MetricQuery {
         collector: "xlog_location",
         prefixes: &["pg_xlog_location_"],
-        metrics: &[gauge("bytes", "Current WAL position, in bytes.").of(
+        metrics: &[gauge("bytes", "Current WAL position, in bytes.").with_sql(
             "(CASE WHEN pg_is_in_recovery()
                     THEN pg_last_xlog_replay_location() ELSE pg_current_xlog_location() END - '0/0')
                     % (2 ^ 52)::bigint",
@@ -506,9 +515,9 @@ mod tests {
 
     #[test]
     fn vacuum_without_start_time_is_skipped() {
-        let vacuums = tables().find(|table| table.collector == "stat_activity_autovacuum");
+        let vacuums = all_tables().find(|table| table.collector == "stat_activity_autovacuum");
         let mut page = Exposition::new();
-        let rows = ResultSet::of(&[], &[&["orders", "-"], &["customers", "5"]]);
+        let rows = ResultSet::from_table(&[], &[&["orders", "-"], &["customers", "5"]]);
         vacuums.unwrap().write([15, 0, 0], &rows, &[], &mut page);
         let text = page.finish();
         let sample = "pg_stat_activity_autovacuum_timestamp_seconds{relname=\"customers\"} 5\n";
@@ -519,7 +528,7 @@ mod tests {
     fn default_collectors_exist() {
         assert!(DEFAULT.is_sorted());
         for name in DEFAULT {
-            assert!(tables().any(|table| table.collector == *name), "{name}");
+            assert!(all_tables().any(|table| table.collector == *name), "{name}");
         }
     }
 }

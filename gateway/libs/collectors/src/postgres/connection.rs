@@ -74,7 +74,7 @@ impl sql::SqlConnection for PostgresConnection {
         for row in &mut rows.rows {
             for (value, kind) in row.iter_mut().zip(&kinds) {
                 if let Some(text) = value {
-                    *text = plain(std::mem::take(text), kind);
+                    *text = normalize_value(std::mem::take(text), kind);
                 }
             }
         }
@@ -115,7 +115,7 @@ impl PostgresConnection {
             .flatten()
             .next()
             .unwrap_or_default();
-        new.version = version(&new.banner);
+        new.version = parse_version(&new.banner);
         Ok(new)
     }
 
@@ -201,7 +201,7 @@ fn describe_error(error: &Error) -> String {
 }
 
 /// Parses a version such as `PostgreSQL 15.4 on x86_64-pc-linux-gnu`.
-fn version(banner: &str) -> Version {
+fn parse_version(banner: &str) -> Version {
     let number = banner.split(' ').nth(1).unwrap_or_default();
     let mut parts = number.split('.').map(|part| {
         part.chars()
@@ -212,7 +212,7 @@ fn version(banner: &str) -> Version {
 }
 
 /// Converts a value as the Go driver does: `t` becomes `true`, and timestamps become Unix times.
-fn plain(text: String, kind: &Type) -> String {
+fn normalize_value(text: String, kind: &Type) -> String {
     let seconds =
         |time: Result<Timestamp, jiff::Error>| time.ok().map(|time| time.as_second().to_string());
     let plain = match *kind {
@@ -285,7 +285,11 @@ mod tests {
     }
 
     /// Reads the rest of a startup message and responds with a fatal error.
-    async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, length: u32, error: &str) {
+    async fn reject_startup(
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        length: u32,
+        error: &str,
+    ) {
         stream
             .read_exact(&mut vec![0; length as usize - 4])
             .await
@@ -314,14 +318,14 @@ mod tests {
                 let length = stream.read_u32().await.unwrap();
                 // Only the request for TLS is this short.
                 if length > 8 {
-                    reject(stream, length, "plain").await;
+                    reject_startup(stream, length, "plain").await;
                     continue;
                 }
                 stream.read_u32().await.unwrap();
                 stream.write_all(b"S").await.unwrap();
                 let mut stream = acceptor.accept(stream).await.unwrap();
                 let length = stream.read_u32().await.unwrap();
-                reject(stream, length, "encrypted").await;
+                reject_startup(stream, length, "encrypted").await;
             }
         });
         let source =
@@ -362,7 +366,7 @@ mod tests {
             ("EnterpriseDB 13.1.4.5 on x86_64", [13, 1, 4]),
             ("", [0; 3]),
         ] {
-            assert_eq!(version(banner), expected, "{banner}");
+            assert_eq!(parse_version(banner), expected, "{banner}");
         }
     }
 
@@ -376,7 +380,7 @@ mod tests {
             ("2026-12-20", Type::DATE, "1797724800"),
             ("infinity", Type::TIMESTAMP, "infinity"),
         ] {
-            assert_eq!(plain(text.to_owned(), &kind), expected);
+            assert_eq!(normalize_value(text.to_owned(), &kind), expected);
         }
     }
 }

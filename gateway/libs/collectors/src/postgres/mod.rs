@@ -51,7 +51,7 @@ type QueryResult = sql::QueryResult<QueryPurpose>;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Number of discovered databases to query concurrently. They have no persistent connection.
-const FOUND_AT_ONCE: usize = 4;
+const DISCOVERY_CONCURRENCY: usize = 4;
 
 /// Other accepted collector names: aliases from newer exporters, and collectors that are always
 /// enabled.
@@ -115,7 +115,7 @@ impl Default for StatStatementsOptions {
 
 /// Resolves a collector name. Returns an empty name for a collector that is always enabled.
 pub fn collector(name: &str) -> Option<&'static str> {
-    let mut names = collectors::tables().map(|table| table.collector);
+    let mut names = collectors::all_tables().map(|table| table.collector);
     let table = names.find(|known| *known == name && name != STATEMENT_QUERIES);
     let other = OTHER_NAMES.iter().find(|(known, _)| *known == name);
     table.or(other.map(|(_, collector)| *collector))
@@ -133,7 +133,7 @@ pub struct PostgresCollector {
     servers: Vec<Server>,
     scrapes: AtomicU64,
     file: Mutex<QueriesFile>,
-    said: LogOnce,
+    error_log: LogOnce,
 }
 
 /// The most recently loaded custom queries file.
@@ -160,42 +160,46 @@ impl PostgresCollector {
             options,
             scrapes: AtomicU64::default(),
             file: Mutex::default(),
-            said: LogOnce::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Collects and writes all metrics.
     pub async fn collect(&self, page: &mut Exposition) {
-        let begun = Instant::now();
-        let deadline = begun + SCRAPE_TIMEOUT;
+        let started_at = Instant::now();
+        let deadline = started_at + SCRAPE_TIMEOUT;
         let file = self.read().await;
         let queries = file.queries.clone().unwrap_or_default();
-        let looks = self.servers.iter().enumerate().map(async |(at, server)| {
+        let scrapes = self.servers.iter().enumerate().map(async |(at, server)| {
             let plan = |connection: &PostgresConnection| {
-                let about = (connection.banner.clone(), connection.version);
-                (about, self.plan(at, connection.version, &queries))
+                let server_info = (connection.banner.clone(), connection.version);
+                (server_info, self.plan(at, connection.version, &queries))
             };
-            let mut run_queries = server.run_queries(plan, deadline).await;
-            if let Ok((_, answers)) = &mut run_queries {
-                let others = self.found(server, answers, &queries, deadline).await;
-                answers.extend(others);
+            let mut outcome = server.run_queries(plan, deadline).await;
+            if let Ok((_, results)) = &mut outcome {
+                let others = self
+                    .query_discovered(server, results, &queries, deadline)
+                    .await;
+                results.extend(others);
             }
-            run_queries
+            outcome
         });
-        let looks = join_all(looks).await;
+        let scrapes = join_all(scrapes).await;
 
         let (mut is_up, mut has_error, mut seen) = (false, false, HashSet::new());
-        for (server, run_queries) in self.servers.iter().zip(&looks) {
-            self.said
-                .failed(&format!("{server:?}"), run_queries.as_ref().err());
-            is_up |= run_queries.is_ok();
-            has_error |= match run_queries {
-                Ok((about, answers)) => self.write(server, about, answers, &mut seen, page),
+        for (server, outcome) in self.servers.iter().zip(&scrapes) {
+            self.error_log
+                .failed(&format!("{server:?}"), outcome.as_ref().err());
+            is_up |= outcome.is_ok();
+            has_error |= match outcome {
+                Ok((server_info, results)) => {
+                    self.write(server, server_info, results, &mut seen, page)
+                }
                 Err(_) => true,
             };
         }
-        if let Some(Ok((_, answers))) = looks.first() {
-            self.write_collector_status(answers, page);
+        if let Some(Ok((_, results))) = scrapes.first() {
+            self.write_collector_status(results, page);
         }
         if let Some(path) = &self.options.queries {
             ExpositionWriter::new(page).gauge(
@@ -208,7 +212,7 @@ impl PostgresCollector {
                 f64::from(u8::from(file.queries.is_err())),
             );
         }
-        self.write_scrape_status(begun, is_up, has_error, page);
+        self.write_scrape_status(started_at, is_up, has_error, page);
     }
 
     /// Writes a server's results. Returns whether a query failed that has no collector status
@@ -217,7 +221,7 @@ impl PostgresCollector {
         &self,
         server: &Server,
         (banner, version): &(String, Version),
-        answers: &[QueryResult],
+        results: &[QueryResult],
         seen: &mut HashSet<String>,
         page: &mut Exposition,
     ) -> bool {
@@ -237,18 +241,18 @@ impl PostgresCollector {
             );
         }
         let mut has_error = false;
-        for answer in answers {
-            let part = format!("{} of {server:?}", answer.name);
-            self.said.failed(&part, answer.result.as_ref().err());
-            let Ok(rows) = &answer.result else {
-                has_error |= !matches!(answer.part, QueryPurpose::Collector(_));
+        for executed in results {
+            let part = format!("{} of {server:?}", executed.name);
+            self.error_log.failed(&part, executed.result.as_ref().err());
+            let Ok(rows) = &executed.result else {
+                has_error |= !matches!(executed.part, QueryPurpose::Collector(_));
                 continue;
             };
-            match &answer.part {
+            match &executed.part {
                 QueryPurpose::Server(table) => {
                     table.write(*version, rows, &[("server", &name)], page)
                 }
-                QueryPurpose::Settings => settings::write(rows, &name, page),
+                QueryPurpose::Settings => settings::write_settings(rows, &name, page),
                 QueryPurpose::Collector(table) => table.write(*version, rows, &[], page),
                 QueryPurpose::Databases => {}
                 QueryPurpose::Own(query) => query.write(rows, &name, seen, page),
@@ -259,7 +263,7 @@ impl PostgresCollector {
 
     fn write_scrape_status(
         &self,
-        begun: Instant,
+        started_at: Instant,
         is_up: bool,
         has_error: bool,
         page: &mut Exposition,
@@ -283,7 +287,7 @@ impl PostgresCollector {
             "pg_exporter_last_scrape_duration_seconds",
             "Duration of this scrape, in seconds.",
             &[],
-            begun.elapsed().as_secs_f64(),
+            started_at.elapsed().as_secs_f64(),
         );
         page.gauge(
             "pg_exporter_last_scrape_error",
@@ -304,7 +308,9 @@ impl PostgresCollector {
             Ok(text) => {
                 let hash = HEXLOWER.encode(&Sha256::digest(&text));
                 if hash != file.hash {
-                    let queries = queries::parse(&text).map(Arc::from).map_err(Arc::new);
+                    let queries = queries::parse_queries(&text)
+                        .map(Arc::from)
+                        .map_err(Arc::new);
                     *file = QueriesFile { hash, queries };
                 }
             }
@@ -315,7 +321,7 @@ impl PostgresCollector {
                 }
             }
         }
-        self.said.failed(
+        self.error_log.failed(
             &format!("the file {}", path.display()),
             file.queries.as_ref().err(),
         );
@@ -323,21 +329,21 @@ impl PostgresCollector {
     }
 
     /// Runs the custom queries in a server's discovered databases.
-    async fn found(
+    async fn query_discovered(
         &self,
         server: &Server,
-        answers: &[QueryResult],
+        results: &[QueryResult],
         queries: &[CustomQuery],
         deadline: Instant,
     ) -> Vec<QueryResult> {
-        let everywhere = queries.iter().filter(|query| !query.is_for_named);
-        let everywhere: Vec<CustomQuery> = everywhere.cloned().collect();
-        let found = answers
+        let shared_queries = queries.iter().filter(|query| !query.is_for_named);
+        let shared_queries: Vec<CustomQuery> = shared_queries.cloned().collect();
+        let databases = results
             .iter()
-            .find(|answer| matches!(answer.part, QueryPurpose::Databases));
-        let Some(Ok(found)) = found
-            .map(|answer| &answer.result)
-            .filter(|_| !everywhere.is_empty())
+            .find(|executed| matches!(executed.part, QueryPurpose::Databases));
+        let Some(Ok(databases)) = databases
+            .map(|executed| &executed.result)
+            .filter(|_| !shared_queries.is_empty())
         else {
             return Vec::new();
         };
@@ -345,31 +351,34 @@ impl PostgresCollector {
             &self.options.included_databases,
             &self.options.excluded_databases,
         );
-        let names = found.rows.iter().flatten().flatten();
+        let names = databases.rows.iter().flatten().flatten();
         let names = names.filter(|name| {
             (included.is_empty() || included.contains(name)) && !excluded.contains(name)
         });
-        let looks = names.map(|name| {
+        let scrapes = names.map(|name| {
             let other = Server::new(server.source.database(name));
-            let everywhere = &everywhere;
+            let shared_queries = &shared_queries;
             async move {
                 let plan = |connection: &PostgresConnection| {
-                    ((), plan::own(everywhere, connection.version).collect())
+                    (
+                        (),
+                        plan::plan_custom_queries(shared_queries, connection.version).collect(),
+                    )
                 };
-                let run_queries = other.run_queries(plan, deadline).await;
-                self.said
-                    .failed(&format!("{other:?}"), run_queries.as_ref().err());
-                run_queries.map(|((), answers)| answers).unwrap_or_default()
+                let outcome = other.run_queries(plan, deadline).await;
+                self.error_log
+                    .failed(&format!("{other:?}"), outcome.as_ref().err());
+                outcome.map(|((), results)| results).unwrap_or_default()
             }
         });
-        let looks: Vec<_> = looks.collect();
-        stream::iter(looks)
-            .buffer_unordered(FOUND_AT_ONCE)
+        let scrapes: Vec<_> = scrapes.collect();
+        stream::iter(scrapes)
+            .buffer_unordered(DISCOVERY_CONCURRENCY)
             .concat()
             .await
     }
 
-    fn write_collector_status(&self, answers: &[QueryResult], page: &mut Exposition) {
+    fn write_collector_status(&self, results: &[QueryResult], page: &mut Exposition) {
         if !self.options.defaults {
             return;
         }
@@ -381,33 +390,33 @@ impl PostgresCollector {
             .filter(|name| !name.is_empty());
         let mut collectors: BTreeMap<&str, (bool, Duration)> =
             chosen.map(|name| (*name, (true, Duration::ZERO))).collect();
-        for answer in answers {
-            let QueryPurpose::Collector(table) = &answer.part else {
+        for executed in results {
+            let QueryPurpose::Collector(table) = &executed.part else {
                 continue;
             };
             let name = match table.collector {
                 STATEMENT_QUERIES => "stat_statements",
                 name => name,
             };
-            if let Some((is_good, took)) = collectors.get_mut(name) {
-                *is_good &= answer.result.is_ok();
-                *took += answer.took;
+            if let Some((succeeded, elapsed)) = collectors.get_mut(name) {
+                *succeeded &= executed.result.is_ok();
+                *elapsed += executed.elapsed;
             }
         }
         let mut page = ExpositionWriter::new(page);
-        for (collector, (is_good, took)) in collectors {
+        for (collector, (succeeded, elapsed)) in collectors {
             let labels = [("collector", collector)];
             page.gauge(
                 "pg_scrape_collector_duration_seconds",
                 "Duration of the collector, in seconds.",
                 &labels,
-                took.as_secs_f64(),
+                elapsed.as_secs_f64(),
             );
             page.gauge(
                 "pg_scrape_collector_success",
                 "Whether the collector succeeded.",
                 &labels,
-                f64::from(u8::from(is_good)),
+                f64::from(u8::from(succeeded)),
             );
         }
     }

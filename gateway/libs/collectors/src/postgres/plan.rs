@@ -7,7 +7,7 @@ use super::{
     settings,
     tables::SERVER,
 };
-use crate::sql::{MetricQuery, PlannedQuery, SqlQuery, Version, quoted};
+use crate::sql::{MetricQuery, PlannedQuery, SqlQuery, Version, quote_literal};
 
 /// The purpose of a query.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl PostgresCollector {
                 }
                 collector => self.options.collectors.contains(collector),
             };
-            for table in collectors::tables().filter(|table| is_chosen(table.collector)) {
+            for table in collectors::all_tables().filter(|table| is_chosen(table.collector)) {
                 if table.is_in(version) {
                     let sql = table.query(version, &values);
                     planned_queries.push(planned_query(
@@ -96,7 +96,7 @@ impl PostgresCollector {
                 others.to_owned(),
             ));
         }
-        planned_queries.extend(own(queries, version));
+        planned_queries.extend(plan_custom_queries(queries, version));
         planned_queries
     }
 
@@ -107,12 +107,12 @@ impl PostgresCollector {
         let list = |names: &[String]| {
             names
                 .iter()
-                .map(|name| quoted(name))
+                .map(|name| quote_literal(name))
                 .collect::<Vec<_>>()
                 .join(", ")
         };
         // Skip the cheapest 10% of statements.
-        let mut shown = "s.{time} > (SELECT percentile_cont(0.1) WITHIN GROUP (ORDER BY {time})
+        let mut filter = "s.{time} > (SELECT percentile_cont(0.1) WITHIN GROUP (ORDER BY {time})
             FROM pg_stat_statements(false))"
             .to_owned();
         for (column, names) in [
@@ -120,14 +120,14 @@ impl PostgresCollector {
             ("pg_get_userbyid(s.userid)", &statements.excluded_users),
         ] {
             if !names.is_empty() {
-                shown = format!("{shown} AND {column} NOT IN ({})", list(names));
+                filter = format!("{filter} AND {column} NOT IN ({})", list(names));
             }
         }
         let time = ["total_time", "total_exec_time"][usize::from(version >= [13, 0, 0])];
         let blocks = ["", "shared_"][usize::from(version >= [17, 0, 0])];
         [
             ("excluded_databases", list(&self.options.excluded_databases)),
-            ("statements", shown),
+            ("statements", filter),
             ("time", time.to_owned()),
             ("read_time", format!("{blocks}blk_read_time")),
             ("write_time", format!("{blocks}blk_write_time")),
@@ -138,7 +138,7 @@ impl PostgresCollector {
 }
 
 /// Returns the custom queries that apply to this version.
-pub(super) fn own(
+pub(super) fn plan_custom_queries(
     queries: &[CustomQuery],
     version: Version,
 ) -> impl Iterator<Item = PlannedQuery<QueryPurpose>> {

@@ -8,7 +8,7 @@ use std::{
 use protos::prometheus::{MetricKind, exposition::Exposition};
 use serde::Deserialize;
 
-use crate::sql::{self, ResultSet, Version, number};
+use crate::sql::{self, ResultSet, Version, parse_number};
 
 /// The custom queries file cannot be used. The message follows the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +92,7 @@ struct ColumnConfig {
 ///
 /// # Errors
 /// Fails on invalid YAML, an unknown usage or an invalid version range.
-pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, QueriesError> {
+pub(super) fn parse_queries(text: &str) -> Result<Vec<CustomQuery>, QueriesError> {
     let entries: BTreeMap<String, QueryEntry> =
         serde_saphyr::from_str(text).map_err(|error| QueriesError::Yaml(Box::new(error)))?;
     entries
@@ -109,8 +109,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<CustomQuery>, QueriesError> {
                 let help = described.description.unwrap_or_default();
                 columns.insert(column, ColumnMapping { usage, help });
             }
-            let versions =
-                versions(&entry.runonserver).ok_or_else(|| QueriesError::Versions(name.clone()))?;
+            let versions = parse_version_ranges(&entry.runonserver)
+                .ok_or_else(|| QueriesError::Versions(name.clone()))?;
             Ok(CustomQuery {
                 name,
                 sql: entry.query,
@@ -138,12 +138,12 @@ impl ColumnUsage {
 }
 
 /// Parses alternative version ranges: `>=9.4.0 <10.0.0 || >=12.0.0`.
-fn versions(text: &str) -> Option<Vec<Vec<Bound>>> {
+fn parse_version_ranges(text: &str) -> Option<Vec<Vec<Bound>>> {
     if text.trim().is_empty() {
         return Some(Vec::new());
     }
     let bound = |text: &str| {
-        let at = text.find(|letter: char| letter.is_ascii_digit())?;
+        let at = text.find(|character: char| character.is_ascii_digit())?;
         let (sign, number) = text.split_at(at);
         let mut parts = number.split('.').map(str::parse);
         let version: Version = [
@@ -183,9 +183,9 @@ impl CustomQuery {
         seen: &mut HashSet<String>,
         page: &mut Exposition,
     ) {
-        let place = |name: &str| rows.columns.iter().position(|column| column == name);
+        let column_index = |name: &str| rows.columns.iter().position(|column| column == name);
         for row in &rows.rows {
-            let value = |name: &str| place(name).and_then(|at| row.get(at)?.as_deref());
+            let value = |name: &str| column_index(name).and_then(|at| row.get(at)?.as_deref());
             let labels: Vec<(&str, &str)> = self
                 .columns
                 .iter()
@@ -196,7 +196,7 @@ impl CustomQuery {
             for (name, text) in rows.columns.iter().zip(row) {
                 let metric = format!("{}_{name}", self.name);
                 // NULL becomes NaN.
-                let number = text.as_deref().map_or(Some(f64::NAN), number);
+                let number = text.as_deref().map_or(Some(f64::NAN), parse_number);
                 let column = self.columns.get(name);
                 let usage = column.map(|column| column.usage);
                 if matches!(usage, Some(ColumnUsage::Discard | ColumnUsage::Label))
@@ -214,7 +214,7 @@ impl CustomQuery {
                     (Some(ColumnUsage::Histogram), _) => {
                         let part = |suffix| value(&format!("{name}{suffix}"));
                         let buckets = text.as_deref().zip(part("_bucket"));
-                        histogram(
+                        write_histogram(
                             page,
                             &metric,
                             help,
@@ -228,7 +228,7 @@ impl CustomQuery {
                         page.family(&metric, help, kind).sample("", &labels, number);
                     }
                     (Some(ColumnUsage::Duration), _) => {
-                        let Some(duration) = text.as_deref().and_then(milliseconds) else {
+                        let Some(duration) = text.as_deref().and_then(parse_milliseconds) else {
                             continue;
                         };
                         let metric = format!("{metric}_milliseconds");
@@ -258,7 +258,7 @@ impl CustomQuery {
 }
 
 /// Parses a Go duration such as `-1h2m3.5s` to milliseconds.
-fn milliseconds(text: &str) -> Option<f64> {
+fn parse_milliseconds(text: &str) -> Option<f64> {
     let text = text.trim();
     let (sign, magnitude) = match text.strip_prefix('-') {
         Some(rest) if !rest.starts_with(['+', '-']) => (-1.0, rest),
@@ -270,7 +270,7 @@ fn milliseconds(text: &str) -> Option<f64> {
 
 /// Writes a histogram from arrays of bounds and counts, such as `{1,5}` and `{3,4}`, if all parts
 /// are present.
-fn histogram(
+fn write_histogram(
     page: &mut Exposition,
     name: &str,
     help: &str,
@@ -278,14 +278,16 @@ fn histogram(
     buckets: Option<(&str, &str)>,
     [sum, count]: [Option<&str>; 2],
 ) {
-    let (Some((bounds, counts)), Some(sum), Some(count)) =
-        (buckets, sum.and_then(number), count.and_then(number))
-    else {
+    let (Some((bounds, counts)), Some(sum), Some(count)) = (
+        buckets,
+        sum.and_then(parse_number),
+        count.and_then(parse_number),
+    ) else {
         return;
     };
     let elements = |array: &str| -> Vec<f64> {
         let elements = array.trim_matches(['{', '}']).split(',');
-        elements.filter_map(number).collect()
+        elements.filter_map(parse_number).collect()
     };
     let mut family = page.family(name, help, MetricKind::Histogram);
     let finite = elements(bounds)
@@ -293,7 +295,7 @@ fn histogram(
         .filter(|bound| bound.is_finite());
     let last = (f64::INFINITY, count);
     for (bound, count) in finite.zip(elements(counts)).chain([last]) {
-        let bound = sql::bound(bound);
+        let bound = sql::format_bound(bound);
         let labels: Vec<_> = labels.iter().copied().chain([("le", &*bound)]).collect();
         family.sample("_bucket", &labels, count);
     }
@@ -325,7 +327,7 @@ pg_jobs:
 
     #[test]
     fn columns_become_metrics_by_usage() {
-        let queries = parse(FILE).unwrap();
+        let queries = parse_queries(FILE).unwrap();
         let [query] = &queries[..] else {
             panic!("{queries:?}");
         };
@@ -345,7 +347,7 @@ pg_jobs:
             "age_count",
             "more",
         ];
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &columns,
             &[
                 &["mail", "3", "{1,5}", "{2,3}", "4.5", "4", "true"],
@@ -381,7 +383,7 @@ pg_jobs:
             ("a: {metrics: [{b: {usage: SIZE}}]}", "\"SIZE\" of a.b"),
             ("a: {runonserver: new}", "runonserver of a"),
         ] {
-            let error = parse(text).unwrap_err().to_string();
+            let error = parse_queries(text).unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
     }
@@ -397,7 +399,7 @@ pg_jobs:
             ("1 day", None),
             ("", None),
         ] {
-            assert_eq!(milliseconds(text), expected, "{text}");
+            assert_eq!(parse_milliseconds(text), expected, "{text}");
         }
     }
 }

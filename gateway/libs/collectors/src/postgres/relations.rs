@@ -23,7 +23,7 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
             ("phase", "p.phase"),
         ],
         metrics: &[gauge("phase", "Whether the vacuum is in the given phase.")
-            .of("(v.phase = p.phase)::int")],
+            .with_sql("(v.phase = p.phase)::int")],
         from: "pg_stat_progress_vacuum v
             CROSS JOIN (VALUES ('initializing'), ('scanning heap'), ('vacuuming indexes'),
                 ('vacuuming heap'), ('cleaning up indexes'), ('truncating heap'),
@@ -35,10 +35,10 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
         prefixes: &["pg_stat_progress_vacuum_"],
         labels: &[("datname", "v.datname"), ("relname", RELATION)],
         metrics: &[
-            gauge("heap_blks", "Total heap blocks of the table.").of("heap_blks_total"),
+            gauge("heap_blks", "Total heap blocks of the table.").with_sql("heap_blks_total"),
             gauge("heap_blks_scanned", "Heap blocks scanned."),
             gauge("heap_blks_vacuumed", "Heap blocks vacuumed."),
-            gauge("index_vacuums", "Completed index vacuum cycles.").of("index_vacuum_count"),
+            gauge("index_vacuums", "Completed index vacuum cycles.").with_sql("index_vacuum_count"),
             gauge(
                 "max_dead_tuples",
                 "Dead tuples that can be stored before an index vacuum cycle.",
@@ -48,7 +48,7 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
                 "max_dead_tuples",
                 "Bytes of dead tuples that can be stored before an index vacuum cycle.",
             )
-            .of("max_dead_tuple_bytes")
+            .with_sql("max_dead_tuple_bytes")
             .since([17, 0, 0]),
             gauge(
                 "num_dead_tuples",
@@ -59,7 +59,7 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
                 "num_dead_tuples",
                 "Bytes of dead tuples collected since the last index vacuum cycle.",
             )
-            .of("dead_tuple_bytes")
+            .with_sql("dead_tuple_bytes")
             .since([17, 0, 0]),
         ],
         from: "pg_stat_progress_vacuum v",
@@ -88,16 +88,16 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
                 "Estimated number of rows changed since the last analyze.",
             ),
             gauge("last_vacuum", "Unix time of the last manual vacuum.")
-                .of("trunc(extract(epoch FROM last_vacuum))"),
+                .with_sql("trunc(extract(epoch FROM last_vacuum))"),
             gauge("last_autovacuum", "Unix time of the last autovacuum.")
-                .of("trunc(extract(epoch FROM last_autovacuum))"),
+                .with_sql("trunc(extract(epoch FROM last_autovacuum))"),
             gauge("last_analyze", "Unix time of the last manual analyze.")
-                .of("trunc(extract(epoch FROM last_analyze))"),
+                .with_sql("trunc(extract(epoch FROM last_analyze))"),
             gauge(
                 "last_autoanalyze",
                 "Unix time of the last automatic analyze.",
             )
-            .of("trunc(extract(epoch FROM last_autoanalyze))"),
+            .with_sql("trunc(extract(epoch FROM last_autoanalyze))"),
             counter("vacuum_count", "Number of manual vacuums."),
             counter("autovacuum_count", "Number of autovacuums."),
             counter("analyze_count", "Number of manual analyzes."),
@@ -106,12 +106,12 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
                 "index_size_bytes",
                 "Disk space used by the table's indexes, in bytes.",
             )
-            .of("pg_indexes_size(relid)"),
+            .with_sql("pg_indexes_size(relid)"),
             gauge(
                 "table_size_bytes",
                 "Disk space used by the table, in bytes.",
             )
-            .of("pg_table_size(relid)"),
+            .with_sql("pg_table_size(relid)"),
         ],
         from: "pg_stat_user_tables",
         ..TABLE
@@ -125,12 +125,13 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
             ("indexrelname", "indexrelname"),
         ],
         metrics: &[
-            counter("idx_blks_read_total", "Index blocks read from disk.").of("idx_blks_read"),
+            counter("idx_blks_read_total", "Index blocks read from disk.")
+                .with_sql("idx_blks_read"),
             counter(
                 "idx_blks_hit_total",
                 "Index blocks found in the buffer cache.",
             )
-            .of("idx_blks_hit"),
+            .with_sql("idx_blks_hit"),
         ],
         from: "pg_statio_user_indexes",
         ..TABLE
@@ -140,23 +141,26 @@ pub(super) const RELATIONS: &[MetricQuery] = &[
         prefixes: &["pg_statio_user_tables_"],
         labels: OF_A_TABLE,
         metrics: &[
-            counter("heap_blocks_read", "Heap blocks read from disk.").of("heap_blks_read"),
+            counter("heap_blocks_read", "Heap blocks read from disk.").with_sql("heap_blks_read"),
             counter("heap_blocks_hit", "Heap blocks found in the buffer cache.")
-                .of("heap_blks_hit"),
-            counter("idx_blocks_read", "Index blocks read from disk.").of("idx_blks_read"),
-            counter("idx_blocks_hit", "Index blocks found in the buffer cache.").of("idx_blks_hit"),
-            counter("toast_blocks_read", "TOAST blocks read from disk.").of("toast_blks_read"),
+                .with_sql("heap_blks_hit"),
+            counter("idx_blocks_read", "Index blocks read from disk.").with_sql("idx_blks_read"),
+            counter("idx_blocks_hit", "Index blocks found in the buffer cache.")
+                .with_sql("idx_blks_hit"),
+            counter("toast_blocks_read", "TOAST blocks read from disk.")
+                .with_sql("toast_blks_read"),
             counter(
                 "toast_blocks_hit",
                 "TOAST blocks found in the buffer cache.",
             )
-            .of("toast_blks_hit"),
-            counter("tidx_blocks_read", "TOAST index blocks read from disk.").of("tidx_blks_read"),
+            .with_sql("toast_blks_hit"),
+            counter("tidx_blocks_read", "TOAST index blocks read from disk.")
+                .with_sql("tidx_blks_read"),
             counter(
                 "tidx_blocks_hit",
                 "TOAST index blocks found in the buffer cache.",
             )
-            .of("tidx_blks_hit"),
+            .with_sql("tidx_blks_hit"),
         ],
         from: "pg_statio_user_tables",
         ..TABLE

@@ -24,14 +24,14 @@ const UNITS: [(&str, &str, f64); 10] = [
     ("B", "bytes", 1.0),
 ];
 
-pub(super) fn write(rows: &ResultSet, server: &str, page: &mut Exposition) {
+pub(super) fn write_settings(rows: &ResultSet, server: &str, page: &mut Exposition) {
     for row in &rows.rows {
         let [Some(name), Some(setting), unit, Some(kind)] = &row[..] else {
             continue;
         };
         let value = match kind.as_str() {
             "bool" => Some((f64::from(u8::from(setting == "on")), "")),
-            _ => normal(setting, unit.as_deref().unwrap_or_default()),
+            _ => to_base_unit(setting, unit.as_deref().unwrap_or_default()),
         };
         let Some((value, unit)) = value else {
             tracing::debug!("skipping the setting {name}: unknown value or unit");
@@ -49,14 +49,14 @@ pub(super) fn write(rows: &ResultSet, server: &str, page: &mut Exposition) {
 
 /// Converts a value to its base unit. A unit can have a multiplier, as in `8kB`. The special value
 /// -1 is not converted.
-fn normal(setting: &str, unit: &str) -> Option<(f64, &'static str)> {
+fn to_base_unit(setting: &str, unit: &str) -> Option<(f64, &'static str)> {
     // Amazon Aurora appends units to some values.
-    let digits = setting.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let digits = setting.trim_end_matches(|character: char| character.is_ascii_alphabetic());
     let value: f64 = digits.trim_end().parse().ok()?;
     if unit.is_empty() {
         return Some((value, ""));
     }
-    let at = unit.find(|letter: char| !letter.is_ascii_digit())?;
+    let at = unit.find(|character: char| !character.is_ascii_digit())?;
     let (times, word) = unit.split_at(at);
     let times: f64 = match times {
         "" => 1.0,
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn settings_use_base_units() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[
                 &["shared_buffers", "16384", "8kB", "integer"],
@@ -91,7 +91,7 @@ mod tests {
             ],
         );
         let mut page = Exposition::new();
-        write(&rows, "s", &mut page);
+        write_settings(&rows, "s", &mut page);
         let text = page.finish();
         let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(

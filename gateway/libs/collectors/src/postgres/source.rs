@@ -158,12 +158,12 @@ impl DataSource {
     /// Value of the `instance` label, as in Alloy.
     pub fn instance(&self) -> String {
         let database = self.get("dbname").unwrap_or_default();
-        let place = match (self.get("host"), self.get("port")) {
+        let address = match (self.get("host"), self.get("port")) {
             (None, _) => "localhost:5432".to_owned(),
             (Some(host), None) => host.to_owned(),
             (Some(host), Some(port)) => format!("{host}:{port}"),
         };
-        format!("postgresql://{place}/{database}")
+        format!("postgresql://{address}/{database}")
     }
 
     /// Value of the `server` label.
@@ -202,12 +202,12 @@ impl DataSource {
     /// The TLS parameters.
     pub(super) fn tls(&self) -> TlsParameters<'_> {
         // The system's CAs are meaningful only together with host name verification.
-        let usual = match self.get("sslrootcert") {
+        let default = match self.get("sslrootcert") {
             Some("system") => "verify-full",
             _ => "prefer",
         };
         TlsParameters {
-            mode: self.get("sslmode").unwrap_or(usual),
+            mode: self.get("sslmode").unwrap_or(default),
             authorities: self.get("sslrootcert"),
             certificate: self.get("sslcert"),
             key: self.get("sslkey"),
@@ -335,14 +335,14 @@ impl DataSource {
             user,
         ];
         text.lines().find_map(|line| {
-            let fields = fields(line);
-            let (password, place) = fields.split_last()?;
-            let fits = place.len() == wanted.len()
-                && place
+            let fields = split_passfile_line(line);
+            let (password, selectors) = fields.split_last()?;
+            let is_match = selectors.len() == wanted.len()
+                && selectors
                     .iter()
                     .zip(wanted)
                     .all(|(field, wanted)| field == "*" || field == wanted);
-            fits.then(|| password.clone())
+            is_match.then(|| password.clone())
         })
     }
 }
@@ -376,12 +376,12 @@ fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, SourceError> {
     };
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let (login, places) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let (login, addresses) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (mut hosts, mut ports) = (Vec::new(), Vec::new());
-    for place in places.split(',') {
+    for address in addresses.split(',') {
         // An IPv6 address is in brackets.
-        match place
+        match address
             .rsplit_once(':')
             .filter(|(_, port)| !port.contains(']'))
         {
@@ -389,7 +389,7 @@ fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, SourceError> {
                 hosts.push(text(host.trim_start_matches('[').trim_end_matches(']'))?);
                 ports.push(port);
             }
-            None => hosts.push(text(place)?),
+            None => hosts.push(text(address)?),
         }
     }
     let mut settings = BTreeMap::from([
@@ -412,52 +412,52 @@ fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, SourceError>
     let mut settings = BTreeMap::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (name, behind) = rest.split_once('=').ok_or(SourceError::Syntax)?;
+        let (name, after) = rest.split_once('=').ok_or(SourceError::Syntax)?;
         let name = name.trim_end();
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(SourceError::Syntax);
         }
-        let behind = behind.trim_start();
-        let (is_quoted, behind) = match behind.strip_prefix('\'') {
-            Some(behind) => (true, behind),
-            None => (false, behind),
+        let after = after.trim_start();
+        let (is_quoted, after) = match after.strip_prefix('\'') {
+            Some(after) => (true, after),
+            None => (false, after),
         };
-        let (mut value, mut letters, mut is_open) = (String::new(), behind.chars(), is_quoted);
-        while let Some(letter) = letters.next() {
-            match letter {
-                '\\' => value.extend(letters.next()),
+        let (mut value, mut characters, mut is_open) = (String::new(), after.chars(), is_quoted);
+        while let Some(character) = characters.next() {
+            match character {
+                '\\' => value.extend(characters.next()),
                 '\'' if is_quoted => {
                     is_open = false;
                     break;
                 }
-                letter if !is_quoted && letter.is_whitespace() => break,
-                letter => value.push(letter),
+                character if !is_quoted && character.is_whitespace() => break,
+                character => value.push(character),
             }
         }
         if is_open {
             return Err(SourceError::UnclosedQuote);
         }
         settings.insert(name.to_owned(), value);
-        rest = letters.as_str().trim_start();
+        rest = characters.as_str().trim_start();
     }
     settings.retain(|_, value| !value.is_empty());
     Ok(settings)
 }
 
 /// Splits a line of a password file. A backslash escapes the next character.
-fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut letters) = (vec![String::new()], line.chars());
-    while let Some(letter) = letters.next() {
-        let letter = match letter {
+fn split_passfile_line(line: &str) -> Vec<String> {
+    let (mut fields, mut characters) = (vec![String::new()], line.chars());
+    while let Some(character) = characters.next() {
+        let character = match character {
             ':' => {
                 fields.push(String::new());
                 continue;
             }
-            '\\' => letters.next(),
-            letter => Some(letter),
+            '\\' => characters.next(),
+            character => Some(character),
         };
         if let Some(field) = fields.last_mut() {
-            field.extend(letter);
+            field.extend(character);
         }
     }
     fields

@@ -8,8 +8,8 @@ pub(super) const SERVER: &[MetricQuery] = &[
         prefixes: &["pg_replication_slots_"],
         labels: &[("slot_name", "slot_name"), ("database", "database")],
         metrics: &[
-            gauge("active", "Whether the slot is in use.").of("active::int"),
-            gauge("pg_wal_lsn_diff", "Bytes of WAL retained for the slot.").of(
+            gauge("active", "Whether the slot is in use.").with_sql("active::int"),
+            gauge("pg_wal_lsn_diff", "Bytes of WAL retained for the slot.").with_sql(
                 "coalesce(pg_wal_lsn_diff(
                     CASE WHEN pg_is_in_recovery() THEN pg_last_wal_receive_lsn()
                         ELSE pg_current_wal_lsn() END,
@@ -31,12 +31,12 @@ pub(super) const SERVER: &[MetricQuery] = &[
             ("wait_event", "a.wait_event"),
         ],
         metrics: &[
-            gauge("count", "Connections in this state.").of("a.connections"),
+            gauge("count", "Connections in this state.").with_sql("a.connections"),
             gauge(
                 "max_tx_duration",
                 "Seconds since the oldest transaction began.",
             )
-            .of("a.oldest"),
+            .with_sql("a.oldest"),
         ],
         from: "pg_database d
             CROSS JOIN (VALUES ('active'), ('idle'), ('idle in transaction'),
@@ -59,7 +59,7 @@ pub(super) const SERVER: &[MetricQuery] = &[
                 "last_archive_age",
                 "Seconds since a WAL file was last archived.",
             )
-            .of("coalesce(extract(epoch FROM now() - last_archived_time), 'NaN')"),
+            .with_sql("coalesce(extract(epoch FROM now() - last_archived_time), 'NaN')"),
         ],
         from: "pg_stat_archiver",
         ..TABLE
@@ -105,11 +105,11 @@ pub(super) const SERVER: &[MetricQuery] = &[
                 "pg_current_wal_lsn_bytes",
                 "Current WAL position, in bytes.",
             )
-            .of("max(w.lsn - '0/0')"),
+            .with_sql("max(w.lsn - '0/0')"),
             gauge("pg_wal_lsn_diff", "Replay lag of the standby, in bytes.")
-                .of("coalesce(max(w.lsn - r.replay_lsn), 'NaN')"),
+                .with_sql("coalesce(max(w.lsn - r.replay_lsn), 'NaN')"),
             untyped("reply_time", "Unix time of the standby's last reply.")
-                .of("trunc(extract(epoch FROM max(r.reply_time)))")
+                .with_sql("trunc(extract(epoch FROM max(r.reply_time)))")
                 .since([12, 0, 0])
                 .if_known(),
         ],

@@ -99,8 +99,8 @@ impl ProcessGroup {
         for state in &process.states {
             *now.states.entry(*state).or_default() += 1;
         }
-        for place in &process.wait_in {
-            *now.wait_in.entry(place.clone()).or_default() += 1;
+        for channel in &process.wait_in {
+            *now.wait_in.entry(channel.clone()).or_default() += 1;
         }
         for thread in &process.threads {
             let threads = self.threads.entry(thread.name.clone()).or_default();
@@ -169,9 +169,9 @@ impl ProcessGroup {
                 count(number),
             );
         }
-        for (place, number) in &now.wait_in {
+        for (channel, number) in &now.wait_in {
             let help = "Number of threads blocked in each kernel function.";
-            let labels = [group, ("wchan", place)];
+            let labels = [group, ("wchan", channel)];
             let metric = "namedprocess_namegroup_threads_wchan";
             page.gauge(metric, help, &labels, count(*number));
         }
@@ -229,7 +229,7 @@ impl ProcessCounts {
         page: &mut ExpositionWriter,
         labels: &[(&str, &str)],
     ) {
-        let of_disks = "Bytes read from or written to storage.";
+        let disk_help = "Bytes read from or written to storage.";
         for (name, label, help, value) in [
             (
                 names.seconds,
@@ -243,11 +243,16 @@ impl ProcessCounts {
                 "CPU time used, in seconds.",
                 count(self.system_ticks) / TICKS,
             ),
-            (names.read.0, names.read.1, of_disks, count(self.read_bytes)),
+            (
+                names.read.0,
+                names.read.1,
+                disk_help,
+                count(self.read_bytes),
+            ),
             (
                 names.written.0,
                 names.written.1,
-                of_disks,
+                disk_help,
                 count(self.written_bytes),
             ),
             (

@@ -30,7 +30,7 @@ impl ProcessAttributes {
 
     /// The base name of [`ProcessAttributes::program`].
     pub fn program_name(&self) -> &str {
-        base(self.program())
+        base_name(self.program())
     }
 }
 
@@ -53,15 +53,16 @@ pub struct ProcessMatcher {
 
 impl ProcessMatcher {
     /// Returns the group name if the process matches.
-    pub(super) fn group(&self, about: &ProcessAttributes) -> Option<String> {
-        let is_comm = self.comm.is_empty() || self.comm.contains(&about.comm);
-        let is_program = self.programs.is_empty() || self.programs.iter().any(|it| is(it, about));
+    pub(super) fn group(&self, attributes: &ProcessAttributes) -> Option<String> {
+        let is_comm = self.comm.is_empty() || self.comm.contains(&attributes.comm);
+        let is_program =
+            self.programs.is_empty() || self.programs.iter().any(|it| runs_program(it, attributes));
         if !is_comm || !is_program {
             return None;
         }
         let mut captured = BTreeMap::new();
         if !self.command_line.is_empty() {
-            let line = about.arguments.join(" ");
+            let line = attributes.arguments.join(" ");
             for pattern in &self.command_line {
                 let captures = pattern.captures(&line)?;
                 let groups = pattern.capture_names().zip(captures.iter());
@@ -71,20 +72,20 @@ impl ProcessMatcher {
                 }));
             }
         }
-        Some((self.name)(about, &captured))
+        Some((self.name)(attributes, &captured))
     }
 }
 
-fn is(program: &str, about: &ProcessAttributes) -> bool {
-    match about.arguments.first() {
+fn runs_program(program: &str, attributes: &ProcessAttributes) -> bool {
+    match attributes.arguments.first() {
         None => false,
         Some(first) if program.contains('/') => first == program,
-        Some(first) => base(first) == program,
+        Some(first) => base_name(first) == program,
     }
 }
 
 /// The base name of a path, as Go's `path.Base` computes it.
-fn base(path: &str) -> &str {
+fn base_name(path: &str) -> &str {
     let trimmed = path.trim_end_matches('/');
     match trimmed.rsplit('/').next() {
         Some("") if path.is_empty() => ".",

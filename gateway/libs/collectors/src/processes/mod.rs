@@ -62,7 +62,7 @@ struct CollectorState {
 #[derive(Clone, Copy, Debug, Default)]
 struct ErrorCounts {
     /// Scans that failed completely.
-    looks: u64,
+    scans: u64,
     /// Existing processes that could not be read.
     processes: u64,
     /// Processes that could be read only in part.
@@ -104,7 +104,7 @@ impl ProcessCollector {
                 groups.write_metrics(&mut page, &self.options);
             }
             Err(error) => {
-                faults.looks += 1;
+                faults.scans += 1;
                 tracing::warn!("failed to scan processes: {error}");
             }
         }
@@ -119,7 +119,7 @@ impl ErrorCounts {
             (
                 "namedprocess_scrape_errors",
                 "Number of process scans that failed.",
-                self.looks,
+                self.scans,
             ),
             (
                 "namedprocess_scrape_procread_errors",

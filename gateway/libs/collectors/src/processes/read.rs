@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use crate::files::text;
+use crate::files::read_text;
 
 /// Identifies a process. The start time distinguishes reused PIDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -133,9 +133,9 @@ impl ProcessStat {
     }
 
     /// Reads `stat` from the directory of a process or thread.
-    pub(super) fn read(folder: &Path) -> io::Result<Self> {
-        let text = text(&folder.join("stat"))?;
-        Self::parse(&text).ok_or_else(|| unknown("stat", &text))
+    pub(super) fn read(directory: &Path) -> io::Result<Self> {
+        let text = read_text(&directory.join("stat"))?;
+        Self::parse(&text).ok_or_else(|| format_error("stat", &text))
     }
 }
 
@@ -143,8 +143,8 @@ impl ProcessStat {
 pub(super) struct StatusFile(String);
 
 impl StatusFile {
-    pub(super) fn read(folder: &Path, file: &str) -> io::Result<Self> {
-        text(&folder.join(file)).map(Self)
+    pub(super) fn read(directory: &Path, file: &str) -> io::Result<Self> {
+        read_text(&directory.join(file)).map(Self)
     }
 
     /// Returns the value of a field.
@@ -183,20 +183,20 @@ pub(super) struct ResourceUsage {
 
 impl ResourceUsage {
     /// Reads the usage from the directory of a process or thread.
-    pub(super) fn read(folder: &Path) -> io::Result<Self> {
-        let stat = ProcessStat::read(folder)?;
-        let status = StatusFile::read(folder, "status")?;
+    pub(super) fn read(directory: &Path) -> io::Result<Self> {
+        let stat = ProcessStat::read(directory)?;
+        let status = StatusFile::read(directory, "status")?;
         let mut counts = ProcessCounts {
             voluntary_switches: status.number("voluntary_ctxt_switches"),
             other_switches: status.number("nonvoluntary_ctxt_switches"),
             ..stat.counts
         };
-        let io = StatusFile::read(folder, "io");
+        let io = StatusFile::read(directory, "io");
         if let Ok(io) = &io {
             counts.read_bytes = io.number("read_bytes");
             counts.written_bytes = io.number("write_bytes");
         }
-        let waits_in = text(&folder.join("wchan"));
+        let waits_in = read_text(&directory.join("wchan"));
         let is_partial = io.is_err() || waits_in.is_err();
         let waits_in = waits_in
             .ok()
@@ -212,18 +212,18 @@ impl ResourceUsage {
 }
 
 /// Counts the open file descriptors of a process.
-pub(super) fn open_files(folder: &Path) -> io::Result<u64> {
-    let folder = folder.join("fd");
+pub(super) fn open_files(directory: &Path) -> io::Result<u64> {
+    let directory = directory.join("fd");
     // Since Linux 6.2 the directory size is the count. Before, it is 0.
-    match fs::metadata(&folder)?.len() {
-        0 => Ok(fs::read_dir(&folder)?.count() as u64),
+    match fs::metadata(&directory)?.len() {
+        0 => Ok(fs::read_dir(&directory)?.count() as u64),
         known => Ok(known),
     }
 }
 
 /// Returns the soft limit on open files, which is infinite if unlimited.
-pub(super) fn open_files_max(folder: &Path) -> io::Result<f64> {
-    let limits = text(&folder.join("limits"))?;
+pub(super) fn open_files_max(directory: &Path) -> io::Result<f64> {
+    let limits = read_text(&directory.join("limits"))?;
     let mut lines = limits.lines();
     let limit = lines.find_map(|line| line.strip_prefix("Max open files"));
     let soft = limit.and_then(|limit| limit.split_whitespace().next());
@@ -231,15 +231,17 @@ pub(super) fn open_files_max(folder: &Path) -> io::Result<f64> {
         Some("unlimited") => Ok(f64::INFINITY),
         soft => soft
             .and_then(|soft| soft.parse().ok())
-            .ok_or_else(|| unknown("limits", &limits)),
+            .ok_or_else(|| format_error("limits", &limits)),
     }
 }
 
 /// Returns the proportional set size and proportional swap of a process.
-pub(super) fn proportional_bytes(folder: &Path) -> io::Result<(u64, u64)> {
-    let mappings = match text(&folder.join("smaps_rollup")) {
+pub(super) fn proportional_bytes(directory: &Path) -> io::Result<(u64, u64)> {
+    let mappings = match read_text(&directory.join("smaps_rollup")) {
         // `smaps_rollup` was added in Linux 4.14.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => text(&folder.join("smaps"))?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            read_text(&directory.join("smaps"))?
+        }
         read => read?,
     };
     let sum = |name: &str| -> u64 {
@@ -252,16 +254,16 @@ pub(super) fn proportional_bytes(folder: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// Lists the process or thread IDs in a directory.
-pub(super) fn numbers(folder: &Path) -> io::Result<Vec<u32>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+pub(super) fn list_ids(directory: &Path) -> io::Result<Vec<u32>> {
+    let mut ids = Vec::new();
+    for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
-        found.extend(name.to_str().and_then(|name| name.parse::<u32>().ok()));
+        ids.extend(name.to_str().and_then(|name| name.parse::<u32>().ok()));
     }
-    Ok(found)
+    Ok(ids)
 }
 
-fn unknown(file: &str, text: &str) -> io::Error {
-    let why = format!("unexpected format of {file}: {:?}", text.lines().next());
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn format_error(file: &str, text: &str) -> io::Error {
+    let message = format!("unexpected format of {file}: {:?}", text.lines().next());
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

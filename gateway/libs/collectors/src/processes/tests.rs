@@ -27,7 +27,7 @@ impl FakeProcfs {
         ticks: u64,
         threads: &[&str],
     ) {
-        let folder = self.0.path().join(pid.to_string());
+        let directory = self.0.path().join(pid.to_string());
         let name = command
             .split(' ')
             .next()
@@ -36,17 +36,17 @@ impl FakeProcfs {
             .next()
             .unwrap();
         let number = threads.len().max(1);
-        write(&folder, parent, name, started, ticks, number);
-        fs::write(folder.join("cmdline"), command.replace(' ', "\0") + "\0").unwrap();
-        fs::write(folder.join("cgroup"), "0::/system.slice/web\n").unwrap();
+        write_process(&directory, parent, name, started, ticks, number);
+        fs::write(directory.join("cmdline"), command.replace(' ', "\0") + "\0").unwrap();
+        fs::write(directory.join("cgroup"), "0::/system.slice/web\n").unwrap();
         let limits = "Max open files            1000                 4096                 files\n";
-        fs::write(folder.join("limits"), limits).unwrap();
+        fs::write(directory.join("limits"), limits).unwrap();
         let sums = "0-1 ---p\nRss: 9 kB\nPss:     7 kB\nSwapPss:   3 kB\n";
-        fs::write(folder.join("smaps_rollup"), sums).unwrap();
-        fs::create_dir_all(folder.join("fd")).unwrap();
+        fs::write(directory.join("smaps_rollup"), sums).unwrap();
+        fs::create_dir_all(directory.join("fd")).unwrap();
         for (thread, id) in threads.iter().zip(pid..) {
-            let folder = folder.join("task").join(id.to_string());
-            write(&folder, parent, thread, started, ticks, number);
+            let directory = directory.join("task").join(id.to_string());
+            write_process(&directory, parent, thread, started, ticks, number);
         }
     }
 
@@ -62,25 +62,32 @@ impl FakeProcfs {
     }
 }
 
-fn write(folder: &Path, parent: u32, name: &str, started: u64, ticks: u64, threads: usize) {
-    fs::create_dir_all(folder).unwrap();
+fn write_process(
+    directory: &Path,
+    parent: u32,
+    name: &str,
+    started: u64,
+    ticks: u64,
+    threads: usize,
+) {
+    fs::create_dir_all(directory).unwrap();
     let stat = format!(
         "1 ({name}) S {parent} 1 1 0 -1 0 5 0 6 0 {ticks} {} 0 0 20 0 {threads} 0 {started} 8192 2 0",
         2 * ticks
     );
-    fs::write(folder.join("stat"), stat).unwrap();
+    fs::write(directory.join("stat"), stat).unwrap();
     let status = "Name:\tx\nUid:\t4000000001\t4000000002\t0\t0\nVmSwap:\t     4 kB\n\
                   voluntary_ctxt_switches:\t10\nnonvoluntary_ctxt_switches:\t2\n";
-    fs::write(folder.join("status"), status).unwrap();
+    fs::write(directory.join("status"), status).unwrap();
     fs::write(
-        folder.join("io"),
+        directory.join("io"),
         "rchar: 1\nread_bytes: 30\nwrite_bytes: 40\n",
     )
     .unwrap();
-    fs::write(folder.join("wchan"), "ep_poll").unwrap();
+    fs::write(directory.join("wchan"), "ep_poll").unwrap();
 }
 
-fn matcher(comm: &[&str], name: Name) -> ProcessMatcher {
+fn build_matcher(comm: &[&str], name: Name) -> ProcessMatcher {
     ProcessMatcher {
         comm: comm.iter().map(|&name| name.to_owned()).collect(),
         programs: Vec::new(),
@@ -90,10 +97,10 @@ fn matcher(comm: &[&str], name: Name) -> ProcessMatcher {
 }
 
 fn by_comm() -> Name {
-    Arc::new(|about, _| about.comm.clone())
+    Arc::new(|attributes, _| attributes.comm.clone())
 }
 
-fn page(processes: &ProcessCollector) -> String {
+fn scrape_page(processes: &ProcessCollector) -> String {
     let mut page = Exposition::new();
     processes.collect(&mut page).unwrap();
     page.finish()
@@ -120,13 +127,13 @@ fn group_exposes_usage_of_its_processes() {
         &["web", "worker", "worker"],
     );
     let processes = kernel.processes(ProcessOptions {
-        matchers: vec![matcher(&["web"], by_comm())],
+        matchers: vec![build_matcher(&["web"], by_comm())],
         threads: true,
         shared_memory: true,
         ..ProcessOptions::default()
     });
     assert_lines(
-        &page(&processes),
+        &scrape_page(&processes),
         &[
             // Usage from before the collector started does not count.
             r#"namegroup_cpu_seconds_total{groupname="web",mode="user"} 0"#,
@@ -153,7 +160,7 @@ fn group_exposes_usage_of_its_processes() {
         &["web", "worker", "worker", "new"],
     );
     assert_lines(
-        &page(&processes),
+        &scrape_page(&processes),
         &[
             r#"namegroup_cpu_seconds_total{groupname="web",mode="user"} 0.5"#,
             r#"namegroup_cpu_seconds_total{groupname="web",mode="system"} 1"#,
@@ -170,7 +177,7 @@ fn counters_survive_process_exit() {
     let kernel = FakeProcfs::new();
     kernel.run(10, 1, YOUNG, "job", 300, &[]);
     let options = ProcessOptions {
-        matchers: vec![matcher(&["job"], by_comm())],
+        matchers: vec![build_matcher(&["job"], by_comm())],
         ..ProcessOptions::default()
     };
     let (keeping, forgetting) = (
@@ -184,7 +191,7 @@ fn counters_survive_process_exit() {
         |ticks| format!(r#"namegroup_cpu_seconds_total{{groupname="job",mode="user"}} {ticks}"#);
     for processes in [&keeping, &forgetting] {
         assert_lines(
-            &page(processes),
+            &scrape_page(processes),
             &[
                 &used(3),
                 r#"namegroup_read_bytes_total{groupname="job"} 30"#,
@@ -192,17 +199,17 @@ fn counters_survive_process_exit() {
         );
     }
     kernel.end(10);
-    let text = page(&keeping);
+    let text = scrape_page(&keeping);
     assert_lines(
         &text,
         &[&used(3), r#"namegroup_num_procs{groupname="job"} 0"#],
     );
     assert!(!text.contains("oldest_start_time"), "{text}");
-    assert!(!page(&forgetting).contains("job"));
+    assert!(!scrape_page(&forgetting).contains("job"));
     // The PID is reused by another process.
     kernel.run(10, 1, YOUNG + 1, "job", 100, &[]);
-    assert_lines(&page(&keeping), &[&used(4)]);
-    assert_lines(&page(&forgetting), &[&used(1)]);
+    assert_lines(&scrape_page(&keeping), &[&used(4)]);
+    assert_lines(&scrape_page(&forgetting), &[&used(1)]);
 }
 
 #[test]
@@ -219,25 +226,25 @@ fn children_join_parent_group() {
     }
     let processes = |children| {
         kernel.processes(ProcessOptions {
-            matchers: vec![matcher(&["shop", "late"], by_comm())],
+            matchers: vec![build_matcher(&["shop", "late"], by_comm())],
             children,
             ..ProcessOptions::default()
         })
     };
     assert_lines(
-        &page(&processes(false)),
+        &scrape_page(&processes(false)),
         &[r#"namegroup_num_procs{groupname="shop"} 1"#],
     );
     let processes = processes(true);
     assert_lines(
-        &page(&processes),
+        &scrape_page(&processes),
         &[r#"namegroup_num_procs{groupname="shop"} 3"#],
     );
     // A new grandchild, and a shell that called exec.
     kernel.run(32, 31, 1, "sleep", 0, &[]);
     kernel.run(40, 1, 1, "late", 0, &[]);
     assert_lines(
-        &page(&processes),
+        &scrape_page(&processes),
         &[
             r#"namegroup_num_procs{groupname="shop"} 4"#,
             r#"namegroup_num_procs{groupname="late"} 1"#,
@@ -247,7 +254,7 @@ fn children_join_parent_group() {
 
 #[test]
 fn matches_executables_and_command_lines() {
-    let about = ProcessAttributes {
+    let attributes = ProcessAttributes {
         comm: "java".to_owned(),
         arguments: ["/opt/jdk/bin/java", "-jar", "/srv/shop.jar"]
             .map(str::to_owned)
@@ -270,13 +277,13 @@ fn matches_executables_and_command_lines() {
             comm: Vec::new(),
             programs: programs.iter().map(|&name| name.to_owned()).collect(),
             command_line: patterns.iter().map(|it| Regex::new(it).unwrap()).collect(),
-            name: Arc::new(|about, captured| {
+            name: Arc::new(|attributes, captured| {
                 let jar = captured.get("jar").cloned().unwrap_or_default();
-                format!("{}:{jar}", about.program_name())
+                format!("{}:{jar}", attributes.program_name())
             }),
         };
         assert_eq!(
-            matcher.group(&about).as_deref(),
+            matcher.group(&attributes).as_deref(),
             *expected,
             "{programs:?} {patterns:?}"
         );
@@ -287,7 +294,7 @@ fn matches_executables_and_command_lines() {
 fn reads_attributes_for_name_templates() {
     let kernel = FakeProcfs::new();
     kernel.run(77, 1, 300, "/bin/a b", 0, &[]);
-    let name: Name = Arc::new(|about, _| {
+    let name: Name = Arc::new(|attributes, _| {
         let ProcessAttributes {
             comm,
             arguments,
@@ -295,14 +302,14 @@ fn reads_attributes_for_name_templates() {
             user,
             pid,
             started,
-        } = about;
+        } = attributes;
         format!("{comm} {arguments:?} {control_groups:?} {user} {pid} {started}")
     });
     let processes = kernel.processes(ProcessOptions {
-        matchers: vec![matcher(&["a"], name)],
+        matchers: vec![build_matcher(&["a"], name)],
         ..ProcessOptions::default()
     });
-    let text = page(&processes);
+    let text = scrape_page(&processes);
     let expected = r#"a [\"/bin/a\", \"b\"] [\"/system.slice/web\"] 4000000002 77 1003"#;
     assert!(text.contains(expected), "{text}");
 }
@@ -315,11 +322,11 @@ fn unreadable_processes_are_counted() {
     fs::remove_file(kernel.0.path().join("10/io")).unwrap();
     fs::write(kernel.0.path().join("11/stat"), "what?").unwrap();
     let processes = kernel.processes(ProcessOptions {
-        matchers: vec![matcher(&["web", "db"], by_comm())],
+        matchers: vec![build_matcher(&["web", "db"], by_comm())],
         ..ProcessOptions::default()
     });
     assert_lines(
-        &page(&processes),
+        &scrape_page(&processes),
         &[
             r#"namegroup_num_procs{groupname="web"} 1"#,
             "scrape_procread_errors 1",
@@ -328,7 +335,7 @@ fn unreadable_processes_are_counted() {
         ],
     );
     fs::remove_file(kernel.0.path().join("stat")).unwrap();
-    let text = page(&processes);
+    let text = scrape_page(&processes);
     assert_lines(&text, &["scrape_errors 1"]);
     assert!(!text.contains("namegroup"), "{text}");
 }

@@ -11,7 +11,7 @@ use super::{
     ProcessAttributes, ProcessOptions,
     read::{self, ProcessCounts, ProcessId, ProcessStat, ProcessState, ResourceUsage, StatusFile},
 };
-use crate::files::{count, page_size, text};
+use crate::files::{count, page_size, read_text};
 
 /// Clock ticks per second: `USER_HZ`, which is the same on all Linux architectures.
 pub(super) const TICKS: f64 = 100.0;
@@ -23,10 +23,10 @@ const ANCESTORS_MAX: usize = 1000;
 #[derive(Debug)]
 pub(super) struct ProcessTracker {
     /// Unix time at which tracking started. All usage of a younger process counts.
-    begun: f64,
-    followed: HashMap<ProcessId, TrackedProcess>,
+    started_at: f64,
+    tracked: HashMap<ProcessId, TrackedProcess>,
     /// Unmatched processes, with the name they had.
-    passed_by: HashMap<ProcessId, String>,
+    unmatched: HashMap<ProcessId, String>,
 }
 
 /// A process that belongs to a group.
@@ -93,9 +93,9 @@ impl ProcessTracker {
     pub(super) fn new() -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         Self {
-            begun: now.unwrap_or_default().as_secs_f64(),
-            followed: HashMap::new(),
-            passed_by: HashMap::new(),
+            started_at: now.unwrap_or_default().as_secs_f64(),
+            tracked: HashMap::new(),
+            unmatched: HashMap::new(),
         }
     }
 
@@ -104,7 +104,7 @@ impl ProcessTracker {
     /// # Errors
     /// Fails if procfs cannot be read.
     pub(super) fn scan(&mut self, options: &ProcessOptions) -> io::Result<ScanResult> {
-        let stat = text(&options.proc.join("stat"))?;
+        let stat = read_text(&options.proc.join("stat"))?;
         let booted = stat.lines().find_map(|line| line.strip_prefix("btime "));
         let booted: f64 = booted
             .and_then(|seconds| seconds.trim().parse().ok())
@@ -116,13 +116,13 @@ impl ProcessTracker {
         };
         self.find(options, booted, &mut scan)?;
         let page_size = page_size();
-        let ids: Vec<ProcessId> = self.followed.keys().copied().collect();
+        let ids: Vec<ProcessId> = self.tracked.keys().copied().collect();
         for id in ids {
             let started = booted + id.started as f64 / TICKS;
-            let Some(followed) = self.followed.get_mut(&id) else {
+            let Some(tracked) = self.tracked.get_mut(&id) else {
                 continue;
             };
-            match followed.read(options, id, started >= self.begun) {
+            match tracked.read(options, id, started >= self.started_at) {
                 Ok((mut process, is_partial)) => {
                     process.started = started;
                     process.resident_bytes *= page_size;
@@ -130,7 +130,7 @@ impl ProcessTracker {
                     scan.partial += u64::from(is_partial);
                 }
                 Err(error) => {
-                    self.followed.remove(&id);
+                    self.tracked.remove(&id);
                     scan.unreadable += u64::from(!is_gone(&error));
                 }
             }
@@ -149,9 +149,9 @@ impl ProcessTracker {
         let mut by_pid = HashMap::new();
         let mut candidates = Vec::new();
         let mut users = None;
-        for pid in read::numbers(&options.proc)? {
-            let folder = options.proc.join(pid.to_string());
-            let stat = match ProcessStat::read(&folder) {
+        for pid in read::list_ids(&options.proc)? {
+            let directory = options.proc.join(pid.to_string());
+            let stat = match ProcessStat::read(&directory) {
                 Ok(stat) => stat,
                 Err(error) => {
                     scan.unreadable += u64::from(!is_gone(&error));
@@ -165,28 +165,28 @@ impl ProcessTracker {
             present.insert(id);
             by_pid.insert(pid, id);
             // A changed name means that the process called exec.
-            if self.followed.contains_key(&id) || self.passed_by.get(&id) == Some(&stat.comm) {
+            if self.tracked.contains_key(&id) || self.unmatched.get(&id) == Some(&stat.comm) {
                 continue;
             }
             let users = users.get_or_insert_with(|| fs::read_to_string("/etc/passwd"));
             let users = users.as_deref().unwrap_or_default();
             let started = booted + stat.started as f64 / TICKS;
             let (parent, comm) = (stat.parent, stat.comm.clone());
-            match about(&folder, pid, stat, started, users) {
-                Ok(about) => candidates.push(CandidateProcess {
+            match read_attributes(&directory, pid, stat, started, users) {
+                Ok(attributes) => candidates.push(CandidateProcess {
                     id,
                     parent,
                     comm,
                     group: options
                         .matchers
                         .iter()
-                        .find_map(|matcher| matcher.group(&about)),
+                        .find_map(|matcher| matcher.group(&attributes)),
                 }),
                 Err(error) => scan.unreadable += u64::from(!is_gone(&error)),
             }
         }
-        self.followed.retain(|id, _| present.contains(id));
-        self.passed_by.retain(|id, _| present.contains(id));
+        self.tracked.retain(|id, _| present.contains(id));
+        self.unmatched.retain(|id, _| present.contains(id));
         self.add_candidates(options, candidates, &by_pid);
         Ok(())
     }
@@ -203,11 +203,11 @@ impl ProcessTracker {
             .map(|one| (one.id, (one.parent, one.group.clone())))
             .collect();
         let inherited =
-            |mut parent: u32, followed: &HashMap<ProcessId, TrackedProcess>| -> Option<String> {
+            |mut parent: u32, tracked: &HashMap<ProcessId, TrackedProcess>| -> Option<String> {
                 for _ in 0..ANCESTORS_MAX {
                     let id = by_pid.get(&parent)?;
-                    if let Some(followed) = followed.get(id) {
-                        return Some(followed.group.clone());
+                    if let Some(tracked) = tracked.get(id) {
+                        return Some(tracked.group.clone());
                     }
                     match parents.get(id)? {
                         (_, Some(group)) => return Some(group.clone()),
@@ -218,22 +218,22 @@ impl ProcessTracker {
             };
         for one in candidates {
             let group = match one.group {
-                None if options.children => inherited(one.parent, &self.followed),
+                None if options.children => inherited(one.parent, &self.tracked),
                 group => group,
             };
             match group {
                 Some(group) => {
-                    let followed = TrackedProcess {
+                    let tracked = TrackedProcess {
                         group,
                         counts: None,
                         threads: HashMap::new(),
                     };
-                    self.passed_by.remove(&one.id);
-                    self.followed.insert(one.id, followed);
+                    self.unmatched.remove(&one.id);
+                    self.tracked.insert(one.id, tracked);
                 }
                 // Without child tracking, rechecking is cheap, so the result is not cached.
                 None if options.recheck || !options.children => {}
-                None => drop(self.passed_by.insert(one.id, one.comm)),
+                None => drop(self.unmatched.insert(one.id, one.comm)),
             }
         }
     }
@@ -248,23 +248,23 @@ impl TrackedProcess {
         id: ProcessId,
         is_young: bool,
     ) -> io::Result<(ProcessSample, bool)> {
-        let folder = options.proc.join(id.pid.to_string());
+        let directory = options.proc.join(id.pid.to_string());
         let ResourceUsage {
             stat,
             mut counts,
             swapped_bytes,
             waits_in,
             mut is_partial,
-        } = ResourceUsage::read(&folder)?;
-        let open_files_max = read::open_files_max(&folder)?;
+        } = ResourceUsage::read(&directory)?;
+        let open_files_max = read::open_files_max(&directory)?;
         let mut or_none = |number: io::Result<u64>| {
             is_partial |= number.is_err();
             number.unwrap_or_default()
         };
-        let open_files = or_none(read::open_files(&folder));
+        let open_files = or_none(read::open_files(&directory));
         let mut proportional = (0, 0);
         if options.shared_memory {
-            let read = read::proportional_bytes(&folder);
+            let read = read::proportional_bytes(&directory);
             proportional.1 = read.as_ref().map_or(0, |(_, swapped)| *swapped);
             proportional.0 = or_none(read.map(|(bytes, _)| bytes));
         }
@@ -275,7 +275,7 @@ impl TrackedProcess {
         if stat.threads > 1 {
             // The process's own file has only the main thread's context switches.
             (counts.voluntary_switches, counts.other_switches) = (0, 0);
-            for (thread, usage) in read_threads(&folder)? {
+            for (thread, usage) in read_threads(&directory)? {
                 counts.voluntary_switches += usage.counts.voluntary_switches;
                 counts.other_switches += usage.counts.other_switches;
                 states.push(usage.stat.state);
@@ -326,11 +326,11 @@ impl TrackedProcess {
 }
 
 /// Reads the threads of a process, skipping those that have exited.
-fn read_threads(folder: &Path) -> io::Result<Vec<(ProcessId, ResourceUsage)>> {
-    let folder = folder.join("task");
+fn read_threads(directory: &Path) -> io::Result<Vec<(ProcessId, ResourceUsage)>> {
+    let directory = directory.join("task");
     let mut found = Vec::new();
-    for pid in read::numbers(&folder)? {
-        if let Ok(usage) = ResourceUsage::read(&folder.join(pid.to_string())) {
+    for pid in read::list_ids(&directory)? {
+        if let Ok(usage) = ResourceUsage::read(&directory.join(pid.to_string())) {
             let started = usage.stat.started;
             found.push((ProcessId { pid, started }, usage));
         }
@@ -339,24 +339,24 @@ fn read_threads(folder: &Path) -> io::Result<Vec<(ProcessId, ResourceUsage)>> {
 }
 
 /// Reads the attributes that matchers use.
-fn about(
-    folder: &Path,
+fn read_attributes(
+    directory: &Path,
     pid: u32,
     stat: ProcessStat,
     started: f64,
     users: &str,
 ) -> io::Result<ProcessAttributes> {
-    let command_line = text(&folder.join("cmdline"))?;
+    let command_line = read_text(&directory.join("cmdline"))?;
     let command_line = command_line.trim_end_matches('\0');
     let arguments = match command_line {
         "" => Vec::new(),
         line => line.split('\0').map(str::to_owned).collect(),
     };
-    let status = StatusFile::read(folder, "status")?;
+    let status = StatusFile::read(directory, "status")?;
     let ids = status.get("Uid").unwrap_or_default();
     let user = ids.split_whitespace().nth(1).unwrap_or_default();
     // Not every kernel has cgroups.
-    let groups = text(&folder.join("cgroup")).unwrap_or_default();
+    let groups = read_text(&directory.join("cgroup")).unwrap_or_default();
     let groups = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
     Ok(ProcessAttributes {
         comm: stat.comm,

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, fmt, path::PathBuf};
 
-use crate::dial::decoded;
+use crate::dial::percent_decode;
 
 /// The default port.
 const PORT: &str = "6379";
@@ -40,7 +40,7 @@ pub enum AddressError {
 pub struct RedisAddress {
     scheme: String,
     /// `host:port`, or the path of a Unix socket.
-    place: String,
+    endpoint: String,
     user: String,
     password: String,
     /// A single word before the `@`. As in redis-cli, it is the password, unless a password is set
@@ -67,7 +67,7 @@ impl RedisAddress {
                 "valkeys" => "rediss".to_owned(),
                 other => other.to_owned(),
             },
-            place: rest.to_owned(),
+            endpoint: rest.to_owned(),
             user: String::new(),
             password: String::new(),
             word: String::new(),
@@ -84,10 +84,10 @@ impl RedisAddress {
         let (account, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         match account.split_once(':') {
             Some((user, password)) => {
-                address.user = decoded(user);
-                address.password = decoded(password);
+                address.user = percent_decode(user);
+                address.password = percent_decode(password);
             }
-            None => address.word = decoded(account),
+            None => address.word = percent_decode(account),
         }
         let path = path.split('?').next().unwrap_or_default();
         if !path.is_empty() {
@@ -113,7 +113,7 @@ impl RedisAddress {
         if port.parse::<u16>().is_err() {
             return Err(AddressError::Port(port.to_owned()));
         }
-        address.place = format!("{name}:{port}");
+        address.endpoint = format!("{name}:{port}");
         let before = text.len() - rest.len();
         address.scrape = format!("{}{host}{}", &text[..before], &rest[authority.len()..]);
         Ok(address)
@@ -124,8 +124,8 @@ impl RedisAddress {
         self.scheme == "rediss"
     }
 
-    pub(super) fn place(&self) -> &str {
-        &self.place
+    pub(super) fn endpoint(&self) -> &str {
+        &self.endpoint
     }
 
     /// The database that scripts run in.
@@ -183,7 +183,7 @@ pub fn account(
             source,
         })
     };
-    let given = match password {
+    let configured = match password {
         PasswordSource::None => String::new(),
         PasswordSource::Text(text) => text.clone(),
         PasswordSource::File(path) => read(path)?.trim().to_owned(),
@@ -199,9 +199,9 @@ pub fn account(
         "" => second.to_owned(),
         first => first.to_owned(),
     };
-    let (user, password) = match (&*address.password, &*given) {
+    let (user, password) = match (&*address.password, &*configured) {
         ("", "") => (user.to_owned(), address.word.clone()),
-        ("", given) => (pick(user, &address.word), given.to_owned()),
+        ("", configured) => (pick(user, &address.word), configured.to_owned()),
         (own, _) => (pick(&address.user, user), own.to_owned()),
     };
     Ok((!password.is_empty()).then_some((user, password)))
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn parses_addresses_and_hides_passwords() {
-        for (text, place, database, scrape) in [
+        for (text, endpoint, database, scrape) in [
             ("localhost:6379", "localhost:6379", 0, "localhost:6379"),
             ("cache", "cache:6379", 0, "cache"),
             ("redis://cache/2", "cache:6379", 2, "redis://cache/2"),
@@ -253,25 +253,32 @@ mod tests {
         ] {
             let address = RedisAddress::parse(text).unwrap();
             assert_eq!(
-                (address.place(), address.database(), &*address.to_string()),
-                (place, database, scrape)
+                (
+                    address.endpoint(),
+                    address.database(),
+                    &*address.to_string()
+                ),
+                (endpoint, database, scrape)
             );
         }
-        for (text, why) in [
+        for (text, reason) in [
             ("", "must name a server"),
             ("http://cache", "\"http\""),
             ("redis://me:secret@cache:port", "invalid port \"port\""),
             ("redis://me:secret@cache/first", "not a database number"),
         ] {
             let error = RedisAddress::parse(text).unwrap_err().to_string();
-            assert!(error.contains(why) && !error.contains("secret"), "{error}");
+            assert!(
+                error.contains(reason) && !error.contains("secret"),
+                "{error}"
+            );
         }
     }
 
     #[test]
     fn address_credentials_take_precedence() {
-        let folder = tempfile::tempdir().unwrap();
-        let (file, map) = (folder.path().join("one"), folder.path().join("map"));
+        let directory = tempfile::tempdir().unwrap();
+        let (file, map) = (directory.path().join("one"), directory.path().join("map"));
         std::fs::write(&file, "from file\n").unwrap();
         let passwords = r#"{"redis://cache:1": "a", "redis://me@cache:1": "b"}"#;
         std::fs::write(&map, passwords).unwrap();

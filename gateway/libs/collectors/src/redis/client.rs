@@ -25,10 +25,10 @@ pub(super) struct ConnectionSettings {
 }
 
 impl ConnectionSettings {
-    async fn connect(&self, place: &str) -> Result<RespConnection, RespError> {
+    async fn connect(&self, endpoint: &str) -> Result<RespConnection, RespError> {
         let account = account(&self.address, &self.user, &self.password)
             .map_err(|error| RespError::Refused(error.to_string()))?;
-        let stream = self.dialer.dial(place, self.limit).await;
+        let stream = self.dialer.dial(endpoint, self.limit).await;
         let stream = stream.map_err(|error| RespError::Broken(error.to_string()))?;
         let mut connection = RespConnection::new(stream, self.limit);
         if let Some((user, password)) = account {
@@ -39,8 +39,8 @@ impl ConnectionSettings {
             let named = connection
                 .execute(&[b"CLIENT", b"SETNAME", name.as_bytes()])
                 .await;
-            if let Err(RespError::Broken(why)) = named {
-                return Err(RespError::Broken(why));
+            if let Err(RespError::Broken(reason)) = named {
+                return Err(RespError::Broken(reason));
             }
         }
         Ok(connection)
@@ -98,7 +98,7 @@ impl RedisClient {
         access: ConnectionSettings,
         is_cluster: bool,
     ) -> Result<Self, RespError> {
-        let own = access.connect(access.address.place()).await?;
+        let own = access.connect(access.address.endpoint()).await?;
         Ok(Self {
             access,
             own,
@@ -139,18 +139,18 @@ impl RedisClient {
     /// Follows redirects such as `MOVED 3999 10.0.0.2:6379`.
     async fn follow(&mut self, command: &Command, reply: &mut RespReply) -> Result<(), RespError> {
         for _ in 0..HOPS {
-            let RespReply::Refusal(why) = &*reply else {
+            let RespReply::Refusal(reason) = &*reply else {
                 return Ok(());
             };
-            let mut words = why.split(' ');
-            let (kind, place) = (words.next(), words.nth(1));
-            let (Some(kind @ ("MOVED" | "ASK")), Some(place)) = (kind, place) else {
+            let mut words = reason.split(' ');
+            let (kind, endpoint) = (words.next(), words.nth(1));
+            let (Some(kind @ ("MOVED" | "ASK")), Some(endpoint)) = (kind, endpoint) else {
                 return Ok(());
             };
             let asking = (kind == "ASK").then(|| vec![b"ASKING".to_vec()]);
             let commands: Vec<Command> = asking.into_iter().chain([command.clone()]).collect();
-            let place = place.to_owned();
-            let mut replies = self.member(&place).await?.execute_all(&commands).await?;
+            let endpoint = endpoint.to_owned();
+            let mut replies = self.member(&endpoint).await?.execute_all(&commands).await?;
             *reply = replies.pop().unwrap_or(RespReply::Nothing);
         }
         Ok(())
@@ -182,21 +182,25 @@ impl RedisClient {
     /// Sends a command to one of the [`Self::key_nodes`].
     pub(super) async fn execute_on_node(
         &mut self,
-        place: &str,
+        endpoint: &str,
         words: &[&[u8]],
     ) -> Result<RespReply, RespError> {
-        match place {
+        match endpoint {
             "" => self.own.execute(words).await,
-            place => self.member(place).await?.execute(words).await,
+            endpoint => self.member(endpoint).await?.execute(words).await,
         }
     }
 
-    async fn member(&mut self, place: &str) -> Result<&mut RespConnection, RespError> {
-        if self.others.get(place).is_none_or(RespConnection::is_broken) {
-            let connection = self.access.connect(place).await?;
-            self.others.insert(place.to_owned(), connection);
+    async fn member(&mut self, endpoint: &str) -> Result<&mut RespConnection, RespError> {
+        if self
+            .others
+            .get(endpoint)
+            .is_none_or(RespConnection::is_broken)
+        {
+            let connection = self.access.connect(endpoint).await?;
+            self.others.insert(endpoint.to_owned(), connection);
         }
-        let member = self.others.get_mut(place);
-        member.ok_or_else(|| RespError::Broken(format!("{place} is not connected")))
+        let member = self.others.get_mut(endpoint);
+        member.ok_or_else(|| RespError::Broken(format!("{endpoint} is not connected")))
     }
 }

@@ -37,18 +37,18 @@ return {page[1], rows}
 type Groups = BTreeMap<String, (f64, f64)>;
 
 /// Splits comma-separated patterns. A pattern that contains commas must be quoted.
-pub(super) fn patterns(list: &[String]) -> Vec<String> {
+pub(super) fn split_patterns(list: &[String]) -> Vec<String> {
     let text = list.join(",");
     let mut patterns = vec![String::new()];
     let mut is_quoted = false;
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
         let last = patterns.len() - 1;
-        match letter {
-            '"' if is_quoted && letters.next_if_eq(&'"').is_some() => patterns[last].push('"'),
+        match character {
+            '"' if is_quoted && characters.next_if_eq(&'"').is_some() => patterns[last].push('"'),
             '"' if is_quoted || patterns[last].trim().is_empty() => is_quoted = !is_quoted,
             ',' if !is_quoted => patterns.push(String::new()),
-            letter => patterns[last].push(letter),
+            character => patterns[last].push(character),
         }
     }
     let patterns = patterns
@@ -59,7 +59,7 @@ pub(super) fn patterns(list: &[String]) -> Vec<String> {
 
 /// Counts the keys of all databases by Lua `patterns`. `page` is the batch size; the server is
 /// blocked during each batch.
-pub(super) async fn collect(
+pub(super) async fn collect_groups(
     client: &mut RedisClient,
     patterns: &[String],
     databases: i64,
@@ -67,7 +67,7 @@ pub(super) async fn collect(
     max: usize,
     metrics: &mut RedisMetrics<'_>,
 ) -> Result<(), RespError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let databases = if patterns.is_empty() { 0 } else { databases };
     for database in 0..databases {
         match client.select(database).await {
@@ -85,7 +85,7 @@ pub(super) async fn collect(
             &[("db", &database)],
             count,
         );
-        for (group, (keys, bytes)) in largest(groups, max) {
+        for (group, (keys, bytes)) in keep_largest(groups, max) {
             let labels = [("db", &*database), ("key_group", &*group)];
             metrics.gauge(
                 "key_group_count",
@@ -98,7 +98,7 @@ pub(super) async fn collect(
         }
     }
     let help = "Time spent collecting key groups, in milliseconds.";
-    let milliseconds = begun.elapsed().as_millis() as f64;
+    let milliseconds = started_at.elapsed().as_millis() as f64;
     metrics.gauge(
         "last_key_groups_scrape_duration_milliseconds",
         help,
@@ -148,7 +148,7 @@ async fn collect_from(
 }
 
 /// Keeps the groups with the most memory, and merges the rest into `overflow`.
-fn largest(groups: Groups, max: usize) -> Vec<(String, (f64, f64))> {
+fn keep_largest(groups: Groups, max: usize) -> Vec<(String, (f64, f64))> {
     let mut groups: Vec<_> = groups.into_iter().collect();
     if groups.len() <= max {
         return groups;
@@ -166,8 +166,9 @@ mod tests {
 
     #[test]
     fn patterns_are_separated_by_commas() {
-        let read =
-            |list: &[&str]| patterns(&list.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let read = |list: &[&str]| {
+            split_patterns(&list.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         assert!(read(&[]).is_empty());
         assert_eq!(read(&["^(.*)_", " a, b,"]), ["^(.*)_", "a", "b"]);
         assert_eq!(read(&["\"a,\"\"b\"", "c\"d"]), ["a,\"b", "c\"d"]);
@@ -182,14 +183,14 @@ mod tests {
             ("d", (4.0, 1.0)),
         ];
         let groups: Groups = groups.map(|(name, sum)| (name.to_owned(), sum)).into();
-        assert_eq!(largest(groups.clone(), 4).len(), 4);
+        assert_eq!(keep_largest(groups.clone(), 4).len(), 4);
         let expected = [
             ("b", (2.0, 50.0)),
             ("a", (1.0, 9.0)),
             ("overflow", (7.0, 10.0)),
         ];
         assert_eq!(
-            largest(groups, 2),
+            keep_largest(groups, 2),
             expected.map(|(name, sum)| (name.to_owned(), sum))
         );
     }

@@ -48,7 +48,7 @@ impl InfoReply {
         let spent = fields.filter_map(|(_, name, value)| {
             let rest = name.strip_prefix("cmdstat_")?.strip_prefix(command)?;
             let is_it = rest.is_empty() || rest.starts_with('|');
-            is_it.then(|| numbers(value).get("usec").copied())?
+            is_it.then(|| parse_numbers(value).get("usec").copied())?
         });
         spent.sum()
     }
@@ -67,29 +67,29 @@ impl InfoReply {
                 _ => {}
             }
             let is_done = match section {
-                "Replication" => replication(name, value, master, metrics),
-                "Server" => server(name, value, now, metrics),
+                "Replication" => write_replication(name, value, master, metrics),
+                "Server" => write_server(name, value, now, metrics),
                 "Commandstats" => {
-                    if let Some((command, of_command)) = command(name, value, metrics) {
+                    if let Some((command, of_command)) = write_command(name, value, metrics) {
                         calls.insert(command, of_command);
                     }
                     true
                 }
                 "Errorstats" => {
                     let kind = name.strip_prefix("errorstat_").unwrap_or(name);
-                    if let Some(count) = numbers(value).get("count") {
+                    if let Some(count) = parse_numbers(value).get("count") {
                         let help = "Number of error replies, by error prefix.";
                         metrics.counter("errors_total", help, &[("err", kind)], *count);
                     }
                     true
                 }
-                "Keyspace" => database(name, value, metrics),
+                "Keyspace" => write_database(name, value, metrics),
                 "Latencystats" => true,
-                "Sentinel" => super::sentinel::field(name, value, metrics),
+                "Sentinel" => super::sentinel::write_field(name, value, metrics),
                 _ => false,
             };
             if !is_done && seen.insert(name) {
-                field(name, value, with_system, metrics);
+                write_field(name, value, with_system, metrics);
             }
         }
         self.percentiles(&calls, metrics);
@@ -105,7 +105,7 @@ impl InfoReply {
             else {
                 continue;
             };
-            let quantiles = numbers(value);
+            let quantiles = parse_numbers(value);
             let quantiles = quantiles.iter().filter_map(|(name, value)| {
                 let percent = name.strip_prefix('p')?.parse().ok()?;
                 Some((percent, *value))
@@ -136,9 +136,13 @@ impl InfoReply {
             "master_replid",
         ];
         let mut labels: Vec<_> = always.map(|name| (name, self.get(name))).into();
-        let of_valkey = ["valkey_version", "valkey_release_stage"];
-        let of_valkey = of_valkey.map(|name| (name, self.get(name)));
-        labels.extend(of_valkey.into_iter().filter(|(_, value)| !value.is_empty()));
+        let valkey_labels = ["valkey_version", "valkey_release_stage"];
+        let valkey_labels = valkey_labels.map(|name| (name, self.get(name)));
+        labels.extend(
+            valkey_labels
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty()),
+        );
         metrics.gauge(
             "instance_info",
             "Version, mode and role of the server.",
@@ -166,16 +170,16 @@ impl InfoReply {
             .fields()
             .filter(|(_, name, _)| written.get(name).is_empty())
         {
-            field(name, value, false, metrics);
+            write_field(name, value, false, metrics);
         }
     }
 }
 
 /// Writes a field with a single numeric value.
-pub(super) fn field(name: &str, value: &str, with_system: bool, metrics: &mut RedisMetrics) {
+pub(super) fn write_field(name: &str, value: &str, with_system: bool, metrics: &mut RedisMetrics) {
     let (metric, kind) = match name {
         "total_system_memory" if with_system => ("total_system_memory_bytes", MetricKind::Gauge),
-        name => match names::metric(name) {
+        name => match names::find_metric(name) {
             Some(known) => known,
             None => return,
         },
@@ -197,7 +201,7 @@ pub(super) fn field(name: &str, value: &str, with_system: bool, metrics: &mut Re
 }
 
 /// Parses the numbers of a value such as `calls=21,usec=175`.
-fn numbers(value: &str) -> BTreeMap<&str, f64> {
+fn parse_numbers(value: &str) -> BTreeMap<&str, f64> {
     let pairs = value.split(',').filter_map(|pair| pair.split_once('='));
     let numbers = pairs.filter_map(|(name, number)| Some((name, number.parse().ok()?)));
     numbers.collect()
@@ -207,15 +211,15 @@ fn numbers(value: &str) -> BTreeMap<&str, f64> {
 /// several.
 fn of_master(name: &str) -> Option<&str> {
     let rest = name.strip_prefix("master_")?;
-    let behind_number = rest.trim_start_matches(|letter: char| letter.is_ascii_digit());
-    if behind_number.len() == rest.len() {
+    let after_number = rest.trim_start_matches(|character: char| character.is_ascii_digit());
+    if after_number.len() == rest.len() {
         Some(rest)
     } else {
-        behind_number.strip_prefix('_')
+        after_number.strip_prefix('_')
     }
 }
 
-fn server(name: &str, value: &str, now: u64, metrics: &mut RedisMetrics) -> bool {
+fn write_server(name: &str, value: &str, now: u64, metrics: &mut RedisMetrics) -> bool {
     let Ok(number) = value.parse::<f64>() else {
         return false;
     };
@@ -237,7 +241,12 @@ fn server(name: &str, value: &str, now: u64, metrics: &mut RedisMetrics) -> bool
     false
 }
 
-fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut RedisMetrics) -> bool {
+fn write_replication(
+    name: &str,
+    value: &str,
+    master: (&str, &str),
+    metrics: &mut RedisMetrics,
+) -> bool {
     let labels = [("master_host", master.0), ("master_port", master.1)];
     let number = || value.parse().unwrap_or_default();
     let (metric, help, value) = match (name, of_master(name)) {
@@ -261,18 +270,18 @@ fn replication(name: &str, value: &str, master: (&str, &str), metrics: &mut Redi
             "Replication offset of this replica.",
             number(),
         ),
-        _ => return replica(name, value, metrics),
+        _ => return write_replica(name, value, metrics),
     };
     metrics.gauge(metric, help, &labels, value);
     true
 }
 
 /// Writes a connected replica: `slave0:ip=10.0.0.1,port=6379,state=online,offset=7,lag=0`.
-fn replica(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
+fn write_replica(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let is_one = name
         .strip_prefix("slave")
-        .is_some_and(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
-    let numbers = numbers(value);
+        .is_some_and(|rest| rest.starts_with(|character: char| character.is_ascii_digit()));
+    let numbers = parse_numbers(value);
     let (true, Some(offset)) = (is_one, numbers.get("offset")) else {
         return false;
     };
@@ -298,9 +307,13 @@ fn replica(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
 
 /// Writes command statistics:
 /// `cmdstat_get:calls=21,usec=175,usec_per_call=8.33,rejected_calls=0,failed_calls=0`.
-fn command<'a>(name: &'a str, value: &str, metrics: &mut RedisMetrics) -> Option<(&'a str, Calls)> {
+fn write_command<'a>(
+    name: &'a str,
+    value: &str,
+    metrics: &mut RedisMetrics,
+) -> Option<(&'a str, Calls)> {
     let command = name.strip_prefix("cmdstat_")?;
-    let numbers = numbers(value);
+    let numbers = parse_numbers(value);
     let (calls, spent) = (*numbers.get("calls")?, *numbers.get("usec")?);
     let labels = [("cmd", command)];
     let mut write =
@@ -321,8 +334,8 @@ fn command<'a>(name: &'a str, value: &str, metrics: &mut RedisMetrics) -> Option
 }
 
 /// Writes keyspace statistics: `db0:keys=1,expires=0,avg_ttl=0`.
-fn database(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
-    let numbers = numbers(value);
+fn write_database(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
+    let numbers = parse_numbers(value);
     let (Some(keys), Some(expiring)) = (numbers.get("keys"), numbers.get("expires")) else {
         return false;
     };

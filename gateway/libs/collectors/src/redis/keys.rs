@@ -92,7 +92,7 @@ enum KeyScan<'a> {
 }
 
 /// Scans the keys that match a pattern.
-async fn scan(
+async fn scan_keys(
     client: &mut RedisClient,
     key: &KeyPattern,
     page: i64,
@@ -124,8 +124,8 @@ async fn scan(
                     });
                     names.extend(found);
                     if names.len() > KEYS_MAX {
-                        let why = format!("{:?} matches more than {KEYS_MAX} keys", key.name);
-                        return Err(RespError::Refused(why));
+                        let message = format!("{:?} matches more than {KEYS_MAX} keys", key.name);
+                        return Err(RespError::Refused(message));
                     }
                 }
             }
@@ -139,7 +139,7 @@ async fn scan(
 }
 
 /// Expands patterns, and returns the distinct keys with their databases.
-pub(super) async fn expand(
+pub(super) async fn expand_patterns(
     client: &mut RedisClient,
     patterns: &[KeyPattern],
     single: &[KeyPattern],
@@ -152,14 +152,14 @@ pub(super) async fn expand(
     let mut all: BTreeSet<_> = named.collect();
     for key in patterns {
         let mut names = BTreeSet::new();
-        scan(client, key, page, &mut KeyScan::Names(&mut names)).await?;
+        scan_keys(client, key, page, &mut KeyScan::Names(&mut names)).await?;
         all.extend(names.into_iter().map(|name| (key.database, name)));
     }
     Ok(all)
 }
 
 /// Counts the keys that match each pattern.
-pub(super) async fn count(
+pub(super) async fn count_keys(
     client: &mut RedisClient,
     patterns: &[KeyPattern],
     page: i64,
@@ -167,7 +167,7 @@ pub(super) async fn count(
 ) -> Result<(), RespError> {
     for key in patterns {
         let mut count = 0.0;
-        scan(client, key, page, &mut KeyScan::Count(&mut count)).await?;
+        scan_keys(client, key, page, &mut KeyScan::Count(&mut count)).await?;
         let labels = [("db", &*key.label()), ("key", &*key.name)];
         metrics.gauge(
             "keys_count",
@@ -180,7 +180,7 @@ pub(super) async fn count(
 }
 
 /// Collects the metrics of `keys`.
-pub(super) async fn collect(
+pub(super) async fn collect_keys(
     client: &mut RedisClient,
     keys: &BTreeSet<(i64, Vec<u8>)>,
     with_values: bool,
@@ -199,7 +199,7 @@ pub(super) async fn collect(
 }
 
 /// Builds a command for a key.
-fn about(words: &[&str], key: &[u8]) -> Command {
+fn build_command(words: &[&str], key: &[u8]) -> Command {
     let words = words.iter().map(|word| word.as_bytes().to_vec());
     words.chain([key.to_vec()]).collect()
 }
@@ -220,7 +220,12 @@ async fn collect_from(
 
     let commands: Vec<Command> = names
         .iter()
-        .flat_map(|name| [about(&["TYPE"], name), about(&["MEMORY", "USAGE"], name)])
+        .flat_map(|name| {
+            [
+                build_command(&["TYPE"], name),
+                build_command(&["MEMORY", "USAGE"], name),
+            ]
+        })
         .collect();
     let replies = client.execute_for_keys(&commands).await?;
     // Existing keys, with the command that returns their size.
@@ -252,7 +257,7 @@ async fn collect_from(
 
     let commands: Vec<Command> = sized
         .iter()
-        .map(|(index, command)| about(&[command], names[*index]))
+        .map(|(index, command)| build_command(&[command], names[*index]))
         .collect();
     let replies = client.execute_for_keys(&commands).await?;
     for ((index, command), reply) in sized.into_iter().zip(&replies) {
@@ -269,14 +274,14 @@ async fn collect_from(
 
     let commands: Vec<Command> = texts
         .iter()
-        .map(|(index, _)| about(&["GET"], names[*index]))
+        .map(|(index, _)| build_command(&["GET"], names[*index]))
         .collect();
     let replies = client.execute_for_keys(&commands).await?;
     for ((index, bytes), reply) in texts.into_iter().zip(&replies) {
         // `PFCOUNT` on any other string would increase the server's error counters.
         if matches!(reply, RespReply::Text(value) if value.starts_with(b"HYLL")) {
             let counted = client
-                .execute_for_keys(&[about(&["PFCOUNT"], names[index])])
+                .execute_for_keys(&[build_command(&["PFCOUNT"], names[index])])
                 .await?;
             if let Some(RespReply::Number(count)) = counted.first() {
                 metrics.gauge("key_size", SIZE, &labels(index), *count as f64);
@@ -332,13 +337,13 @@ mod tests {
         ] {
             assert_eq!(KeyPattern::parse(text), Ok(keys), "{text}");
         }
-        for (text, why) in [
+        for (text, reason) in [
             ("db0=a=b", "%3D"),
             ("x=a", "invalid database"),
             ("db-1=a", "invalid database"),
         ] {
             let error = KeyPattern::parse(text).unwrap_err().to_string();
-            assert!(error.contains(why), "{error}");
+            assert!(error.contains(reason), "{error}");
         }
     }
 }

@@ -29,7 +29,7 @@ use protos::prometheus::exposition::Exposition;
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    dial::{Dialer, limited},
+    dial::{Dialer, cap_timeout},
     log_once::LogOnce,
 };
 use client::{ConnectionSettings, RedisClient};
@@ -38,7 +38,7 @@ use metrics::RedisMetrics;
 use resp::RespReply;
 
 /// Timeout for checking a reused connection, which a firewall or NAT may have dropped silently.
-const KEPT: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Redis's default number of databases, used if the server does not report it.
 const DATABASES: i64 = 16;
@@ -105,15 +105,15 @@ pub struct RedisCollector {
     options: RedisOptions,
     access: ConnectionSettings,
     key_groups: Vec<String>,
-    kept: Mutex<Option<RedisClient>>,
-    past: Mutex<ScrapeCounters>,
-    said: LogOnce,
+    idle_client: Mutex<Option<RedisClient>>,
+    counters: Mutex<ScrapeCounters>,
+    error_log: LogOnce,
 }
 
 /// Number and total duration of scrapes.
 #[derive(Debug, Default)]
 struct ScrapeCounters {
-    looks: f64,
+    scrapes: f64,
     seconds: f64,
 }
 
@@ -126,36 +126,36 @@ impl RedisCollector {
             user: options.user.clone(),
             password: options.password.clone(),
             name: options.set_name.then_some(NAME),
-            limit: limited(options.timeout),
+            limit: cap_timeout(options.timeout),
         };
         Self {
-            key_groups: groups::patterns(&options.key_groups),
+            key_groups: groups::split_patterns(&options.key_groups),
             options,
             access,
-            kept: Mutex::default(),
-            past: Mutex::default(),
-            said: LogOnce::default(),
+            idle_client: Mutex::default(),
+            counters: Mutex::default(),
+            error_log: LogOnce::default(),
         }
     }
 
     /// Collects and writes all metrics. If the server is down, only the status metrics are written.
     pub async fn collect(&self, page: &mut Exposition) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut metrics = RedisMetrics::new(page, &self.options.namespace);
-        let reached = self.connect_with_info(&mut metrics).await;
-        let is_up = reached.is_ok();
-        let looked = match reached {
+        let connected = self.connect_with_info(&mut metrics).await;
+        let is_up = connected.is_ok();
+        let result = match connected {
             Ok((mut client, info)) => {
-                let looked = self.collect_from(&mut client, &info, &mut metrics).await;
-                *self.kept.lock() = Some(client);
-                looked
+                let result = self.collect_from(&mut client, &info, &mut metrics).await;
+                *self.idle_client.lock() = Some(client);
+                result
             }
             Err(error) => Err(error),
         };
-        let error = looked.err().map(|error| error.to_string());
-        if self.said.should_log("server", error.as_deref()) {
-            let (address, why) = (&self.options.address, error.as_deref().unwrap_or_default());
-            tracing::warn!("failed to collect metrics from Redis at {address}: {why}");
+        let error = result.err().map(|error| error.to_string());
+        if self.error_log.should_log("server", error.as_deref()) {
+            let (address, reason) = (&self.options.address, error.as_deref().unwrap_or_default());
+            tracing::warn!("failed to collect metrics from Redis at {address}: {reason}");
         }
         let labels = [("err", error.as_deref().unwrap_or_default())];
         let help = "Whether the last scrape had an error, which is in the err label.";
@@ -163,23 +163,23 @@ impl RedisCollector {
         metrics.gauge("exporter_last_scrape_error", help, &labels, has_failed);
         let help = "Whether the server responded.";
         metrics.gauge("up", help, &[], f64::from(u8::from(is_up)));
-        self.write_scrape_status(begun.elapsed().as_secs_f64(), &mut metrics);
+        self.write_scrape_status(started_at.elapsed().as_secs_f64(), &mut metrics);
     }
 
     /// Writes the exporter's own scrape metrics.
     fn write_scrape_status(&self, seconds: f64, metrics: &mut RedisMetrics) {
-        let (looks, all_seconds) = {
-            let mut past = self.past.lock();
-            past.looks += 1.0;
-            past.seconds += seconds;
-            (past.looks, past.seconds)
+        let (scrapes, all_seconds) = {
+            let mut counters = self.counters.lock();
+            counters.scrapes += 1.0;
+            counters.seconds += seconds;
+            (counters.scrapes, counters.seconds)
         };
         let help = "Duration of the last scrape, in seconds.";
         metrics.gauge("exporter_last_scrape_duration_seconds", help, &[], seconds);
-        metrics.counter("exporter_scrapes_total", "Number of scrapes.", &[], looks);
+        metrics.counter("exporter_scrapes_total", "Number of scrapes.", &[], scrapes);
         let help = "Duration of scrapes, in seconds.";
         let name = "exporter_scrape_duration_seconds";
-        metrics.summary(name, help, &[], &[], (all_seconds, looks));
+        metrics.summary(name, help, &[], &[], (all_seconds, scrapes));
         let help = "Number of scrapes with an invalid target.";
         metrics.counter("target_scrape_request_errors_total", help, &[], 0.0);
     }
@@ -189,15 +189,15 @@ impl RedisCollector {
         &self,
         metrics: &mut RedisMetrics<'_>,
     ) -> Result<(RedisClient, InfoReply), RespError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let connected = |metrics: &mut RedisMetrics<'_>| {
             let help = "Time to connect, or to check the reused connection, in seconds.";
             let name = "exporter_last_scrape_connect_time_seconds";
-            metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
+            metrics.gauge(name, help, &[], started_at.elapsed().as_secs_f64());
         };
-        let kept = self.kept.lock().take();
-        if let Some(mut client) = kept
-            && let Ok(Ok(_)) = timeout(KEPT, client.execute(&[b"PING"])).await
+        let idle = self.idle_client.lock().take();
+        if let Some(mut client) = idle
+            && let Ok(Ok(_)) = timeout(PING_TIMEOUT, client.execute(&[b"PING"])).await
         {
             connected(metrics);
             let info = self.info(&mut client, metrics).await?;
@@ -216,15 +216,15 @@ impl RedisCollector {
         metrics: &mut RedisMetrics<'_>,
     ) -> Result<InfoReply, RespError> {
         if self.options.ping {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             client.execute(&[b"PING"]).await?;
             let help = "Latency of a PING, in seconds.";
             let name = "exporter_last_scrape_ping_time_seconds";
-            metrics.gauge(name, help, &[], begun.elapsed().as_secs_f64());
+            metrics.gauge(name, help, &[], started_at.elapsed().as_secs_f64());
         }
         // Servers without INFO sections reject `INFO ALL` or return nothing.
         let all = match client.execute(&[b"INFO", b"ALL"]).await {
-            Err(RespError::Broken(why)) => return Err(RespError::Broken(why)),
+            Err(RespError::Broken(reason)) => return Err(RespError::Broken(reason)),
             all => all.ok().and_then(|reply| reply.text()),
         };
         let text = match all.filter(|text| !text.is_empty()) {
@@ -247,34 +247,41 @@ impl RedisCollector {
         info.write(now, options.system, metrics);
         let databases = match &options.config_command {
             Some(command) => {
-                let settings = server::settings(client, command, metrics).await;
-                self.part("settings", settings)?.flatten()
+                let settings = server::collect_settings(client, command, metrics).await;
+                self.log_refusal("settings", settings)?.flatten()
             }
             None => None,
         };
         let databases = if info.get("cluster_enabled") == "1" {
-            self.part("cluster", server::cluster(client, info, metrics).await)?;
+            self.log_refusal(
+                "cluster",
+                server::collect_cluster(client, info, metrics).await,
+            )?;
             1
         } else {
             databases.unwrap_or(DATABASES)
         };
-        self.part("latency spikes", server::spikes(client, metrics).await)?;
-        let latencies = server::latencies(client, info, metrics).await;
-        self.part("latencies", latencies)?;
-        self.part("keys", self.keys(client, metrics).await)?;
-        self.part("slow log", server::slow_log(client, metrics).await)?;
+        self.log_refusal(
+            "latency spikes",
+            server::collect_spikes(client, metrics).await,
+        )?;
+        let latencies = server::collect_latencies(client, info, metrics).await;
+        self.log_refusal("latencies", latencies)?;
+        self.log_refusal("keys", self.keys(client, metrics).await)?;
+        self.log_refusal("slow log", server::slow_log(client, metrics).await)?;
         let (groups, max) = (&self.key_groups, options.key_groups_max);
-        let groups = groups::collect(client, groups, databases, options.page, max, metrics).await;
-        self.part("key groups", groups)?;
+        let groups =
+            groups::collect_groups(client, groups, databases, options.page, max, metrics).await;
+        self.log_refusal("key groups", groups)?;
         if info.has_section("Sentinel") {
-            self.part("sentinel", sentinel::collect(client, metrics).await)?;
+            self.log_refusal("sentinel", sentinel::collect_masters(client, metrics).await)?;
         }
         if options.clients {
-            let clients = server::clients(client, options.client_ports, now, metrics).await;
-            self.part("clients", clients)?;
+            let clients = server::collect_clients(client, options.client_ports, now, metrics).await;
+            self.log_refusal("clients", clients)?;
         }
         if options.is_tile38 {
-            self.part("Tile38", server::tile38(client, metrics).await)?;
+            self.log_refusal("Tile38", server::collect_tile38(client, metrics).await)?;
         }
         self.scripts(client, metrics).await
     }
@@ -286,12 +293,12 @@ impl RedisCollector {
     ) -> Result<(), RespError> {
         let options = &self.options;
         let (patterns, single) = (&options.check_keys, &options.check_single_keys);
-        let keys = keys::expand(client, patterns, single, options.page).await?;
-        keys::collect(client, &keys, options.key_values, metrics).await?;
-        keys::count(client, &options.count_keys, options.page, metrics).await?;
+        let keys = keys::expand_patterns(client, patterns, single, options.page).await?;
+        keys::collect_keys(client, &keys, options.key_values, metrics).await?;
+        keys::count_keys(client, &options.count_keys, options.page, metrics).await?;
         let (patterns, single) = (&options.check_streams, &options.check_single_streams);
-        let streams = keys::expand(client, patterns, single, options.page).await?;
-        streams::collect(client, &streams, metrics).await
+        let streams = keys::expand_patterns(client, patterns, single, options.page).await?;
+        streams::collect_streams(client, &streams, metrics).await
     }
 
     async fn scripts(
@@ -305,10 +312,10 @@ impl RedisCollector {
         client.select(self.options.address.database()).await?;
         let mut failed = Ok(());
         for (name, script) in &self.options.scripts {
-            let answer = client
+            let reply = client
                 .execute(&[b"EVAL", script.as_bytes(), b"0", b"0"])
                 .await;
-            let values = answer.and_then(|answer| values(name, &answer));
+            let values = reply.and_then(|reply| parse_script_values(name, &reply));
             let result = match &values {
                 Ok(values) if values.is_empty() => 2.0,
                 Ok(_) => 1.0,
@@ -328,7 +335,7 @@ impl RedisCollector {
                         );
                     }
                 }
-                Err(RespError::Broken(why)) => return Err(RespError::Broken(why)),
+                Err(RespError::Broken(reason)) => return Err(RespError::Broken(reason)),
                 Err(refused) => failed = Err(refused),
             }
         }
@@ -336,31 +343,31 @@ impl RedisCollector {
     }
 
     /// Logs a rejected command once and returns `None`. Connection errors are propagated.
-    fn part<T>(
+    fn log_refusal<T>(
         &self,
         name: &'static str,
         result: Result<T, RespError>,
     ) -> Result<Option<T>, RespError> {
-        let (result, why) = match result {
+        let (result, reason) = match result {
             Ok(value) => (Some(value), None),
-            Err(RespError::Refused(why)) => (None, Some(why)),
+            Err(RespError::Refused(reason)) => (None, Some(reason)),
             Err(broken) => return Err(broken),
         };
-        if self.said.should_log(name, why.as_deref()) {
-            let (address, why) = (&self.options.address, why.unwrap_or_default());
-            tracing::warn!("failed to collect {name} from Redis at {address}: {why}");
+        if self.error_log.should_log(name, reason.as_deref()) {
+            let (address, reason) = (&self.options.address, reason.unwrap_or_default());
+            tracing::warn!("failed to collect {name} from Redis at {address}: {reason}");
         }
         Ok(result)
     }
 }
 
 /// Parses the names and values that a script returned.
-fn values(script: &str, answer: &RespReply) -> Result<Vec<(String, f64)>, RespError> {
-    let values = answer.pairs().map(|(key, value)| match value.number() {
+fn parse_script_values(script: &str, reply: &RespReply) -> Result<Vec<(String, f64)>, RespError> {
+    let values = reply.pairs().map(|(key, value)| match value.number() {
         Some(number) => Ok((key, number)),
         None => {
-            let why = format!("the script {script} returned a non-numeric value for {key}");
-            Err(RespError::Refused(why))
+            let message = format!("the script {script} returned a non-numeric value for {key}");
+            Err(RespError::Refused(message))
         }
     });
     values.collect()

@@ -162,7 +162,7 @@ static METRICS: LazyLock<HashMap<&str, (&str, MetricKind)>> = LazyLock::new(|| {
 });
 
 /// Returns the metric for a listed field, or for any cluster or database field.
-pub(super) fn metric(field: &str) -> Option<(&str, MetricKind)> {
+pub(super) fn find_metric(field: &str) -> Option<(&str, MetricKind)> {
     let known = METRICS.get(field).copied();
     let is_shown = || field.starts_with("cluster_") || field.starts_with("db");
     known.or_else(|| is_shown().then_some((field, MetricKind::Gauge)))

@@ -107,7 +107,7 @@ impl RespConnection {
         let command = words.iter().map(|word| word.to_vec()).collect();
         let mut replies = self.execute_all(&[command]).await?;
         match replies.pop() {
-            Some(RespReply::Refusal(why)) => Err(RespError::Refused(why)),
+            Some(RespReply::Refusal(reason)) => Err(RespError::Refused(reason)),
             Some(reply) => Ok(reply),
             None => Err(RespError::Broken(
                 "the Redis server sent no reply".to_owned(),
@@ -120,20 +120,20 @@ impl RespConnection {
         &mut self,
         commands: &[Command],
     ) -> Result<Vec<RespReply>, RespError> {
-        if let Some(why) = &self.broken {
-            return Err(RespError::Broken(why.clone()));
+        if let Some(reason) = &self.broken {
+            return Err(RespError::Broken(reason.clone()));
         }
         // If this future is cancelled, replies remain unread and the connection must not be reused.
         self.broken = Some("an earlier command was cancelled".to_owned());
-        let asked = timeout(self.limit, self.exchange(commands)).await;
-        let asked = asked.unwrap_or_else(|_| {
+        let replies = timeout(self.limit, self.exchange(commands)).await;
+        let replies = replies.unwrap_or_else(|_| {
             let name = commands.first().and_then(|words| words.first());
             let name = name.map(|name| String::from_utf8_lossy(name));
             let name = name.unwrap_or_default();
             Err(format!("no reply to {name} within {:?}", self.limit))
         });
-        self.broken = asked.as_ref().err().cloned();
-        asked.map_err(RespError::Broken)
+        self.broken = replies.as_ref().err().cloned();
+        replies.map_err(RespError::Broken)
     }
 
     async fn exchange(&mut self, commands: &[Command]) -> Result<Vec<RespReply>, String> {
@@ -246,16 +246,16 @@ mod tests {
     use super::*;
 
     /// Parses `bytes` as a reply.
-    async fn read(bytes: &[u8]) -> Result<RespReply, RespError> {
+    async fn read_reply(bytes: &[u8]) -> Result<RespReply, RespError> {
         let (mut server, client) = duplex(1 << 16);
         server.write_all(bytes).await.unwrap();
         server.shutdown().await.unwrap();
         let stream = Box::new(client);
-        let answer = RespConnection::new(stream, Duration::from_secs(5))
+        let reply = RespConnection::new(stream, Duration::from_secs(5))
             .execute(&[b"PING"])
             .await;
         drop(server);
-        answer
+        reply
     }
 
     #[tokio::test]
@@ -277,14 +277,14 @@ mod tests {
                 ]),
             ),
         ] {
-            assert_eq!(read(bytes.as_bytes()).await, Ok(reply), "{bytes:?}");
+            assert_eq!(read_reply(bytes.as_bytes()).await, Ok(reply), "{bytes:?}");
         }
     }
 
     #[tokio::test]
     async fn invalid_replies_are_errors() {
         let nested = "*1\r\n".repeat(DEPTH + 1);
-        for (bytes, why) in [
+        for (bytes, reason) in [
             ("-NOAUTH no\r\n", "NOAUTH no"),
             ("HTTP/1.1 400 Bad Request\r\n", "invalid RESP"),
             ("\r\n", "invalid RESP"),
@@ -293,8 +293,8 @@ mod tests {
             ("$99999999999\r\n", "more than"),
             (&nested, "levels deep"),
         ] {
-            let error = read(bytes.as_bytes()).await.unwrap_err().to_string();
-            assert!(error.contains(why), "{bytes:?}: {error}");
+            let error = read_reply(bytes.as_bytes()).await.unwrap_err().to_string();
+            assert!(error.contains(reason), "{bytes:?}: {error}");
         }
     }
 
@@ -302,7 +302,7 @@ mod tests {
     async fn hung_server_times_out_only_once() {
         let (_server, client) = duplex(1 << 10);
         let mut connection = RespConnection::new(Box::new(client), Duration::from_secs(5));
-        let begun = tokio::time::Instant::now();
+        let started_at = tokio::time::Instant::now();
         for _ in 0..3 {
             let error = connection.execute(&[b"INFO"]).await.unwrap_err();
             assert_eq!(
@@ -310,6 +310,6 @@ mod tests {
                 RespError::Broken("no reply to INFO within 5s".to_owned())
             );
         }
-        assert_eq!(begun.elapsed(), Duration::from_secs(5));
+        assert_eq!(started_at.elapsed(), Duration::from_secs(5));
     }
 }

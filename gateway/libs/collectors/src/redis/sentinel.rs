@@ -7,24 +7,24 @@ use super::{
 };
 
 /// Writes an `INFO` field if it is specific to Sentinel, and returns whether it is.
-pub(super) fn field(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
+pub(super) fn write_field(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let help = match name {
         "sentinel_masters" => "Number of masters that the sentinel monitors.",
         "sentinel_tilt" => "Whether the sentinel is in TILT mode.",
         "sentinel_running_scripts" => "Number of running scripts.",
         "sentinel_scripts_queue_length" => "Number of queued scripts.",
         "sentinel_simulate_failure_flags" => "Flags of simulated failures.",
-        _ => return master(name, value, metrics),
+        _ => return write_master(name, value, metrics),
     };
     metrics.gauge(name, help, &[], value.parse().unwrap_or_default());
     true
 }
 
 /// Writes a master: `master0:name=a,status=ok,address=10.0.0.1:6379,slaves=1,sentinels=5`.
-fn master(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
+fn write_master(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
     let is_one = name
         .strip_prefix("master")
-        .is_some_and(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit()));
+        .is_some_and(|rest| rest.starts_with(|character: char| character.is_ascii_digit()));
     let get = |name: &str| {
         let mut pairs = value.split(',').filter_map(|pair| pair.split_once('='));
         pairs
@@ -53,7 +53,7 @@ fn master(name: &str, value: &str, metrics: &mut RedisMetrics) -> bool {
 }
 
 /// Collects the settings, sentinels and replicas of each master.
-pub(super) async fn collect(
+pub(super) async fn collect_masters(
     client: &mut RedisClient,
     metrics: &mut RedisMetrics<'_>,
 ) -> Result<(), RespError> {
@@ -106,12 +106,12 @@ pub(super) async fn collect(
             metrics.gauge(metric, help, &labels, value);
         }
 
-        let asked = client
+        let quorum_check = client
             .execute(&[b"SENTINEL", b"CKQUORUM", name.as_bytes()])
             .await;
-        let (has_quorum, message) = match asked {
+        let (has_quorum, message) = match quorum_check {
             Ok(reply) => (1.0, reply.text().unwrap_or_default()),
-            Err(RespError::Refused(why)) => (0.0, why),
+            Err(RespError::Refused(reason)) => (0.0, reason),
             Err(broken) => return Err(broken),
         };
         metrics.gauge(

@@ -2,14 +2,14 @@
 
 use super::{
     client::RedisClient,
-    info::{InfoReply, field},
+    info::{InfoReply, write_field},
     metrics::RedisMetrics,
     resp::{RespError, RespReply},
 };
 
 /// Exposes selected configuration parameters and returns the number of databases, if the server
 /// reports it.
-pub(super) async fn settings(
+pub(super) async fn collect_settings(
     client: &mut RedisClient,
     command: &str,
     metrics: &mut RedisMetrics<'_>,
@@ -85,7 +85,7 @@ pub(super) async fn slow_log(
 }
 
 /// Exposes the latest latency spike of each event.
-pub(super) async fn spikes(
+pub(super) async fn collect_spikes(
     client: &mut RedisClient,
     metrics: &mut RedisMetrics<'_>,
 ) -> Result<(), RespError> {
@@ -114,7 +114,7 @@ pub(super) async fn spikes(
 }
 
 /// Exposes a latency histogram per command.
-pub(super) async fn latencies(
+pub(super) async fn collect_latencies(
     client: &mut RedisClient,
     info: &InfoReply,
     metrics: &mut RedisMetrics<'_>,
@@ -141,7 +141,7 @@ pub(super) async fn latencies(
 }
 
 /// Exposes the output of `CLUSTER INFO`.
-pub(super) async fn cluster(
+pub(super) async fn collect_cluster(
     client: &mut RedisClient,
     info: &InfoReply,
     metrics: &mut RedisMetrics<'_>,
@@ -152,7 +152,7 @@ pub(super) async fn cluster(
 }
 
 /// Exposes Tile38's extended server statistics.
-pub(super) async fn tile38(
+pub(super) async fn collect_tile38(
     client: &mut RedisClient,
     metrics: &mut RedisMetrics<'_>,
 ) -> Result<(), RespError> {
@@ -163,13 +163,13 @@ pub(super) async fn tile38(
         } else {
             format!("tile38_{name}")
         };
-        field(&name, &value.text().unwrap_or_default(), false, metrics);
+        write_field(&name, &value.text().unwrap_or_default(), false, metrics);
     }
     Ok(())
 }
 
 /// Exposes metrics for each connected client. `now` is in Unix seconds.
-pub(super) async fn clients(
+pub(super) async fn collect_clients(
     client: &mut RedisClient,
     with_port: bool,
     now: u64,

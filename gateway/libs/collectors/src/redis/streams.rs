@@ -9,49 +9,50 @@ use super::{
 };
 
 /// Collects metrics for each `(database, key)` in `streams`.
-pub(super) async fn collect(
+pub(super) async fn collect_streams(
     client: &mut RedisClient,
     streams: &BTreeSet<(i64, Vec<u8>)>,
     metrics: &mut RedisMetrics<'_>,
 ) -> Result<(), RespError> {
     for (database, stream) in streams {
         client.select(*database).await?;
-        let Some(about) = xinfo(client, &[b"STREAM", stream]).await? else {
+        let Some(info) = run_xinfo(client, &[b"STREAM", stream]).await? else {
             continue;
         };
         let (database, scrape) = (format!("db{database}"), String::from_utf8_lossy(stream));
         let labels = [("db", &*database), ("stream", &*scrape)];
-        let entry = |name: &str| id(about.get(name).and_then(|entry| entry.list().first()));
+        let entry =
+            |name: &str| parse_id_time(info.get(name).and_then(|entry| entry.list().first()));
         for (name, help, value) in [
             (
                 "stream_length",
                 "Number of entries in the stream.",
-                number(&about, "length"),
+                read_number(&info, "length"),
             ),
             (
                 "stream_radix_tree_keys",
                 "Number of keys in the stream's radix tree.",
-                number(&about, "radix-tree-keys"),
+                read_number(&info, "radix-tree-keys"),
             ),
             (
                 "stream_radix_tree_nodes",
                 "Number of nodes in the stream's radix tree.",
-                number(&about, "radix-tree-nodes"),
+                read_number(&info, "radix-tree-nodes"),
             ),
             (
                 "stream_last_generated_id",
                 "Timestamp of the stream's last generated ID in Unix milliseconds.",
-                id(about.get("last-generated-id")),
+                parse_id_time(info.get("last-generated-id")),
             ),
             (
                 "stream_groups",
                 "Number of consumer groups of the stream.",
-                number(&about, "groups"),
+                read_number(&info, "groups"),
             ),
             (
                 "stream_max_deleted_entry_id",
                 "Timestamp of the highest deleted entry ID in Unix milliseconds.",
-                id(about.get("max-deleted-entry-id")),
+                parse_id_time(info.get("max-deleted-entry-id")),
             ),
             (
                 "stream_first_entry_id",
@@ -66,22 +67,22 @@ pub(super) async fn collect(
         ] {
             metrics.gauge(name, help, &labels, value);
         }
-        let groups = xinfo(client, &[b"GROUPS", stream]).await?;
-        for about in groups.iter().flat_map(RespReply::list) {
-            group(client, stream, about, labels, metrics).await?;
+        let groups = run_xinfo(client, &[b"GROUPS", stream]).await?;
+        for info in groups.iter().flat_map(RespReply::list) {
+            collect_group(client, stream, info, labels, metrics).await?;
         }
     }
     Ok(())
 }
 
-async fn group(
+async fn collect_group(
     client: &mut RedisClient,
     stream: &[u8],
-    about: &RespReply,
+    info: &RespReply,
     [database, scrape]: [(&str, &str); 2],
     metrics: &mut RedisMetrics<'_>,
 ) -> Result<(), RespError> {
-    let group = about
+    let group = info
         .get("name")
         .and_then(RespReply::text)
         .unwrap_or_default();
@@ -90,34 +91,34 @@ async fn group(
         (
             "stream_group_consumers",
             "Number of consumers in the group.",
-            number(about, "consumers"),
+            read_number(info, "consumers"),
         ),
         (
             "stream_group_messages_pending",
             "Number of entries delivered to the group but not yet acknowledged.",
-            number(about, "pending"),
+            read_number(info, "pending"),
         ),
         (
             "stream_group_last_delivered_id",
             "Timestamp of the last entry delivered to the group in Unix milliseconds.",
-            id(about.get("last-delivered-id")),
+            parse_id_time(info.get("last-delivered-id")),
         ),
         (
             "stream_group_entries_read",
             "Number of entries the group has read.",
-            number(about, "entries-read"),
+            read_number(info, "entries-read"),
         ),
         (
             "stream_group_lag",
             "Number of entries not yet delivered to the group.",
-            number(about, "lag"),
+            read_number(info, "lag"),
         ),
     ] {
         metrics.gauge(name, help, &labels, value);
     }
-    let consumers = xinfo(client, &[b"CONSUMERS", stream, group.as_bytes()]).await?;
-    for about in consumers.iter().flat_map(RespReply::list) {
-        let consumer = about
+    let consumers = run_xinfo(client, &[b"CONSUMERS", stream, group.as_bytes()]).await?;
+    for info in consumers.iter().flat_map(RespReply::list) {
+        let consumer = info
             .get("name")
             .and_then(RespReply::text)
             .unwrap_or_default();
@@ -131,20 +132,23 @@ async fn group(
             "stream_group_consumer_messages_pending",
             "Number of entries delivered to the consumer but not yet acknowledged.",
             &labels,
-            number(about, "pending"),
+            read_number(info, "pending"),
         );
         metrics.gauge(
             "stream_group_consumer_idle_seconds",
             "Time since the consumer last attempted a read, in seconds.",
             &labels,
-            number(about, "idle") / 1e3,
+            read_number(info, "idle") / 1e3,
         );
     }
     Ok(())
 }
 
 /// Runs an `XINFO` subcommand. Returns `None` if the stream does not exist.
-async fn xinfo(client: &mut RedisClient, words: &[&[u8]]) -> Result<Option<RespReply>, RespError> {
+async fn run_xinfo(
+    client: &mut RedisClient,
+    words: &[&[u8]],
+) -> Result<Option<RespReply>, RespError> {
     // The key follows the subcommand, which is where cluster routing expects it.
     let words = [b"XINFO" as &[u8]].into_iter().chain(words.iter().copied());
     let command = words.map(<[u8]>::to_vec).collect();
@@ -153,15 +157,14 @@ async fn xinfo(client: &mut RedisClient, words: &[&[u8]]) -> Result<Option<RespR
     Ok(reply.filter(|reply| matches!(reply, RespReply::List(_))))
 }
 
-fn number(about: &RespReply, name: &str) -> f64 {
-    about
-        .get(name)
+fn read_number(info: &RespReply, name: &str) -> f64 {
+    info.get(name)
         .and_then(RespReply::number)
         .unwrap_or_default()
 }
 
 /// Extracts the timestamp from an ID such as `1638006862416-0`.
-fn id(reply: Option<&RespReply>) -> f64 {
+fn parse_id_time(reply: Option<&RespReply>) -> f64 {
     let text = reply.and_then(RespReply::text).unwrap_or_default();
     let time = text.split('-').next().unwrap_or_default();
     time.parse().unwrap_or_default()

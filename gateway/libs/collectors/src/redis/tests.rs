@@ -47,30 +47,35 @@ db0:keys=5,expires=1,avg_ttl=2000,subexpiry=3
 
 /// A mock server's replies and the commands it received.
 struct ReplyScript {
-    answer: fn(&str) -> String,
-    asked: Mutex<Vec<String>>,
+    respond: fn(&str) -> String,
+    commands: Mutex<Vec<String>>,
     connections: AtomicUsize,
 }
 
-fn text(text: &str) -> String {
+fn encode_string(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
-fn list(items: &[String]) -> String {
+fn encode_array(items: &[String]) -> String {
     format!("*{}\r\n{}", items.len(), items.concat())
 }
 
 fn string_array(items: &[&str]) -> String {
-    list(&items.iter().map(|item| text(item)).collect::<Vec<_>>())
+    encode_array(
+        &items
+            .iter()
+            .map(|item| encode_string(item))
+            .collect::<Vec<_>>(),
+    )
 }
 
-fn master(command: &str) -> String {
+fn respond_as_master(command: &str) -> String {
     match command {
         "PING" => "+PONG\r\n".to_owned(),
         "AUTH me secret" | "CLIENT SETNAME redis_exporter" | "SELECT 0" | "SELECT 1" => {
             "+OK\r\n".to_owned()
         }
-        "INFO ALL" => text(INFO),
+        "INFO ALL" => encode_string(INFO),
         "CONFIG GET *" => {
             let limits = "normal 0 0 0 slave 268435456 67108864 60";
             string_array(&[
@@ -82,42 +87,49 @@ fn master(command: &str) -> String {
                 limits,
             ])
         }
-        "LATENCY LATEST" => list(&[format!("*4\r\n{}:1700\r\n:20\r\n:30\r\n", text("command"))]),
+        "LATENCY LATEST" => encode_array(&[format!(
+            "*4\r\n{}:1700\r\n:20\r\n:30\r\n",
+            encode_string("command")
+        )]),
         "LATENCY HISTOGRAM" => {
             let buckets = "*4\r\n:8\r\n:1\r\n:16\r\n:2\r\n";
             let get = format!(
                 "*4\r\n{}:2\r\n{}{buckets}",
-                text("calls"),
-                text("histogram_usec")
+                encode_string("calls"),
+                encode_string("histogram_usec")
             );
-            list(&[text("get"), get])
+            encode_array(&[encode_string("get"), get])
         }
         "SLOWLOG LEN" => ":1\r\n".to_owned(),
         "SLOWLOG GET 1" => "*1\r\n*3\r\n:6\r\n:1700\r\n:20138\r\n".to_owned(),
-        "SCAN 0 MATCH key* COUNT 10" => list(&[text("7"), string_array(&["key1", "key2"])]),
-        "SCAN 7 MATCH key* COUNT 10" => list(&[text("0"), string_array(&["key2", "key3"])]),
+        "SCAN 0 MATCH key* COUNT 10" => {
+            encode_array(&[encode_string("7"), string_array(&["key1", "key2"])])
+        }
+        "SCAN 7 MATCH key* COUNT 10" => {
+            encode_array(&[encode_string("0"), string_array(&["key2", "key3"])])
+        }
         "TYPE key1" | "TYPE key2" => "+string\r\n".to_owned(),
         "TYPE key3" => "+list\r\n".to_owned(),
         "STRLEN key1" | "LLEN key3" => ":4\r\n".to_owned(),
         "STRLEN key2" => ":9\r\n".to_owned(),
-        "GET key1" => text("12.5"),
-        "GET key2" => text("HYLL.....\0"),
+        "GET key1" => encode_string("12.5"),
+        "GET key2" => encode_string("HYLL.....\0"),
         "PFCOUNT key2" => ":42\r\n".to_owned(),
         command if command.starts_with("MEMORY USAGE") => ":64\r\n".to_owned(),
         command if command.starts_with("EVAL return 1") => string_array(&["jobs", "3"]),
         command if command.starts_with("EVAL ") => {
-            let group = format!("*3\r\n{}:3\r\n:192\r\n", text("key"));
-            list(&[text("0"), list(&[group])])
+            let group = format!("*3\r\n{}:3\r\n:192\r\n", encode_string("key"));
+            encode_array(&[encode_string("0"), encode_array(&[group])])
         }
         command => format!("-ERR unknown command '{command}'\r\n"),
     }
 }
 
 impl ReplyScript {
-    fn new(answer: fn(&str) -> String) -> Arc<Self> {
+    fn new(respond: fn(&str) -> String) -> Arc<Self> {
         Arc::new(Self {
-            answer,
-            asked: Mutex::default(),
+            respond,
+            commands: Mutex::default(),
             connections: AtomicUsize::new(0),
         })
     }
@@ -134,13 +146,13 @@ impl ReplyScript {
 
     async fn serve(self: Arc<Self>, stream: DuplexStream) {
         let mut stream = BufReader::new(stream);
-        while let Some(command) = read(&mut stream).await {
-            let answer = (self.answer)(&command);
-            self.asked.lock().push(command);
-            if answer.is_empty() {
+        while let Some(command) = read_command(&mut stream).await {
+            let reply = (self.respond)(&command);
+            self.commands.lock().push(command);
+            if reply.is_empty() {
                 return;
             }
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(reply.as_bytes()).await.unwrap();
         }
     }
 
@@ -175,7 +187,7 @@ impl ReplyScript {
 }
 
 /// Reads the next command as space-separated words, or `None` at the end of the stream.
-async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
+async fn read_command(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
     let mut words = Vec::new();
@@ -189,7 +201,7 @@ async fn read(stream: &mut BufReader<DuplexStream>) -> Option<String> {
     Some(words.join(" "))
 }
 
-async fn scrape(redis: &RedisCollector) -> String {
+async fn scrape_page(redis: &RedisCollector) -> String {
     let mut page = Exposition::new();
     redis.collect(&mut page).await;
     page.finish()
@@ -206,7 +218,7 @@ fn assert_has_lines(text: &str, lines: &[&str]) {
 
 #[tokio::test]
 async fn metrics_match_redis_exporter() {
-    let script = ReplyScript::new(master);
+    let script = ReplyScript::new(respond_as_master);
     let redis = RedisCollector::new(RedisOptions {
         check_keys: KeyPattern::parse("key*").unwrap(),
         count_keys: KeyPattern::parse("key*").unwrap(),
@@ -214,7 +226,7 @@ async fn metrics_match_redis_exporter() {
         scripts: vec![("jobs.lua".to_owned(), "return 1".to_owned())],
         ..script.options()
     });
-    let text = scrape(&redis).await;
+    let text = scrape_page(&redis).await;
     assert_has_lines(
         &text,
         &[
@@ -252,28 +264,33 @@ async fn metrics_match_redis_exporter() {
     assert_eq!(twice.count(), 1);
 
     // The authenticated, named connection is reused.
-    assert_has_lines(&scrape(&redis).await, &["redis_exporter_scrapes_total 2"]);
+    assert_has_lines(
+        &scrape_page(&redis).await,
+        &["redis_exporter_scrapes_total 2"],
+    );
     assert_eq!(script.connections.load(Ordering::Relaxed), 1);
-    let asked = script.asked.lock();
-    let greeted = asked.iter().filter(|command| command.starts_with("AUTH"));
-    assert_eq!(greeted.count(), 1);
+    let commands = script.commands.lock();
+    let logins = commands
+        .iter()
+        .filter(|command| command.starts_with("AUTH"));
+    assert_eq!(logins.count(), 1);
 }
 
 #[tokio::test]
 async fn denied_command_omits_only_its_metrics() {
     let script = ReplyScript::new(|command| match command {
-        "INFO" => text("# Server\nuptime_in_seconds:1\n"),
+        "INFO" => encode_string("# Server\nuptime_in_seconds:1\n"),
         "AUTH me secret" => "+OK\r\n".to_owned(),
         _ => "-NOPERM no permissions\r\n".to_owned(),
     });
-    let text = scrape(&RedisCollector::new(script.options())).await;
+    let text = scrape_page(&RedisCollector::new(script.options())).await;
     assert_has_lines(&text, &["redis_up 1", "redis_uptime_in_seconds 1"]);
 }
 
 #[tokio::test]
 async fn distinguishes_wrong_password_from_lost_connection() {
     let refuses = ReplyScript::new(|_| "-WRONGPASS invalid username-password pair\r\n".to_owned());
-    let text = scrape(&RedisCollector::new(refuses.options())).await;
+    let text = scrape_page(&RedisCollector::new(refuses.options())).await;
     let error = "err=\"WRONGPASS invalid username-password pair\"} 1";
     assert_has_lines(&text, &["redis_up 0"]);
     assert!(text.contains(error) && !text.contains("secret"), "{text}");
@@ -281,11 +298,11 @@ async fn distinguishes_wrong_password_from_lost_connection() {
     // The server closes the connection during each scrape. The next scrape must still work.
     let closes = ReplyScript::new(|command| match command {
         "SLOWLOG LEN" => String::new(),
-        command => master(command),
+        command => respond_as_master(command),
     });
     let redis = RedisCollector::new(closes.options());
     for _ in 0..2 {
-        let text = scrape(&redis).await;
+        let text = scrape_page(&redis).await;
         assert_has_lines(&text, &["redis_up 1", "redis_memory_used_bytes 1024"]);
         assert!(text.contains("err=\"the server closed the connection\"} 1"));
     }
@@ -305,11 +322,11 @@ async fn hung_server_is_reported_down_within_scrape_timeout() {
                 Ok(Box::new(client) as Stream)
             })
         }),
-        ..ReplyScript::new(master).options()
+        ..ReplyScript::new(respond_as_master).options()
     });
-    let begun = Instant::now();
-    assert_has_lines(&scrape(&redis).await, &["redis_up 0"]);
-    assert!(begun.elapsed() < Duration::from_secs(9));
+    let started_at = Instant::now();
+    assert_has_lines(&scrape_page(&redis).await, &["redis_up 0"]);
+    assert!(started_at.elapsed() < Duration::from_secs(9));
 }
 
 #[tokio::test]
@@ -318,25 +335,25 @@ async fn cluster_keys_are_read_from_their_node() {
     let script = ReplyScript::new(|command| match command {
         "CLUSTER SLOTS" => {
             let range = |first, port| {
-                let node = format!("*2\r\n{}:{port}\r\n", text("10.0.0.1"));
+                let node = format!("*2\r\n{}:{port}\r\n", encode_string("10.0.0.1"));
                 format!("*3\r\n:{first}\r\n:{first}\r\n{node}")
             };
-            list(&[range(0, 7001), range(1, 7002)])
+            encode_array(&[range(0, 7001), range(1, 7002)])
         }
         "TYPE key1" => "-MOVED 1 10.0.0.1:7002\r\n".to_owned(),
-        command => master(command),
+        command => respond_as_master(command),
     });
     let mut options = script.options();
-    let (member, first) = (ReplyScript::new(master), options.dialer.clone());
-    options.dialer = Dialer::new(move |place| -> DialFuture {
-        let (member, first, place) = (member.dialer(), first.clone(), place.to_owned());
+    let (member, first) = (ReplyScript::new(respond_as_master), options.dialer.clone());
+    options.dialer = Dialer::new(move |endpoint| -> DialFuture {
+        let (member, first, endpoint) = (member.dialer(), first.clone(), endpoint.to_owned());
         Box::pin(async move {
-            let dialer = if place.ends_with("7002") {
+            let dialer = if endpoint.ends_with("7002") {
                 member
             } else {
                 first
             };
-            Ok(dialer.dial(&place, LIMIT).await?)
+            Ok(dialer.dial(&endpoint, LIMIT).await?)
         })
     });
     let redis = RedisCollector::new(RedisOptions {
@@ -346,7 +363,7 @@ async fn cluster_keys_are_read_from_their_node() {
         ..options
     });
     assert_has_lines(
-        &scrape(&redis).await,
+        &scrape_page(&redis).await,
         &[
             "redis_key_value{db=\"db0\",key=\"key1\"} 12.5",
             "redis_keys_count{db=\"db0\",key=\"key*\"} 8",

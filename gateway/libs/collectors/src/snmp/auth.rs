@@ -95,7 +95,7 @@ impl AuthConfig {
             SnmpVersion::V3 => {
                 let signing = || {
                     let chosen = or("auth_protocol", "MD5")?;
-                    protection(
+                    read_usm_secret(
                         &fields.get("auth_protocol"),
                         &chosen,
                         &SIGNING,
@@ -105,7 +105,7 @@ impl AuthConfig {
                 let encryption = || {
                     let chosen = or("priv_protocol", "DES")?;
                     let password = fields.get("priv_password");
-                    protection(
+                    read_usm_secret(
                         &fields.get("priv_protocol"),
                         &chosen,
                         &ENCRYPTION,
@@ -117,8 +117,8 @@ impl AuthConfig {
                     "authNoPriv" => SecurityLevel::Signed(signing()?),
                     "authPriv" => SecurityLevel::Encrypted(signing()?, encryption()?),
                     _ => {
-                        let why = "must be noAuthNoPriv, authNoPriv or authPriv";
-                        return Err(fields.get("security_level").invalid(why));
+                        let message = "must be noAuthNoPriv, authNoPriv or authPriv";
+                        return Err(fields.get("security_level").invalid(message));
                     }
                 }
             }
@@ -191,7 +191,7 @@ impl SecurityLevel {
     }
 }
 
-fn protection<P: Copy>(
+fn read_usm_secret<P: Copy>(
     field: &YamlNode,
     chosen: &str,
     known: &[(&str, P)],
@@ -204,8 +204,9 @@ fn protection<P: Copy>(
     };
     let text = password.text()?;
     if text.len() < PASSWORD_BYTES_MIN {
-        let why = format!("must have at least {PASSWORD_BYTES_MIN} characters, as SNMPv3 requires");
-        return Err(password.invalid(why));
+        let message =
+            format!("must have at least {PASSWORD_BYTES_MIN} characters, as SNMPv3 requires");
+        return Err(password.invalid(message));
     }
     Ok(UsmSecret {
         protocol: *protocol,

@@ -82,7 +82,7 @@ pub(super) struct DeviceAddress {
 impl DeviceAddress {
     /// Parses `host`, `host:port` or `[::1]:port`, optionally prefixed with `udp://` or `tcp://`.
     pub(super) fn parse(text: &str) -> Result<Self, AddressError> {
-        let (transport, place) = text.split_once("://").unwrap_or(("udp", text));
+        let (transport, address) = text.split_once("://").unwrap_or(("udp", text));
         let is_tcp = match transport {
             "udp" | "udp4" | "udp6" => false,
             "tcp" | "tcp4" | "tcp6" => true,
@@ -90,12 +90,12 @@ impl DeviceAddress {
                 return Err(AddressError::Transport(other.to_owned()));
             }
         };
-        let (host, port) = match place.rsplit_once(':') {
+        let (host, port) = match address.rsplit_once(':') {
             Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-                let invalid = |_| AddressError::Port(place.to_owned());
+                let invalid = |_| AddressError::Port(address.to_owned());
                 (host, port.parse().map_err(invalid)?)
             }
-            _ => (place, PORT),
+            _ => (address, PORT),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() {
@@ -134,8 +134,8 @@ impl DeviceAddress {
 pub(super) struct PacketCounts {
     pub(super) all: AtomicU64,
     /// Retransmissions.
-    pub(super) again: AtomicU64,
-    pub(super) answers: AtomicU64,
+    pub(super) retransmissions: AtomicU64,
+    pub(super) responses: AtomicU64,
     is_late: AtomicBool,
 }
 
@@ -148,21 +148,21 @@ pub(super) struct DeviceClient {
 
 impl DeviceClient {
     pub(super) async fn connect(
-        place: &DeviceAddress,
+        address: &DeviceAddress,
         auth: &AuthConfig,
         context: Option<&str>,
         requests: &WalkParams,
         engines: Arc<EngineCache>,
     ) -> Result<Self, DeviceError> {
-        let transport = timeout(CONNECT_TIMEOUT, place.connect(requests.takes_any_source)).await;
+        let transport = timeout(CONNECT_TIMEOUT, address.connect(requests.takes_any_source)).await;
         let transport = transport.unwrap_or(Err(DeviceError::ConnectTimeout));
-        let cannot = |why| DeviceError::Connect {
-            host: place.host.clone(),
-            source: Box::new(why),
+        let connect_error = |reason| DeviceError::Connect {
+            host: address.host.clone(),
+            source: Box::new(reason),
         };
         let sent = Arc::new(PacketCounts::default());
         let transport = CountingTransport {
-            inner: transport.map_err(cannot)?,
+            inner: transport.map_err(connect_error)?,
             sent: sent.clone(),
         };
         let retry = Retry::fixed(requests.retries, Duration::ZERO);
@@ -195,22 +195,22 @@ impl DeviceClient {
 
     /// Gets the objects with these OIDs, omitting those that the device does not have.
     pub(super) async fn get(&self, oids: &[Oid]) -> Result<Vec<VarBind>, DeviceError> {
-        let mut found = Vec::new();
+        let mut objects = Vec::new();
         if self.version == SnmpVersion::V1 {
             // In SNMPv1, one missing object fails the whole request.
             for oid in oids {
                 match self.client.get(oid).await {
-                    Ok(response) => found.extend(response.varbinds),
+                    Ok(response) => objects.extend(response.varbinds),
                     Err(error) if is_absent(&error) => {}
                     Err(error) => return Err(DeviceError::client(error)),
                 }
             }
         } else if !oids.is_empty() {
             let response = self.client.get_many(oids).await;
-            found = response.map_err(DeviceError::client)?.varbinds;
+            objects = response.map_err(DeviceError::client)?.varbinds;
         }
-        found.retain(|object| !object.value.is_exception());
-        Ok(found)
+        objects.retain(|object| !object.value.is_exception());
+        Ok(objects)
     }
 
     /// Returns the subtree under `root`, or `root` itself if it is a leaf.
@@ -218,8 +218,8 @@ impl DeviceClient {
         let walk = self.client.walk(root.clone());
         let walk = walk.map_err(DeviceError::client)?;
         match walk.collect().await {
-            Ok(found) if found.is_empty() => self.get(std::slice::from_ref(root)).await,
-            Ok(found) => Ok(found),
+            Ok(objects) if objects.is_empty() => self.get(std::slice::from_ref(root)).await,
+            Ok(objects) => Ok(objects),
             Err(error) => Err(DeviceError::client(error)),
         }
     }
@@ -259,17 +259,17 @@ impl Transport for CountingTransport {
     {
         self.sent.all.fetch_add(1, Ordering::Relaxed);
         if self.sent.is_late.swap(false, Ordering::Relaxed) {
-            self.sent.again.fetch_add(1, Ordering::Relaxed);
+            self.sent.retransmissions.fetch_add(1, Ordering::Relaxed);
         }
-        let answer = self.inner.request_with(data, registration, validate).await;
-        match &answer {
-            Ok(_) => drop(self.sent.answers.fetch_add(1, Ordering::Relaxed)),
+        let response = self.inner.request_with(data, registration, validate).await;
+        match &response {
+            Ok(_) => drop(self.sent.responses.fetch_add(1, Ordering::Relaxed)),
             Err(error) => {
                 let is_late = matches!(**error, Error::Timeout { .. });
                 self.sent.is_late.store(is_late, Ordering::Relaxed);
             }
         }
-        answer
+        response
     }
 
     fn peer_addr(&self) -> SocketAddr {

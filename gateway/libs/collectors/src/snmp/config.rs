@@ -196,8 +196,8 @@ impl SnmpModule {
         let filters = fields.get("filters").list()?;
         let metrics = fields.get("metrics").list()?;
         Ok(Self {
-            walk: oids(&fields.get("walk"))?,
-            get: oids(&fields.get("get"))?,
+            walk: parse_oids(&fields.get("walk"))?,
+            get: parse_oids(&fields.get("get"))?,
             filters: filters
                 .iter()
                 .map(|filter| RowFilter::read(filter, compile))
@@ -224,11 +224,11 @@ impl RowFilter {
         let fields = node.fields(&["oid", "targets", "values"])?;
         let values = fields.get("values").list()?;
         Ok(Self {
-            column: oid(&fields.get("oid"))?,
-            targets: oids(&fields.get("targets"))?,
+            column: parse_oid(&fields.get("oid"))?,
+            targets: parse_oids(&fields.get("targets"))?,
             values: values
                 .iter()
-                .map(|value| compile(&value.text()?).map_err(|why| value.invalid(why)))
+                .map(|value| compile(&value.text()?).map_err(|error| value.invalid(error)))
                 .collect::<Result<_, _>>()?,
         })
     }
@@ -276,7 +276,7 @@ impl SnmpMetric {
         });
         Ok(Self {
             name: fields.get("name").text()?,
-            oid: oid(&fields.get("oid"))?,
+            oid: parse_oid(&fields.get("oid"))?,
             help: fields.get("help").text()?,
             kind,
             indexes: indexes
@@ -323,7 +323,10 @@ impl LabelLookup {
         let (oid, kind) = if by.is_empty() {
             (Oid::empty(), ValueType::OctetString)
         } else {
-            (oid(&fields.get("oid"))?, text_type(&fields.get("type"))?)
+            (
+                parse_oid(&fields.get("oid"))?,
+                text_type(&fields.get("type"))?,
+            )
         };
         Ok(Self {
             by,
@@ -343,7 +346,7 @@ impl RegexExtract {
         let pattern = fields.get("regex");
         let compiled = compile(&format!("^(?:{})$", pattern.text()?));
         Ok(Self {
-            pattern: compiled.map_err(|why| pattern.invalid(why))?,
+            pattern: compiled.map_err(|error| pattern.invalid(error))?,
             value: if value.is_absent() {
                 "$1".to_owned()
             } else {
@@ -355,14 +358,15 @@ impl RegexExtract {
 
 fn text_type(node: &YamlNode) -> Result<ValueType, ConfigError> {
     let name = node.text()?;
-    ValueType::of(&name).ok_or_else(|| node.invalid(format!("has the unknown type {name:?}")))
+    ValueType::from_name(&name)
+        .ok_or_else(|| node.invalid(format!("has the unknown type {name:?}")))
 }
 
-fn oids(node: &YamlNode) -> Result<Vec<Oid>, ConfigError> {
-    node.list()?.iter().map(oid).collect()
+fn parse_oids(node: &YamlNode) -> Result<Vec<Oid>, ConfigError> {
+    node.list()?.iter().map(parse_oid).collect()
 }
 
-fn oid(node: &YamlNode) -> Result<Oid, ConfigError> {
+fn parse_oid(node: &YamlNode) -> Result<Oid, ConfigError> {
     let text = node.text()?;
     let parsed = Oid::parse(text.trim_start_matches('.'));
     parsed.map_err(|_| node.invalid("must be an object identifier, such as 1.3.6.1.2.1.2"))

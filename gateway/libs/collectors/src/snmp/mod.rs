@@ -114,7 +114,7 @@ impl SnmpCollector {
         request: &ScrapeRequest,
         exposition: &mut Exposition,
     ) -> Result<(), ScrapeError> {
-        let place = DeviceAddress::parse(&request.device)?;
+        let address = DeviceAddress::parse(&request.device)?;
         let auth = self.auth(&request.auth)?;
         let modules = request
             .modules
@@ -123,45 +123,45 @@ impl SnmpCollector {
         let modules = modules.collect::<Result<Vec<_>, ScrapeError>>()?;
         let scrapes = modules.iter().map(|(name, module)| {
             let requests = module.requests.with(&request.settings);
-            let (place, context) = (&place, request.context.as_deref());
+            let (address, context) = (&address, request.context.as_deref());
             let engines = self.engines.clone();
             async move {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 let scraped = module
-                    .scrape(place, auth, context, &requests, engines)
+                    .scrape(address, auth, context, &requests, engines)
                     .await;
-                (*name, *module, begun, scraped)
+                (*name, *module, started_at, scraped)
             }
         });
         let mut scrapes = stream::iter(scrapes.collect::<Vec<_>>()).buffered(self.concurrency);
         let mut page = ExpositionWriter::new(exposition);
         let mut written = SeenSeries::default();
-        let (mut faults, mut is_answered) = (Vec::new(), false);
-        while let Some((name, module, begun, scraped)) = scrapes.next().await {
+        let (mut errors, mut any_succeeded) = (Vec::new(), false);
+        while let Some((name, module, started_at, scraped)) = scrapes.next().await {
             let labels = [("module", name.as_str())];
             let help = "Whether the module was scraped successfully.";
             let success = f64::from(u8::from(scraped.is_ok()));
             page.gauge("snmp_scrape_success", help, &labels, success);
             match scraped {
                 Ok(scraped) => {
-                    is_answered = true;
+                    any_succeeded = true;
                     module.write_metrics(&scraped.objects, &mut written, &mut page);
-                    scraped.write_metrics(begun, &labels, &mut page);
+                    scraped.write_metrics(started_at, &labels, &mut page);
                 }
-                Err(why) => faults.push(ScrapeError::Module {
+                Err(error) => errors.push(ScrapeError::Module {
                     name: name.clone(),
-                    source: why,
+                    source: error,
                 }),
             }
         }
-        if !is_answered {
-            return Err(ScrapeError::AllFailed(faults));
+        if !any_succeeded {
+            return Err(ScrapeError::AllFailed(errors));
         }
-        if !faults.is_empty() {
-            let why = crate::join_errors(&faults);
+        if !errors.is_empty() {
+            let error = crate::join_errors(&errors);
             tracing::warn!(
                 device = request.device,
-                "failed to scrape some modules: {why}"
+                "failed to scrape some modules: {error}"
             );
         }
         Ok(())
@@ -214,7 +214,12 @@ impl WalkParams {
 }
 
 impl ScrapedModule {
-    fn write_metrics(&self, begun: Instant, labels: &[(&str, &str)], page: &mut ExpositionWriter) {
+    fn write_metrics(
+        &self,
+        started_at: Instant,
+        labels: &[(&str, &str)],
+        page: &mut ExpositionWriter,
+    ) {
         for (name, help, value) in [
             (
                 "snmp_scrape_walk_duration_seconds",
@@ -239,7 +244,7 @@ impl ScrapedModule {
             (
                 "snmp_scrape_duration_seconds",
                 "Time spent querying the device and processing its responses in seconds.",
-                begun.elapsed().as_secs_f64(),
+                started_at.elapsed().as_secs_f64(),
             ),
         ] {
             page.gauge(name, help, labels, value);

@@ -8,7 +8,7 @@ use protos::prometheus::MetricKind;
 
 use super::{
     config::{LabelLookup, SnmpMetric, SnmpModule, TableIndex, ValueConversion},
-    text::{IndexEncoding, ValueType, number, parse_next, value_text},
+    text::{IndexEncoding, ValueType, parse_next, to_number, value_text},
 };
 use crate::page::ExpositionWriter;
 
@@ -77,7 +77,7 @@ impl SnmpMetric {
                 names: Some(names),
             };
             let (text, used) = parse_next(&mut index, *kind, form);
-            set(&mut labels, label, text);
+            set_label(&mut labels, label, text);
             parts.insert(label, used);
         }
         for lookup in &self.lookups {
@@ -85,25 +85,25 @@ impl SnmpMetric {
                 labels.retain(|(name, _)| *name != lookup.label);
                 continue;
             }
-            let of_row = |column: &[u32]| {
+            let row_value = |column: &[u32]| {
                 let row = lookup.by.iter().filter_map(|label| parts.get(&**label));
                 Oid::new(column.iter().chain(row.flatten()).copied())
             };
-            match objects.get(&of_row(lookup.oid.arcs())) {
+            match objects.get(&row_value(lookup.oid.arcs())) {
                 Some(value) => {
-                    let text = lookup.text(value, |column| objects.get(&of_row(column)));
-                    set(&mut labels, &lookup.label, text);
+                    let text = lookup.text(value, |column| objects.get(&row_value(column)));
+                    set_label(&mut labels, &lookup.label, text);
                     // Later lookups may use this value as their index.
-                    parts.insert(&lookup.label, vec![number(value) as u32]);
+                    parts.insert(&lookup.label, vec![to_number(value) as u32]);
                 }
-                None => set(&mut labels, &lookup.label, String::new()),
+                None => set_label(&mut labels, &lookup.label, String::new()),
             }
         }
         labels
     }
 }
 
-fn set(labels: &mut Labels, name: &str, value: String) {
+fn set_label(labels: &mut Labels, name: &str, value: String) {
     match labels.iter_mut().find(|(present, _)| present == name) {
         Some((_, present)) => *present = value,
         None => labels.push((name.to_owned(), value)),
@@ -113,22 +113,22 @@ fn set(labels: &mut Labels, name: &str, value: String) {
 impl LabelLookup {
     fn text<'o>(&self, value: &Value, column: impl Fn(&[u32]) -> Option<&'o Value>) -> String {
         if self.kind == ValueType::Enum && !self.names.is_empty() {
-            let number = number(value) as i64;
+            let number = to_number(value) as i64;
             let name = self.names.get(&number).cloned();
             return name.unwrap_or_else(|| number.to_string());
         }
         let mut kind = self.kind;
         if kind.is_combined()
-            && let Some(before) = column(&before(self.oid.arcs()))
+            && let Some(before) = column(&previous_column(self.oid.arcs()))
         {
-            kind = kind.by_number(number(before) as i64).unwrap_or(kind);
+            kind = kind.by_number(to_number(before) as i64).unwrap_or(kind);
         }
         value_text(value, kind, &self.display_hint)
     }
 }
 
 /// Returns the OID of the preceding column.
-fn before(column: &[u32]) -> Vec<u32> {
+fn previous_column(column: &[u32]) -> Vec<u32> {
     let mut column = column.to_vec();
     if let Some(last) = column.last_mut() {
         *last = last.saturating_sub(1);
@@ -147,12 +147,12 @@ struct SampleSink<'s, 'p> {
 impl SampleSink<'_, '_> {
     fn write_metrics(mut self, index: &[u32], value: &Value, objects: &Objects) {
         let metric = self.metric;
-        let as_number = number(value);
+        let as_number = to_number(value);
         let (kind, found) = match &metric.kind {
             ValueConversion::Counter => (MetricKind::Counter, Some(as_number)),
             ValueConversion::Gauge => (MetricKind::Gauge, Some(as_number)),
-            ValueConversion::DateAndTime => (MetricKind::Gauge, date(octets(value))),
-            ValueConversion::NtpTimestamp => (MetricKind::Gauge, ntp(octets(value))),
+            ValueConversion::DateAndTime => (MetricKind::Gauge, decode_date(as_octets(value))),
+            ValueConversion::NtpTimestamp => (MetricKind::Gauge, decode_ntp_time(as_octets(value))),
             ValueConversion::ParsedDate(pattern) => {
                 let text = value_text(value, ValueType::DisplayString, "");
                 (MetricKind::Gauge, parsed_date(pattern, &text))
@@ -166,12 +166,12 @@ impl SampleSink<'_, '_> {
                 return;
             }
             ValueConversion::EnumAsStateSet => return self.states(as_number as i64),
-            ValueConversion::Bits => return self.bits(octets(value)),
+            ValueConversion::Bits => return self.bits(as_octets(value)),
             ValueConversion::Text(kind) => {
                 let kind = if kind.is_combined() {
-                    let column = before(metric.oid.arcs()).into_iter();
+                    let column = previous_column(metric.oid.arcs()).into_iter();
                     let before = objects.get(&Oid::new(column.chain(index.iter().copied())));
-                    let found = before.and_then(|it| kind.by_number(number(it) as i64));
+                    let found = before.and_then(|it| kind.by_number(to_number(it) as i64));
                     found.unwrap_or(ValueType::OctetString)
                 } else {
                     *kind
@@ -197,7 +197,7 @@ impl SampleSink<'_, '_> {
     }
 
     fn label(&mut self, value: String) {
-        set(&mut self.labels, &self.metric.name, value);
+        set_label(&mut self.labels, &self.metric.name, value);
     }
 
     fn name_of(&self, number: i64) -> String {
@@ -220,9 +220,9 @@ impl SampleSink<'_, '_> {
     /// Bit 0 is the most significant bit of the first byte.
     fn bits(mut self, bytes: &[u8]) {
         for (number, name) in &self.metric.names {
-            let place = usize::try_from(*number).unwrap_or(usize::MAX);
-            let byte = bytes.get(place / 8).copied().unwrap_or_default();
-            let is_set = byte & (128 >> (place % 8)) != 0;
+            let bit = usize::try_from(*number).unwrap_or(usize::MAX);
+            let byte = bytes.get(bit / 8).copied().unwrap_or_default();
+            let is_set = byte & (128 >> (bit % 8)) != 0;
             self.label(name.clone());
             self.sample("", MetricKind::Gauge, f64::from(u8::from(is_set)));
         }
@@ -264,7 +264,7 @@ impl SnmpMetric {
     }
 }
 
-fn octets(value: &Value) -> &[u8] {
+fn as_octets(value: &Value) -> &[u8] {
     match value {
         Value::OctetString(bytes) | Value::Opaque(bytes) => bytes,
         _ => &[],
@@ -272,7 +272,7 @@ fn octets(value: &Value) -> &[u8] {
 }
 
 /// Converts a `DateAndTime` (RFC 2579) to Unix seconds. Assumes UTC if it has no offset.
-fn date(bytes: &[u8]) -> Option<f64> {
+fn decode_date(bytes: &[u8]) -> Option<f64> {
     let (&[high, low, month, day, hour, minute, second, _], zone) = bytes.split_first_chunk()?;
     let part = |byte: u8| i8::try_from(byte).ok();
     let offset = match *zone {
@@ -310,7 +310,7 @@ fn parsed_date(pattern: &str, text: &str) -> Option<f64> {
 }
 
 /// Converts an NTP timestamp to Unix seconds.
-fn ntp(bytes: &[u8]) -> Option<f64> {
+fn decode_ntp_time(bytes: &[u8]) -> Option<f64> {
     let (seconds, fraction) = bytes.split_first_chunk()?;
     (fraction.len() >= 4).then(|| f64::from(u32::from_be_bytes(*seconds)) - NTP_EPOCH)
 }

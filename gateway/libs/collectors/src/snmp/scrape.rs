@@ -36,29 +36,29 @@ pub(super) struct ScrapedModule {
 impl SnmpModule {
     pub(super) async fn scrape(
         &self,
-        place: &DeviceAddress,
+        address: &DeviceAddress,
         auth: &AuthConfig,
         context: Option<&str>,
         requests: &WalkParams,
         engines: Arc<EngineCache>,
     ) -> Result<ScrapedModule, DeviceError> {
-        let begun = Instant::now();
-        let device = DeviceClient::connect(place, auth, context, requests, engines).await?;
+        let started_at = Instant::now();
+        let device = DeviceClient::connect(address, auth, context, requests, engines).await?;
         let silence_max = SILENCE_MAX.max(requests.timeout);
         // Suppress the client's own error logs; failures are reported below.
-        let answers = self.fetch(&device).with_subscriber(NoSubscriber::new());
-        let found = tokio::select! {
-            found = answers => found?,
-            () = silence(&device.sent, silence_max) => {
+        let fetch = self.fetch(&device).with_subscriber(NoSubscriber::new());
+        let objects = tokio::select! {
+            objects = fetch => objects?,
+            () = wait_for_silence(&device.sent, silence_max) => {
                 return Err(DeviceError::Silent(silence_max));
             }
         };
         Ok(ScrapedModule {
-            given: found.len() as u64,
+            given: objects.len() as u64,
             sent: device.sent.all.load(Ordering::Relaxed),
-            sent_again: device.sent.again.load(Ordering::Relaxed),
-            duration: begun.elapsed(),
-            objects: found
+            sent_again: device.sent.retransmissions.load(Ordering::Relaxed),
+            duration: started_at.elapsed(),
+            objects: objects
                 .into_iter()
                 .map(|object| (object.oid, object.value))
                 .collect(),
@@ -75,13 +75,13 @@ impl SnmpModule {
             .cloned()
             .collect();
         for (column, rows) in &rows {
-            get.extend(rows.iter().map(|row| join(column, row)));
+            get.extend(rows.iter().map(|row| join_oid(column, row)));
         }
-        let mut found = device.get(&get).await?;
+        let mut objects = device.get(&get).await?;
         for root in self.walk.iter().filter(|root| !rows.contains_key(*root)) {
-            found.extend(device.walk(root).await?);
+            objects.extend(device.walk(root).await?);
         }
-        Ok(found)
+        Ok(objects)
     }
 
     /// Returns the selected rows of each filtered column.
@@ -92,12 +92,12 @@ impl SnmpModule {
             let Ok(column) = device.walk(&filter.column).await else {
                 continue;
             };
-            let taken = filter.rows(&column);
+            let selected = filter.rows(&column);
             for target in &filter.targets {
                 // A row must pass every filter on its column.
                 rows.entry(target)
-                    .and_modify(|rows| rows.retain(|row| taken.contains(row)))
-                    .or_insert_with(|| taken.clone());
+                    .and_modify(|rows| rows.retain(|row| selected.contains(row)))
+                    .or_insert_with(|| selected.clone());
             }
         }
         rows
@@ -106,23 +106,23 @@ impl SnmpModule {
 
 impl RowFilter {
     fn rows(&self, column: &[VarBind]) -> BTreeSet<Vec<u32>> {
-        let taken = column.iter().filter(|object| {
+        let selected = column.iter().filter(|object| {
             let text = value_text(&object.value, ValueType::DisplayString, "");
             self.values.iter().any(|pattern| pattern.is_match(&text))
         });
-        let rows = taken.filter_map(|object| object.oid.strip_prefix(&self.column));
+        let rows = selected.filter_map(|object| object.oid.strip_prefix(&self.column));
         rows.map(|row| row.arcs().to_vec()).collect()
     }
 }
 
-fn join(column: &Oid, row: &[u32]) -> Oid {
+fn join_oid(column: &Oid, row: &[u32]) -> Oid {
     Oid::new(column.arcs().iter().chain(row).copied())
 }
 
 /// Completes if no response has arrived within `limit`.
-async fn silence(sent: &PacketCounts, limit: Duration) {
+async fn wait_for_silence(sent: &PacketCounts, limit: Duration) {
     sleep(limit).await;
-    if sent.answers.load(Ordering::Relaxed) > 0 {
+    if sent.responses.load(Ordering::Relaxed) > 0 {
         pending::<()>().await;
     }
 }

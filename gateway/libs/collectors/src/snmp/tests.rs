@@ -10,43 +10,43 @@ use tokio::net::UdpSocket;
 
 use super::{samples::Objects, *};
 
-fn compile(source: &str) -> Result<Regex, crate::BoxError> {
+fn compile_regex(source: &str) -> Result<Regex, crate::BoxError> {
     Ok(Regex::new(source)?)
 }
 
-fn config(text: &str) -> SnmpConfig {
-    SnmpConfig::parse(text, &compile).unwrap()
+fn parse_config(text: &str) -> SnmpConfig {
+    SnmpConfig::parse(text, &compile_regex).unwrap()
 }
 
-fn oid(text: &str) -> Oid {
+fn parse_oid(text: &str) -> Oid {
     Oid::parse(text).unwrap()
 }
 
-fn text(text: &str) -> Value {
+fn octet_string(text: &str) -> Value {
     Value::OctetString(text.as_bytes().to_vec().into())
 }
 
-fn objects(objects: &[(&str, Value)]) -> Objects {
+fn build_objects(objects: &[(&str, Value)]) -> Objects {
     let objects = objects.iter();
     objects
-        .map(|(name, value)| (oid(name), value.clone()))
+        .map(|(name, value)| (parse_oid(name), value.clone()))
         .collect()
 }
 
 /// A switch with two interfaces.
-fn switch() -> Objects {
-    objects(&[
+fn switch_objects() -> Objects {
+    build_objects(&[
         ("1.3.6.1.2.1.1.3.0", Value::TimeTicks(900)),
         ("1.3.6.1.2.1.2.1.0", Value::Integer(2)),
-        ("1.3.6.1.2.1.2.2.1.2.1", text("port 1")),
-        ("1.3.6.1.2.1.2.2.1.2.2", text("port 2")),
+        ("1.3.6.1.2.1.2.2.1.2.1", octet_string("port 1")),
+        ("1.3.6.1.2.1.2.2.1.2.2", octet_string("port 2")),
         ("1.3.6.1.2.1.2.2.1.3.1", Value::Integer(6)),
         (
             "1.3.6.1.2.1.2.2.1.6.1",
             Value::OctetString(vec![0, 1, 2, 3, 4, 255].into()),
         ),
         ("1.3.6.1.2.1.2.2.1.8.2", Value::Integer(1)),
-        ("1.3.6.1.2.1.31.1.1.1.1.1", text("ge-0/1")),
+        ("1.3.6.1.2.1.31.1.1.1.1.1", octet_string("ge-0/1")),
         ("1.3.6.1.2.1.31.1.1.1.6.1", Value::Counter64(1 << 40)),
     ])
 }
@@ -109,7 +109,7 @@ const PROTOCOLS: [(&str, AuthProtocol, &str, PrivProtocol); 6] = [
 ];
 
 /// Starts an agent that accepts the community `secret` and one user per protocol.
-async fn serve(objects: Objects) -> SocketAddr {
+async fn start_agent(objects: Objects) -> SocketAddr {
     let engine =
         AuthoritativeEngine::install(generate_engine_id().unwrap(), |_| Ok::<_, Infallible>(()));
     let mut agent = Agent::builder()
@@ -117,7 +117,7 @@ async fn serve(objects: Objects) -> SocketAddr {
         .community("secret")
         .authoritative_engine(engine.unwrap())
         .des_salt_state(DesSaltState::install(|_| Ok::<_, Infallible>(())).unwrap())
-        .handler(oid("1.3.6"), Arc::new(MockSwitch(objects)))
+        .handler(parse_oid("1.3.6"), Arc::new(MockSwitch(objects)))
         .without_builtin_handlers()
         .allow_all_access();
     for (name, signing, _, encryption) in PROTOCOLS {
@@ -133,15 +133,15 @@ async fn serve(objects: Objects) -> SocketAddr {
     address
 }
 
-fn communities() -> SnmpConfig {
-    let mut config = SnmpConfig::built_in(&compile).unwrap();
-    config.merge(self::config(
+fn community_config() -> SnmpConfig {
+    let mut config = SnmpConfig::built_in(&compile_regex).unwrap();
+    config.merge(parse_config(
         "auths: {v1: {community: secret, version: 1}, v2: {community: secret}}",
     ));
     config
 }
 
-async fn fetch(
+async fn scrape_device(
     snmp: &SnmpCollector,
     device: &str,
     modules: &[&str],
@@ -154,14 +154,14 @@ async fn fetch(
         ..ScrapeRequest::default()
     };
     let mut page = Exposition::new();
-    movable(snmp.collect(&request, &mut page))
+    assert_send(snmp.collect(&request, &mut page))
         .await
         .map_err(|error| error.to_string())?;
     Ok(page.finish())
 }
 
 /// Asserts that the future is `Send`.
-fn movable<F: Future + Send>(future: F) -> F {
+fn assert_send<F: Future + Send>(future: F) -> F {
     future
 }
 
@@ -169,10 +169,10 @@ const PORT_1: &str = r#"{ifIndex="1",ifAlias="",ifDescr="port 1",ifName="ge-0/1"
 
 #[tokio::test]
 async fn scrapes_switch_with_every_snmp_version() {
-    let device = serve(switch()).await.to_string();
-    let mut config = communities();
+    let device = start_agent(switch_objects()).await.to_string();
+    let mut config = community_config();
     for (name, _, encryption, _) in PROTOCOLS {
-        config.merge(self::config(&format!(
+        config.merge(parse_config(&format!(
             "auths: {{{name}: {{version: 3, username: {name}, security_level: authPriv, auth_protocol: {name}, \
              password: {PASSWORD}, priv_protocol: {encryption}, priv_password: {SECRET}}}}}"
         )));
@@ -180,8 +180,8 @@ async fn scrapes_switch_with_every_snmp_version() {
     let snmp = SnmpCollector::new(config, 2);
     let users = PROTOCOLS.iter().map(|(name, ..)| *name);
     for auth in ["v1", "v2"].into_iter().chain(users) {
-        let page = fetch(&snmp, &device, &["if_mib", "system"], auth).await;
-        let page = page.unwrap_or_else(|why| panic!("{auth}: {why}"));
+        let page = scrape_device(&snmp, &device, &["if_mib", "system"], auth).await;
+        let page = page.unwrap_or_else(|reason| panic!("{auth}: {reason}"));
         for line in [
             "ifNumber 2".to_owned(),
             "sysUpTime 900".to_owned(),
@@ -205,27 +205,30 @@ async fn scrapes_switch_with_every_snmp_version() {
 async fn silent_device_fails_before_scrape_timeout() {
     let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let device = silent.local_addr().unwrap().to_string();
-    let begun = Instant::now();
-    let why = fetch(
-        &SnmpCollector::new(communities(), 1),
+    let started_at = Instant::now();
+    let reason = scrape_device(
+        &SnmpCollector::new(community_config(), 1),
         &device,
         &["if_mib"],
         "v2",
     )
     .await;
     assert!(
-        why.clone().unwrap_err().contains("no response within 9s"),
-        "{why:?}"
+        reason
+            .clone()
+            .unwrap_err()
+            .contains("no response within 9s"),
+        "{reason:?}"
     );
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    assert!(started_at.elapsed() < Duration::from_secs(10));
 }
 
 #[tokio::test]
 async fn filters_rows_and_isolates_failing_module() {
-    let device = serve(switch()).await.to_string();
-    let mut config = communities();
+    let device = start_agent(switch_objects()).await.to_string();
+    let mut config = community_config();
     let port = "indexes: [{labelname: ifIndex, type: gauge}]";
-    config.merge(self::config(&format!(
+    config.merge(parse_config(&format!(
         "modules:
           some:
             walk: [1.3.6.1.2.1.2.2.1.8, 1.3.6.1.2.1.2.2.1.2]
@@ -241,7 +244,7 @@ async fn filters_rows_and_isolates_failing_module() {
             metrics: []"
     )));
     let snmp = SnmpCollector::new(config, 1);
-    let page = fetch(&snmp, &device, &["some", "late"], "v2")
+    let page = scrape_device(&snmp, &device, &["some", "late"], "v2")
         .await
         .unwrap();
     for line in [
@@ -259,7 +262,7 @@ async fn filters_rows_and_isolates_failing_module() {
 
 #[test]
 fn converts_every_object_type() {
-    let config = config(
+    let config = parse_config(
         r#"
 modules:
   all:
@@ -286,14 +289,14 @@ modules:
 "#,
     );
     let bytes = |bytes: &[u8]| Value::OctetString(bytes.to_vec().into());
-    let found = objects(&[
+    let found = build_objects(&[
         ("1.1.0", Value::Integer(2)),
         ("1.2.0", bytes(&[0b1000_0000, 0b1000_0000])),
         ("1.3.0", Value::Gauge32(5)),
         ("1.4.0", bytes(&[0x07, 0xe8, 1, 1, 2, 0, 0, 0, b'+', 2, 0])),
-        ("1.5.0", text("2024-01-01")),
+        ("1.5.0", octet_string("2024-01-01")),
         ("1.6.0", bytes(&[0x83, 0xaa, 0x7e, 0x81, 0, 0, 0, 0])),
-        ("1.7.0", text("41 C")),
+        ("1.7.0", octet_string("41 C")),
         ("1.8.1", Value::Integer(1)),
         ("1.9.1", bytes(&[10, 0, 0, 1])),
         (
@@ -363,26 +366,28 @@ fn config_errors_omit_values() {
             "modules.a.metrics[0].type has the unknown type",
         ),
     ] {
-        let why = SnmpConfig::parse(text, &compile).unwrap_err().to_string();
-        assert!(why.contains(expected), "{why}");
-        assert!(!why.contains("hunter"), "{why}");
+        let error = SnmpConfig::parse(text, &compile_regex)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(expected), "{error}");
+        assert!(!error.contains("hunter"), "{error}");
     }
-    let config = config("auths: {a: {community: hunter22}}");
+    let config = parse_config("auths: {a: {community: hunter22}}");
     assert!(!format!("{config:?}").contains("hunter"));
 }
 
 #[tokio::test]
 async fn unknown_name_error_lists_known_names() {
-    let snmp = SnmpCollector::new(SnmpConfig::built_in(&compile).unwrap(), 1);
-    let why = fetch(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
+    let snmp = SnmpCollector::new(SnmpConfig::built_in(&compile_regex).unwrap(), 1);
+    let error = scrape_device(&snmp, "127.0.0.1", &["mikrotik"], "public_v2")
         .await
         .unwrap_err();
     assert!(
-        why.contains("if_mib") && why.contains("snmp_exporter/releases"),
-        "{why}"
+        error.contains("if_mib") && error.contains("snmp_exporter/releases"),
+        "{error}"
     );
-    let why = fetch(&snmp, "127.0.0.1", &["if_mib"], "mine")
+    let error = scrape_device(&snmp, "127.0.0.1", &["if_mib"], "mine")
         .await
         .unwrap_err();
-    assert!(why.contains("public_v1, public_v2"), "{why}");
+    assert!(error.contains("public_v1, public_v2"), "{error}");
 }

@@ -34,7 +34,7 @@ pub(super) enum ValueType {
 
 impl ValueType {
     /// Looks up a type by its name in `snmp.yml`.
-    pub(super) fn of(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "Integer32" | "Integer" | "gauge" | "counter" => Self::Number,
             "PhysAddress48" => Self::PhysicalAddress,
@@ -92,11 +92,11 @@ pub(super) fn parse_next(
 ) -> (String, Vec<u32>) {
     match kind {
         ValueType::Number => {
-            let used = split(rest, 1);
+            let used = take_arcs(rest, 1);
             (used[0].to_string(), used)
         }
         ValueType::Enum => {
-            let used = split(rest, 1);
+            let used = take_arcs(rest, 1);
             let name = form.names.and_then(|names| names.get(&used[0].into()));
             (name.cloned().unwrap_or_else(|| used[0].to_string()), used)
         }
@@ -112,8 +112,8 @@ pub(super) fn parse_next(
                 ValueType::Ipv6 => 16,
                 _ => 20,
             };
-            let used = split(rest, length);
-            (bytes_text(kind, &octets(&used)), used)
+            let used = take_arcs(rest, length);
+            (bytes_text(kind, &to_octets(&used)), used)
         }
         ValueType::OctetString | ValueType::DisplayString => {
             let mut used = Vec::new();
@@ -122,14 +122,14 @@ pub(super) fn parse_next(
                     is_implied: true, ..
                 } => rest.len(),
                 IndexEncoding { fixed_size: 0, .. } => {
-                    used = split(rest, 1);
+                    used = take_arcs(rest, 1);
                     used[0] as usize
                 }
                 IndexEncoding { fixed_size, .. } => fixed_size,
             };
-            let content = split(rest, length);
+            let content = take_arcs(rest, length);
             used.extend(&content);
-            (bytes_text(kind, &octets(&content)), used)
+            (bytes_text(kind, &to_octets(&content)), used)
         }
         ValueType::InetAddress | ValueType::InetAddressMissingSize | ValueType::LldpPortId => {
             let whole = *rest;
@@ -138,7 +138,7 @@ pub(super) fn parse_next(
             } else {
                 2
             };
-            let mut used = split(rest, before);
+            let mut used = take_arcs(rest, before);
             if let Some(kind) = kind.by_number(used[0].into()) {
                 let (text, content) = parse_next(rest, kind, IndexEncoding::default());
                 used.extend(content);
@@ -158,7 +158,7 @@ pub(super) fn parse_next(
 }
 
 /// Consumes `count` sub-identifiers, padding with zeros because some devices omit trailing ones.
-fn split(rest: &mut &[u32], count: usize) -> Vec<u32> {
+fn take_arcs(rest: &mut &[u32], count: usize) -> Vec<u32> {
     let count = count.min(PARTS_MAX);
     let (first, left) = rest.split_at(count.min(rest.len()));
     *rest = left;
@@ -167,7 +167,7 @@ fn split(rest: &mut &[u32], count: usize) -> Vec<u32> {
     first
 }
 
-fn octets(parts: &[u32]) -> Vec<u8> {
+fn to_octets(parts: &[u32]) -> Vec<u8> {
     // Truncate to the low byte, as `snmp_exporter` does.
     parts.iter().map(|part| part.to_le_bytes()[0]).collect()
 }
@@ -223,7 +223,7 @@ pub(super) fn value_text(value: &Value, kind: ValueType, display_hint: &str) -> 
         _ => return String::new(),
     };
     if kind == ValueType::OctetString
-        && let Some(text) = hinted(display_hint.as_bytes(), bytes)
+        && let Some(text) = format_with_hint(display_hint.as_bytes(), bytes)
     {
         return text;
     }
@@ -238,7 +238,7 @@ pub(super) fn value_text(value: &Value, kind: ValueType, display_hint: &str) -> 
 }
 
 /// Converts an object's value to a number, or 0 if it is not numeric.
-pub(super) fn number(value: &Value) -> f64 {
+pub(super) fn to_number(value: &Value) -> f64 {
     match value {
         Value::Integer(number) => f64::from(*number),
         Value::Counter32(number)
@@ -256,7 +256,7 @@ pub(super) fn number(value: &Value) -> f64 {
 
 /// Formats bytes with a `DISPLAY-HINT` (RFC 2579, section 3.1). Returns `None` if the hint is empty
 /// or invalid.
-fn hinted(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
+fn format_with_hint(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
     if hint.is_empty() || bytes.is_empty() {
         return None;
     }
@@ -428,7 +428,7 @@ mod tests {
         ];
         for (name, form, index, text, left) in table {
             let mut rest = *index;
-            let taken = parse_next(&mut rest, ValueType::of(name).unwrap(), *form);
+            let taken = parse_next(&mut rest, ValueType::from_name(name).unwrap(), *form);
             assert_eq!((&*taken.0, rest), (*text, *left), "{name} of {index:?}");
         }
     }
@@ -494,7 +494,7 @@ mod tests {
             (Value::Null, ValueType::OctetString, "", "", 0.0),
         ] {
             assert_eq!(value_text(&value, kind, hint), text, "{value:?}");
-            assert_eq!(number(&value), expected, "{value:?}");
+            assert_eq!(to_number(&value), expected, "{value:?}");
         }
     }
 
@@ -518,7 +518,7 @@ mod tests {
             ("99999999999999999999999d", b"a", None),
         ] {
             assert_eq!(
-                hinted(hint.as_bytes(), bytes).as_deref(),
+                format_with_hint(hint.as_bytes(), bytes).as_deref(),
                 expected,
                 "{hint}"
             );
@@ -539,7 +539,7 @@ mod tests {
                 "gauge", "PhysAddress48", "OctetString", "DisplayString", "InetAddressIPv4", "InetAddressIPv6",
                 "EnumAsInfo", "InetAddress", "InetAddressMissingSize", "LldpPortId",
             ] {
-                let kind = ValueType::of(name).unwrap();
+                let kind = ValueType::from_name(name).unwrap();
                 let form = IndexEncoding { fixed_size, is_implied, names: None };
                 let (text, _) = parse_next(&mut &*parts, kind, form);
                 prop_assert!(text.len() <= 4 * PARTS_MAX);

@@ -10,32 +10,32 @@ use super::ConfigError;
 /// A value and its path, such as `modules.if_mib.walk[0]`.
 pub(super) struct YamlNode<'a> {
     value: &'a Value,
-    place: String,
+    path: String,
 }
 
 static NULL: Value = Value::Null;
 
 impl<'a> YamlNode<'a> {
     pub(super) fn new(value: &'a Value) -> Self {
-        let place = String::new();
-        Self { value, place }
+        let path = String::new();
+        Self { value, path }
     }
 
-    fn inner(&self, value: &'a Value, place: &str) -> Self {
-        let place = if self.place.is_empty() {
-            place.to_owned()
-        } else if place.starts_with('[') {
-            format!("{}{place}", self.place)
+    fn inner(&self, value: &'a Value, path: &str) -> Self {
+        let path = if self.path.is_empty() {
+            path.to_owned()
+        } else if path.starts_with('[') {
+            format!("{}{path}", self.path)
         } else {
-            format!("{}.{place}", self.place)
+            format!("{}.{path}", self.path)
         };
-        Self { value, place }
+        Self { value, path }
     }
 
     /// Returns an error that names the path of this node.
     pub(super) fn invalid(&self, reason: impl Display) -> ConfigError {
         ConfigError::Invalid {
-            path: self.place.clone(),
+            path: self.path.clone(),
             reason: reason.to_string(),
         }
     }
@@ -96,12 +96,12 @@ impl<'a> YamlNode<'a> {
     }
 
     /// Parses a scalar, or returns `usual` if it is absent.
-    pub(super) fn parse<T: FromStr>(&self, what: &str, default: T) -> Result<T, ConfigError> {
+    pub(super) fn parse<T: FromStr>(&self, expected: &str, default: T) -> Result<T, ConfigError> {
         if self.is_absent() {
             return Ok(default);
         }
         let parsed = self.text()?.parse();
-        parsed.map_err(|_| self.invalid(format!("must be {what}")))
+        parsed.map_err(|_| self.invalid(format!("must be {expected}")))
     }
 
     pub(super) fn duration(&self, default: Duration) -> Result<Duration, ConfigError> {

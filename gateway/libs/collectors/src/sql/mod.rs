@@ -143,7 +143,7 @@ pub(crate) const fn summary(
 
 impl ColumnMetric {
     /// Selects this SQL expression instead of the column of the same name.
-    pub(crate) const fn of(self, sql: &'static str) -> Self {
+    pub(crate) const fn with_sql(self, sql: &'static str) -> Self {
         Self { sql, ..self }
     }
 
@@ -221,7 +221,7 @@ impl MetricQuery {
                 .chain(common.iter().copied())
                 .collect();
             for (metric, value) in self.metrics(version).zip(&row[texts.len()..]) {
-                let value = match (value.as_deref().and_then(number), metric.null) {
+                let value = match (value.as_deref().and_then(parse_number), metric.null) {
                     (Some(value), _) => value,
                     (None, NullHandling::Zero) => 0.0,
                     (None, NullHandling::Absent) => continue,
@@ -242,7 +242,7 @@ impl MetricQuery {
 }
 
 /// Parses a SQL number or boolean.
-pub(crate) fn number(text: &str) -> Option<f64> {
+pub(crate) fn parse_number(text: &str) -> Option<f64> {
     match text {
         "t" | "true" => Some(1.0),
         "f" | "false" => Some(0.0),
@@ -251,7 +251,7 @@ pub(crate) fn number(text: &str) -> Option<f64> {
 }
 
 /// Formats a bucket bound for the `le` label like Prometheus's Go client.
-pub(crate) fn bound(value: f64) -> String {
+pub(crate) fn format_bound(value: f64) -> String {
     let mut text = String::new();
     format_float(&mut text, value);
     match text.strip_suffix(".0") {
@@ -261,7 +261,7 @@ pub(crate) fn bound(value: f64) -> String {
 }
 
 /// Quotes `text` as a SQL string literal.
-pub(crate) fn quoted(text: &str) -> String {
+pub(crate) fn quote_literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
@@ -273,7 +273,7 @@ mod tests {
         prefixes: &["db_"],
         labels: &[("name", "x.name")],
         metrics: &[
-            gauge("size", "Its size.").of("x.bytes"),
+            gauge("size", "Its size.").with_sql("x.bytes"),
             counter("old_total", "Before.").until([10, 0, 0]),
             counter("new_total", "Now.").since([10, 0, 0]).if_known(),
         ],
@@ -283,12 +283,12 @@ mod tests {
 
     #[test]
     fn columns_depend_on_server_version() {
-        let hidden = [("hidden", quoted("it's"))];
+        let hidden = [("hidden", quote_literal("it's"))];
         assert_eq!(
             EXAMPLE.query([9, 6, 0], &hidden),
             "SELECT x.name, x.bytes, old_total FROM x WHERE name <> 'it''s'"
         );
-        let rows = ResultSet::of(&[], &[&["a", "12", "-"], &["b", "-", "3"]]);
+        let rows = ResultSet::from_table(&[], &[&["a", "12", "-"], &["b", "-", "3"]]);
         let mut page = Exposition::new();
         EXAMPLE.write([10, 1, 0], &rows, &[("server", "s")], &mut page);
         assert_eq!(

@@ -43,20 +43,20 @@ impl<C: SqlConnection> ConnectionPool<C> {
     /// # Errors
     /// If connecting or logging in fails.
     pub(crate) async fn lease(&self) -> Result<ConnectionLease<'_, C>, ConnectError> {
-        let place = self.place().await?;
-        let kept = self.idle(Vec::pop);
-        if let Some(connection) = kept {
-            let mut lease = self.leased(connection, place, true);
+        let permit = self.acquire_permit().await?;
+        let idle = self.idle(Vec::pop);
+        if let Some(connection) = idle {
+            let mut lease = self.leased(connection, permit, true);
             let deadline = Instant::now() + PING_TIMEOUT;
             if lease.query_until(PING, deadline).await.is_ok() {
                 return Ok(lease);
             }
             lease.is_reusable = false;
             drop(lease);
-            let place = self.place().await?;
-            return self.open(&self.source, place, true).await;
+            let permit = self.acquire_permit().await?;
+            return self.open(&self.source, permit, true).await;
         }
-        self.open(&self.source, place, true).await
+        self.open(&self.source, permit, true).await
     }
 
     /// Opens a temporary connection with other settings, such as another database. It counts
@@ -68,8 +68,8 @@ impl<C: SqlConnection> ConnectionPool<C> {
         &self,
         source: &C::Source,
     ) -> Result<ConnectionLease<'_, C>, ConnectError> {
-        let place = self.place().await?;
-        self.open(source, place, false).await
+        let permit = self.acquire_permit().await?;
+        self.open(source, permit, false).await
     }
 
     /// Runs a query on a free connection. `sql` builds it and can inspect the server's version.
@@ -85,33 +85,33 @@ impl<C: SqlConnection> ConnectionPool<C> {
         lease.run_query(&sql).await
     }
 
-    async fn place(&self) -> Result<SemaphorePermit<'_>, ConnectError> {
-        let place = self.permits.acquire().await;
-        place.map_err(ConnectError::failed)
+    async fn acquire_permit(&self) -> Result<SemaphorePermit<'_>, ConnectError> {
+        let permit = self.permits.acquire().await;
+        permit.map_err(ConnectError::failed)
     }
 
     async fn open<'p>(
         &'p self,
         source: &C::Source,
-        place: SemaphorePermit<'p>,
-        is_kept: bool,
+        permit: SemaphorePermit<'p>,
+        is_pooled: bool,
     ) -> Result<ConnectionLease<'p, C>, ConnectError> {
         let connection = C::open(source, Instant::now() + CONNECT_TIMEOUT).await?;
-        Ok(self.leased(connection, place, is_kept))
+        Ok(self.leased(connection, permit, is_pooled))
     }
 
     fn leased<'p>(
         &'p self,
         connection: C,
-        place: SemaphorePermit<'p>,
-        keep: bool,
+        permit: SemaphorePermit<'p>,
+        is_pooled: bool,
     ) -> ConnectionLease<'p, C> {
         ConnectionLease {
             pool: self,
             connection: Some(connection),
             is_reusable: true,
-            is_kept: keep,
-            _place: place,
+            is_pooled,
+            _permit: permit,
         }
     }
 
@@ -133,8 +133,8 @@ pub(crate) struct ConnectionLease<'p, C: SqlConnection> {
     connection: Option<C>,
     /// False if an abandoned query may still be running, which rules out reuse.
     is_reusable: bool,
-    is_kept: bool,
-    _place: SemaphorePermit<'p>,
+    is_pooled: bool,
+    _permit: SemaphorePermit<'p>,
 }
 
 impl<C: SqlConnection> ConnectionLease<'_, C> {
@@ -175,7 +175,7 @@ impl<C: SqlConnection> Drop for ConnectionLease<'_, C> {
     fn drop(&mut self) {
         if let Some(connection) = self.connection.take()
             && self.is_reusable
-            && self.is_kept
+            && self.is_pooled
         {
             self.pool.idle(|idle| idle.push(connection));
         }
@@ -202,8 +202,8 @@ mod tests {
     impl SqlConnection for MockConnection {
         type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
-            place.0.fetch_add(1, Ordering::Relaxed);
+        async fn open(logins: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
+            logins.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }
 
@@ -218,25 +218,25 @@ mod tests {
                     Err(QueryError::Timeout)
                 }
                 "break" => Err(QueryError::Connection("gone".to_owned())),
-                sql => Ok(ResultSet::of(&[sql], &[])),
+                sql => Ok(ResultSet::from_table(&[sql], &[])),
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn hung_query_does_not_block_other_queries() {
-        let place = Arc::new(LoginCounter::default());
-        let pool = ConnectionPool::<MockConnection>::new(place.clone(), 2);
+        let logins = Arc::new(LoginCounter::default());
+        let pool = ConnectionPool::<MockConnection>::new(logins.clone(), 2);
         let run_query = |sql: &'static str| pool.run_query(move |_| sql.to_owned());
-        let opened = || place.0.load(Ordering::Relaxed);
-        let (hung, answered) = tokio::join!(run_query("hang"), async {
+        let opened = || logins.0.load(Ordering::Relaxed);
+        let (hung, connections) = tokio::join!(run_query("hang"), async {
             for _ in 0..3 {
                 run_query("a").await.unwrap();
             }
             opened()
         });
         assert_eq!(
-            (&*hung.unwrap_err().to_string(), answered),
+            (&*hung.unwrap_err().to_string(), connections),
             ("query timed out", 2)
         );
         // The hung connection is discarded and the other is reused.

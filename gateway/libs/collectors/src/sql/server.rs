@@ -63,7 +63,7 @@ pub(crate) struct QueryResult<P> {
     pub part: P,
     pub name: String,
     pub result: Result<ResultSet, QueryError>,
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
 /// A server, or one database of it.
@@ -109,24 +109,24 @@ impl<C: SqlConnection> DatabaseServer<C> {
         deadline: Instant,
     ) -> Result<(T, Vec<QueryResult<P>>), ConnectError> {
         let first = self.connect(deadline).await?;
-        let (about, mut planned_queries) = plan(&first);
+        let (server_info, mut planned_queries) = plan(&first);
         let mut connection = Ok(first);
         let slow = self.state(|state| std::mem::take(&mut state.slow));
         planned_queries.sort_by_key(|run_query| slow.contains(&run_query.name));
-        let mut answers = Vec::with_capacity(planned_queries.len());
+        let mut results = Vec::with_capacity(planned_queries.len());
         for PlannedQuery { part, name, query } in planned_queries {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let result = match &mut connection {
                 Ok(connection) => {
-                    self.run_query(connection, &query, half(begun, deadline))
+                    self.run_query(connection, &query, halfway_to(started_at, deadline))
                         .await
                 }
-                Err(why) => Err(QueryError::Connection(ConnectError::to_string(why))),
+                Err(error) => Err(QueryError::Connection(ConnectError::to_string(error))),
             };
             if matches!(result, Err(QueryError::Timeout | QueryError::Connection(_)))
                 && connection.is_ok()
             {
-                connection = C::open(&self.source, half(Instant::now(), deadline)).await;
+                connection = C::open(&self.source, halfway_to(Instant::now(), deadline)).await;
             }
             let result = match result {
                 Ok(rows) => Ok(rows),
@@ -137,31 +137,31 @@ impl<C: SqlConnection> DatabaseServer<C> {
                 }
                 Err(error) => Err(error),
             };
-            answers.push(QueryResult {
+            results.push(QueryResult {
                 part,
                 name,
                 result,
-                took: begun.elapsed(),
+                elapsed: started_at.elapsed(),
             });
         }
         self.state(|state| state.connection = connection.ok());
-        Ok((about, answers))
+        Ok((server_info, results))
     }
 
     /// Returns the idle connection if it still works, otherwise a new one.
     async fn connect(&self, deadline: Instant) -> Result<C, ConnectError> {
-        let kept = self.state(|state| state.connection.take());
-        if let Some(mut kept) = kept {
+        let idle = self.state(|state| state.connection.take());
+        if let Some(mut idle) = idle {
             let ping = SqlQuery {
                 sql: PING.to_owned(),
                 ..SqlQuery::default()
             };
             let limit = deadline.min(Instant::now() + PING_TIMEOUT);
-            if kept.query(&ping, limit).await.is_ok() {
-                return Ok(kept);
+            if idle.query(&ping, limit).await.is_ok() {
+                return Ok(idle);
             }
         }
-        C::open(&self.source, half(Instant::now(), deadline)).await
+        C::open(&self.source, halfway_to(Instant::now(), deadline)).await
     }
 
     async fn run_query(
@@ -175,19 +175,20 @@ impl<C: SqlConnection> DatabaseServer<C> {
         if let Some((_, rows)) = cached.filter(|(until, _)| *until > now) {
             return Ok(rows);
         }
-        let own = query.timeout.and_then(|timeout| now.checked_add(timeout));
-        let deadline = own.map_or(deadline, |own| own.min(deadline));
+        let query_deadline = query.timeout.and_then(|timeout| now.checked_add(timeout));
+        let deadline =
+            query_deadline.map_or(deadline, |query_deadline| query_deadline.min(deadline));
         let rows = connection.query(query, deadline).await?;
         if !query.cache.is_zero() {
-            let kept = (now + query.cache, rows.clone());
-            self.state(|state| state.cached.insert(query.sql.clone(), kept));
+            let entry = (now + query.cache, rows.clone());
+            self.state(|state| state.cached.insert(query.sql.clone(), entry));
         }
         Ok(rows)
     }
 }
 
 /// Each step gets half of the remaining time, so that a hung query leaves time for the others.
-fn half(now: Instant, deadline: Instant) -> Instant {
+fn halfway_to(now: Instant, deadline: Instant) -> Instant {
     now + deadline.saturating_duration_since(now) / 2
 }
 
@@ -217,8 +218,8 @@ mod tests {
     impl SqlConnection for MockConnection {
         type Source = Arc<LoginCounter>;
 
-        async fn open(place: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
-            place.0.fetch_add(1, Ordering::Relaxed);
+        async fn open(logins: &Arc<LoginCounter>, _: Instant) -> Result<Self, ConnectError> {
+            logins.0.fetch_add(1, Ordering::Relaxed);
             Ok(Self)
         }
 
@@ -235,7 +236,7 @@ mod tests {
                 "refuse" => Err(QueryError::Rejected("no".to_owned())),
                 sql => {
                     sleep(Duration::from_millis(10)).await;
-                    Ok(ResultSet::of(&[sql], &[]))
+                    Ok(ResultSet::from_table(&[sql], &[]))
                 }
             }
         }
@@ -255,20 +256,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hung_query_does_not_starve_others() {
-        let place = Arc::new(LoginCounter::default());
-        let server = DatabaseServer::<MockConnection>::new(place.clone());
+        let logins = Arc::new(LoginCounter::default());
+        let server = DatabaseServer::<MockConnection>::new(logins.clone());
         let run_queries = async || {
-            let begun = Instant::now();
-            let deadline = begun + Duration::from_secs(8);
+            let started_at = Instant::now();
+            let deadline = started_at + Duration::from_secs(8);
             let plan = |_: &MockConnection| ((), planned_queries(&["hang", "a", "refuse", "b"]));
-            let ((), answers) = server.run_queries(plan, deadline).await.unwrap();
-            assert!(begun.elapsed() < Duration::from_secs(8));
-            let answers = answers.into_iter();
-            answers
-                .map(|answer| (answer.name, answer.result.is_ok()))
+            let ((), results) = server.run_queries(plan, deadline).await.unwrap();
+            assert!(started_at.elapsed() < Duration::from_secs(8));
+            let results = results.into_iter();
+            results
+                .map(|query| (query.name, query.result.is_ok()))
                 .collect::<Vec<_>>()
         };
-        let named = |answers: [(&str, bool); 4]| answers.map(|(name, is)| (name.to_owned(), is));
+        let named =
+            |results: [(&str, bool); 4]| results.map(|(name, is_ok)| (name.to_owned(), is_ok));
         assert_eq!(
             run_queries().await,
             named([("hang", false), ("a", true), ("refuse", false), ("b", true)])
@@ -278,6 +280,6 @@ mod tests {
             named([("a", true), ("refuse", false), ("b", true), ("hang", false)])
         );
         // Only a hung query costs a new connection.
-        assert_eq!(place.0.load(Ordering::Relaxed), 3);
+        assert_eq!(logins.0.load(Ordering::Relaxed), 3);
     }
 }

@@ -6,7 +6,7 @@ use super::{MetricQuery, ResultSet, Version};
 
 impl ResultSet {
     /// Builds rows in which `-` stands for `NULL`.
-    pub(crate) fn of(columns: &[&str], rows: &[&[&str]]) -> Self {
+    pub(crate) fn from_table(columns: &[&str], rows: &[&[&str]]) -> Self {
         let value = |text: &&str| (*text != "-").then(|| (*text).to_owned());
         let row = |row: &&[&str]| row.iter().map(value).collect();
         Self {

@@ -23,7 +23,7 @@ pub(super) struct MappingDefaults {
     pub(super) quantiles: Vec<QuantileObjective>,
     pub(super) match_type: MatchType,
     pub(super) glob_disable_ordering: bool,
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(super) ttl: Duration,
     pub(super) summary_options: SummaryOptions,
     pub(super) histogram_options: HistogramOptions,
@@ -44,7 +44,7 @@ pub(super) struct MappingEntry {
     pub(super) help: String,
     pub(super) action: MappingAction,
     pub(super) match_metric_type: Option<MetricType>,
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(super) ttl: Duration,
     pub(super) summary_options: Option<SummaryOptions>,
     pub(super) histogram_options: Option<HistogramOptions>,
@@ -87,7 +87,7 @@ pub(super) enum MetricType {
 #[serde(default)]
 pub(super) struct SummaryOptions {
     pub(super) quantiles: Vec<QuantileObjective>,
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(super) max_age: Duration,
     pub(super) age_buckets: usize,
 }
@@ -106,7 +106,7 @@ pub(super) struct QuantileObjective {
 }
 
 /// Deserializes a Go duration string or a number of nanoseconds.
-fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+fn deserialize_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum RawDuration {

@@ -43,7 +43,11 @@ pub(super) struct StatsdEvent {
 }
 
 /// Parses a line, counting errors in `counts`.
-pub(super) fn read(line: &[u8], tags: TagFormats, counts: &mut StatsdCounts) -> Vec<StatsdEvent> {
+pub(super) fn parse_line(
+    line: &[u8],
+    tags: TagFormats,
+    counts: &mut StatsdCounts,
+) -> Vec<StatsdEvent> {
     if line.is_empty() {
         return Vec::new();
     }
@@ -131,7 +135,7 @@ impl TagFormats {
                     let list = list
                         .split(',')
                         .map(|tag| tag.strip_prefix('#').unwrap_or(tag));
-                    add(list, ':', labels, counts);
+                    add_tags(list, ':', labels, counts);
                 }
             } else {
                 counts.invalid("invalid_sample_factor");
@@ -176,7 +180,7 @@ impl TagFormats {
             });
             return match inner {
                 Some((before, tags, after)) => {
-                    add(tags.split(','), '=', labels, counts);
+                    add_tags(tags.split(','), '=', labels, counts);
                     format!("{before}{after}")
                 }
                 None => {
@@ -186,10 +190,10 @@ impl TagFormats {
             };
         }
         let begins_tags =
-            |letter: char| letter == '#' && self.librato || letter == ',' && self.influxdb;
+            |character: char| character == '#' && self.librato || character == ',' && self.influxdb;
         match name.split_once(begins_tags) {
             Some((name, tags)) => {
-                add(tags.split(','), '=', labels, counts);
+                add_tags(tags.split(','), '=', labels, counts);
                 name.to_owned()
             }
             None => name.to_owned(),
@@ -198,7 +202,7 @@ impl TagFormats {
 }
 
 /// Adds tags as labels.
-fn add<'a>(
+fn add_tags<'a>(
     tags: impl Iterator<Item = &'a str>,
     separator: char,
     labels: &mut BTreeMap<String, String>,
@@ -231,13 +235,13 @@ pub(super) fn sanitize_name(name: &str) -> String {
         sanitize_name.push('_');
     }
     let mut last = ' ';
-    for letter in name.chars() {
-        if letter.is_ascii_alphanumeric() || letter == '_' {
-            sanitize_name.push(letter);
-        } else if letter != '-' || last != '-' {
+    for character in name.chars() {
+        if character.is_ascii_alphanumeric() || character == '_' {
+            sanitize_name.push(character);
+        } else if character != '-' || last != '-' {
             sanitize_name.push('_');
         }
-        last = letter;
+        last = character;
     }
     sanitize_name
 }
@@ -256,9 +260,9 @@ mod tests {
     };
 
     /// Formats events as `name{labels} kind value`, followed by `* times` if repeated.
-    fn render(line: &str, tags: TagFormats) -> (Vec<String>, StatsdCounts) {
+    fn render_events(line: &str, tags: TagFormats) -> (Vec<String>, StatsdCounts) {
         let mut counts = StatsdCounts::default();
-        let events = read(line.as_bytes(), tags, &mut counts)
+        let events = parse_line(line.as_bytes(), tags, &mut counts)
             .into_iter()
             .map(|event| {
                 let labels = event
@@ -302,7 +306,7 @@ mod tests {
             ("a[x=y].b:1|c", vec!["a.b{x=y} Counter 1"]),
             ("a[x=y,z]:1|c", vec!["a{x=y} Counter 1"]),
         ] {
-            assert_eq!(render(line, ALL).0, events, "{line}");
+            assert_eq!(render_events(line, ALL).0, events, "{line}");
         }
         let none = TagFormats {
             dogstatsd: false,
@@ -310,7 +314,10 @@ mod tests {
             librato: false,
             signalfx: false,
         };
-        assert_eq!(render("a,x=y:1|c|#x:y", none).0, ["a,x=y{} Counter 1"]);
+        assert_eq!(
+            render_events("a,x=y:1|c|#x:y", none).0,
+            ["a,x=y{} Counter 1"]
+        );
     }
 
     #[test]
@@ -328,11 +335,11 @@ mod tests {
             ("a:1|s", "illegal_event"),
             ("a:1|c|@x", "invalid_sample_factor"),
         ] {
-            let (_, counts) = render(line, ALL);
+            let (_, counts) = render_events(line, ALL);
             assert_eq!(counts.invalid.get(reason), Some(&1.0), "{line}: {counts:?}");
         }
         for (line, errors) in [("a[x:1|c", 1.0), ("a]x[:1|c", 1.0), ("a:1|c|#x,:y,z:", 3.0)] {
-            assert_eq!(render(line, ALL).1.tag_errors, errors, "{line}");
+            assert_eq!(render_events(line, ALL).1.tag_errors, errors, "{line}");
         }
     }
 
@@ -356,7 +363,7 @@ mod tests {
             tags in r"(\|#[aä1.,:|]{0,8})?",
         ) {
             let line = [name, samples, tags].concat();
-            for event in read(line.as_bytes(), ALL, &mut StatsdCounts::default()) {
+            for event in parse_line(line.as_bytes(), ALL, &mut StatsdCounts::default()) {
                 for label in event.labels.keys() {
                     prop_assert!(label.starts_with(|first: char| !first.is_ascii_digit()));
                     prop_assert!(label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'));

@@ -175,8 +175,8 @@ impl MetricMapper {
             EventKind::Observer => MetricType::Observer,
         };
         let rules = self.rules.iter();
-        let mut fitting = rules.filter(|rule| rule.kind.is_none_or(|wanted| wanted == kind));
-        let found = fitting.find_map(|rule| Some((rule, rule.pattern.captures(name)?)));
+        let mut matching = rules.filter(|rule| rule.kind.is_none_or(|wanted| wanted == kind));
+        let found = matching.find_map(|rule| Some((rule, rule.pattern.captures(name)?)));
         match found {
             None => MappingOutcome::Unmapped,
             Some((rule, _)) if rule.is_dropped => MappingOutcome::Dropped,
@@ -251,8 +251,8 @@ impl MappingDefaults {
             return ObserverAggregation::Histogram(buckets);
         }
         let own = summary.cloned().unwrap_or_default();
-        let of_all = &self.summary_options;
-        let quantiles = [&own.quantiles, &of_all.quantiles];
+        let defaults = &self.summary_options;
+        let quantiles = [&own.quantiles, &defaults.quantiles];
         let quantiles = quantiles
             .into_iter()
             .find(|quantiles| !quantiles.is_empty());
@@ -260,7 +260,7 @@ impl MappingDefaults {
             let given = [a, b].into_iter().find(|duration| !duration.is_zero());
             given.unwrap_or(otherwise)
         };
-        let steps = [own.age_buckets, of_all.age_buckets];
+        let steps = [own.age_buckets, defaults.age_buckets];
         let steps = steps.into_iter().find(|steps| *steps > 0);
         ObserverAggregation::Summary {
             quantiles: quantiles.map_or(QUANTILES.to_vec(), |quantiles| {
@@ -269,7 +269,7 @@ impl MappingDefaults {
                     .map(|objective| (objective.quantile, objective.error))
                     .collect()
             }),
-            age: first(own.max_age, of_all.max_age, AGE),
+            age: first(own.max_age, defaults.max_age, AGE),
             steps: steps.unwrap_or(AGE_STEPS),
         }
     }
@@ -322,9 +322,9 @@ impl MappingEntry {
         }
         Ok(MappingRule {
             pattern: if self.is_regex(defaults) {
-                regex(&self.r#match)?
+                compile_go_regex(&self.r#match)?
             } else {
-                glob(&self.r#match)?
+                compile_glob(&self.r#match)?
             },
             kind: self.match_metric_type,
             is_dropped,
@@ -348,31 +348,32 @@ impl MappingEntry {
 /// Whether `text` is a valid metric or label name. `with_references` allows capture group
 /// references.
 fn is_name(text: &str, with_references: bool) -> bool {
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-    let is_reference = |letter: char| with_references && ['$', '{', '}'].contains(&letter);
+    let is_letter = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let is_reference = |character: char| with_references && ['$', '{', '}'].contains(&character);
     let starts_well = !text.starts_with(|first: char| first.is_ascii_digit());
     !text.is_empty() && starts_well && text.chars().all(|c| is_letter(c) || is_reference(c))
 }
 
 /// Compiles a glob of dot-separated segments, each of which may be `*`.
-fn glob(source: &str) -> Result<Regex, RuleError> {
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || ['_', '-'].contains(&letter);
+fn compile_glob(source: &str) -> Result<Regex, RuleError> {
+    let is_letter =
+        |character: char| character.is_ascii_alphanumeric() || ['_', '-'].contains(&character);
     let parts = source.split('.').map(|part| match part {
         "*" => Some("([^.]*)"),
         part => (!part.is_empty() && part.chars().all(is_letter)).then_some(part),
     });
     let parts: Option<Vec<&str>> = parts.collect();
     let parts = parts.ok_or(RuleError::Glob)?;
-    compile(&format!("^{}$", parts.join(r"\.")))
+    compile_regex(&format!("^{}$", parts.join(r"\.")))
 }
 
 /// Compiles a regular expression in Go's syntax.
-fn regex(source: &str) -> Result<Regex, RuleError> {
+fn compile_go_regex(source: &str) -> Result<Regex, RuleError> {
     let translated = translate(source);
-    compile(&translated.map_err(RuleError::Pattern)?)
+    compile_regex(&translated.map_err(RuleError::Pattern)?)
 }
 
-fn compile(source: &str) -> Result<Regex, RuleError> {
+fn compile_regex(source: &str) -> Result<Regex, RuleError> {
     let compiled = RegexBuilder::new(source).size_limit(COMPILED_BYTES).build();
     compiled.map_err(RuleError::Regex)
 }
@@ -418,7 +419,7 @@ mappings:
     job: "$1"
 "#;
 
-    fn mapped(mappings: &MetricMapper, name: &str, kind: EventKind) -> MappedMetric {
+    fn expect_mapped(mappings: &MetricMapper, name: &str, kind: EventKind) -> MappedMetric {
         match mappings.find(name, kind) {
             MappingOutcome::Mapped(mapped) => mapped,
             other => panic!("{name}: {other:?}"),
@@ -429,7 +430,7 @@ mappings:
     fn maps_names_to_metrics() {
         let mappings = MetricMapper::parse(FILE).unwrap();
         assert_eq!(mappings.len(), 6);
-        let first = mapped(
+        let first = expect_mapped(
             &mappings,
             "test.dispatcher.FooProcessor.send.ok",
             EventKind::Observer,
@@ -445,7 +446,7 @@ mappings:
         assert_eq!(first.shape, ObserverAggregation::Histogram(vec![0.5, 1.0]));
         assert_eq!(first.ttl, Duration::from_secs(5400));
 
-        let second = mapped(&mappings, "web.signup.a.b", EventKind::Counter);
+        let second = expect_mapped(&mappings, "web.signup.a.b", EventKind::Counter);
         assert_eq!(
             (&*second.name, &*second.help, second.scale),
             ("signup_web", "Signups", 0.001)
@@ -461,11 +462,11 @@ mappings:
         };
         assert_eq!((quantiles, age, steps), (vec![(0.9, 0.02)], AGE, AGE_STEPS));
 
-        let third = mapped(&mappings, "web.a.load_time", EventKind::Observer);
+        let third = expect_mapped(&mappings, "web.a.load_time", EventKind::Observer);
         assert_eq!(third.name, "load_seconds");
         assert_eq!(third.labels, [("job".to_owned(), "web.a".to_owned())]);
         assert_eq!(
-            mapped(&mappings, "client.x", EventKind::Change).name,
+            expect_mapped(&mappings, "client.x", EventKind::Change).name,
             "gauge"
         );
         assert_eq!(
@@ -489,13 +490,16 @@ mappings:
                     - {match: 'a.b.*', name: early}";
         let mappings = MetricMapper::parse(file).unwrap();
         for (name, metric) in [("a.b.c", "early"), ("a.x.c", "late"), ("a.x.x", "vague")] {
-            assert_eq!(mapped(&mappings, name, EventKind::Counter).name, metric);
+            assert_eq!(
+                expect_mapped(&mappings, name, EventKind::Counter).name,
+                metric
+            );
         }
     }
 
     #[test]
     fn rejects_invalid_mappings() {
-        for (mapping, why) in [
+        for (mapping, reason) in [
             ("{match: 'a.*'}", "\"a.*\" has no metric name"),
             ("{match: 'a.*', name: 'a-b'}", "invalid metric name \"a-b\""),
             ("{match: 'a*', name: a}", "must be a whole segment"),
@@ -517,7 +521,7 @@ mappings:
             let error = MetricMapper::parse(&format!("mappings:\n- {mapping}"))
                 .unwrap_err()
                 .to_string();
-            assert!(error.contains(why), "{mapping}: {error}");
+            assert!(error.contains(reason), "{mapping}: {error}");
         }
     }
 }

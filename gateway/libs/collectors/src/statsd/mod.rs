@@ -78,7 +78,7 @@ impl StatsdAggregator {
         for line in lines.split(|byte| *byte == b'\n') {
             state.counts.lines += 1.0;
             let line = line.strip_suffix(b"\r").unwrap_or(line);
-            for event in line::read(line, self.tags, &mut state.counts) {
+            for event in line::parse_line(line, self.tags, &mut state.counts) {
                 self.count(event, now, &mut state);
             }
         }
@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    fn statsd(file: &str) -> StatsdAggregator {
+    fn build_aggregator(file: &str) -> StatsdAggregator {
         let tags = TagFormats {
             dogstatsd: true,
             influxdb: true,
@@ -193,7 +193,7 @@ mod tests {
         StatsdAggregator::new(tags, MetricMapper::parse(file).unwrap(), 2)
     }
 
-    fn render(statsd: &StatsdAggregator) -> String {
+    fn render_page(statsd: &StatsdAggregator) -> String {
         let mut page = Exposition::new();
         statsd.collect(&mut page);
         page.finish()
@@ -211,14 +211,14 @@ mod tests {
     /// The expected values come from `statsd_exporter` 0.28.
     #[test]
     fn events_become_metrics() {
-        let statsd = statsd(
+        let statsd = build_aggregator(
             "mappings:\n- {match: 'http.*', name: http_seconds, observer_type: histogram, \
                              histogram_options: {buckets: [0.1, 1]}, labels: {path: $1}}",
         );
         statsd
             .ingest(b"hits:1|c|#a:b\nhits:2|c|#a:b\nhits:1|c\nload:5|g\nload:-2|g\nwait:320|ms\n");
         statsd.ingest(b"http.x:50|ms\nhttp.x:200|ms|@0.5\nhttp.x:7000|ms\nhits:1|g\nbad");
-        let text = render(&statsd);
+        let text = render_page(&statsd);
         assert_has_lines(
             &text,
             &[
@@ -249,39 +249,40 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn series_expire_after_ttl() {
-        let statsd =
-            statsd("defaults: {ttl: 1m}\nmappings:\n- {match: 'kept', name: kept, ttl: 1h}");
+        let statsd = build_aggregator(
+            "defaults: {ttl: 1m}\nmappings:\n- {match: 'kept', name: kept, ttl: 1h}",
+        );
         statsd.ingest(b"kept:1|c\ngone:1|c\nback:1|c");
         tokio::time::advance(Duration::from_secs(61)).await;
         statsd.ingest(b"back:1|c");
-        let text = render(&statsd);
+        let text = render_page(&statsd);
         assert_has_lines(&text, &["kept 1", "back 1"]);
         assert!(!text.contains("gone"), "{text}");
         // The expired name can be reused with another type.
         statsd.ingest(b"gone:7|g");
-        assert_has_lines(&render(&statsd), &["# TYPE gone gauge", "gone 7"]);
+        assert_has_lines(&render_page(&statsd), &["# TYPE gone gauge", "gone 7"]);
     }
 
     #[test]
     fn new_mappings_apply_to_later_events() {
         let one = "mappings: [{match: 'a.*', name: a, observer_type: histogram, buckets: [1]}]";
-        let statsd = statsd(one);
+        let statsd = build_aggregator(one);
         statsd.ingest(b"a.b:1|h\nkept:1|c");
         statsd.map(MetricMapper::parse(&one.replace("[1]", "[2]")).unwrap());
         statsd.ingest(b"a.b:1|h\nkept:1|c");
-        let text = render(&statsd);
+        let text = render_page(&statsd);
         assert_has_lines(&text, &["a_bucket{le=\"2\"} 1", "a_count 1", "kept 2"]);
         // Without an observer type, the metric becomes a summary.
         statsd.map(MetricMapper::parse("mappings: [{match: 'a.*', name: a}]").unwrap());
         statsd.ingest(b"a.b:1|h\na.b:3|c");
-        assert_has_lines(&render(&statsd), &["# TYPE a summary", "a_count 1"]);
+        assert_has_lines(&render_page(&statsd), &["# TYPE a summary", "a_count 1"]);
     }
 
     #[test]
     fn empty_metric_name_is_an_error() {
-        let statsd = statsd("mappings: [{match: 'a.*', name: '${2}'}]");
+        let statsd = build_aggregator("mappings: [{match: 'a.*', name: '${2}'}]");
         statsd.ingest(b"#x=y:1|c\n,x=y:1|c\na.b:1|c");
-        let text = render(&statsd);
+        let text = render_page(&statsd);
         let line = "statsd_exporter_events_error_total{reason=\"empty_metric_name\"} 3";
         assert_has_lines(&text, &[line]);
         assert!(!text.lines().any(|line| line.starts_with('_')), "{text}");
@@ -289,10 +290,10 @@ mod tests {
 
     #[test]
     fn colliding_series_names_are_conflicts() {
-        let statsd = statsd("");
+        let statsd = build_aggregator("");
         statsd.ingest(b"a:1|ms\na_sum:1|c\nb_count:1|c\nb:1|ms\nc:1|ms|#quantile:x");
         assert_has_lines(
-            &render(&statsd),
+            &render_page(&statsd),
             &[
                 "statsd_exporter_events_conflict_total{type=\"counter\"} 1",
                 "statsd_exporter_events_conflict_total{type=\"observer\"} 2",

@@ -114,7 +114,7 @@ impl QuantileSketch {
         }
         self.merge(targets);
         let rank = (quantile * self.count).ceil();
-        let rank = rank + (allowed(targets, rank, self.count) / 2.0).ceil();
+        let rank = rank + (max_rank_error(targets, rank, self.count) / 2.0).ceil();
         let mut before = 0.0;
         let pairs = self.samples.windows(2);
         let found = pairs.into_iter().find(|pair| {
@@ -134,16 +134,16 @@ impl QuantileSketch {
         buffer.sort_by(|a, b| a.value.total_cmp(&b.value));
         let mut new = buffer.into_iter().peekable();
         let mut merged = Vec::with_capacity(self.samples.len() + BUFFER);
-        let mut before = 0.0;
+        let mut rank = 0.0;
         for old in self.samples.drain(..) {
             while let Some(mut sample) = new.next_if(|sample| sample.value < old.value) {
-                let slack = allowed(targets, before, self.count).floor() - 1.0;
+                let slack = max_rank_error(targets, rank, self.count).floor() - 1.0;
                 sample.slack = slack.max(0.0);
                 self.count += sample.width;
-                before += sample.width;
+                rank += sample.width;
                 merged.push(sample);
             }
-            before += old.width;
+            rank += old.width;
             merged.push(old);
         }
         for sample in new {
@@ -152,27 +152,27 @@ impl QuantileSketch {
         }
 
         // Going from the largest value down, combine neighbours while the error bound holds.
-        let mut kept: Vec<SketchSample> = Vec::with_capacity(merged.len());
-        let mut before = self.count - 1.0;
+        let mut compressed: Vec<SketchSample> = Vec::with_capacity(merged.len());
+        let mut rank = self.count - 1.0;
         for sample in merged.into_iter().rev() {
-            match kept.last_mut() {
+            match compressed.last_mut() {
                 Some(next)
                     if sample.width + next.width + next.slack
-                        <= allowed(targets, before, self.count) =>
+                        <= max_rank_error(targets, rank, self.count) =>
                 {
                     next.width += sample.width;
                 }
-                _ => kept.push(sample),
+                _ => compressed.push(sample),
             }
-            before -= sample.width;
+            rank -= sample.width;
         }
-        kept.reverse();
-        self.samples = kept;
+        compressed.reverse();
+        self.samples = compressed;
     }
 }
 
 /// Returns the largest rank error at `rank` that satisfies every target.
-fn allowed(targets: &[Target], rank: f64, count: f64) -> f64 {
+fn max_rank_error(targets: &[Target], rank: f64, count: f64) -> f64 {
     let bounds = targets.iter().map(|(quantile, error)| {
         if quantile * count <= rank {
             2.0 * error * rank / quantile
@@ -204,8 +204,8 @@ mod tests {
             let found = quantiles.get(quantile, &TARGETS, now) / count as f64;
             assert!((found - quantile).abs() <= error, "{quantile}: {found}");
         }
-        let kept = quantiles.sketches[0].samples.len();
-        assert!(kept < 1000, "{kept} samples");
+        let retained = quantiles.sketches[0].samples.len();
+        assert!(retained < 1000, "{retained} samples");
     }
 
     #[tokio::test(start_paused = true)]

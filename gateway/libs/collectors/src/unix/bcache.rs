@@ -2,7 +2,7 @@
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number},
+    files::{SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -61,45 +61,50 @@ const WRITEBACK: [(&str, &str); 5] = [
 
 const HELP: &str = "A bcache statistic from sysfs.";
 
-pub(super) fn bcache(
+pub(super) fn collect_bcache(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     // As in `node_exporter`, having no caches is not a failure, which could trigger alerts on
     // failing collectors.
     for set in unix.options.paths.sys("fs/bcache").unwrap_or_default() {
-        let of = ("uuid", &*set.name);
+        let uuid_label = ("uuid", &*set.name);
         for (file, name, is_counter, unit) in SET {
-            let Some(value) = set.text(file).as_deref().and_then(size) else {
+            let Some(value) = set.text(file).as_deref().and_then(parse_size) else {
                 continue;
             };
             let name = format!("node_bcache_{name}");
             if is_counter {
-                page.counter(&name, HELP, &[of], value / unit)
+                page.counter(&name, HELP, &[uuid_label], value / unit)
             } else {
-                page.gauge(&name, HELP, &[of], value / unit)
+                page.gauge(&name, HELP, &[uuid_label], value / unit)
             }
         }
-        for folder in set.subdirectories("") {
-            if let Some(number_of) = folder.strip_name_prefix("bdev") {
-                backing(page, of, &folder, &format!("bdev{number_of}"));
-            } else if folder
+        for directory in set.subdirectories("") {
+            if let Some(number_of) = directory.strip_name_prefix("bdev") {
+                write_backing_device(page, uuid_label, &directory, &format!("bdev{number_of}"));
+            } else if directory
                 .strip_name_prefix("cache")
                 .is_some_and(|number| number.parse::<u32>().is_ok())
             {
-                cache(unix, page, of, &folder);
+                write_cache_device(unix, page, uuid_label, &directory);
             }
         }
     }
     Ok(())
 }
 
-fn backing(page: &mut ExpositionWriter, of: (&str, &str), folder: &SysfsDirectory, name: &str) {
-    let labels = [of, ("backing_device", name)];
-    if let Some(dirty) = folder.text("dirty_data").as_deref().and_then(size) {
+fn write_backing_device(
+    page: &mut ExpositionWriter,
+    uuid_label: (&str, &str),
+    directory: &SysfsDirectory,
+    name: &str,
+) {
+    let labels = [uuid_label, ("backing_device", name)];
+    if let Some(dirty) = directory.text("dirty_data").as_deref().and_then(parse_size) {
         page.gauge("node_bcache_dirty_data_bytes", HELP, &labels, dirty);
     }
-    for line in folder
+    for line in directory
         .text("writeback_rate_debug")
         .unwrap_or_default()
         .lines()
@@ -107,35 +112,35 @@ fn backing(page: &mut ExpositionWriter, of: (&str, &str), folder: &SysfsDirector
         let Some((key, value)) = line.split_once(':') else {
             continue;
         };
-        let value = size(value.trim().trim_end_matches("/sec"));
+        let value = parse_size(value.trim().trim_end_matches("/sec"));
         let name = WRITEBACK.iter().find(|(line, _)| *line == key.trim());
         if let (Some((_, name)), Some(value)) = (name, value) {
             page.gauge(&format!("node_bcache_{name}"), HELP, &labels, value);
         }
     }
     for (file, name) in TOTALS {
-        if let Some(value) = folder
+        if let Some(value) = directory
             .text(&format!("stats_total/{file}"))
             .as_deref()
-            .and_then(size)
+            .and_then(parse_size)
         {
             page.counter(&format!("node_bcache_{name}"), HELP, &labels, value);
         }
     }
-    let readaheads = folder.number("stats_total/cache_readaheads");
+    let readaheads = directory.number("stats_total/cache_readaheads");
     if let Some(value) = readaheads.filter(|value| *value > 0.0) {
         page.counter("node_bcache_cache_readaheads_total", HELP, &labels, value);
     }
 }
 
-fn cache(
+fn write_cache_device(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
-    of: (&str, &str),
-    folder: &SysfsDirectory,
+    uuid_label: (&str, &str),
+    directory: &SysfsDirectory,
 ) {
-    let labels = [of, ("cache_device", &*folder.name)];
-    let value = |file: &str| folder.text(file).as_deref().and_then(size);
+    let labels = [uuid_label, ("cache_device", &*directory.name)];
+    let value = |file: &str| directory.text(file).as_deref().and_then(parse_size);
     if let Some(errors) = value("io_errors") {
         page.gauge("node_bcache_io_errors", HELP, &labels, errors);
     }
@@ -153,7 +158,7 @@ fn cache(
     if !unix.options.bcache_priority_stats {
         return;
     }
-    for line in folder.text("priority_stats").unwrap_or_default().lines() {
+    for line in directory.text("priority_stats").unwrap_or_default().lines() {
         let Some((key, percent)) = line.split_once(':') else {
             continue;
         };
@@ -162,20 +167,20 @@ fn cache(
             "Metadata" => "node_bcache_priority_stats_metadata_percent",
             _ => continue,
         };
-        if let Some(percent) = number(percent.trim().trim_end_matches('%')) {
+        if let Some(percent) = parse_number(percent.trim().trim_end_matches('%')) {
             page.gauge(name, HELP, &labels, percent);
         }
     }
 }
 
 /// Parses bcache's human-readable numbers: `1.5k` is 1536.
-pub(super) fn size(text: &str) -> Option<f64> {
+pub(super) fn parse_size(text: &str) -> Option<f64> {
     let power = "kMGTPEZY".chars().position(|unit| text.ends_with(unit));
     let Some(power) = power else {
-        return number(text);
+        return parse_number(text);
     };
     let exponent = i32::try_from(power).ok()? + 1;
-    Some(number(&text[..text.len() - 1])? * 1024_f64.powi(exponent))
+    Some(parse_number(&text[..text.len() - 1])? * 1024_f64.powi(exponent))
 }
 
 #[cfg(test)]
@@ -190,7 +195,7 @@ mod tests {
             ("-2.0M", -2_097_152.0),
             ("0", 0.0),
         ] {
-            assert_eq!(size(text), Some(expected), "{text}");
+            assert_eq!(parse_size(text), Some(expected), "{text}");
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use super::{CollectError, UnixCollector, bcache::size};
+use super::{CollectError, UnixCollector, bcache::parse_size};
 use crate::{files::SysfsDirectory, page::ExpositionWriter};
 
-pub(super) fn bcachefs(
+pub(super) fn collect_bcachefs(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -35,17 +35,17 @@ fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
         "Identifies a bcachefs filesystem.",
         &[uuid],
     );
-    let bytes = size(&get("btree_cache_size")).unwrap_or_default();
+    let bytes = parse_size(&get("btree_cache_size")).unwrap_or_default();
     let help = "Size of the B-tree cache in bytes.";
     page.gauge("node_bcachefs_btree_cache_size_bytes", help, &[uuid], bytes);
-    for (algorithm, compressed, uncompressed) in rows(&get("compression_stats")) {
+    for (algorithm, compressed, uncompressed) in parse_rows(&get("compression_stats")) {
         for (form, bytes) in [("compressed", compressed), ("uncompressed", uncompressed)] {
             let name = format!("node_bcachefs_compression_{form}_bytes");
             let help = "Size of the data handled by a compression algorithm in bytes.";
             page.gauge(&name, help, &[uuid, ("algorithm", algorithm)], bytes);
         }
     }
-    for (kind, writes, bytes) in rows(&get("btree_write_stats")) {
+    for (kind, writes, bytes) in parse_rows(&get("btree_write_stats")) {
         let labels = [uuid, ("type", kind)];
         let help = "Number of B-tree writes.";
         page.counter("node_bcachefs_btree_writes_total", help, &labels, writes);
@@ -59,7 +59,7 @@ fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
     }
     for line in get("errors").lines() {
         let mut fields = line.split_ascii_whitespace();
-        if let (Some(kind), Some(errors)) = (fields.next(), fields.next().and_then(size)) {
+        if let (Some(kind), Some(errors)) = (fields.next(), fields.next().and_then(parse_size)) {
             let labels = [uuid, ("error_type", kind)];
             let help = "Number of filesystem errors.";
             page.counter("node_bcachefs_errors_total", help, &labels, errors);
@@ -68,18 +68,22 @@ fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
 }
 
 /// Returns the name and first two numbers of each table row, skipping the header.
-fn rows(table: &str) -> impl Iterator<Item = (&str, f64, f64)> {
+fn parse_rows(table: &str) -> impl Iterator<Item = (&str, f64, f64)> {
     table.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
         let name = fields.next()?.trim_end_matches(':');
-        Some((name, size(fields.next()?)?, size(fields.next()?)?))
+        Some((
+            name,
+            parse_size(fields.next()?)?,
+            parse_size(fields.next()?)?,
+        ))
     })
 }
 
 /// Parses a `key: number` line.
-fn pair(line: &str) -> Option<(&str, f64)> {
+fn parse_pair(line: &str) -> Option<(&str, f64)> {
     let (key, value) = line.split_once(':')?;
-    Some((key.trim(), size(value.trim())?))
+    Some((key.trim(), parse_size(value.trim())?))
 }
 
 fn write_counters(page: &mut ExpositionWriter, system: &SysfsDirectory) {
@@ -87,7 +91,7 @@ fn write_counters(page: &mut ExpositionWriter, system: &SysfsDirectory) {
     for file in fs::read_dir(&counters.path).into_iter().flatten().flatten() {
         let counter = file.file_name().to_string_lossy().into_owned();
         let text = counters.text(&counter).unwrap_or_default();
-        let mut values = text.lines().filter_map(pair);
+        let mut values = text.lines().filter_map(parse_pair);
         if let Some((_, value)) = values.find(|(key, _)| *key == "since filesystem creation") {
             let name = format!("node_bcachefs_{counter}_total");
             let help = "A bcachefs counter since the filesystem was created.";
@@ -115,7 +119,7 @@ fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: 
             "Number of replicas that data on the device counts as.",
         ),
     ] {
-        let value = size(&get(file)).unwrap_or_default();
+        let value = parse_size(&get(file)).unwrap_or_default();
         page.gauge(
             &format!("node_bcachefs_device_{part}"),
             help,
@@ -128,7 +132,7 @@ fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: 
     for line in done.lines() {
         if let Some(head) = line.trim().strip_suffix(':') {
             operation = Some(head);
-        } else if let (Some(operation), Some((kind, bytes))) = (operation, pair(line)) {
+        } else if let (Some(operation), Some((kind, bytes))) = (operation, parse_pair(line)) {
             let labels = [uuid, index, ("operation", operation), ("data_type", kind)];
             let name = "node_bcachefs_device_io_done_bytes_total";
             page.counter(name, "Number of bytes read or written.", &labels, bytes);
@@ -137,7 +141,7 @@ fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: 
     // Use the first section, which counts since filesystem creation. The second counts since the
     // last reset.
     let errors = get("io_errors");
-    for (kind, errors) in errors.lines().skip(1).map_while(pair) {
+    for (kind, errors) in errors.lines().skip(1).map_while(parse_pair) {
         let name = "node_bcachefs_device_io_errors_total";
         page.counter(
             name,
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn exposes_filesystem_and_devices() {
         let text = collect_from_files(
-            bcachefs,
+            collect_bcachefs,
             &[
                 ("sys/fs/bcachefs/u/btree_cache_size", "1.5M\n"),
                 (

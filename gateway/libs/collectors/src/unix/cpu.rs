@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number},
+    files::{SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -25,18 +25,21 @@ const GUESTS: [&str; 2] = ["user", "nice"];
 /// The last exposed seconds per mode, by CPU.
 pub(super) type CpuTimes = BTreeMap<u32, Vec<f64>>;
 
-pub(super) fn cpu(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_cpu(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     if unix.options.cpu_info {
-        info(unix, page)?;
+        collect_info(unix, page)?;
     }
-    times(unix, page)?;
-    isolated(unix, page);
-    throttles(unix, page);
-    online(unix, page);
+    collect_times(unix, page)?;
+    collect_isolated(unix, page);
+    collect_throttles(unix, page);
+    collect_online(unix, page);
     Ok(())
 }
 
-fn times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+fn collect_times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let stat = unix.options.paths.proc("stat")?;
     let mut seen = unix.cpu.lock();
     let before = std::mem::take(&mut *seen);
@@ -47,7 +50,7 @@ fn times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), Collec
             continue;
         };
         let mut seconds: Vec<f64> = fields
-            .filter_map(number)
+            .filter_map(parse_number)
             .map(|ticks| ticks / TICKS)
             .collect();
         if let Some(before) = before.get(&cpu)
@@ -81,7 +84,7 @@ fn times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), Collec
     Ok(())
 }
 
-fn info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+fn collect_info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("cpuinfo")?;
     let processors = text.split("\n\n").map(|block| {
         let lines = block.lines().filter_map(|line| line.split_once(':'));
@@ -94,12 +97,12 @@ fn info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), Collect
         .collect();
     for fields in &processors {
         let get = |key: &str| fields.get(key).copied().unwrap_or_default();
-        let place = [
+        let topology = [
             ("package", get("physical id")),
             ("core", get("core id")),
             ("cpu", get("processor")),
         ];
-        let [package, core, cpu] = place;
+        let [package, core, cpu] = topology;
         let labels = [
             package,
             core,
@@ -117,9 +120,9 @@ fn info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), Collect
             "CPU model information from /proc/cpuinfo.",
             &labels,
         );
-        if let Some(megahertz) = number(get("cpu MHz")) {
+        if let Some(megahertz) = parse_number(get("cpu MHz")) {
             let help = "CPU frequency from /proc/cpuinfo in hertz.";
-            page.gauge("node_cpu_frequency_hertz", help, &place, megahertz * 1e6);
+            page.gauge("node_cpu_frequency_hertz", help, &topology, megahertz * 1e6);
         }
     }
     let Some(first) = processors.first() else {
@@ -142,7 +145,7 @@ fn info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), Collect
 }
 
 /// Returns the CPUs' sysfs directories, sorted by number.
-fn processors(unix: &UnixCollector) -> Vec<(u32, SysfsDirectory)> {
+fn list_cpus(unix: &UnixCollector) -> Vec<(u32, SysfsDirectory)> {
     let subdirectories = unix
         .options
         .paths
@@ -150,22 +153,24 @@ fn processors(unix: &UnixCollector) -> Vec<(u32, SysfsDirectory)> {
         .unwrap_or_default();
     let mut found: Vec<_> = subdirectories
         .into_iter()
-        .filter_map(|folder| Some((folder.strip_name_prefix("cpu")?.parse().ok()?, folder)))
+        .filter_map(|directory| {
+            Some((directory.strip_name_prefix("cpu")?.parse().ok()?, directory))
+        })
         .collect();
     found.sort_by_key(|(cpu, _)| *cpu);
     found
 }
 
-fn isolated(unix: &UnixCollector, page: &mut ExpositionWriter) {
-    let folder = SysfsDirectory::new(unix.options.paths.sys.join("devices/system/cpu"));
-    for cpu in range(&folder.text("isolated").unwrap_or_default()) {
+fn collect_isolated(unix: &UnixCollector, page: &mut ExpositionWriter) {
+    let directory = SysfsDirectory::new(unix.options.paths.sys.join("devices/system/cpu"));
+    for cpu in parse_cpu_list(&directory.text("isolated").unwrap_or_default()) {
         let help = "Marks a CPU that is isolated from the scheduler.";
         page.info("node_cpu_isolated", help, &[("cpu", &cpu.to_string())]);
     }
 }
 
 /// Expands a list such as `1,3-5`.
-fn range(list: &str) -> Vec<u32> {
+fn parse_cpu_list(list: &str) -> Vec<u32> {
     let parts = list.split(',').filter_map(|part| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         Some(first.trim().parse().ok()?..=last.trim().parse().ok()?)
@@ -173,9 +178,9 @@ fn range(list: &str) -> Vec<u32> {
     parts.flatten().collect()
 }
 
-fn throttles(unix: &UnixCollector, page: &mut ExpositionWriter) {
+fn collect_throttles(unix: &UnixCollector, page: &mut ExpositionWriter) {
     let (mut packages, mut cores) = (BTreeMap::new(), BTreeMap::new());
-    for (_, cpu) in processors(unix) {
+    for (_, cpu) in list_cpus(unix) {
         let Some(package) = cpu.text("topology/physical_package_id") else {
             continue;
         };
@@ -202,8 +207,8 @@ fn throttles(unix: &UnixCollector, page: &mut ExpositionWriter) {
     }
 }
 
-fn online(unix: &UnixCollector, page: &mut ExpositionWriter) {
-    let processors = processors(unix);
+fn collect_online(unix: &UnixCollector, page: &mut ExpositionWriter) {
+    let processors = list_cpus(unix);
     // On many machines the first CPU cannot go offline and has no such file.
     if processors
         .first()
@@ -263,11 +268,11 @@ const FREQUENCIES: [(&str, &str, &str); 7] = [
     ),
 ];
 
-pub(super) fn frequencies(
+pub(super) fn collect_frequencies(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    for (number, cpu) in processors(unix) {
+    for (number, cpu) in list_cpus(unix) {
         // Virtual machines have no `cpufreq`, which is not a failure.
         let cpufreq = SysfsDirectory::new(cpu.path.join("cpufreq"));
         if !cpufreq.path.is_dir() {
@@ -296,23 +301,23 @@ pub(super) fn frequencies(
     Ok(())
 }
 
-pub(super) fn vulnerabilities(
+pub(super) fn collect_vulnerabilities(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    let folder = unix
+    let directory = unix
         .options
         .paths
         .sys
         .join("devices/system/cpu/vulnerabilities");
-    for entry in std::fs::read_dir(&folder)? {
+    for entry in std::fs::read_dir(&directory)? {
         let file = SysfsDirectory::new(entry?.path());
-        let Some(text) = SysfsDirectory::new(folder.clone()).text(&file.name) else {
+        let Some(text) = SysfsDirectory::new(directory.clone()).text(&file.name) else {
             continue;
         };
         let (state, mitigation) = match text.split_once(": ") {
-            Some(("Mitigation", how)) => ("mitigation", how),
-            Some(("Vulnerable", how)) => ("vulnerable", how),
+            Some(("Mitigation", mitigation)) => ("mitigation", mitigation),
+            Some(("Vulnerable", mitigation)) => ("vulnerable", mitigation),
             _ if text.starts_with("Not affected") => ("not affected", ""),
             _ if text.starts_with("Vulnerable") => ("vulnerable", ""),
             _ => ("unknown", ""),

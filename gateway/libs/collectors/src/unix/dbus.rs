@@ -90,14 +90,18 @@ pub(super) mod testing {
     /// Connects to a mock bus.
     pub(in crate::unix) async fn mock(methods: Methods, properties: Properties) -> BusClient {
         let (client, server) = UnixStream::pair().unwrap();
-        std::thread::spawn(move || serve(&server, methods, properties));
+        std::thread::spawn(move || serve_bus(&server, methods, properties));
         BusClient {
             connection: Builder::unix_stream(client).build().await.unwrap(),
             service: "org.example.Mock",
         }
     }
 
-    fn serve(mut stream: &UnixStream, methods: Methods, properties: Properties) -> io::Result<()> {
+    fn serve_bus(
+        mut stream: &UnixStream,
+        methods: Methods,
+        properties: Properties,
+    ) -> io::Result<()> {
         let mut reader = BufReader::new(stream);
         for line in reader.by_ref().lines() {
             match line?.trim_start_matches('\0') {

@@ -6,7 +6,7 @@ use protos::prometheus::MetricKind::{self, Counter, Gauge};
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, SysfsDirectory, number},
+    files::{self, SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -131,7 +131,7 @@ const ATA: [(&str, &str, &str); 3] = [
     ),
 ];
 
-pub(super) fn diskstats(
+pub(super) fn collect_diskstats(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -146,17 +146,17 @@ pub(super) fn diskstats(
         if !options.disks.matches(device) {
             continue;
         }
-        let known = files::text(&options.paths.udev.join(format!("b{major}:{minor}")));
-        let known = properties(known.as_deref().unwrap_or_default());
-        info(unix, page, device, [major, minor], &known);
+        let known = files::read_text(&options.paths.udev.join(format!("b{major}:{minor}")));
+        let known = parse_properties(known.as_deref().unwrap_or_default());
+        write_info(unix, page, device, [major, minor], &known);
         for ((name, kind, unit, help), value) in FIELDS.iter().zip(fields) {
             let name = format!("node_disk_{name}");
-            let value = number(value).unwrap_or_default() * unit;
+            let value = parse_number(value).unwrap_or_default() * unit;
             page.sample(&name, help, *kind, &[("device", device)], value);
         }
         if known.contains_key("ID_ATA") {
             for (property, name, help) in ATA {
-                if let Some(value) = known.get(property).copied().and_then(number) {
+                if let Some(value) = known.get(property).copied().and_then(parse_number) {
                     page.gauge(name, help, &[("device", device)], value);
                 }
             }
@@ -165,7 +165,7 @@ pub(super) fn diskstats(
     Ok(())
 }
 
-fn info(
+fn write_info(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
     device: &str,
@@ -228,7 +228,7 @@ fn info(
 }
 
 /// Parses the properties in a udev database file, such as `E:ID_MODEL=SAMSUNG`.
-fn properties(text: &str) -> HashMap<&str, &str> {
+fn parse_properties(text: &str) -> HashMap<&str, &str> {
     let lines = text.lines().filter_map(|line| line.strip_prefix("E:"));
     lines.filter_map(|line| line.split_once('=')).collect()
 }

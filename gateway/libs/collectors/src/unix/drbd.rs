@@ -1,7 +1,7 @@
 //! Collects statistics of DRBD devices, in the format of DRBD 8.4 and earlier.
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
 /// The keys of `/proc/drbd`, their metrics, and their scale factors.
 const NUMBERS: [(&str, &str, f64); 12] = [
@@ -26,7 +26,10 @@ const STATES: [(&str, &str, &str); 2] = [
     ("ds", "node_drbd_disk_state_is_up_to_date", "UpToDate"),
 ];
 
-pub(super) fn drbd(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_drbd(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
@@ -66,7 +69,7 @@ fn write_metrics(page: &mut ExpositionWriter, device: (&str, &str), key: &str, v
             );
         }
     } else if let Some((_, part, factor)) = NUMBERS.iter().find(|known| known.0 == key)
-        && let Some(value) = number(value)
+        && let Some(value) = parse_number(value)
     {
         let name = format!("node_drbd_{part}");
         page.by_name(
@@ -90,7 +93,7 @@ mod tests {
                     ns:2 nr:3 dw:4 dr:5 al:6 bm:7 lo:0 pe:1 ua:0 ap:0 ep:1 wo:f oos:8\n \
                     4: cs:Unconfigured\n";
         assert_lines(
-            &collect_from_files(drbd, &[("proc/drbd", file)]),
+            &collect_from_files(collect_drbd, &[("proc/drbd", file)]),
             &[
                 r#"node_drbd_connected{device="drbd0"} 1"#,
                 r#"node_drbd_connected{device="drbd4"} 0"#,

@@ -14,7 +14,10 @@ const NUMBERS: [(&str, &str); 7] = [
     ("mem_info_vram_used", "memory_vram_used_bytes"),
 ];
 
-pub(super) fn drm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_drm(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     // As in `node_exporter`, having no cards is not a failure.
     for card in unix.options.paths.sys("class/drm").unwrap_or_default() {
         // Skip connectors such as `card0-DP-1`.
@@ -63,7 +66,7 @@ mod tests {
     #[test]
     fn exposes_only_amdgpu_cards() {
         let text = collect_from_files(
-            drm,
+            collect_drm,
             &[
                 ("sys/class/drm/card0/device/uevent", "DRIVER=i915\n"),
                 ("sys/class/drm/card12-DP-1/device/uevent", "DRIVER=amdgpu\n"),

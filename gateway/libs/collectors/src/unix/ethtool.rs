@@ -9,11 +9,14 @@ use regex::Regex;
 
 use super::{
     CollectError, NameFilter, UnixCollector, block_on,
-    netlink::{GenericFamily, NLA_F_NESTED, attribute, encode, records, string, unsigned, value},
-    output,
+    netlink::{
+        GenericFamily, NLA_F_NESTED, decode_string, encode_attribute, find_attribute,
+        find_unsigned, record_payload, split_records,
+    },
+    run_program,
 };
 use crate::{
-    files::{count, number},
+    files::{count, parse_number},
     page::ExpositionWriter,
 };
 
@@ -59,7 +62,7 @@ const TOTALS: [&str; 7] = [
 static ILLEGAL: LazyLock<Regex> =
     LazyLock::new(|| Regex::new("_*[^0-9A-Za-z_]+_*").expect("the pattern is valid"));
 
-pub(super) fn ethtool(
+pub(super) fn collect_ethtool(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -93,16 +96,16 @@ pub(super) fn ethtool(
 }
 
 fn link_modes(family: &GenericFamily, device: &str) -> io::Result<Vec<u8>> {
-    let name = encode(HEADER_DEV_NAME, format!("{device}\0").as_bytes());
+    let name = encode_attribute(HEADER_DEV_NAME, format!("{device}\0").as_bytes());
     family.get(
         MSG_LINKMODES_GET,
-        &encode(LINKMODES_HEADER | NLA_F_NESTED, &name),
+        &encode_attribute(LINKMODES_HEADER | NLA_F_NESTED, &name),
     )
 }
 
 /// Runs `ethtool` and returns its output, or `None` if the driver does not support the option.
 fn run_ethtool(option: &str, device: &str) -> Result<Option<String>, CollectError> {
-    let output = block_on(output("ethtool", &[option, device]))?;
+    let output = block_on(run_program("ethtool", &[option, device]))?;
     Ok(output
         .status
         .success()
@@ -112,11 +115,12 @@ fn run_ethtool(option: &str, device: &str) -> Result<Option<String>, CollectErro
 fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
     let device = ("device", device);
     // The kernel lists the supported modes and flags the advertised ones.
-    let bits = attribute(message, LINKMODES_OURS).and_then(|ours| attribute(ours, BITSET_BITS));
+    let bits =
+        find_attribute(message, LINKMODES_OURS).and_then(|ours| find_attribute(ours, BITSET_BITS));
     let (mut supported, mut advertised) = (Vec::new(), Vec::new());
-    for bit in records(bits.unwrap_or_default()).map(value) {
-        let mode = string(attribute(bit, BITSET_BIT_NAME).unwrap_or_default());
-        if attribute(bit, BITSET_BIT_VALUE).is_some() {
+    for bit in split_records(bits.unwrap_or_default()).map(record_payload) {
+        let mode = decode_string(find_attribute(bit, BITSET_BIT_NAME).unwrap_or_default());
+        if find_attribute(bit, BITSET_BIT_VALUE).is_some() {
             advertised.push(mode.clone());
         }
         supported.push(mode);
@@ -132,11 +136,11 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
             &[device, ("type", port)],
         );
     }
-    for (how, modes) in [("supported", supported), ("advertised", advertised)] {
+    for (category, modes) in [("supported", supported), ("advertised", advertised)] {
         for (mode, part) in ABILITIES {
             let has_it = f64::from(modes.iter().any(|own| own == mode));
             page.gauge(
-                &format!("node_network_{part}_{how}"),
+                &format!("node_network_{part}_{category}"),
                 "Whether the device supports or advertises this capability.",
                 &[device],
                 has_it,
@@ -145,13 +149,16 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
         for mode in &modes {
             // Modes look like `1000baseT/Full`. Only `10000baseR_FEC` omits the duplex.
             let (mode, duplex) = mode.split_once('/').unwrap_or((mode, "Full"));
-            if let Some(megabits) = mode.split_once("base").and_then(|(speed, _)| number(speed)) {
+            if let Some(megabits) = mode
+                .split_once("base")
+                .and_then(|(speed, _)| parse_number(speed))
+            {
                 let labels = [
                     device,
                     ("duplex", &duplex.to_ascii_lowercase()),
                     ("mode", mode),
                 ];
-                let name = format!("node_network_{how}_speed_bytes");
+                let name = format!("node_network_{category}_speed_bytes");
                 page.gauge(
                     &name,
                     "Speed of the link mode in bytes per second.",
@@ -161,7 +168,7 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
             }
         }
     }
-    let is_on = count(unsigned(message, LINKMODES_AUTONEG).unwrap_or_default());
+    let is_on = count(find_unsigned(message, LINKMODES_AUTONEG).unwrap_or_default());
     page.gauge(
         "node_network_autonegotiate",
         "Whether autonegotiation is enabled.",
@@ -195,9 +202,9 @@ fn write_statistics(page: &mut ExpositionWriter, device: &str, text: &str, filte
         if filter.matches(&statistic) {
             // Drop statistics whose names collide, since the value would be ambiguous.
             metrics
-                .entry(metric(&statistic))
+                .entry(build_metric_name(&statistic))
                 .and_modify(|value| *value = None)
-                .or_insert(number(value));
+                .or_insert(parse_number(value));
         }
     }
     for (name, value) in metrics {
@@ -212,7 +219,7 @@ fn write_statistics(page: &mut ExpositionWriter, device: &str, text: &str, filte
     }
 }
 
-fn metric(statistic: &str) -> String {
+fn build_metric_name(statistic: &str) -> String {
     let mut name = String::from("node_ethtool");
     for word in statistic
         .to_ascii_lowercase()
@@ -240,11 +247,11 @@ mod tests {
     #[test]
     fn exposes_supported_and_advertised_modes() {
         let bit = |name: &str, is_advertised: bool| {
-            let mut bit = encode(2, format!("{name}\0").as_bytes());
+            let mut bit = encode_attribute(2, format!("{name}\0").as_bytes());
             if is_advertised {
-                bit.extend(encode(3, &[]));
+                bit.extend(encode_attribute(3, &[]));
             }
-            encode(1, &bit)
+            encode_attribute(1, &bit)
         };
         let bits = [
             bit("10baseT/Half", false),
@@ -252,7 +259,11 @@ mod tests {
             bit("FIBRE", true),
             bit("Pause", false),
         ];
-        let message = [encode(2, &[1]), encode(3, &encode(3, &bits.concat()))].concat();
+        let message = [
+            encode_attribute(2, &[1]),
+            encode_attribute(3, &encode_attribute(3, &bits.concat())),
+        ]
+        .concat();
         let text = render_page(|page| write_modes(page, "a", &message));
         assert_lines(
             &text,

@@ -11,7 +11,7 @@ use crate::{
     page::{ExpositionWriter, Labels},
 };
 
-pub(super) fn filesystem(
+pub(super) fn collect_filesystem(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -35,15 +35,15 @@ pub(super) fn filesystem(
     Ok(())
 }
 
-fn write_metrics(page: &mut ExpositionWriter, mount: &MountInfo, answer: Result<&StatVfs, &str>) {
+fn write_metrics(page: &mut ExpositionWriter, mount: &MountInfo, stats: Result<&StatVfs, &str>) {
     let labels = [
         ("device", &*mount.device),
         ("mountpoint", &*mount.point),
         ("fstype", &*mount.kind),
-        ("device_error", answer.err().unwrap_or_default()),
+        ("device_error", stats.err().unwrap_or_default()),
     ];
     let mut gauge = |name, help, labels: Labels, value| page.gauge(name, help, labels, value);
-    let failed = f64::from(u8::from(answer.is_err()));
+    let failed = f64::from(u8::from(stats.is_err()));
     gauge(
         "node_filesystem_device_error",
         "Whether reading the filesystem's statistics failed.",
@@ -57,35 +57,35 @@ fn write_metrics(page: &mut ExpositionWriter, mount: &MountInfo, answer: Result<
         &labels,
         read_only,
     );
-    let Ok(answer) = answer else {
+    let Ok(stats) = stats else {
         return;
     };
-    let bytes = |blocks: u64| count(blocks) * count(answer.f_frsize);
+    let bytes = |blocks: u64| count(blocks) * count(stats.f_frsize);
     for (name, help, value) in [
         (
             "node_filesystem_size_bytes",
             "Total size of the filesystem in bytes.",
-            bytes(answer.f_blocks),
+            bytes(stats.f_blocks),
         ),
         (
             "node_filesystem_free_bytes",
             "Free space in bytes, including space reserved for root.",
-            bytes(answer.f_bfree),
+            bytes(stats.f_bfree),
         ),
         (
             "node_filesystem_avail_bytes",
             "Space available to unprivileged users in bytes.",
-            bytes(answer.f_bavail),
+            bytes(stats.f_bavail),
         ),
         (
             "node_filesystem_files",
             "Total number of inodes.",
-            count(answer.f_files),
+            count(stats.f_files),
         ),
         (
             "node_filesystem_files_free",
             "Number of free inodes.",
-            count(answer.f_ffree),
+            count(stats.f_ffree),
         ),
     ] {
         gauge(name, help, &labels, value);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number},
+    files::{SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -32,12 +32,15 @@ const DMI: [(&str, &str); 20] = [
     ("sys_vendor", "system_vendor"),
 ];
 
-pub(super) fn dmi(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
-    let folder = SysfsDirectory::new(unix.options.paths.sys.join("class/dmi/id"));
+pub(super) fn collect_dmi(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
+    let directory = SysfsDirectory::new(unix.options.paths.sys.join("class/dmi/id"));
     // Only root can read the serial numbers.
     let found = DMI
         .iter()
-        .filter_map(|(file, label)| Some((*label, folder.text(file)?)));
+        .filter_map(|(file, label)| Some((*label, directory.text(file)?)));
     let found: Vec<(&str, String)> = found.collect();
     if found.is_empty() {
         return Err(CollectError::NoData);
@@ -54,33 +57,41 @@ pub(super) fn dmi(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
     Ok(())
 }
 
-pub(super) fn edac(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_edac(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let controllers = unix
         .options
         .paths
         .sys("devices/system/edac/mc")
         .unwrap_or_default();
     for controller in controllers {
-        let Some(number_of) = controller.strip_name_prefix("mc") else {
+        let Some(index) = controller.strip_name_prefix("mc") else {
             continue;
         };
-        let of_controller = ("controller", number_of);
+        let controller_label = ("controller", index);
         for (short, kind) in [("ce", "correctable"), ("ue", "uncorrectable")] {
             let help = "Number of memory errors.";
             if let Some(errors) = controller.number(&format!("{short}_count")) {
                 let name = format!("node_edac_{kind}_errors_total");
-                page.counter(&name, help, &[of_controller], errors);
+                page.counter(&name, help, &[controller_label], errors);
             }
             let name = format!("node_edac_csrow_{kind}_errors_total");
             if let Some(errors) = controller.number(&format!("{short}_noinfo_count")) {
-                page.counter(&name, help, &[of_controller, ("csrow", "unknown")], errors);
+                page.counter(
+                    &name,
+                    help,
+                    &[controller_label, ("csrow", "unknown")],
+                    errors,
+                );
             }
             for row in controller.subdirectories("") {
                 let Some(csrow) = row.strip_name_prefix("csrow") else {
                     continue;
                 };
                 if let Some(errors) = row.number(&format!("{short}_count")) {
-                    page.counter(&name, help, &[of_controller, ("csrow", csrow)], errors);
+                    page.counter(&name, help, &[controller_label, ("csrow", csrow)], errors);
                 }
                 for channel in 0..16 {
                     let Some(errors) = row.number(&format!("ch{channel}_{short}_count")) else {
@@ -93,7 +104,7 @@ pub(super) fn edac(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
                     });
                     let channel = channel.to_string();
                     let labels = [
-                        of_controller,
+                        controller_label,
                         ("csrow", csrow),
                         ("channel", &*channel),
                         ("dimm_label", &*label),
@@ -107,7 +118,7 @@ pub(super) fn edac(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
     Ok(())
 }
 
-pub(super) fn thermal_zones(
+pub(super) fn collect_thermal_zones(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -147,7 +158,10 @@ pub(super) fn thermal_zones(
     Ok(())
 }
 
-pub(super) fn rapl(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_rapl(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut used: HashMap<String, u32> = HashMap::new();
     for zone in unix.options.paths.sys("class/powercap")? {
         let Some(name) = zone.text("name") else {
@@ -166,10 +180,10 @@ pub(super) fn rapl(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
         let Some(energy) = zone.number("energy_uj") else {
             return Err(CollectError::NoData);
         };
-        let letters = name
+        let characters = name
             .chars()
             .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' });
-        let metric = format!("node_rapl_{}_joules_total", letters.collect::<String>());
+        let metric = format!("node_rapl_{}_joules_total", characters.collect::<String>());
         let (index, path) = (index.to_string(), zone.path.to_string_lossy());
         let labels = [("index", &*index), ("path", &*path)];
         page.counter(
@@ -257,7 +271,7 @@ const SUPPLY_INFO: [&str; 11] = [
     "scope",
 ];
 
-pub(super) fn power_supplies(
+pub(super) fn collect_power_supplies(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -265,22 +279,22 @@ pub(super) fn power_supplies(
         if !unix.options.power_supplies.matches(&supply.name) {
             continue;
         }
-        let of_supply = ("power_supply", &*supply.name);
+        let supply_label = ("power_supply", &*supply.name);
         for (file, name, unit) in SUPPLY {
             if let Some(value) = supply.number(file) {
                 let name = format!("node_power_supply_{name}");
                 page.gauge(
                     &name,
                     "A power supply attribute from sysfs.",
-                    &[of_supply],
+                    &[supply_label],
                     value / unit,
                 );
             }
         }
         let texts = SUPPLY_INFO.map(|file| (file, supply.text(file).unwrap_or_default()));
-        let said = texts.iter().filter(|(_, text)| !text.is_empty());
-        let labels: Vec<_> = std::iter::once(of_supply)
-            .chain(said.map(|(name, text)| (*name, &**text)))
+        let present = texts.iter().filter(|(_, text)| !text.is_empty());
+        let labels: Vec<_> = std::iter::once(supply_label)
+            .chain(present.map(|(name, text)| (*name, &**text)))
             .collect();
         page.info(
             "node_power_supply_info",
@@ -301,19 +315,19 @@ const WATCHDOG: [(&str, &str); 7] = [
     ("access_cs0", "access_cs0"),
 ];
 
-pub(super) fn watchdogs(
+pub(super) fn collect_watchdogs(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     for watchdog in unix.options.paths.sys("class/watchdog")? {
-        let of_watchdog = ("name", &*watchdog.name);
+        let name_label = ("name", &*watchdog.name);
         for (file, name) in WATCHDOG {
-            if let Some(value) = watchdog.text(file).as_deref().and_then(number) {
+            if let Some(value) = watchdog.text(file).as_deref().and_then(parse_number) {
                 let name = format!("node_watchdog_{name}");
                 page.gauge(
                     &name,
                     "A watchdog attribute from sysfs.",
-                    &[of_watchdog],
+                    &[name_label],
                     value,
                 );
             }
@@ -326,7 +340,7 @@ pub(super) fn watchdogs(
             "pretimeout_governor",
         ];
         let texts = files.map(|file| (file, watchdog.text(file).unwrap_or_default()));
-        let labels: Vec<_> = std::iter::once(of_watchdog)
+        let labels: Vec<_> = std::iter::once(name_label)
             .chain(texts.iter().map(|(name, text)| (*name, &**text)))
             .collect();
         page.info(

@@ -9,7 +9,7 @@ use std::{
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number},
+    files::{SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -34,7 +34,10 @@ const KINDS: [&str; 14] = [
 /// The files of a sensor, by property.
 type Sensor = BTreeMap<String, String>;
 
-pub(super) fn hwmon(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_hwmon(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let chips: Vec<(String, String, SysfsDirectory)> = unix
         .options
         .paths
@@ -47,20 +50,20 @@ pub(super) fn hwmon(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
         *chip_ids.entry(chip_id.clone()).or_insert(0) += 1;
         *names.entry((chip_id.clone(), name.clone())).or_insert(0) += 1;
     }
-    for (chip_id, name, folder) in chips {
+    for (chip_id, name, directory) in chips {
         let mut chip = chip_id.clone();
         // Several chips on one device are distinguished by name.
         if chip_ids[&chip_id] > 1 {
-            let called = sanitize(&name);
+            let called = sanitize_name(&name);
             let suffix = if called.is_empty() || names[&(chip_id, name)] > 1 {
-                sanitize(&folder.name)
+                sanitize_name(&directory.name)
             } else {
                 called
             };
             chip = format!("{chip}_{suffix}");
         }
         if unix.options.chips.matches(&chip) {
-            write_chip(page, &chip, &folder);
+            write_chip(page, &chip, &directory);
         }
     }
     Ok(())
@@ -71,7 +74,7 @@ fn chip_id(chip: &SysfsDirectory) -> Option<String> {
     if let Ok(device) = fs::canonicalize(chip.path.join("device")) {
         let part = |path: Option<&Path>| {
             let name = path.and_then(Path::file_name).unwrap_or_default();
-            sanitize(&name.to_string_lossy())
+            sanitize_name(&name.to_string_lossy())
         };
         match (part(device.parent()), part(Some(&device))) {
             (_, name) if name.is_empty() => {}
@@ -80,27 +83,27 @@ fn chip_id(chip: &SysfsDirectory) -> Option<String> {
         }
     }
     let real = fs::canonicalize(&chip.path).ok().map(SysfsDirectory::new);
-    let names = [chip.text("name"), real.map(|folder| folder.name)];
-    let mut names = names.into_iter().flatten().map(|name| sanitize(&name));
+    let names = [chip.text("name"), real.map(|directory| directory.name)];
+    let mut names = names.into_iter().flatten().map(|name| sanitize_name(&name));
     names.find(|name| !name.is_empty())
 }
 
 /// Sanitizes `name` for use in a metric name.
-fn sanitize(name: &str) -> String {
-    let letters = name
+fn sanitize_name(name: &str) -> String {
+    let characters = name
         .chars()
-        .map(|letter| match letter.to_ascii_lowercase() {
-            letter @ ('a'..='z' | '0'..='9' | ':' | '_') => letter,
+        .map(|character| match character.to_ascii_lowercase() {
+            character @ ('a'..='z' | '0'..='9' | ':' | '_') => character,
             _ => '_',
         });
-    letters.collect::<String>().trim_matches('_').to_owned()
+    characters.collect::<String>().trim_matches('_').to_owned()
 }
 
-fn write_chip(page: &mut ExpositionWriter, chip: &str, folder: &SysfsDirectory) {
+fn write_chip(page: &mut ExpositionWriter, chip: &str, directory: &SysfsDirectory) {
     let mut sensors = BTreeMap::new();
-    read(&folder.path, &mut sensors);
-    read(&folder.path.join("device"), &mut sensors);
-    let name = sanitize(&folder.text("name").unwrap_or_default());
+    read_sensors(&directory.path, &mut sensors);
+    read_sensors(&directory.path.join("device"), &mut sensors);
+    let name = sanitize_name(&directory.text("name").unwrap_or_default());
     if !name.is_empty() {
         let labels = [("chip", chip), ("chip_name", &*name)];
         page.info(
@@ -114,15 +117,15 @@ fn write_chip(page: &mut ExpositionWriter, chip: &str, folder: &SysfsDirectory) 
     }
 }
 
-fn read(folder: &Path, sensors: &mut BTreeMap<(&'static str, u32), Sensor>) {
-    let Ok(entries) = fs::read_dir(folder) else {
+fn read_sensors(directory: &Path, sensors: &mut BTreeMap<(&'static str, u32), Sensor>) {
+    let Ok(entries) = fs::read_dir(directory) else {
         return;
     };
-    let folder = SysfsDirectory::new(folder.to_owned());
+    let directory = SysfsDirectory::new(directory.to_owned());
     for entry in entries.flatten() {
         let file = entry.file_name().to_string_lossy().into_owned();
-        if let Some((kind, id, property)) = parts(&file)
-            && let Some(text) = folder.text(&file)
+        if let Some((kind, id, property)) = split_file_name(&file)
+            && let Some(text) = directory.text(&file)
         {
             let sensor = sensors.entry((kind, id)).or_default();
             sensor.insert(property.to_owned(), text);
@@ -131,9 +134,9 @@ fn read(folder: &Path, sensors: &mut BTreeMap<(&'static str, u32), Sensor>) {
 }
 
 /// Splits `temp1_input` into type, number and property. The number defaults to 0.
-fn parts(file: &str) -> Option<(&'static str, u32, &str)> {
+fn split_file_name(file: &str) -> Option<(&'static str, u32, &str)> {
     let end = file
-        .find(|letter: char| letter.is_ascii_digit())
+        .find(|character: char| character.is_ascii_digit())
         .unwrap_or(file.len());
     let (kind, rest) = file.split_at(end);
     let (kind, property) = match rest {
@@ -152,7 +155,7 @@ fn parts(file: &str) -> Option<(&'static str, u32, &str)> {
         return Some((kind, 0, property));
     }
     let digits = rest
-        .find(|letter: char| !letter.is_ascii_digit())
+        .find(|character: char| !character.is_ascii_digit())
         .unwrap_or(rest.len());
     let (id, rest) = rest.split_at(digits);
     let property = match rest {
@@ -174,7 +177,7 @@ fn write_sensor(page: &mut ExpositionWriter, chip: &str, kind: &str, id: &str, s
         );
     }
     for (property, text) in sensor.iter().filter(|(property, _)| *property != "label") {
-        let Some(value) = number(text) else {
+        let Some(value) = parse_number(text) else {
             continue;
         };
         let mut name = format!("node_hwmon_{kind}");
@@ -184,7 +187,7 @@ fn write_sensor(page: &mut ExpositionWriter, chip: &str, kind: &str, id: &str, s
             "" | "input" => {}
             property => {
                 name.push('_');
-                name.push_str(&sanitize(property));
+                name.push_str(&sanitize_name(property));
             }
         }
         let help = "A hardware sensor reading.";
@@ -216,7 +219,7 @@ fn write_sensor(page: &mut ExpositionWriter, chip: &str, kind: &str, id: &str, s
             // GPU clocks are identified by their labels.
             ("freq", "input") => {
                 if let Some(label) = label {
-                    let labels = [labels[0], ("sensor", &*sanitize(label))];
+                    let labels = [labels[0], ("sensor", &*sanitize_name(label))];
                     page.gauge(&(name + suffix), help, &labels, value);
                 }
             }
@@ -244,7 +247,7 @@ mod tests {
             ("uevent", None),
             ("name", None),
         ] {
-            assert_eq!(parts(file), expected, "{file}");
+            assert_eq!(split_file_name(file), expected, "{file}");
         }
     }
 }

@@ -7,11 +7,11 @@ use std::{
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, SysfsDirectory, count, number},
+    files::{self, SysfsDirectory, count, parse_number},
     page::ExpositionWriter,
 };
 
-pub(super) fn loadavg(
+pub(super) fn collect_loadavg(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -21,16 +21,19 @@ pub(super) fn loadavg(
         .zip(text.split_ascii_whitespace())
     {
         let help = "Load average over the number of minutes in the metric name.";
-        page.gauge(name, help, &[], number(load).unwrap_or_default());
+        page.gauge(name, help, &[], parse_number(load).unwrap_or_default());
     }
     Ok(())
 }
 
-pub(super) fn stat(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_stat(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("stat")?.lines() {
         let mut fields = line.split_ascii_whitespace();
         let name = fields.next().unwrap_or_default();
-        let Some(value) = fields.next().and_then(number) else {
+        let Some(value) = fields.next().and_then(parse_number) else {
             continue;
         };
         match name {
@@ -76,7 +79,7 @@ pub(super) fn stat(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
     Ok(())
 }
 
-pub(super) fn entropy(
+pub(super) fn collect_entropy(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -96,19 +99,22 @@ pub(super) fn entropy(
             .options
             .paths
             .proc(&format!("sys/kernel/random/{file}"))?;
-        if let Some(value) = number(text.trim()) {
+        if let Some(value) = parse_number(text.trim()) {
             page.gauge(name, help, &[], value);
         }
     }
     Ok(())
 }
 
-pub(super) fn filefd(
+pub(super) fn collect_filefd(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("sys/fs/file-nr")?;
-    let fields: Vec<f64> = text.split_ascii_whitespace().filter_map(number).collect();
+    let fields: Vec<f64> = text
+        .split_ascii_whitespace()
+        .filter_map(parse_number)
+        .collect();
     let &[allocated, _, maximum] = fields.as_slice() else {
         return Err(CollectError::Failed(format!(
             "invalid sys/fs/file-nr: expected three numbers, got {text:?}"
@@ -137,14 +143,14 @@ pub(super) fn hung_tasks(
         .options
         .paths
         .proc("sys/kernel/hung_task_detect_count")?;
-    if let Some(value) = number(text.trim()) {
+    if let Some(value) = parse_number(text.trim()) {
         let help = "Number of hung tasks detected by the kernel.";
         page.counter("node_kernel_hung_tasks_total", help, &[], value);
     }
     Ok(())
 }
 
-pub(super) fn schedstat(
+pub(super) fn collect_schedstat(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -155,7 +161,7 @@ pub(super) fn schedstat(
         };
         let labels = [("cpu", cpu)];
         // The last three of nine fields.
-        let values: Vec<f64> = fields.skip(6).filter_map(number).collect();
+        let values: Vec<f64> = fields.skip(6).filter_map(parse_number).collect();
         if let &[running, waiting, slices] = values.as_slice() {
             let help = "Time the CPU spent running tasks in seconds.";
             page.counter(
@@ -178,12 +184,12 @@ pub(super) fn schedstat(
     Ok(())
 }
 
-pub(super) fn selinux(
+pub(super) fn collect_selinux(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    let folder = SysfsDirectory::new(unix.options.paths.sys.join("fs/selinux"));
-    let enforces = folder.number("enforce");
+    let directory = SysfsDirectory::new(unix.options.paths.sys.join("fs/selinux"));
+    let enforces = directory.number("enforce");
     let enabled = f64::from(u8::from(enforces.is_some()));
     page.gauge(
         "node_selinux_enabled",
@@ -200,7 +206,7 @@ pub(super) fn selinux(
         &[],
         enforces,
     );
-    let config = files::text(&unix.options.paths.root.join("etc/selinux/config"));
+    let config = files::read_text(&unix.options.paths.root.join("etc/selinux/config"));
     let mode = config.as_deref().unwrap_or_default().lines();
     let mode = mode
         .filter_map(|line| line.trim().strip_prefix("SELINUX="))
@@ -219,7 +225,10 @@ pub(super) fn selinux(
     Ok(())
 }
 
-pub(super) fn time(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_time(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -274,7 +283,10 @@ pub(super) fn time(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
     Ok(())
 }
 
-pub(super) fn uname(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_uname(
+    _: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let uname = rustix::system::uname();
     let text = |value: &std::ffi::CStr| value.to_string_lossy().into_owned();
     let parts = [
@@ -310,10 +322,13 @@ const RELEASE: [(&str, &str); 12] = [
     ("version_id", "VERSION_ID"),
 ];
 
-pub(super) fn os(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_os(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let root = &unix.options.paths.root;
-    let text = files::text(&root.join("etc/os-release"))
-        .or_else(|_| files::text(&root.join("usr/lib/os-release")))?;
+    let text = files::read_text(&root.join("etc/os-release"))
+        .or_else(|_| files::read_text(&root.join("usr/lib/os-release")))?;
     let fields: HashMap<&str, &str> = text
         .lines()
         .filter_map(|line| line.trim().split_once('='))
@@ -329,7 +344,7 @@ pub(super) fn os(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<()
     let id = get("VERSION_ID");
     // Keep the major and minor version.
     let end = id.match_indices('.').nth(1).map_or(id.len(), |(at, _)| at);
-    if let Some(version) = number(&id[..end]) {
+    if let Some(version) = parse_number(&id[..end]) {
         let labels = [
             ("id", get("ID")),
             ("id_like", get("ID_LIKE")),
@@ -354,11 +369,11 @@ pub(super) fn os(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<()
     Ok(())
 }
 
-pub(super) fn interrupts(
+pub(super) fn collect_interrupts(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    table(
+    visit_cpu_table(
         unix,
         "interrupts",
         |page, cpu, kind, value, rest| {
@@ -392,11 +407,11 @@ pub(super) fn interrupts(
     )
 }
 
-pub(super) fn softirqs(
+pub(super) fn collect_softirqs(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    table(
+    visit_cpu_table(
         unix,
         "softirqs",
         |page, cpu, kind, value, _| {
@@ -413,7 +428,7 @@ pub(super) fn softirqs(
 }
 
 /// Calls `show` for each cell of a table that has one column per CPU.
-fn table(
+fn visit_cpu_table(
     unix: &UnixCollector,
     file: &str,
     mut write_metrics: impl FnMut(&mut ExpositionWriter, &str, &str, f64, &str),
@@ -431,7 +446,7 @@ fn table(
         for _ in &cpus {
             let trimmed = rest.trim_start();
             let end = trimmed.find(' ').unwrap_or(trimmed.len());
-            let Some(value) = number(&trimmed[..end]) else {
+            let Some(value) = parse_number(&trimmed[..end]) else {
                 break;
             };
             values.push(value);
@@ -444,7 +459,7 @@ fn table(
     Ok(())
 }
 
-pub(super) fn cgroups(
+pub(super) fn collect_cgroups(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -453,7 +468,7 @@ pub(super) fn cgroups(
         let &[name, _, groups, enabled] = fields.as_slice() else {
             continue;
         };
-        if let (Some(groups), Some(enabled)) = (number(groups), number(enabled)) {
+        if let (Some(groups), Some(enabled)) = (parse_number(groups), parse_number(enabled)) {
             let labels = [("subsys_name", name)];
             page.gauge(
                 "node_cgroups_cgroups",
@@ -472,7 +487,7 @@ pub(super) fn cgroups(
     Ok(())
 }
 
-pub(super) fn sysctl(
+pub(super) fn collect_sysctl(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -490,7 +505,7 @@ pub(super) fn sysctl(
         let help = "Value of a numeric sysctl.";
         let keys: Vec<&str> = keys.split(',').filter(|key| !key.is_empty()).collect();
         for (index, value) in values.iter().enumerate() {
-            let Some(value) = number(value) else {
+            let Some(value) = parse_number(value) else {
                 return Err(CollectError::Failed(format!(
                     "sysctl {name} is not numeric: list it in include_info instead"
                 )));

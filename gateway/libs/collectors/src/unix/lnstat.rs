@@ -4,11 +4,11 @@ use std::fs;
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{count, text},
+    files::{count, read_text},
     page::ExpositionWriter,
 };
 
-pub(super) fn lnstat(
+pub(super) fn collect_lnstat(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -16,7 +16,7 @@ pub(super) fn lnstat(
     let files = fs::read_dir(unix.options.paths.proc.join("net/stat"));
     for file in files.into_iter().flatten().flatten() {
         let subsystem = file.file_name().to_string_lossy().into_owned();
-        let table = text(&file.path()).map_err(CollectError::failed)?;
+        let table = read_text(&file.path()).map_err(CollectError::failed)?;
         let mut lines = table.lines();
         let head = lines.next().unwrap_or_default().split_ascii_whitespace();
         let names: Vec<String> = head
@@ -48,7 +48,7 @@ mod tests {
     fn parses_hexadecimal_counters_per_cpu() {
         let table = "entries  hits\n00000010 000000ff\n00000010 0000001a\n";
         assert_lines(
-            &collect_from_files(lnstat, &[("proc/net/stat/arp_cache", table)]),
+            &collect_from_files(collect_lnstat, &[("proc/net/stat/arp_cache", table)]),
             &[
                 r#"node_lnstat_entries_total{subsystem="arp_cache",cpu="0"} 16"#,
                 r#"node_lnstat_hits_total{subsystem="arp_cache",cpu="0"} 255"#,

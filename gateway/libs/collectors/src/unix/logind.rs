@@ -29,7 +29,10 @@ type Sessions = BTreeMap<(bool, &'static str, &'static str), u64>;
 /// An entry of `ListSessions`: ID, user ID, user name, seat and object path.
 type ListedSession = (String, u32, String, String, OwnedObjectPath);
 
-pub(super) fn logind(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_logind(
+    _: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let seats = block_on(async { count_sessions(&BusClient::system(SERVICE).await?).await })?;
     write_sessions(page, &seats);
     Ok(())

@@ -2,16 +2,16 @@
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number, subdirectories},
+    files::{SysfsDirectory, list_subdirectories, parse_number},
     page::ExpositionWriter,
 };
 
-pub(super) fn meminfo(
+pub(super) fn collect_meminfo(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("meminfo")?.lines() {
-        if let Some((name, value)) = field(line) {
+        if let Some((name, value)) = parse_field(line) {
             let name = format!("node_memory_{name}");
             page.gauge(&name, "A field of /proc/meminfo.", &[], value);
         }
@@ -20,11 +20,11 @@ pub(super) fn meminfo(
 }
 
 /// Parses a line such as `Active(anon):  20 kB` into a name and a value.
-fn field(line: &str) -> Option<(String, f64)> {
+fn parse_field(line: &str) -> Option<(String, f64)> {
     let (name, value) = line.split_once(':')?;
     let mut name = name.trim().replace('(', "_").replace(')', "");
     let mut value = value.split_ascii_whitespace();
-    let mut amount = number(value.next()?)?;
+    let mut amount = parse_number(value.next()?)?;
     if value.next() == Some("kB") {
         amount *= 1024.0;
         name.push_str("_bytes");
@@ -32,19 +32,22 @@ fn field(line: &str) -> Option<(String, f64)> {
     Some((name, amount))
 }
 
-pub(super) fn numa(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_numa(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for node in unix.options.paths.sys("devices/system/node")? {
-        let Some(number_of) = node
+        let Some(node_number) = node
             .strip_name_prefix("node")
             .filter(|rest| rest.parse::<u32>().is_ok())
         else {
             continue;
         };
-        let labels = [("node", number_of)];
+        let labels = [("node", node_number)];
         for line in node.text("meminfo").unwrap_or_default().lines() {
             // "Node 0 MemTotal:  100 kB"
             let line = line.splitn(3, ' ').nth(2).unwrap_or_default();
-            if let Some((name, value)) = field(line) {
+            if let Some((name, value)) = parse_field(line) {
                 // `node_exporter` omits the unit suffix for these metrics.
                 let name = format!("node_memory_numa_{}", name.trim_end_matches("_bytes"));
                 page.gauge(&name, "A field of the NUMA node's meminfo.", &labels, value);
@@ -52,7 +55,7 @@ pub(super) fn numa(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
         }
         for line in node.text("numastat").unwrap_or_default().lines() {
             if let Some((name, value)) = line.split_once(' ')
-                && let Some(value) = number(value)
+                && let Some(value) = parse_number(value)
             {
                 let name = format!("node_memory_numa_{name}_total");
                 page.counter(
@@ -67,14 +70,14 @@ pub(super) fn numa(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
     Ok(())
 }
 
-pub(super) fn vmstat(
+pub(super) fn collect_vmstat(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     for line in unix.options.paths.proc("vmstat")?.lines() {
         if let Some((name, value)) = line.split_once(' ')
             && unix.options.vmstat_fields.matches(name)
-            && let Some(value) = number(value)
+            && let Some(value) = parse_number(value)
         {
             let name = format!("node_vmstat_{name}");
             page.untyped(&name, "A field of /proc/vmstat.", &[], value);
@@ -123,11 +126,11 @@ const PRESSURES: [(&str, &str, &str, &str); 6] = [
     ),
 ];
 
-pub(super) fn pressure(
+pub(super) fn collect_pressure(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    let mut found = false;
+    let mut has_data = false;
     for (file, kind, name, help) in PRESSURES {
         // Unreadable if the kernel was booted without PSI.
         let Ok(text) = unix.options.paths.proc(&format!("pressure/{file}")) else {
@@ -137,19 +140,19 @@ pub(super) fn pressure(
         let total = line
             .and_then(|line| line.split_once("total="))
             .map(|(_, total)| total);
-        if let Some(microseconds) = total.and_then(number) {
+        if let Some(microseconds) = total.and_then(parse_number) {
             page.counter(name, help, &[], microseconds / 1e6);
-            found = true;
+            has_data = true;
         }
     }
-    if found {
+    if has_data {
         Ok(())
     } else {
         Err(CollectError::NoData)
     }
 }
 
-pub(super) fn buddyinfo(
+pub(super) fn collect_buddyinfo(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -171,7 +174,7 @@ pub(super) fn buddyinfo(
                 "node_buddyinfo_blocks",
                 help,
                 &labels,
-                number(blocks).unwrap_or_default(),
+                parse_number(blocks).unwrap_or_default(),
             );
         }
     }
@@ -192,9 +195,12 @@ const KSM: [(&str, &str, bool); 10] = [
     ("sleep_millisecs", "node_ksmd_sleep_seconds", false),
 ];
 
-pub(super) fn ksmd(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_ksmd(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let path = unix.options.paths.sys.join("kernel/mm/ksm");
-    subdirectories(&path)?;
+    list_subdirectories(&path)?;
     let ksm = SysfsDirectory::new(path);
     for (file, name, is_counter) in KSM {
         let Some(value) = ksm.number(file) else {

@@ -175,13 +175,13 @@ enum CollectError {
 impl CollectError {
     /// Reports any error as a failure, including a missing file. For collectors that were enabled
     /// explicitly.
-    fn failed(why: impl Display) -> Self {
-        Self::Failed(why.to_string())
+    fn failed(reason: impl Display) -> Self {
+        Self::Failed(reason.to_string())
     }
 
     /// Like [`Self::failed`], with the location added to the message.
-    fn at(place: impl Display, why: &impl Display) -> Self {
-        Self::Failed(format!("{place}: {why}"))
+    fn at(location: impl Display, reason: &impl Display) -> Self {
+        Self::Failed(format!("{location}: {reason}"))
     }
 }
 
@@ -195,24 +195,24 @@ impl From<io::Error> for CollectError {
 }
 
 /// Blocks until `answer` completes or times out.
-fn block_on<T>(answer: impl Future<Output = Result<T, CollectError>>) -> Result<T, CollectError> {
+fn block_on<T>(future: impl Future<Output = Result<T, CollectError>>) -> Result<T, CollectError> {
     Handle::try_current()
         .map_err(CollectError::failed)?
-        .block_on(with_timeout(answer))
+        .block_on(with_timeout(future))
 }
 
 /// Runs a program and captures its output. The program is killed if the future is dropped.
-async fn output(program: &str, arguments: &[&str]) -> Result<Output, CollectError> {
+async fn run_program(program: &str, arguments: &[&str]) -> Result<Output, CollectError> {
     let mut command = Command::new(program);
     let output = command.args(arguments).kill_on_drop(true).output().await;
     output.map_err(|error| CollectError::at(format_args!("failed to run {program}"), &error))
 }
 
 async fn with_timeout<T>(
-    answer: impl Future<Output = Result<T, CollectError>>,
+    future: impl Future<Output = Result<T, CollectError>>,
 ) -> Result<T, CollectError> {
-    let late = |_| CollectError::Failed(format!("timed out after {LIMIT:?}"));
-    timeout(LIMIT, answer).await.map_err(late)?
+    let timed_out = |_| CollectError::Failed(format!("timed out after {LIMIT:?}"));
+    timeout(LIMIT, future).await.map_err(timed_out)?
 }
 
 type Collect = fn(&UnixCollector, &mut ExpositionWriter) -> Result<(), CollectError>;
@@ -241,85 +241,85 @@ const fn off(name: &'static str, collect: Collect) -> CollectorEntry {
 }
 
 const COLLECTORS: &[CollectorEntry] = &[
-    on("arp", network::arp),
-    on("bcache", bcache::bcache),
-    on("bcachefs", bcachefs::bcachefs),
-    on("bonding", network::bonding),
-    on("btrfs", storage::btrfs),
-    off("buddyinfo", memory::buddyinfo),
-    off("cgroups", kernel::cgroups),
-    on("conntrack", network::conntrack),
-    on("cpu", cpu::cpu),
-    off("cpu_vulnerabilities", cpu::vulnerabilities),
-    on("cpufreq", cpu::frequencies),
-    on("diskstats", disk::diskstats),
-    on("dmi", hardware::dmi),
-    on("dmmultipath", multipath::multipath),
-    off("drbd", drbd::drbd),
-    off("drm", drm::drm),
-    on("edac", hardware::edac),
-    on("entropy", kernel::entropy),
-    off("ethtool", ethtool::ethtool),
-    on("fibrechannel", storage::fibrechannel),
-    on("filefd", kernel::filefd),
-    on("filesystem", filesystem::filesystem),
-    on("hwmon", hwmon::hwmon),
-    on("infiniband", storage::infiniband),
-    off("interrupts", kernel::interrupts),
-    on("ipvs", network::ipvs),
+    on("arp", network::collect_arp),
+    on("bcache", bcache::collect_bcache),
+    on("bcachefs", bcachefs::collect_bcachefs),
+    on("bonding", network::collect_bonding),
+    on("btrfs", storage::collect_btrfs),
+    off("buddyinfo", memory::collect_buddyinfo),
+    off("cgroups", kernel::collect_cgroups),
+    on("conntrack", network::collect_conntrack),
+    on("cpu", cpu::collect_cpu),
+    off("cpu_vulnerabilities", cpu::collect_vulnerabilities),
+    on("cpufreq", cpu::collect_frequencies),
+    on("diskstats", disk::collect_diskstats),
+    on("dmi", hardware::collect_dmi),
+    on("dmmultipath", multipath::collect_multipath),
+    off("drbd", drbd::collect_drbd),
+    off("drm", drm::collect_drm),
+    on("edac", hardware::collect_edac),
+    on("entropy", kernel::collect_entropy),
+    off("ethtool", ethtool::collect_ethtool),
+    on("fibrechannel", storage::collect_fibrechannel),
+    on("filefd", kernel::collect_filefd),
+    on("filesystem", filesystem::collect_filesystem),
+    on("hwmon", hwmon::collect_hwmon),
+    on("infiniband", storage::collect_infiniband),
+    off("interrupts", kernel::collect_interrupts),
+    on("ipvs", network::collect_ipvs),
     on("kernel_hung", kernel::hung_tasks),
-    off("ksmd", memory::ksmd),
-    off("lnstat", lnstat::lnstat),
-    on("loadavg", kernel::loadavg),
-    off("logind", logind::logind),
-    on("mdadm", storage::mdadm),
-    on("meminfo", memory::meminfo),
-    off("meminfo_numa", memory::numa),
-    off("mountstats", mountstats::mountstats),
-    on("netclass", netdev::netclass),
-    on("netdev", netdev::netdev),
-    on("netstat", network::netstat),
-    off("network_route", routes::routes),
-    on("nfs", nfs::client),
-    on("nfsd", nfs::server),
-    off("ntp", ntp::ntp),
-    on("nvme", storage::nvme),
-    off("nvmesubsystem", nvmesubsystem::nvmesubsystem),
-    on("os", kernel::os),
-    off("pcidevice", pcidevice::pcidevice),
-    off("perf", perf::perf),
-    on("powersupplyclass", hardware::power_supplies),
-    on("pressure", memory::pressure),
-    off("processes", processes::processes),
-    off("qdisc", qdisc::qdisc),
-    on("rapl", hardware::rapl),
-    off("runit", runit::runit),
-    on("schedstat", kernel::schedstat),
-    on("selinux", kernel::selinux),
-    off("slabinfo", slabinfo::slabinfo),
-    on("sockstat", network::sockstat),
-    off("softirqs", kernel::softirqs),
-    on("softnet", network::softnet),
-    on("stat", kernel::stat),
-    off("supervisord", supervisord::supervisord),
-    off("swap", swap::swap),
-    off("sysctl", kernel::sysctl),
-    off("systemd", systemd::systemd),
-    on("tapestats", storage::tapestats),
-    off("tcpstat", network::tcpstat),
-    on("textfile", textfile::textfile),
-    on("thermal_zone", hardware::thermal_zones),
-    on("time", kernel::time),
-    on("timex", timex::timex),
-    on("udp_queues", network::udp_queues),
-    on("uname", kernel::uname),
-    on("vmstat", memory::vmstat),
-    on("watchdog", hardware::watchdogs),
-    off("wifi", wifi::wifi),
-    off("xfrm", xfrm::xfrm),
-    on("xfs", xfs::xfs),
-    on("zfs", zfs::zfs),
-    off("zoneinfo", zoneinfo::zoneinfo),
+    off("ksmd", memory::collect_ksmd),
+    off("lnstat", lnstat::collect_lnstat),
+    on("loadavg", kernel::collect_loadavg),
+    off("logind", logind::collect_logind),
+    on("mdadm", storage::collect_mdadm),
+    on("meminfo", memory::collect_meminfo),
+    off("meminfo_numa", memory::collect_numa),
+    off("mountstats", mountstats::collect_mountstats),
+    on("netclass", netdev::collect_netclass),
+    on("netdev", netdev::collect_netdev),
+    on("netstat", network::collect_netstat),
+    off("network_route", routes::collect_routes),
+    on("nfs", nfs::collect_client),
+    on("nfsd", nfs::collect_server),
+    off("ntp", ntp::collect_ntp),
+    on("nvme", storage::collect_nvme),
+    off("nvmesubsystem", nvmesubsystem::collect_nvmesubsystem),
+    on("os", kernel::collect_os),
+    off("pcidevice", pcidevice::collect_pcidevice),
+    off("perf", perf::collect_perf),
+    on("powersupplyclass", hardware::collect_power_supplies),
+    on("pressure", memory::collect_pressure),
+    off("processes", processes::collect_processes),
+    off("qdisc", qdisc::collect_qdisc),
+    on("rapl", hardware::collect_rapl),
+    off("runit", runit::collect_runit),
+    on("schedstat", kernel::collect_schedstat),
+    on("selinux", kernel::collect_selinux),
+    off("slabinfo", slabinfo::collect_slabinfo),
+    on("sockstat", network::collect_sockstat),
+    off("softirqs", kernel::collect_softirqs),
+    on("softnet", network::collect_softnet),
+    on("stat", kernel::collect_stat),
+    off("supervisord", supervisord::collect_supervisord),
+    off("swap", swap::collect_swap),
+    off("sysctl", kernel::collect_sysctl),
+    off("systemd", systemd::collect_systemd),
+    on("tapestats", storage::collect_tapestats),
+    off("tcpstat", network::collect_tcpstat),
+    on("textfile", textfile::collect_textfile),
+    on("thermal_zone", hardware::collect_thermal_zones),
+    on("time", kernel::collect_time),
+    on("timex", timex::collect_timex),
+    on("udp_queues", network::collect_udp_queues),
+    on("uname", kernel::collect_uname),
+    on("vmstat", memory::collect_vmstat),
+    on("watchdog", hardware::collect_watchdogs),
+    off("wifi", wifi::collect_wifi),
+    off("xfrm", xfrm::collect_xfrm),
+    on("xfs", xfs::collect_xfs),
+    on("zfs", zfs::collect_zfs),
+    off("zoneinfo", zoneinfo::collect_zoneinfo),
 ];
 
 /// Returns the names of all collectors.
@@ -346,7 +346,7 @@ pub struct UnixCollector {
     mounts: PendingMounts,
     perf: Mutex<perf::PerfCounters>,
     /// The last logged error of each collector, so that repeats are not logged.
-    said: Mutex<BTreeMap<&'static str, String>>,
+    error_log: Mutex<BTreeMap<&'static str, String>>,
 }
 
 impl UnixCollector {
@@ -367,14 +367,14 @@ impl UnixCollector {
             .iter()
             .filter(|collector| chosen.contains(collector.name))
         {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let result = (collector.collect)(self, &mut page);
             let labels = [("collector", collector.name)];
             page.gauge(
                 "node_scrape_collector_duration_seconds",
                 "Time the collector took in seconds.",
                 &labels,
-                begun.elapsed().as_secs_f64(),
+                started_at.elapsed().as_secs_f64(),
             );
             page.gauge(
                 "node_scrape_collector_success",
@@ -387,14 +387,14 @@ impl UnixCollector {
     }
 
     fn log_error(&self, collector: &'static str, error: Option<CollectError>) {
-        let mut said = self.said.lock();
+        let mut logged = self.error_log.lock();
         match error {
-            None => drop(said.remove(collector)),
+            None => drop(logged.remove(collector)),
             Some(CollectError::NoData) => {}
-            Some(CollectError::Failed(why)) => {
-                if said.get(collector) != Some(&why) {
-                    tracing::warn!(collector, "collector failed: {why}");
-                    said.insert(collector, why);
+            Some(CollectError::Failed(reason)) => {
+                if logged.get(collector) != Some(&reason) {
+                    tracing::warn!(collector, "collector failed: {reason}");
+                    logged.insert(collector, reason);
                 }
             }
         }
@@ -407,8 +407,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hung_program_times_out() {
-        let error = with_timeout(output("sleep", &["3600"])).await.unwrap_err();
-        assert!(matches!(error, CollectError::Failed(why) if why == "timed out after 4s"));
+        let error = with_timeout(run_program("sleep", &["3600"]))
+            .await
+            .unwrap_err();
+        assert!(matches!(error, CollectError::Failed(reason) if reason == "timed out after 4s"));
     }
 
     #[test]

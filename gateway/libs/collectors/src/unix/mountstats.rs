@@ -83,7 +83,7 @@ const TRANSPORT: [(&str, usize, Merge); 10] = [
 /// Counters wrap here, so that an `f64` still represents every increment.
 const EXACT: u64 = 1 << 53;
 
-pub(super) fn mountstats(
+pub(super) fn collect_mountstats(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -108,7 +108,7 @@ pub(super) fn mountstats(
             continue;
         };
         let address = addresses.get(&(export, point)).copied().unwrap_or_default();
-        let transports: Vec<_> = body.lines().filter_map(transport).collect();
+        let transports: Vec<_> = body.lines().filter_map(parse_transport).collect();
         // An export that is mounted several times has the same counters at each mount point.
         if let Some(&(protocol, _)) = transports.first()
             && seen.insert((export, protocol, address))
@@ -136,15 +136,15 @@ fn server_address(line: &str) -> Option<((&str, &str), &str)> {
     Some(((export, mount.split(' ').nth(4)?), address))
 }
 
-fn numbers(text: &str) -> impl Iterator<Item = u64> {
+fn parse_numbers(text: &str) -> impl Iterator<Item = u64> {
     text.split_ascii_whitespace()
         .map_while(|field| field.parse().ok())
 }
 
 /// Parses an `xprt:` line into its protocol and its values, aligned to the TCP layout.
-fn transport(line: &str) -> Option<(&str, Vec<u64>)> {
+fn parse_transport(line: &str) -> Option<(&str, Vec<u64>)> {
     let (protocol, values) = line.trim().strip_prefix("xprt:")?.trim().split_once(' ')?;
-    let mut values: Vec<u64> = numbers(values).collect();
+    let mut values: Vec<u64> = parse_numbers(values).collect();
     match protocol {
         // UDP is connectionless and lacks the three connection fields.
         "udp" if values.len() >= 2 => drop(values.splice(2..2, [0; 3])),
@@ -157,10 +157,10 @@ fn transport(line: &str) -> Option<(&str, Vec<u64>)> {
 
 /// With `nconnect` a mount has several transports, which are combined.
 fn write_transports(page: &mut ExpositionWriter, labels: Labels, transports: &[(&str, Vec<u64>)]) {
-    for (part, place, merge) in TRANSPORT {
+    for (part, index, merge) in TRANSPORT {
         let values = transports
             .iter()
-            .filter_map(|(_, values)| values.get(place).copied());
+            .filter_map(|(_, values)| values.get(index).copied());
         let value = count(values.reduce(merge).unwrap_or_default() % EXACT);
         let name = format!("node_mountstats_nfs_transport_{part}");
         page.by_name(
@@ -184,7 +184,7 @@ fn write_mount(page: &mut ExpositionWriter, labels: Labels, body: &str) {
             "events" => ("event_", &EVENTS),
             _ => continue,
         };
-        for (part, value) in parts.iter().zip(numbers(values)) {
+        for (part, value) in parts.iter().zip(parse_numbers(values)) {
             if !part.is_empty() {
                 let name = format!("node_mountstats_nfs_{prefix}{part}_total");
                 page.counter(&name, "A statistic of the NFS mount.", labels, count(value));
@@ -196,7 +196,7 @@ fn write_mount(page: &mut ExpositionWriter, labels: Labels, body: &str) {
         .filter_map(|line| line.trim().split_once(':'))
     {
         let labels = [labels, &[("operation", operation)]].concat();
-        for ((part, units), value) in OPERATIONS.into_iter().zip(numbers(values)) {
+        for ((part, units), value) in OPERATIONS.into_iter().zip(parse_numbers(values)) {
             let name = format!("node_mountstats_nfs_operations_{part}_total");
             let help = "A per-operation statistic of the NFS mount.";
             page.counter(&name, help, &labels, count(value % EXACT) / units);
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
     use crate::unix::testing::{assert_lines, collect_from_files};
 
-    fn mount(point: &str, transports: &str) -> String {
+    fn format_mount(point: &str, transports: &str) -> String {
         let events: Vec<String> = (1..=27).map(|event| event.to_string()).collect();
         format!(
             "device s:/a mounted on {point} with fstype nfs4 statvers=1.1\n\tage:\t60\n\tevents:\t{}\n\
@@ -218,11 +218,11 @@ mod tests {
         )
     }
 
-    fn page(statistics: &str) -> String {
+    fn scrape_page(statistics: &str) -> String {
         let mounts = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 / /x rw shared:1 - nfs4 s:/a rw,clientaddr=c,addr=h\n\
                       3 1 0:9 / /y rw - nfs4 s:/a rw,addr=h\n";
         let text = collect_from_files(
-            mountstats,
+            collect_mountstats,
             &[
                 ("proc/self/mountstats", statistics),
                 ("proc/self/mountinfo", mounts),
@@ -237,7 +237,11 @@ mod tests {
         let two = "\txprt:\ttcp 700 1 2 0 9 100 99 0 5 6 4 7 8\n\txprt:\ttcp 701 1 3 0 2 50 49 0 5 6 16 7 8\n";
         let root = "device /dev/a mounted on / with fstype ext4\n";
         assert_lines(
-            &page(&format!("{root}{}{}", mount("/x", two), mount("/y", two))),
+            &scrape_page(&format!(
+                "{root}{}{}",
+                format_mount("/x", two),
+                format_mount("/y", two)
+            )),
             &[
                 r#"age_seconds_total{protocol="tcp",mountaddr="h"} 60"#,
                 r#"total_write_bytes_total{protocol="tcp",mountaddr="h"} 6"#,
@@ -253,7 +257,10 @@ mod tests {
     #[test]
     fn udp_has_no_connections() {
         assert_lines(
-            &page(&mount("/x", "\txprt:\tudp 700 1 40 39 2 5 6 4 7 8\n")),
+            &scrape_page(&format_mount(
+                "/x",
+                "\txprt:\tudp 700 1 40 39 2 5 6 4 7 8\n",
+            )),
             &[
                 r#"transport_connect_total{protocol="udp",mountaddr="h"} 0"#,
                 r#"transport_sends_total{protocol="udp",mountaddr="h"} 40"#,

@@ -9,7 +9,7 @@ use crate::{
 /// The kernel reports sizes in 512-byte sectors regardless of the disk's sector size.
 const SECTOR_BYTES: f64 = 512.0;
 
-pub(super) fn multipath(
+pub(super) fn collect_multipath(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -34,17 +34,21 @@ fn write_metrics(
     let info = [labels[0], labels[1], ("uuid", uuid)];
     let help = "Names and UUID of the multipath device.";
     page.info("node_dmmultipath_device_info", help, &info);
-    let ways = disk.subdirectories("slaves");
+    let paths = disk.subdirectories("slaves");
     let mut open = 0;
-    for way in &ways {
-        let state = way.text("device/state").unwrap_or_default();
+    for path in &paths {
+        let state = path.text("device/state").unwrap_or_default();
         // The healthy states of SCSI and NVMe devices, respectively.
         open += u64::from(["running", "live"].contains(&&*state));
-        let labels = [("device", &*name), ("path", &*way.name), ("state", &*state)];
+        let labels = [
+            ("device", &*name),
+            ("path", &*path.name),
+            ("state", &*state),
+        ];
         let help = "State of a path to the device.";
         page.info("node_dmmultipath_path_state", help, &labels);
     }
-    let all = ways.len() as u64;
+    let all = paths.len() as u64;
     let is_active = mapper.number("suspended") != Some(1.0);
     let bytes = disk.number("size").unwrap_or_default() * SECTOR_BYTES;
     for (part, help, value) in [
@@ -74,7 +78,7 @@ mod tests {
 
     #[test]
     fn counts_paths_by_state() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (file, text) in [
             ("dm-0/dm/uuid", "LVM-1"),
             ("dm-5/dm/uuid", "mpath-36"),
@@ -84,19 +88,19 @@ mod tests {
             ("dm-5/slaves/sda/device/state", "running"),
             ("dm-5/slaves/sdb/device/state", "offline"),
         ] {
-            let path = folder.path().join("block").join(file);
+            let path = directory.path().join("block").join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{text}\n")).unwrap();
         }
         let unix = UnixCollector::new(UnixOptions {
             paths: HostPaths {
-                sys: folder.path().to_owned(),
+                sys: directory.path().to_owned(),
                 ..HostPaths::default()
             },
             ..UnixOptions::default()
         });
         let mut exposition = Exposition::new();
-        multipath(&unix, &mut ExpositionWriter::new(&mut exposition)).unwrap();
+        collect_multipath(&unix, &mut ExpositionWriter::new(&mut exposition)).unwrap();
         let text = exposition.finish();
         let labels = "{device=\"mpatha\",sysfs_name=\"dm-5\"}";
         for line in [

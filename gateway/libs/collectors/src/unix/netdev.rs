@@ -6,7 +6,7 @@ use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number},
+    files::{SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -31,7 +31,7 @@ const FIELDS: [&str; 16] = [
     "transmit_compressed",
 ];
 
-pub(super) fn netdev(
+pub(super) fn collect_netdev(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -49,7 +49,7 @@ pub(super) fn netdev(
             page.counter(&name, help, &[("device", device)], value);
         };
         for (field, value) in FIELDS.iter().zip(values.split_ascii_whitespace()) {
-            write_metrics(field, number(value).unwrap_or_default());
+            write_metrics(field, parse_number(value).unwrap_or_default());
         }
         let class = unix.options.paths.sys.join("class/net").join(device);
         if let Some(value) = SysfsDirectory::new(class).number("statistics/rx_nohandler") {
@@ -90,7 +90,7 @@ fn write_addresses(page: &mut ExpositionWriter) -> Result<(), CollectError> {
                 ("device", device),
                 ("address", &address.to_string()),
                 ("netmask", &prefix_length.to_string()),
-                ("scope", scope(address)),
+                ("scope", address_scope(address)),
             ],
         );
     }
@@ -98,7 +98,7 @@ fn write_addresses(page: &mut ExpositionWriter) -> Result<(), CollectError> {
 }
 
 /// node_exporter reports loopback addresses as link-local.
-fn scope(address: IpAddr) -> &'static str {
+fn address_scope(address: IpAddr) -> &'static str {
     match address {
         _ if address.is_loopback() => "link-local",
         IpAddr::V4(v4) if v4.is_link_local() => "link-local",
@@ -131,7 +131,7 @@ const PROPERTIES: [(&str, &str); 16] = [
 /// `IFF_UP`: the device is administratively up.
 const IS_UP: u64 = 1;
 
-pub(super) fn netclass(
+pub(super) fn collect_netclass(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -202,7 +202,7 @@ mod tests {
         let loopback = r#"node_network_address_info{device="lo",address="127.0.0.1",netmask="8",scope="link-local"} 1"#;
         for netdev_address_info in [false, true] {
             let text = collect_with(
-                netdev,
+                collect_netdev,
                 UnixOptions {
                     netdev_address_info,
                     ..UnixOptions::default()
@@ -220,7 +220,11 @@ mod tests {
             ("169.254.0.1", "link-local"),
             ("fe80::1", "link-local"),
         ] {
-            assert_eq!(scope(address.parse().unwrap()), expected, "{address}");
+            assert_eq!(
+                address_scope(address.parse().unwrap()),
+                expected,
+                "{address}"
+            );
         }
     }
 }

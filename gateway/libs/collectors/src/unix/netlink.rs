@@ -65,8 +65,8 @@ impl NetlinkSocket {
     /// Returns the names of the network devices by index.
     pub(super) fn links(&self) -> io::Result<BTreeMap<u32, String>> {
         let link = |message: &Vec<u8>| {
-            let name = attribute(message.get(IFINFOMSG_LEN..)?, IFLA_IFNAME)?;
-            Some((u32_at(message, 4)?, string(name)))
+            let name = find_attribute(message.get(IFINFOMSG_LEN..)?, IFLA_IFNAME)?;
+            Some((u32_at(message, 4)?, decode_string(name)))
         };
         Ok(self
             .dump(RTM_GETLINK, IFINFOMSG_LEN)?
@@ -76,14 +76,17 @@ impl NetlinkSocket {
     }
 
     fn send_request(&self, kind: u16, flags: u16, payload: &[u8]) -> io::Result<Messages> {
-        let request = message(kind, NLM_F_REQUEST | flags, payload);
+        let request = encode_request(kind, NLM_F_REQUEST | flags, payload);
         retry_on_intr(|| net::send(&self.0, &request, SendFlags::empty()))?;
         let mut datagram = vec![0; DATAGRAM_BYTES];
         let mut messages = Vec::new();
         loop {
             let (_, length) =
                 retry_on_intr(|| net::recv(&self.0, &mut datagram[..], RecvFlags::TRUNC))?;
-            let is_done = split(datagram.get(..length).ok_or_else(malformed)?, &mut messages)?;
+            let is_done = split_datagram(
+                datagram.get(..length).ok_or_else(malformed_reply)?,
+                &mut messages,
+            )?;
             if is_done || flags != NLM_F_DUMP {
                 return Ok(messages);
             }
@@ -105,11 +108,11 @@ impl GenericFamily {
             netlink,
             id: GENL_ID_CTRL,
         };
-        let name = encode(CTRL_ATTR_FAMILY_NAME, format!("{name}\0").as_bytes());
-        let answer = control.get(CTRL_CMD_GETFAMILY, &name)?;
-        let id = attribute(&answer, CTRL_ATTR_FAMILY_ID).and_then(|id| u16_at(id, 0));
+        let name = encode_attribute(CTRL_ATTR_FAMILY_NAME, format!("{name}\0").as_bytes());
+        let reply = control.get(CTRL_CMD_GETFAMILY, &name)?;
+        let id = find_attribute(&reply, CTRL_ATTR_FAMILY_ID).and_then(|id| u16_at(id, 0));
         Ok(Self {
-            id: id.ok_or_else(malformed)?,
+            id: id.ok_or_else(malformed_reply)?,
             ..control
         })
     }
@@ -118,7 +121,7 @@ impl GenericFamily {
     pub(super) fn get(&self, command: u8, attributes: &[u8]) -> io::Result<Vec<u8>> {
         self.send_request(command, 0, attributes)?
             .pop()
-            .ok_or_else(malformed)
+            .ok_or_else(malformed_reply)
     }
 
     /// Sends a dump command and returns all replies.
@@ -136,13 +139,13 @@ impl GenericFamily {
     }
 }
 
-fn malformed() -> io::Error {
+fn malformed_reply() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "malformed netlink reply")
 }
 
 /// Builds a request. No sequence number is needed, because each reply is read in full before the
 /// next request.
-fn message(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
+fn encode_request(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
     let length = (NLMSG_HDRLEN + payload.len()) as u32;
     [
         &length.to_ne_bytes()[..],
@@ -155,10 +158,12 @@ fn message(kind: u16, flags: u16, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Appends the messages of a datagram and returns whether it is the last one.
-fn split(mut datagram: &[u8], messages: &mut Messages) -> io::Result<bool> {
+fn split_datagram(mut datagram: &[u8], messages: &mut Messages) -> io::Result<bool> {
     while let (Some(length), Some(kind)) = (u32_at(datagram, 0), u16_at(datagram, 4)) {
         let length = length as usize;
-        let payload = datagram.get(NLMSG_HDRLEN..length).ok_or_else(malformed)?;
+        let payload = datagram
+            .get(NLMSG_HDRLEN..length)
+            .ok_or_else(malformed_reply)?;
         if kind == NLMSG_ERROR || kind == NLMSG_DONE {
             return match u32_at(payload, 0).unwrap_or_default().cast_signed() {
                 0.. => Ok(true),
@@ -174,7 +179,7 @@ fn split(mut datagram: &[u8], messages: &mut Messages) -> io::Result<bool> {
 }
 
 /// Encodes an attribute.
-pub(super) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
+pub(super) fn encode_attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let length = NLA_HDRLEN + value.len();
     let mut bytes = [
         &(length as u16).to_ne_bytes()[..],
@@ -187,7 +192,7 @@ pub(super) fn encode(kind: u16, value: &[u8]) -> Vec<u8> {
 }
 
 /// Splits records that start with a 16-bit length, such as attributes and next hops.
-pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn split_records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     iter::from_fn(move || {
         let length = usize::from(u16_at(bytes, 0)?);
         let record = bytes.get(..length).filter(|_| length >= NLA_HDRLEN)?;
@@ -197,19 +202,19 @@ pub(super) fn records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns the value of the first attribute of this type.
-pub(super) fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+pub(super) fn find_attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
     let is_it = |record: &&[u8]| u16_at(record, 2).is_some_and(|own| own & NLA_TYPE_MASK == kind);
-    records(attributes).find(is_it).map(value)
+    split_records(attributes).find(is_it).map(record_payload)
 }
 
 /// Returns the payload of an attribute record.
-pub(super) fn value(record: &[u8]) -> &[u8] {
+pub(super) fn record_payload(record: &[u8]) -> &[u8] {
     record.get(NLA_HDRLEN..).unwrap_or_default()
 }
 
 /// Returns the value of an unsigned integer attribute of any width.
-pub(super) fn unsigned(attributes: &[u8], kind: u16) -> Option<u64> {
-    let value = attribute(attributes, kind)?;
+pub(super) fn find_unsigned(attributes: &[u8], kind: u16) -> Option<u64> {
+    let value = find_attribute(attributes, kind)?;
     match value.len() {
         1 => Some(value[0].into()),
         2 => u16_at(value, 0).map(u64::from),
@@ -219,7 +224,7 @@ pub(super) fn unsigned(attributes: &[u8], kind: u16) -> Option<u64> {
 }
 
 /// Decodes a NUL-terminated string.
-pub(super) fn string(value: &[u8]) -> String {
+pub(super) fn decode_string(value: &[u8]) -> String {
     String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned()
 }
 
@@ -248,29 +253,29 @@ mod tests {
     #[test]
     fn dump_ends_with_done_or_error() {
         let mut messages = Vec::new();
-        let first = message(24, 0, b"abcd");
-        assert!(!split(&first, &mut messages).unwrap());
-        assert!(split(&message(NLMSG_DONE, 0, &[0; 4]), &mut messages).unwrap());
+        let first = encode_request(24, 0, b"abcd");
+        assert!(!split_datagram(&first, &mut messages).unwrap());
+        assert!(split_datagram(&encode_request(NLMSG_DONE, 0, &[0; 4]), &mut messages).unwrap());
         assert_eq!(messages, [b"abcd"]);
-        let refusal = message(NLMSG_ERROR, 0, &(-2_i32).to_ne_bytes());
+        let refusal = encode_request(NLMSG_ERROR, 0, &(-2_i32).to_ne_bytes());
         assert_eq!(
-            split(&refusal, &mut messages).unwrap_err().kind(),
+            split_datagram(&refusal, &mut messages).unwrap_err().kind(),
             io::ErrorKind::NotFound
         );
-        assert!(split(&first[..18], &mut messages).is_err());
+        assert!(split_datagram(&first[..18], &mut messages).is_err());
     }
 
     #[test]
     fn attributes_are_padded_and_end_at_zero_length() {
         let bytes = [
-            encode(1, &[7]),
-            encode(2 | NLA_F_NESTED, b"x"),
+            encode_attribute(1, &[7]),
+            encode_attribute(2 | NLA_F_NESTED, b"x"),
             vec![0; 4],
-            encode(3, &[1]),
+            encode_attribute(3, &[1]),
         ]
         .concat();
-        assert_eq!(unsigned(&bytes, 1), Some(7));
-        assert_eq!(attribute(&bytes, 2), Some(&b"x"[..]));
-        assert_eq!(attribute(&bytes, 3), None);
+        assert_eq!(find_unsigned(&bytes, 1), Some(7));
+        assert_eq!(find_attribute(&bytes, 2), Some(&b"x"[..]));
+        assert_eq!(find_attribute(&bytes, 3), None);
     }
 }

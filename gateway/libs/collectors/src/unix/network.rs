@@ -7,11 +7,14 @@ use std::{
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, count, number, page_size},
+    files::{SysfsDirectory, count, page_size, parse_number},
     page::ExpositionWriter,
 };
 
-pub(super) fn arp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_arp(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/arp")?;
     let mut entries: BTreeMap<&str, f64> = BTreeMap::new();
     let devices = text.lines().skip(1);
@@ -26,19 +29,19 @@ pub(super) fn arp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
     Ok(())
 }
 
-pub(super) fn bonding(
+pub(super) fn collect_bonding(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let class = SysfsDirectory::new(unix.options.paths.sys.join("class/net"));
     let masters = class.text("bonding_masters").ok_or(CollectError::NoData)?;
     for master in masters.split_ascii_whitespace() {
-        let folder = SysfsDirectory::new(class.path.join(master));
-        let slaves = folder.text("bonding/slaves").unwrap_or_default();
+        let directory = SysfsDirectory::new(class.path.join(master));
+        let slaves = directory.text("bonding/slaves").unwrap_or_default();
         let is_up = |slave: &&str| {
             // Older kernels use a different prefix.
             let status =
-                |prefix| folder.text(&format!("{prefix}_{slave}/bonding_slave/mii_status"));
+                |prefix| directory.text(&format!("{prefix}_{slave}/bonding_slave/mii_status"));
             status("lower").or_else(|| status("slave")).as_deref() == Some("up")
         };
         let slaves: Vec<&str> = slaves.split_ascii_whitespace().collect();
@@ -69,7 +72,7 @@ const CONNTRACK: [&str; 8] = [
     "search_restart",
 ];
 
-pub(super) fn conntrack(
+pub(super) fn collect_conntrack(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -89,7 +92,12 @@ pub(super) fn conntrack(
             .options
             .paths
             .proc(&format!("sys/net/netfilter/nf_conntrack_{file}"))?;
-        page.gauge(name, help, &[], number(text.trim()).unwrap_or_default());
+        page.gauge(
+            name,
+            help,
+            &[],
+            parse_number(text.trim()).unwrap_or_default(),
+        );
     }
     let text = unix.options.paths.proc("net/stat/nf_conntrack")?;
     let mut lines = text.lines().map(|line| line.split_ascii_whitespace());
@@ -110,14 +118,14 @@ pub(super) fn conntrack(
     Ok(())
 }
 
-pub(super) fn netstat(
+pub(super) fn collect_netstat(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let mut write_metrics = |protocol: &str, field: &str, value: &str| {
         let field = format!("{protocol}_{field}");
         if unix.options.netstat_fields.matches(&field)
-            && let Some(value) = number(value)
+            && let Some(value) = parse_number(value)
         {
             let name = format!("node_netstat_{field}");
             page.untyped(&name, "A network protocol statistic.", &[], value);
@@ -151,7 +159,7 @@ pub(super) fn netstat(
     Ok(())
 }
 
-pub(super) fn sockstat(
+pub(super) fn collect_sockstat(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -165,7 +173,7 @@ pub(super) fn sockstat(
             };
             let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
             for pair in fields.chunks_exact(2) {
-                let Some(value) = number(pair[1]) else {
+                let Some(value) = parse_number(pair[1]) else {
                     continue;
                 };
                 if protocol == "sockets" {
@@ -224,7 +232,7 @@ const SOFTNET: [(usize, &str, &str); 6] = [
     ),
 ];
 
-pub(super) fn softnet(
+pub(super) fn collect_softnet(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -252,7 +260,7 @@ pub(super) fn softnet(
 
 /// Returns the state, send queue and receive queue of each socket in a file such as
 /// `/proc/net/udp`.
-fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
+fn parse_sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     text.lines().skip(1).filter_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(3);
         let hexadecimal = |text| u64::from_str_radix(text, 16).ok();
@@ -262,18 +270,18 @@ fn sockets(text: &str) -> impl Iterator<Item = (u64, u64, u64)> {
     })
 }
 
-pub(super) fn udp_queues(
+pub(super) fn collect_udp_queues(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    let mut found = false;
+    let mut has_data = false;
     for (file, ip) in [("net/udp", "v4"), ("net/udp6", "v6")] {
         let Ok(text) = unix.options.paths.proc(file) else {
             continue;
         };
-        found = true;
+        has_data = true;
         let (mut sent, mut received) = (0, 0);
-        for (_, send, receive) in sockets(&text) {
+        for (_, send, receive) in parse_sockets(&text) {
             sent += send;
             received += receive;
         }
@@ -287,7 +295,7 @@ pub(super) fn udp_queues(
             );
         }
     }
-    if found {
+    if has_data {
         Ok(())
     } else {
         Err(CollectError::NoData)
@@ -310,14 +318,14 @@ const STATES: [&str; 12] = [
     "new_syn_recv",
 ];
 
-pub(super) fn tcpstat(
+pub(super) fn collect_tcpstat(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
     let text = unix.options.paths.proc("net/tcp")?;
-    let of_v6 = unix.options.paths.proc("net/tcp6").unwrap_or_default();
-    for (state, sent, received) in sockets(&text).chain(sockets(&of_v6)) {
+    let text_v6 = unix.options.paths.proc("net/tcp6").unwrap_or_default();
+    for (state, sent, received) in parse_sockets(&text).chain(parse_sockets(&text_v6)) {
         let state = usize::try_from(state)
             .ok()
             .and_then(|state| state.checked_sub(1));
@@ -348,7 +356,10 @@ const IPVS: [(&str, &str); 5] = [
     ("outgoing_bytes_total", "Number of bytes sent."),
 ];
 
-pub(super) fn ipvs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_ipvs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("net/ip_vs_stats")?;
     let values = text
         .lines()
@@ -365,8 +376,8 @@ pub(super) fn ipvs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
     for line in text.lines() {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         match *fields.as_slice() {
-            [protocol @ ("TCP" | "UDP" | "SCTP"), place, ..] => {
-                service = IpvsService::of(protocol, place);
+            [protocol @ ("TCP" | "UDP" | "SCTP"), endpoint, ..] => {
+                service = IpvsService::parse(protocol, endpoint);
             }
             ["FWM", mark, ..] => {
                 service = IpvsService {
@@ -376,8 +387,8 @@ pub(super) fn ipvs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
                     ..IpvsService::default()
                 };
             }
-            ["->", place, _, weight, active, inactive] if !place.starts_with("Remote") => {
-                let remote = IpvsService::of("", place);
+            ["->", endpoint, _, weight, active, inactive] if !endpoint.starts_with("Remote") => {
+                let remote = IpvsService::parse("", endpoint);
                 let label = |name: &String| {
                     let (name, value) = match name.as_str() {
                         "local_address" => ("local_address", &service.address),
@@ -392,7 +403,7 @@ pub(super) fn ipvs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
                 let labels = unix.options.ipvs_labels.iter().map(label).collect();
                 let sum = sums.entry(labels).or_default();
                 for (sum, value) in sum.iter_mut().zip([active, inactive, weight]) {
-                    *sum += number(value).unwrap_or_default();
+                    *sum += parse_number(value).unwrap_or_default();
                 }
             }
             _ => {}
@@ -434,10 +445,10 @@ struct IpvsService {
 
 impl IpvsService {
     /// Parses an address such as `C0A80016:0CEA` or `[26200000000000000000000000000001]:0050`.
-    fn of(protocol: &str, place: &str) -> Self {
-        let (address, port) = place.rsplit_once(':').unwrap_or((place, "0"));
+    fn parse(protocol: &str, endpoint: &str) -> Self {
+        let (address, port) = endpoint.rsplit_once(':').unwrap_or((endpoint, "0"));
         let address = match address.strip_prefix('[') {
-            Some(address) => ipv6(address.trim_end_matches(']')),
+            Some(address) => parse_ipv6(address.trim_end_matches(']')),
             None => u32::from_str_radix(address, 16)
                 .ok()
                 .map(|bits| IpAddr::from(Ipv4Addr::from_bits(bits))),
@@ -455,7 +466,7 @@ impl IpvsService {
     }
 }
 
-fn ipv6(text: &str) -> Option<IpAddr> {
+fn parse_ipv6(text: &str) -> Option<IpAddr> {
     let plain = text.replace(':', "");
     match u128::from_str_radix(&plain, 16) {
         Ok(bits) if plain.len() == 32 => Some(Ipv6Addr::from_bits(bits).into()),

@@ -1,7 +1,7 @@
 //! Collects NFS client and server statistics.
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
 /// NFSv2 procedures in the kernel's order, spelled as in `node_exporter`.
 const V2: &[&str] = &[
@@ -143,18 +143,18 @@ const V4_SERVER: &[&str] = &[
 ];
 
 /// Splits each line into its first word and its numbers.
-fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<f64>)> {
+fn parse_lines(text: &str) -> impl Iterator<Item = (&str, Vec<f64>)> {
     text.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
-        Some((fields.next()?, fields.filter_map(number).collect()))
+        Some((fields.next()?, fields.filter_map(parse_number).collect()))
     })
 }
 
-pub(super) fn client(
+pub(super) fn collect_client(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfs")?) {
+    for (line, values) in parse_lines(&unix.options.paths.proc("net/rpc/nfs")?) {
         let mut requests = |version: &str, names: &[&str]| {
             // Procedures that the kernel does not know yet count as zero.
             let values = values.iter().skip(1).copied().chain(std::iter::repeat(0.0));
@@ -212,11 +212,11 @@ pub(super) fn client(
     Ok(())
 }
 
-pub(super) fn server(
+pub(super) fn collect_server(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    for (line, values) in lines(&unix.options.paths.proc("net/rpc/nfsd")?) {
+    for (line, values) in parse_lines(&unix.options.paths.proc("net/rpc/nfsd")?) {
         let mut requests = |version: &str, names: &[&str], values: &[f64]| {
             let values = values.iter().copied().chain(std::iter::repeat(0.0));
             for (method, value) in names
@@ -238,19 +238,19 @@ pub(super) fn server(
             ("proc3", [_, values @ ..]) => requests("3", V3, values),
             ("proc4ops", [_, values @ ..]) => requests("4", V4_SERVER, values),
             ("wdeleg_getattr", values) => requests("4", &["WdelegGetattr"], values),
-            ("rc", &[hits, misses, not_kept]) => {
+            ("rc", &[hits, misses, uncached]) => {
                 let help = "Number of retransmitted requests served from the reply cache.";
                 page.counter("node_nfsd_reply_cache_hits_total", help, &[], hits);
                 let help = "Number of cacheable requests not found in the reply cache.";
                 page.counter("node_nfsd_reply_cache_misses_total", help, &[], misses);
                 let help = "Number of requests that bypassed the reply cache.";
-                page.counter("node_nfsd_reply_cache_nocache_total", help, &[], not_kept);
+                page.counter("node_nfsd_reply_cache_nocache_total", help, &[], uncached);
             }
             ("fh", &[stale, ..]) => {
                 let help = "Number of stale file handle errors.";
                 page.counter("node_nfsd_file_handles_stale_total", help, &[], stale);
             }
-            ("io", &[read, render_page]) => {
+            ("io", &[read, written]) => {
                 page.counter(
                     "node_nfsd_disk_bytes_read_total",
                     "Number of bytes read.",
@@ -261,7 +261,7 @@ pub(super) fn server(
                     "node_nfsd_disk_bytes_written_total",
                     "Number of bytes written.",
                     &[],
-                    render_page,
+                    written,
                 );
             }
             ("th", &[threads, ..]) => {

@@ -48,7 +48,10 @@ struct NtpExchange {
     received: u64,
 }
 
-pub(super) fn ntp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_ntp(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let options = &unix.options.ntp;
     let exchange = send_request(options).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => CollectError::at(&options.server, &"timed out after 1s"),
@@ -59,18 +62,18 @@ pub(super) fn ntp(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
     Ok(())
 }
 
-fn resolve(server: &str) -> io::Result<SocketAddr> {
-    let mut found = match server.parse::<IpAddr>() {
+fn resolve_server(server: &str) -> io::Result<SocketAddr> {
+    let mut addresses = match server.parse::<IpAddr>() {
         Err(_) if server.contains(':') => server.to_socket_addrs()?,
         _ => (server, PORT).to_socket_addrs()?,
     };
-    found
+    addresses
         .next()
         .ok_or_else(|| io::Error::other("host name resolves to no address"))
 }
 
 fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
-    let server = resolve(&options.server)?;
+    let server = resolve_server(&options.server)?;
     let socket = match server {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?,
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?,
@@ -87,7 +90,7 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
     let mut packet = [0; PACKET_BYTES];
     packet[0] = (options.version << 3) | MODE_CLIENT;
     packet[40..].copy_from_slice(&nonce.to_be_bytes());
-    let sent = now();
+    let sent = ntp_now();
     socket.send(&packet)?;
     let length = loop {
         // A socket with a timeout is not restarted after a signal.
@@ -99,25 +102,25 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
     let exchange = NtpExchange {
         packet,
         sent,
-        received: now(),
+        received: ntp_now(),
     };
-    let is_answer = length == PACKET_BYTES
+    let is_valid = length == PACKET_BYTES
         && packet[0] & 7 == MODE_SERVER
         && exchange.timestamp(24) == nonce
         && exchange.timestamp(40) != 0
-        && between(exchange.timestamp(32), exchange.timestamp(40)) >= 0.0;
-    is_answer
+        && seconds_between(exchange.timestamp(32), exchange.timestamp(40)) >= 0.0;
+    is_valid
         .then_some(exchange)
         .ok_or_else(|| io::Error::other("the response does not match the request"))
 }
 
-fn now() -> u64 {
+fn ntp_now() -> u64 {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     EPOCH.wrapping_add(((since.as_nanos() << 32) / 1_000_000_000) as u64)
 }
 
 /// Returns the seconds between two timestamps, even across the rollover in 2036.
-fn between(from: u64, to: u64) -> f64 {
+fn seconds_between(from: u64, to: u64) -> f64 {
     to.wrapping_sub(from).cast_signed() as f64 / SECOND
 }
 
@@ -157,8 +160,8 @@ fn write_metrics(
     let (leap, stratum) = (exchange.packet[0] >> 6, exchange.packet[1]);
     let (delay, dispersion) = (exchange.short(4), exchange.short(8));
     let (reference, transmitted) = (exchange.timestamp(16), exchange.timestamp(40));
-    let there = between(exchange.sent, exchange.timestamp(32));
-    let back = between(transmitted, exchange.received);
+    let there = seconds_between(exchange.sent, exchange.timestamp(32));
+    let back = seconds_between(transmitted, exchange.received);
     let round_trip = (there + back).max(0.0);
     // Servers may smear a leap second over the day before and the day after.
     let time = unix_seconds(transmitted);
@@ -170,7 +173,7 @@ fn write_metrics(
     let least_error = -there.min(back);
     let is_sane = leap != LEAP_UNSYNCHRONIZED
         && (1..MAX_STRATUM).contains(&stratum)
-        && (0.0..=MAX_POLL_SECONDS).contains(&between(reference, transmitted))
+        && (0.0..=MAX_POLL_SECONDS).contains(&seconds_between(reference, transmitted))
         && delay / 2.0 + dispersion <= MAX_DISPERSION
         && (round_trip + delay) / 2.0 + dispersion <= options.max_distance.as_secs_f64()
         && least_error <= options.offset_tolerance.as_secs_f64() + smear;
@@ -223,7 +226,7 @@ mod tests {
     const TIME: u64 = EPOCH.wrapping_add(2_100_000_000 << 32);
     const QUARTER: u64 = 1 << 30;
 
-    fn options() -> NtpOptions {
+    fn test_options() -> NtpOptions {
         NtpOptions {
             version: 4,
             ttl: 1,
@@ -234,7 +237,7 @@ mod tests {
     }
 
     /// Renders a half-second exchange with a server that is `ahead` quarter seconds ahead.
-    fn page(leap: u8, ahead: u64, options: &NtpOptions, midnight: &mut f64) -> String {
+    fn render_exchange(leap: u8, ahead: u64, options: &NtpOptions, midnight: &mut f64) -> String {
         let time = TIME + (1 + ahead) * QUARTER;
         let head = [
             (leap << 6) | 0x24,
@@ -269,7 +272,7 @@ mod tests {
     #[test]
     fn exposes_response_in_seconds() {
         assert_lines(
-            &page(0, 1, &options(), &mut 0.0),
+            &render_exchange(0, 1, &test_options(), &mut 0.0),
             &[
                 "node_ntp_stratum 2",
                 "node_ntp_rtt_seconds 0.5",
@@ -286,17 +289,20 @@ mod tests {
     fn leap_second_widens_sanity_limits() {
         let near = NtpOptions {
             max_distance: Duration::from_millis(700),
-            ..options()
+            ..test_options()
         };
         let mut midnight = 0.0;
         for (leap, ahead, options, line) in [
-            (3, 0, options(), "node_ntp_sanity 0"),
+            (3, 0, test_options(), "node_ntp_sanity 0"),
             (0, 0, near, "node_ntp_sanity 0"),
-            (0, 3, options(), "node_ntp_sanity 0"),
-            (1, 3, options(), "node_ntp_sanity 1"),
-            (0, 3, options(), "node_ntp_sanity 1"),
+            (0, 3, test_options(), "node_ntp_sanity 0"),
+            (1, 3, test_options(), "node_ntp_sanity 1"),
+            (0, 3, test_options(), "node_ntp_sanity 1"),
         ] {
-            assert_lines(&page(leap, ahead, &options, &mut midnight), &[line]);
+            assert_lines(
+                &render_exchange(leap, ahead, &options, &mut midnight),
+                &[line],
+            );
         }
     }
 
@@ -306,7 +312,7 @@ mod tests {
         let options = NtpOptions {
             server: server.local_addr().unwrap().to_string(),
             version: 3,
-            ..options()
+            ..test_options()
         };
         let serving = thread::spawn(move || {
             for echoes in [true, false] {

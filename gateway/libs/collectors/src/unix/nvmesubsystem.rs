@@ -16,7 +16,7 @@ const STATES: [&str; 7] = [
     "unknown",
 ];
 
-pub(super) fn nvmesubsystem(
+pub(super) fn collect_nvmesubsystem(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -82,11 +82,11 @@ fn write_controller(
     subsystem: (&str, &str),
     controller: &SysfsDirectory,
 ) -> &'static str {
-    let told = controller.text("state").unwrap_or_default();
-    let told = told.trim_end_matches(" (no IO)");
+    let reported = controller.text("state").unwrap_or_default();
+    let reported = reported.trim_end_matches(" (no IO)");
     let state = STATES
         .into_iter()
-        .find(|state| *state == told)
+        .find(|state| *state == reported)
         .unwrap_or("unknown");
     let transport = controller.text("transport").unwrap_or_default();
     let labels = [
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn counts_controllers_but_not_namespaces() {
         let text = collect_from_files(
-            nvmesubsystem,
+            collect_nvmesubsystem,
             &[
                 ("sys/class/nvme-subsystem/nvme-subsys2/model", "Array   \n"),
                 (

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, number},
+    files::{SysfsDirectory, parse_number},
     page::ExpositionWriter,
 };
 
@@ -51,13 +51,13 @@ const NUMBERS: [(&str, &str, f64, f64); 9] = [
 
 const POWER_STATES: [&str; 7] = ["D0", "D1", "D2", "D3hot", "D3cold", "unknown", "error"];
 
-pub(super) fn pcidevice(
+pub(super) fn collect_pcidevice(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let devices = unix.options.paths.sys("bus/pci/devices");
     for device in devices.map_err(|error| CollectError::at("bus/pci/devices", &error))? {
-        if let Some(address) = address(&device.name) {
+        if let Some(address) = split_address(&device.name) {
             let labels: Vec<_> = ADDRESS.into_iter().zip(address).collect();
             write_info(page, &device, &labels);
             write_values(page, &device, &labels);
@@ -67,7 +67,7 @@ pub(super) fn pcidevice(
 }
 
 /// Splits an address such as `0000:00:1f.3`. Returns `None` for a root such as `pci0000:00`.
-fn address(name: &str) -> Option<[&str; 4]> {
+fn split_address(name: &str) -> Option<[&str; 4]> {
     name.split([':', '.']).collect::<Vec<_>>().try_into().ok()
 }
 
@@ -75,7 +75,7 @@ fn write_info(page: &mut ExpositionWriter, device: &SysfsDirectory, labels: &[(&
     let target = fs::read_link(&device.path).unwrap_or_default();
     let parent = target
         .parent()
-        .and_then(|parent| address(parent.file_name()?.to_str()?));
+        .and_then(|parent| split_address(parent.file_name()?.to_str()?));
     let ids = IDS.map(|(file, label)| (label, device.text(file).unwrap_or_default()));
     let mut info = labels.to_vec();
     info.extend(PARENT.into_iter().zip(parent.unwrap_or(["*"; 4])));
@@ -90,7 +90,7 @@ fn write_info(page: &mut ExpositionWriter, device: &SysfsDirectory, labels: &[(&
 fn write_values(page: &mut ExpositionWriter, device: &SysfsDirectory, labels: &[(&str, &str)]) {
     for (file, part, factor, unknown) in NUMBERS {
         let text = device.text(file).unwrap_or_default();
-        let value = text.split(' ').next().and_then(number);
+        let value = text.split(' ').next().and_then(parse_number);
         let value = value.map_or(unknown, |value| value * factor);
         page.gauge(
             &format!("node_pcidevice_{part}"),
@@ -124,11 +124,11 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::unix::testing::{assert_lines, collect_with, rooted, tree};
+    use crate::unix::testing::{assert_lines, collect_with, create_tree, options_under};
 
     #[test]
     fn exposes_parent_bridge_and_link() {
-        let root = tree(&[
+        let root = create_tree(&[
             (
                 "sys/devices/pci0000:00/0000:00:02.1/max_link_speed",
                 "Unknown\n",
@@ -156,7 +156,7 @@ mod tests {
         let bridge = "../../../devices/pci0000:00/0000:00:02.1";
         symlink(bridge, links.join("0000:00:02.1")).unwrap();
         symlink(format!("{bridge}/0000:3b:00.0"), links.join("0000:3b:00.0")).unwrap();
-        let text = collect_with(pcidevice, rooted(root.path()));
+        let text = collect_with(collect_pcidevice, options_under(root.path()));
         assert_lines(
             &text,
             &[

@@ -142,7 +142,10 @@ pub(super) struct PerfCounters {
     are_too_many: bool,
 }
 
-pub(super) fn perf(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_perf(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let mut counters = unix.perf.lock();
     // Retry, because permission may have been granted since.
     if counters.open.is_empty() && !counters.are_too_many {
@@ -183,7 +186,7 @@ impl PerfCounters {
             CollectError::failed("failed to read the CPU list from devices/system/cpu/online")
         })?;
         let mut counters = Self::default();
-        for (group, events) in groups(options, &sys, &mut counters.errors) {
+        for (group, events) in select_events(options, &sys, &mut counters.errors) {
             let (before, mut refusal) = (counters.open.len(), None);
             for (name, event) in &events {
                 for cpu in &cpus {
@@ -207,7 +210,7 @@ impl PerfCounters {
             if let Some(error) = refusal.filter(|_| counters.open.len() == before) {
                 counters
                     .errors
-                    .push(format!("{group}: {}", explain(&error)));
+                    .push(format!("{group}: {}", explain_error(&error)));
             }
         }
         Ok(counters)
@@ -215,7 +218,7 @@ impl PerfCounters {
 }
 
 /// Returns the selected events and their metric names, grouped by profiler kind or tracepoint.
-fn groups(
+fn select_events(
     options: &PerfOptions,
     sys: &SysfsDirectory,
     errors: &mut Vec<String>,
@@ -251,7 +254,7 @@ fn groups(
     groups
 }
 
-fn explain(error: &io::Error) -> String {
+fn explain_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "requires CAP_PERFMON or kernel.perf_event_paranoid=0".to_owned()
@@ -289,7 +292,7 @@ mod tests {
     use super::*;
     use crate::unix::{
         UnixOptions,
-        testing::{render_page, rooted, tree},
+        testing::{create_tree, options_under, render_page},
     };
 
     #[test]
@@ -299,14 +302,14 @@ mod tests {
             Some([1, 3, 4, 10, 15, 20].into())
         );
         assert_eq!(PerfOptions::parse_cpus(""), Some([].into()));
-        for wrong in ["a", "3-1", "0-4:0", "0-99999999999", "1,,2"] {
-            assert_eq!(PerfOptions::parse_cpus(wrong), None, "{wrong}");
+        for invalid in ["a", "3-1", "0-4:0", "0-99999999999", "1,,2"] {
+            assert_eq!(PerfOptions::parse_cpus(invalid), None, "{invalid}");
         }
     }
 
     #[test]
     fn opens_selected_events_per_cpu_and_explains_errors() {
-        let root = tree(&[
+        let root = create_tree(&[
             ("sys/devices/system/cpu/online", "0,2\n"),
             ("sys/kernel/debug/tracing/events/irq/entry/id", "41\n"),
         ]);
@@ -318,10 +321,10 @@ mod tests {
             ..PerfOptions::default()
         };
         assert_eq!(options.unknown_profilers(), ["PageFault"]);
-        let paths = rooted(root.path()).paths;
-        let mut asked = Vec::new();
+        let paths = options_under(root.path()).paths;
+        let mut opened_cpus = Vec::new();
         let counters = PerfCounters::open(&options, &paths, |event, cpu| {
-            asked.push(cpu);
+            opened_cpus.push(cpu);
             Err(match event {
                 PerfEvent::Cache(CacheId::LL, CacheOp::READ, CacheResult::MISS) => {
                     Errno::NOENT.into()
@@ -330,7 +333,7 @@ mod tests {
                 _ => panic!("the event was not selected"),
             })
         });
-        assert_eq!(asked, [0, 2, 0, 2]);
+        assert_eq!(opened_cpus, [0, 2, 0, 2]);
         assert_eq!(
             counters.unwrap().errors,
             [
@@ -355,7 +358,7 @@ mod tests {
             ..UnixOptions::default()
         });
         let mut result = Ok(());
-        render_page(|page| result = perf(&unix, page));
+        render_page(|page| result = collect_perf(&unix, page));
         if let Err(error) = result {
             assert!(
                 format!("{error:?}").contains("software profilers: "),
@@ -364,7 +367,7 @@ mod tests {
             return test_skip::skip("perf events are not permitted");
         }
         std::thread::sleep(std::time::Duration::from_millis(5));
-        let text = render_page(|page| perf(&unix, page).unwrap());
+        let text = render_page(|page| collect_perf(&unix, page).unwrap());
         let samples = text
             .lines()
             .filter(|line| line.starts_with("node_perf_context_switches_total{cpu="));

@@ -4,27 +4,27 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, count, number},
+    files::{self, count, parse_number},
     page::ExpositionWriter,
 };
 
-pub(super) fn processes(
+pub(super) fn collect_processes(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let proc = &unix.options.paths.proc;
     let (mut processes, mut threads) = (BTreeMap::new(), BTreeMap::new());
     let (mut pids, mut all_threads) = (0, 0.0);
-    for pid in numbered(proc)? {
+    for pid in list_ids(proc)? {
         // The process has exited in the meantime.
-        let Some((state, of_process)) = stat(&proc.join(&pid)) else {
+        let Some((state, of_process)) = read_stat(&proc.join(&pid)) else {
             continue;
         };
         pids += 1;
         all_threads += of_process;
         *processes.entry(state).or_insert(0) += 1;
-        for thread in numbered(&proc.join(&pid).join("task")).unwrap_or_default() {
-            if let Some((state, _)) = stat(&proc.join(&pid).join("task").join(thread)) {
+        for thread in list_ids(&proc.join(&pid).join("task")).unwrap_or_default() {
+            if let Some((state, _)) = read_stat(&proc.join(&pid).join("task").join(thread)) {
                 *threads.entry(state).or_insert(0) += 1;
             }
         }
@@ -75,14 +75,19 @@ pub(super) fn processes(
         ),
     ] {
         let text = unix.options.paths.proc(&format!("sys/kernel/{file}"))?;
-        page.gauge(name, help, &[], number(text.trim()).unwrap_or_default());
+        page.gauge(
+            name,
+            help,
+            &[],
+            parse_number(text.trim()).unwrap_or_default(),
+        );
     }
     Ok(())
 }
 
 /// Returns the numeric entry names of a directory.
-fn numbered(folder: &Path) -> std::io::Result<Vec<String>> {
-    let entries = fs::read_dir(folder)?.flatten();
+fn list_ids(directory: &Path) -> std::io::Result<Vec<String>> {
+    let entries = fs::read_dir(directory)?.flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     Ok(names
         .filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()))
@@ -91,9 +96,12 @@ fn numbered(folder: &Path) -> std::io::Result<Vec<String>> {
 
 /// Reads the state and thread count from `stat`, whose second field may contain spaces and
 /// parentheses.
-fn stat(folder: &Path) -> Option<(String, f64)> {
-    let text = files::text(&folder.join("stat")).ok()?;
+fn read_stat(directory: &Path) -> Option<(String, f64)> {
+    let text = files::read_text(&directory.join("stat")).ok()?;
     let (_, fields) = text.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-    Some(((*fields.first()?).to_owned(), number(fields.get(17)?)?))
+    Some((
+        (*fields.first()?).to_owned(),
+        parse_number(fields.get(17)?)?,
+    ))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     CollectError, UnixCollector,
-    netlink::{NetlinkSocket, attribute, string, u32_at, u64_at, unsigned},
+    netlink::{NetlinkSocket, decode_string, find_attribute, find_unsigned, u32_at, u64_at},
 };
 use crate::{files::count, page::ExpositionWriter};
 
@@ -32,7 +32,10 @@ const QUEUE: [(&str, &str); 5] = [
     ),
 ];
 
-pub(super) fn qdisc(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_qdisc(
+    _: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let netlink = NetlinkSocket::route()?;
     let links = netlink.links()?;
     for message in netlink.dump(RTM_GETQDISC, TCMSG_LEN)? {
@@ -49,10 +52,10 @@ fn write_metrics(
     let device = links.get(&u32_at(message, 4)?)?;
     u32_at(message, 12).filter(|parent| *parent == TC_H_ROOT)?;
     let attributes = message.get(TCMSG_LEN..)?;
-    let kind = string(attribute(attributes, TCA_KIND)?);
+    let kind = decode_string(find_attribute(attributes, TCA_KIND)?);
     let labels = [("device", &**device), ("kind", &*kind)];
-    let statistics = attribute(attributes, TCA_STATS2)?;
-    let basic = attribute(statistics, TCA_STATS_BASIC)?;
+    let statistics = find_attribute(attributes, TCA_STATS2)?;
+    let basic = find_attribute(statistics, TCA_STATS_BASIC)?;
     page.counter(
         "node_qdisc_bytes_total",
         "Number of bytes sent.",
@@ -61,14 +64,14 @@ fn write_metrics(
     );
     // The 64-bit counter appears once the 32-bit one has overflowed.
     let packets =
-        unsigned(statistics, TCA_STATS_PKT64).or_else(|| u32_at(basic, 8).map(u64::from))?;
+        find_unsigned(statistics, TCA_STATS_PKT64).or_else(|| u32_at(basic, 8).map(u64::from))?;
     page.counter(
         "node_qdisc_packets_total",
         "Number of packets sent.",
         &labels,
         count(packets),
     );
-    let queue = attribute(statistics, TCA_STATS_QUEUE)?;
+    let queue = find_attribute(statistics, TCA_STATS_QUEUE)?;
     for (index, (name, help)) in QUEUE.into_iter().enumerate() {
         page.by_name(name, help, &labels, u32_at(queue, 4 * index)?.into());
     }
@@ -79,26 +82,36 @@ fn write_metrics(
 mod tests {
     use super::*;
     use crate::unix::{
-        netlink::encode,
+        netlink::encode_attribute,
         testing::{assert_lines, render_page},
     };
 
-    fn message(device: u32, parent: u32, more: &[u8]) -> Vec<u8> {
+    fn encode_qdisc(device: u32, parent: u32, more: &[u8]) -> Vec<u8> {
         let basic = [&900_u64.to_ne_bytes()[..], &6_u32.to_ne_bytes()].concat();
         let queue = [1_u32, 2, 3, 4, 5].map(u32::to_ne_bytes).concat();
-        let statistics = [encode(1, &basic), more.to_vec(), encode(3, &queue)].concat();
+        let statistics = [
+            encode_attribute(1, &basic),
+            more.to_vec(),
+            encode_attribute(3, &queue),
+        ]
+        .concat();
         let header = [0, device, 0, parent, 0].map(u32::to_ne_bytes).concat();
-        [header, encode(1, b"htb\0"), encode(7, &statistics)].concat()
+        [
+            header,
+            encode_attribute(1, b"htb\0"),
+            encode_attribute(7, &statistics),
+        ]
+        .concat()
     }
 
     #[test]
     fn exposes_only_root_qdiscs() {
         let links = BTreeMap::from([(2, "a".to_owned()), (3, "b".to_owned())]);
-        let wide = encode(8, &5_000_000_000_u64.to_ne_bytes());
+        let wide = encode_attribute(8, &5_000_000_000_u64.to_ne_bytes());
         let text = render_page(|page| {
-            write_metrics(page, &links, &message(2, TC_H_ROOT, &[]));
-            write_metrics(page, &links, &message(2, 0x1_0001, &[]));
-            write_metrics(page, &links, &message(3, TC_H_ROOT, &wide));
+            write_metrics(page, &links, &encode_qdisc(2, TC_H_ROOT, &[]));
+            write_metrics(page, &links, &encode_qdisc(2, 0x1_0001, &[]));
+            write_metrics(page, &links, &encode_qdisc(3, TC_H_ROOT, &wide));
         });
         assert_lines(
             &text,

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     CollectError, UnixCollector,
-    netlink::{NetlinkSocket, attribute, records, u32_at, unsigned},
+    netlink::{NetlinkSocket, find_attribute, find_unsigned, split_records, u32_at},
 };
 use crate::{files::count, page::ExpositionWriter};
 
@@ -34,7 +34,10 @@ struct RouteEntry {
     weight: Option<u16>,
 }
 
-pub(super) fn routes(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_routes(
+    _: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let netlink = NetlinkSocket::route()?;
     write_metrics(
         page,
@@ -51,7 +54,7 @@ fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, mes
     let mut distinct = BTreeSet::new();
     for route in messages
         .iter()
-        .filter_map(|message| parse(message))
+        .filter_map(|message| parse_routes(message))
         .flatten()
     {
         *sums.entry(device(&route)).or_default() += 1;
@@ -63,12 +66,12 @@ fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, mes
             .map(|(network, bits)| format!("{network}/{bits}"));
         let labels = [
             ("device", device(&route)),
-            ("src", &label(route.source)),
+            ("src", &format_label(route.source)),
             ("dest", destination.as_deref().unwrap_or("default")),
-            ("gw", &label(route.gateway)),
+            ("gw", &format_label(route.gateway)),
             ("priority", &route.priority.to_string()),
             ("proto", route.protocol),
-            ("weight", &label(route.weight)),
+            ("weight", &format_label(route.weight)),
         ];
         page.info(
             "node_network_route_info",
@@ -86,46 +89,46 @@ fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, mes
     }
 }
 
-fn label(value: Option<impl ToString>) -> String {
+fn format_label(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-fn parse(message: &[u8]) -> Option<Vec<RouteEntry>> {
+fn parse_routes(message: &[u8]) -> Option<Vec<RouteEntry>> {
     let (header, attributes) = message.split_first_chunk::<RTMSG_LEN>()?;
     let [_, bits, _, _, _, origin, _, RTN_UNICAST, ..] = *header else {
         return None;
     };
     let destination = match bits {
         0 => None,
-        bits => Some((address(attributes, RTA_DST)?, bits)),
+        bits => Some((find_address(attributes, RTA_DST)?, bits)),
     };
     let route = RouteEntry {
-        link: attribute(attributes, RTA_OIF)
+        link: find_attribute(attributes, RTA_OIF)
             .and_then(|link| u32_at(link, 0))
             .unwrap_or_default(),
-        source: address(attributes, RTA_PREFSRC),
+        source: find_address(attributes, RTA_PREFSRC),
         destination,
-        gateway: address(attributes, RTA_GATEWAY),
-        priority: unsigned(attributes, RTA_PRIORITY).unwrap_or_default(),
-        protocol: protocol(origin),
+        gateway: find_address(attributes, RTA_GATEWAY),
+        priority: find_unsigned(attributes, RTA_PRIORITY).unwrap_or_default(),
+        protocol: protocol_name(origin),
         weight: None,
     };
-    let Some(hops) = attribute(attributes, RTA_MULTIPATH) else {
+    let Some(hops) = find_attribute(attributes, RTA_MULTIPATH) else {
         return Some(vec![route]);
     };
     let over = |hop: &[u8]| {
         Some(RouteEntry {
             link: u32_at(hop, 4)?,
-            gateway: address(hop.get(RTNEXTHOP_LEN..)?, RTA_GATEWAY),
+            gateway: find_address(hop.get(RTNEXTHOP_LEN..)?, RTA_GATEWAY),
             weight: Some(u16::from(*hop.get(3)?) + 1),
             ..route
         })
     };
-    records(hops).map(over).collect()
+    split_records(hops).map(over).collect()
 }
 
-fn address(attributes: &[u8], kind: u16) -> Option<IpAddr> {
-    let bytes = attribute(attributes, kind)?;
+fn find_address(attributes: &[u8], kind: u16) -> Option<IpAddr> {
+    let bytes = find_attribute(attributes, kind)?;
     let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     short
         .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
@@ -133,7 +136,7 @@ fn address(attributes: &[u8], kind: u16) -> Option<IpAddr> {
 }
 
 /// Names the routing protocol that installed a route.
-fn protocol(number: u8) -> &'static str {
+fn protocol_name(number: u8) -> &'static str {
     match number {
         0 => "unspec",
         1 => "redirect",
@@ -164,11 +167,11 @@ fn protocol(number: u8) -> &'static str {
 mod tests {
     use super::*;
     use crate::unix::{
-        netlink::encode,
+        netlink::encode_attribute,
         testing::{assert_lines, render_page},
     };
 
-    fn message(bits: u8, kind: u8, attributes: &[Vec<u8>]) -> Vec<u8> {
+    fn encode_route(bits: u8, kind: u8, attributes: &[Vec<u8>]) -> Vec<u8> {
         [
             vec![2, bits, 0, 0, 254, 16, 0, kind, 0, 0, 0, 0],
             attributes.concat(),
@@ -176,31 +179,31 @@ mod tests {
         .concat()
     }
 
-    fn hop(weight: u8, gateway: [u8; 4]) -> Vec<u8> {
+    fn encode_hop(weight: u8, gateway: [u8; 4]) -> Vec<u8> {
         [
             &16_u16.to_ne_bytes()[..],
             &[0, weight - 1],
             &2_u32.to_ne_bytes(),
-            &encode(5, &gateway),
+            &encode_attribute(5, &gateway),
         ]
         .concat()
     }
 
     #[test]
     fn exposes_each_next_hop_once() {
-        let link = encode(4, &2_u32.to_ne_bytes());
+        let link = encode_attribute(4, &2_u32.to_ne_bytes());
         let near = [
-            encode(1, &[10, 1, 0, 0]),
-            encode(7, &[10, 1, 0, 5]),
+            encode_attribute(1, &[10, 1, 0, 0]),
+            encode_attribute(7, &[10, 1, 0, 5]),
             link,
-            encode(6, &50_u32.to_ne_bytes()),
+            encode_attribute(6, &50_u32.to_ne_bytes()),
         ];
-        let hops = [hop(1, [10, 1, 0, 1]), hop(3, [10, 1, 0, 2])].concat();
+        let hops = [encode_hop(1, [10, 1, 0, 1]), encode_hop(3, [10, 1, 0, 2])].concat();
         let messages = [
-            message(16, RTN_UNICAST, &near),
-            message(16, RTN_UNICAST, &near),
-            message(32, 2, &near),
-            message(0, RTN_UNICAST, &[encode(9, &hops)]),
+            encode_route(16, RTN_UNICAST, &near),
+            encode_route(16, RTN_UNICAST, &near),
+            encode_route(32, 2, &near),
+            encode_route(0, RTN_UNICAST, &[encode_attribute(9, &hops)]),
         ];
         let text = render_page(|page| {
             write_metrics(page, &BTreeMap::from([(2, "a".to_owned())]), &messages)

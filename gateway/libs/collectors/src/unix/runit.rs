@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{count, subdirectories},
+    files::{count, list_subdirectories},
     page::ExpositionWriter,
 };
 
@@ -15,10 +15,13 @@ const TAI64_EPOCH: u64 = (1 << 62) + 10;
 const WANTED: usize = 17;
 const STATE: usize = 19;
 
-pub(super) fn runit(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_runit(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let directory = &unix.options.runit_directory;
-    for service in
-        subdirectories(directory).map_err(|error| CollectError::at(directory.display(), &error))?
+    for service in list_subdirectories(directory)
+        .map_err(|error| CollectError::at(directory.display(), &error))?
     {
         // A service that `runsv` has not seen yet has no status.
         let status = fs::read(service.path.join("supervise/status")).unwrap_or_default();
@@ -62,12 +65,12 @@ mod tests {
     use super::*;
     use crate::unix::{
         UnixOptions,
-        testing::{assert_lines, collect_with, tree},
+        testing::{assert_lines, collect_with, create_tree},
     };
 
     #[test]
     fn reads_status_and_skips_truncated_files() {
-        let root = tree(&[
+        let root = create_tree(&[
             ("web/supervise/status", ""),
             ("web/down", ""),
             ("new/supervise/status", "@"),
@@ -80,7 +83,7 @@ mod tests {
             runit_directory: root.path().to_owned(),
             ..UnixOptions::default()
         };
-        let text = collect_with(runit, options);
+        let text = collect_with(collect_runit, options);
         assert_lines(
             &text,
             &[

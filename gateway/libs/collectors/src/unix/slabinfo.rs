@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
 /// The columns after a cache's name.
 const COLUMNS: [(&str, &str); 5] = [
@@ -20,7 +20,7 @@ const COLUMNS: [(&str, &str); 5] = [
     ("node_slabinfo_pages_per_slab", "Number of pages per slab."),
 ];
 
-pub(super) fn slabinfo(
+pub(super) fn collect_slabinfo(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -39,7 +39,7 @@ pub(super) fn slabinfo(
             // Some drivers create a cache with the same name for each device.
             let labels = [("slab", slab), ("index", &index.to_string())];
             let labels = &labels[..namesakes.len().min(2)];
-            let values = values.split_ascii_whitespace().map_while(number);
+            let values = values.split_ascii_whitespace().map_while(parse_number);
             for ((name, help), value) in COLUMNS.into_iter().zip(values) {
                 page.gauge(name, help, labels, value);
             }
@@ -60,7 +60,7 @@ mod tests {
                     dentry 30 42 192 21 2 : tunables 0 0 0 : slabdata 2 2 0\n\
                     card   5  6 64 8 1 : tunables 0 0 0 : slabdata 1 1 0\n";
         assert_lines(
-            &collect_from_files(slabinfo, &[("proc/slabinfo", file)]),
+            &collect_from_files(collect_slabinfo, &[("proc/slabinfo", file)]),
             &[
                 r#"node_slabinfo_active_objects{slab="dentry"} 30"#,
                 r#"node_slabinfo_object_size_bytes{slab="dentry"} 192"#,

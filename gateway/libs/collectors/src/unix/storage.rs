@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{SysfsDirectory, count, number},
+    files::{SysfsDirectory, count, parse_number},
     page::ExpositionWriter,
 };
 
@@ -17,7 +17,10 @@ const ARRAY_STATES: [(&str, &str); 5] = [
     ("check", "check"),
 ];
 
-pub(super) fn mdadm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_mdadm(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix.options.paths.proc("mdstat")?;
     let mut lines = text.lines().peekable();
     while let Some(head) = lines.next() {
@@ -59,7 +62,7 @@ pub(super) fn mdadm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
         let disks = array_state.text("raid_disks");
         if let Some(disks) = disks
             .as_deref()
-            .and_then(|text| number(text.split(' ').next()?))
+            .and_then(|text| parse_number(text.split(' ').next()?))
         {
             page.gauge(
                 "node_md_raid_disks",
@@ -73,12 +76,12 @@ pub(super) fn mdadm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
 }
 
 fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: &[&str]) {
-    let of = ("device", device);
+    let id_label = ("device", device);
     let status = details.first().copied().unwrap_or_default();
     let blocks = status
         .split(' ')
         .next()
-        .and_then(number)
+        .and_then(parse_number)
         .unwrap_or_default();
     let is_striped = about.contains("raid0") || about.contains("linear");
     let is_active = !about.starts_with("inactive");
@@ -87,7 +90,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
         .split('[')
         .filter_map(|part| part.split(']').next()?.split_once('/'));
     let disks = disks
-        .filter_map(|(all, active)| Some((number(all)?, number(active)?)))
+        .filter_map(|(all, active)| Some((parse_number(all)?, parse_number(active)?)))
         .next();
     let (required, active) = match disks {
         _ if is_striped => {
@@ -100,7 +103,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
     page.gauge(
         "node_md_disks_required",
         "Number of disks the array requires.",
-        &[of],
+        &[id_label],
         required,
     );
     let marked = |mark: &str| count(about.matches(mark).count() as u64);
@@ -112,7 +115,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
         page.gauge(
             "node_md_disks",
             "Number of disks in the array by state.",
-            &[of, ("state", state)],
+            &[id_label, ("state", state)],
             disks,
         );
     }
@@ -128,7 +131,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
                 .split('(')
                 .nth(1)
                 .and_then(|rest| rest.split('/').next());
-            done.and_then(number).unwrap_or_default()
+            done.and_then(parse_number).unwrap_or_default()
         }
     };
     let state = match work {
@@ -136,7 +139,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
         None => about.split(' ').next().unwrap_or_default(),
     };
     for (name, word) in ARRAY_STATES {
-        let labels = [of, ("state", name)];
+        let labels = [id_label, ("state", name)];
         page.gauge(
             "node_md_state",
             "Whether the array is in this state.",
@@ -147,36 +150,39 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
     page.gauge(
         "node_md_blocks",
         "Number of blocks in the array.",
-        &[of],
+        &[id_label],
         blocks,
     );
     page.gauge(
         "node_md_blocks_synced",
         "Number of synchronized blocks in the array.",
-        &[of],
+        &[id_label],
         synced,
     );
 }
 
-pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_btrfs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for system in unix.options.paths.sys("fs/btrfs")? {
         // Skip the "features" directory, which also has a "metadata_uuid" file.
         let uuid = system.text("metadata_uuid");
         let Some(uuid) = uuid.filter(|_| system.name.contains('-')) else {
             continue;
         };
-        let of = ("uuid", &*uuid);
+        let id_label = ("uuid", &*uuid);
         let label = system.text("label").unwrap_or_default();
         page.info(
             "node_btrfs_info",
             "Label of the Btrfs filesystem.",
-            &[of, ("label", &*label)],
+            &[id_label, ("label", &*label)],
         );
         if let Some(size) = system.number("allocation/global_rsv_size") {
             page.gauge(
                 "node_btrfs_global_rsv_size_bytes",
                 "Size of the global reserve in bytes.",
-                &[of],
+                &[id_label],
                 size,
             );
         }
@@ -184,7 +190,7 @@ pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
         for device in &devices {
             // In 512-byte sectors.
             let size = device.number("size").unwrap_or_default() * 512.0;
-            let labels = [of, ("device", &*device.name)];
+            let labels = [id_label, ("device", &*device.name)];
             page.gauge(
                 "node_btrfs_device_size_bytes",
                 "Size of the device in bytes.",
@@ -193,9 +199,9 @@ pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
             );
         }
         for group in ["data", "metadata", "system"] {
-            let folder = SysfsDirectory::new(system.path.join("allocation").join(group));
-            let labels = [of, ("block_group_type", group)];
-            if let Some(reserved) = folder.number("bytes_reserved") {
+            let directory = SysfsDirectory::new(system.path.join("allocation").join(group));
+            let labels = [id_label, ("block_group_type", group)];
+            if let Some(reserved) = directory.number("bytes_reserved") {
                 page.gauge(
                     "node_btrfs_reserved_bytes",
                     "Reserved space in bytes.",
@@ -203,8 +209,12 @@ pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
                     reserved,
                 );
             }
-            for layout in folder.subdirectories("") {
-                let labels = [of, ("block_group_type", group), ("mode", &*layout.name)];
+            for layout in directory.subdirectories("") {
+                let labels = [
+                    id_label,
+                    ("block_group_type", group),
+                    ("mode", &*layout.name),
+                ];
                 for (file, name, help) in [
                     (
                         "used_bytes",
@@ -219,7 +229,7 @@ pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
                 ] {
                     page.gauge(name, help, &labels, layout.number(file).unwrap_or_default());
                 }
-                let ratio = copies(&layout.name, count(devices.len() as u64));
+                let ratio = redundancy_ratio(&layout.name, count(devices.len() as u64));
                 page.gauge(
                     "node_btrfs_allocation_ratio",
                     "Ratio of raw disk space to usable space.",
@@ -233,8 +243,8 @@ pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
             let Some((key, value)) = line.split_once(' ') else {
                 continue;
             };
-            let value = number(value.trim()).unwrap_or_default();
-            let labels = [of];
+            let value = parse_number(value.trim()).unwrap_or_default();
+            let labels = [id_label];
             match key {
                 "commits" => page.counter(
                     "node_btrfs_commits_total",
@@ -268,7 +278,7 @@ pub(super) fn btrfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result
 }
 
 /// Returns the ratio of raw to usable space for a RAID profile.
-fn copies(layout: &str, devices: f64) -> f64 {
+fn redundancy_ratio(layout: &str, devices: f64) -> f64 {
     match layout {
         "dup" | "raid1" | "raid10" => 2.0,
         "raid1c3" => 3.0,
@@ -279,10 +289,13 @@ fn copies(layout: &str, devices: f64) -> f64 {
     }
 }
 
-pub(super) fn nvme(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_nvme(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/nvme")? {
         let get = |file: &str| device.text(file).unwrap_or_default();
-        let of = ("device", &*device.name);
+        let id_label = ("device", &*device.name);
         let about = [
             ("firmware_revision", get("firmware_rev")),
             ("model", get("model")),
@@ -290,7 +303,7 @@ pub(super) fn nvme(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
             ("state", get("state")),
             ("cntlid", get("cntlid")),
         ];
-        let labels: Vec<_> = std::iter::once(of)
+        let labels: Vec<_> = std::iter::once(id_label)
             .chain(about.iter().map(|(name, value)| (*name, &**value)))
             .collect();
         page.info(
@@ -309,8 +322,8 @@ pub(super) fn nvme(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
             let state = namespace
                 .text("ana_state")
                 .unwrap_or_else(|| "unknown".to_owned());
-            let labels = [of, ("nsid", id)];
-            let info = [of, ("nsid", id), ("ana_state", &*state)];
+            let labels = [id_label, ("nsid", id)];
+            let info = [id_label, ("nsid", id), ("ana_state", &*state)];
             page.info(
                 "node_nvme_namespace_info",
                 "ANA state of the namespace.",
@@ -362,7 +375,7 @@ const TAPE: [(&str, &str, f64); 9] = [
     ("write_ns", "write_time_seconds_total", 1e9),
 ];
 
-pub(super) fn tapestats(
+pub(super) fn collect_tapestats(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -430,17 +443,17 @@ const FIBRE_CHANNEL_INFO: [&str; 10] = [
     "dev_loss_tmo",
 ];
 
-pub(super) fn fibrechannel(
+pub(super) fn collect_fibrechannel(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     for host in unix.options.paths.sys("class/fc_host")? {
-        let of = ("fc_host", &*host.name);
+        let id_label = ("fc_host", &*host.name);
         let texts = FIBRE_CHANNEL_INFO.map(|file| {
             let text = host.text(file).unwrap_or_default();
             (file, text.trim_start_matches("0x").to_owned())
         });
-        let labels: Vec<_> = std::iter::once(of)
+        let labels: Vec<_> = std::iter::once(id_label)
             .chain(texts.iter().map(|(name, text)| (*name, &**text)))
             .collect();
         page.info(
@@ -452,13 +465,13 @@ pub(super) fn fibrechannel(
             // All bits set means that the hardware lacks the counter.
             let value = host.text(&format!("statistics/{file}"));
             if let Some(value) = value.filter(|text| text != "0xffffffffffffffff")
-                && let Some(value) = number(&value)
+                && let Some(value) = parse_number(&value)
             {
                 let name = format!("node_fibrechannel_{name}");
                 page.counter(
                     &name,
                     "A Fibre Channel host statistic from sysfs.",
-                    &[of],
+                    &[id_label],
                     value,
                 );
             }
@@ -650,16 +663,16 @@ const INFINIBAND: &[(&str, &str)] = &[
     ("hw_counters/rx_write_requests", "rx_write_requests_total"),
 ];
 
-pub(super) fn infiniband(
+pub(super) fn collect_infiniband(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     for device in unix.options.paths.sys("class/infiniband")? {
-        let of = ("device", &*device.name);
+        let id_label = ("device", &*device.name);
         let get = |file: &str| device.text(file).unwrap_or_default();
         let (board, firmware, kind) = (get("board_id"), get("fw_ver"), get("hca_type"));
         let labels = [
-            of,
+            id_label,
             ("board_id", &*board),
             ("firmware_version", &*firmware),
             ("hca_type", &*kind),
@@ -670,11 +683,11 @@ pub(super) fn infiniband(
             &labels,
         );
         for port in device.subdirectories("ports") {
-            let labels = [of, ("port", &*port.name)];
+            let labels = [id_label, ("port", &*port.name)];
             // "4: ACTIVE"
             let state = |file| {
                 port.text(file)
-                    .and_then(|text| number(text.split(':').next()?))
+                    .and_then(|text| parse_number(text.split(':').next()?))
             };
             for (file, name, help) in [
                 (
@@ -695,7 +708,7 @@ pub(super) fn infiniband(
             // "40 Gb/sec (4X QDR)"
             let rate = port
                 .text("rate")
-                .and_then(|text| number(text.split(' ').next()?));
+                .and_then(|text| parse_number(text.split(' ').next()?));
             if let Some(gigabits) = rate {
                 let help = "Link rate of the port in bytes per second.";
                 page.gauge(

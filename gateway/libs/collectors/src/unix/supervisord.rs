@@ -17,7 +17,7 @@ use super::{CollectError, UnixCollector, block_on};
 use crate::{
     BoxError,
     dial::{Dialer, LIMIT},
-    files::number,
+    files::parse_number,
     page::ExpositionWriter,
 };
 
@@ -48,7 +48,7 @@ pub enum SupervisorError {
 pub struct SupervisorClient {
     dialer: Dialer,
     /// `host:port` or a socket path.
-    place: String,
+    address: String,
     target: String,
     authorization: Option<HeaderValue>,
 }
@@ -65,7 +65,7 @@ impl SupervisorClient {
     ) -> Result<Self, SupervisorError> {
         let url = Url::parse(url).map_err(SupervisorError::Url)?;
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy();
-        let (place, target) = match (url.scheme(), url.host_str(), url.port_or_known_default()) {
+        let (address, target) = match (url.scheme(), url.host_str(), url.port_or_known_default()) {
             ("http" | "https", Some(host), Some(port)) => (
                 format!("{host}:{port}"),
                 &url[Position::BeforePath..Position::AfterQuery],
@@ -87,17 +87,17 @@ impl SupervisorClient {
         }
         Ok(Self {
             dialer: dialer(url.scheme() == "https").map_err(SupervisorError::Dialer)?,
-            place,
+            address,
             target: target.to_owned(),
             authorization,
         })
     }
 
     async fn fetch_processes(&self) -> Result<Bytes, CollectError> {
-        let host = if self.place.starts_with('/') {
+        let host = if self.address.starts_with('/') {
             "localhost"
         } else {
-            &self.place
+            &self.address
         };
         let mut request = Request::post(&self.target)
             .header(HOST, host)
@@ -110,27 +110,27 @@ impl SupervisorClient {
             .map_err(CollectError::failed)?;
         let stream = self
             .dialer
-            .dial(&self.place, LIMIT)
+            .dial(&self.address, LIMIT)
             .await
             .map_err(CollectError::failed)?;
-        let broken = |error: hyper::Error| CollectError::at(&self.place, &error);
+        let broken = |error: hyper::Error| CollectError::at(&self.address, &error);
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
         let exchange = async {
-            let answer = sender.send_request(request).await.map_err(broken)?;
-            if answer.status() != StatusCode::OK {
+            let response = sender.send_request(request).await.map_err(broken)?;
+            if response.status() != StatusCode::OK {
                 return Err(CollectError::Failed(format!(
                     "{} returned HTTP status {}",
-                    self.place,
-                    answer.status()
+                    self.address,
+                    response.status()
                 )));
             }
-            let body = Limited::new(answer.into_body(), MAX_RESPONSE_BYTES)
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
                 .collect()
                 .await;
             Ok(body
-                .map_err(|error| CollectError::at(&self.place, &error))?
+                .map_err(|error| CollectError::at(&self.address, &error))?
                 .to_bytes())
         };
         tokio::select! {
@@ -215,7 +215,7 @@ impl XmlRpcStruct {
     }
 }
 
-pub(super) fn supervisord(
+pub(super) fn collect_supervisord(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -227,22 +227,22 @@ pub(super) fn supervisord(
     write_metrics(page, &block_on(supervisor.fetch_processes())?)
 }
 
-fn write_metrics(page: &mut ExpositionWriter, answer: &[u8]) -> Result<(), CollectError> {
-    let response: XmlRpcResponse = quick_xml::de::from_reader(answer)
+fn write_metrics(page: &mut ExpositionWriter, xml: &[u8]) -> Result<(), CollectError> {
+    let response: XmlRpcResponse = quick_xml::de::from_reader(xml)
         .map_err(|error| CollectError::at("invalid supervisord response", &error))?;
     let Some(params) = response.params else {
-        let why = response
+        let reason = response
             .fault
             .as_ref()
             .map_or("no result", |fault| fault.value.get("faultString"));
-        return Err(CollectError::at("XML-RPC call failed", &why));
+        return Err(CollectError::at("XML-RPC call failed", &reason));
     };
     for process in params.param.value.array.data.value {
         let labels = [
             ("name", process.get("name")),
             ("group", process.get("group")),
         ];
-        let get = |name| number(process.get(name)).unwrap_or_default();
+        let get = |name| parse_number(process.get(name)).unwrap_or_default();
         let is_up = UP.contains(&get("state"));
         page.gauge(
             "node_supervisord_up",
@@ -292,7 +292,7 @@ mod tests {
 
     /// A mock server that returns `body` to authenticated requests and 401 to others. Without a
     /// body it hangs.
-    fn supervisor(url: &str, body: Option<String>) -> SupervisorClient {
+    fn mock_supervisor(url: &str, body: Option<String>) -> SupervisorClient {
         let dialer = Dialer::new(move |_| {
             let ((client, mut server), body) = (duplex(1 << 16), body.clone());
             tokio::spawn(async move {
@@ -310,18 +310,18 @@ mod tests {
                 } else {
                     401
                 };
-                let answer = format!(
+                let response = format!(
                     "HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n{body}",
                     body.len()
                 );
-                server.write_all(answer.as_bytes()).await.unwrap();
+                server.write_all(response.as_bytes()).await.unwrap();
             });
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
         SupervisorClient::new(url, |_| Ok(dialer)).unwrap()
     }
 
-    fn process(name: &str, state: u8, status: i8) -> String {
+    fn format_process(name: &str, state: u8, status: i8) -> String {
         let members = [
             ("name", format!("<string>{name}</string>")),
             ("group", "shop".to_owned()),
@@ -341,14 +341,14 @@ mod tests {
         let body = format!(
             "<?xml version='1.0'?>\n<methodResponse><params><param><value><array><data>\n{}{}</data></array></value>\
              </param></params></methodResponse>",
-            process("a&amp;b", 20, 0),
-            process("job", 100, -1)
+            format_process("a&amp;b", 20, 0),
+            format_process("job", 100, -1)
         );
-        let answer = supervisor("http://u:p%40ss@host:9001/RPC2", Some(body))
+        let xml = mock_supervisor("http://u:p%40ss@host:9001/RPC2", Some(body))
             .fetch_processes()
             .await
             .unwrap();
-        let text = render_page(|page| write_metrics(page, &answer).unwrap());
+        let text = render_page(|page| write_metrics(page, &xml).unwrap());
         assert_lines(
             &text,
             &[
@@ -364,14 +364,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn errors_omit_the_password() {
-        let wrong = supervisor("http://u:secret@host/RPC2", Some(String::new()));
+        let unauthorized = mock_supervisor("http://u:secret@host/RPC2", Some(String::new()));
         assert_eq!(
-            format!("{:?}", wrong.fetch_processes().await),
+            format!("{:?}", unauthorized.fetch_processes().await),
             r#"Err(Failed("host:80 returned HTTP status 401 Unauthorized"))"#
         );
-        assert!(format!("{wrong:?}").contains("authorization: Some(Sensitive)"));
-        let silent = supervisor("unix:///run/s.sock", None);
-        assert_eq!(silent.place, "/run/s.sock");
+        assert!(format!("{unauthorized:?}").contains("authorization: Some(Sensitive)"));
+        let silent = mock_supervisor("unix:///run/s.sock", None);
+        assert_eq!(silent.address, "/run/s.sock");
         assert_eq!(
             format!("{:?}", with_timeout(silent.fetch_processes()).await),
             r#"Err(Failed("timed out after 4s"))"#

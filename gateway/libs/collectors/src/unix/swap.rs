@@ -1,9 +1,12 @@
 //! Collects the size and usage of swap areas.
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
-pub(super) fn swap(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_swap(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
@@ -35,7 +38,7 @@ pub(super) fn swap(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
                 1.0,
             ),
         ] {
-            if let Some(value) = number(value) {
+            if let Some(value) = parse_number(value) {
                 page.gauge(name, help, &labels, value * factor);
             }
         }
@@ -52,7 +55,7 @@ mod tests {
     fn sizes_are_in_bytes() {
         let file = "Filename\tType\tSize\tUsed\tPriority\n/swap.img  file\t\t2048\t\t3\t\t-2\n";
         assert_lines(
-            &collect_from_files(swap, &[("proc/swaps", file)]),
+            &collect_from_files(collect_swap, &[("proc/swaps", file)]),
             &[
                 r#"node_swap_size_bytes{device="/swap.img",swap_type="file"} 2097152"#,
                 r#"node_swap_used_bytes{device="/swap.img",swap_type="file"} 3072"#,

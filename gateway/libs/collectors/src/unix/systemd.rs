@@ -7,7 +7,7 @@ use zbus::{OwnedObjectPath, OwnedVariant};
 
 use super::{CollectError, UnixCollector, UnixOptions, block_on, dbus::BusClient};
 use crate::{
-    files::{count, number},
+    files::{count, parse_number},
     page::ExpositionWriter,
 };
 
@@ -115,14 +115,16 @@ struct SystemdUnit<'a> {
     values: Vec<(&'static UnitMetric, f64)>,
 }
 
-pub(super) fn systemd(
+pub(super) fn collect_systemd(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
-    block_on(async { collect(&BusClient::system(SERVICE).await?, &unix.options, page).await })
+    block_on(async {
+        collect_from_bus(&BusClient::system(SERVICE).await?, &unix.options, page).await
+    })
 }
 
-async fn collect(
+async fn collect_from_bus(
     bus: &BusClient,
     options: &UnixOptions,
     page: &mut ExpositionWriter<'_>,
@@ -214,7 +216,7 @@ fn version_number(version: &str) -> Option<f64> {
         .match_indices('.')
         .nth(1)
         .map_or(digits.len(), |(at, _)| at);
-    number(&digits[..end])
+    parse_number(&digits[..end])
 }
 
 async fn read_unit<'a>(
@@ -246,7 +248,7 @@ async fn read_unit<'a>(
         } else if let Some(value) = property(metric.interface, metric.property)
             .await?
             .as_ref()
-            .and_then(integer)
+            .and_then(to_integer)
         {
             // systemd reports times in microseconds.
             let divisor = if metric.name.ends_with("_seconds") {
@@ -269,7 +271,7 @@ async fn read_unit<'a>(
 }
 
 /// systemd uses `u64::MAX` for values that are unset or unlimited.
-fn integer(value: &OwnedVariant) -> Option<u64> {
+fn to_integer(value: &OwnedVariant) -> Option<u64> {
     let value = u64::try_from(value).or_else(|_| u32::try_from(value).map(u64::from));
     value.ok().filter(|value| *value != u64::MAX)
 }
@@ -326,7 +328,7 @@ mod tests {
             },
         );
         let mut exposition = Exposition::new();
-        collect(
+        collect_from_bus(
             &bus.await,
             &options,
             &mut ExpositionWriter::new(&mut exposition),

@@ -9,7 +9,7 @@ use super::{Collect, HostPaths, UnixCollector, UnixOptions};
 use crate::page::ExpositionWriter;
 
 /// Creates a temporary directory with these files.
-pub(super) fn tree(files: &[(&str, &str)]) -> TempDir {
+pub(super) fn create_tree(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
     for (file, text) in files {
         let path = root.path().join(file);
@@ -20,7 +20,7 @@ pub(super) fn tree(files: &[(&str, &str)]) -> TempDir {
 }
 
 /// Returns options that read `proc` and `sys` under `root`.
-pub(super) fn rooted(root: &Path) -> UnixOptions {
+pub(super) fn options_under(root: &Path) -> UnixOptions {
     UnixOptions {
         paths: HostPaths {
             proc: root.join("proc"),
@@ -45,7 +45,7 @@ pub(super) fn collect_with(collect: Collect, options: UnixOptions) -> String {
 
 /// Returns a collector's output for a host with these files.
 pub(super) fn collect_from_files(collect: Collect, files: &[(&str, &str)]) -> String {
-    collect_with(collect, rooted(tree(files).path()))
+    collect_with(collect, options_under(create_tree(files).path()))
 }
 
 /// Asserts that each line occurs exactly once.

@@ -18,14 +18,14 @@ use crate::{
     page::{ExpositionWriter, number_label},
 };
 
-pub(super) fn textfile(
+pub(super) fn collect_textfile(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let mut errors = Vec::new();
     let mut seen = HashSet::new();
     for directory in expand_directories(&unix.options.textfile_directories) {
-        let files = match files(&directory) {
+        let files = match list_files(&directory) {
             Ok(files) => files,
             Err(error) => {
                 errors.push(format!("{}: {error}", directory.display()));
@@ -46,7 +46,7 @@ pub(super) fn textfile(
                         changed.as_secs() as f64,
                     );
                 }
-                Err(why) => errors.push(format!("{name}: {why}")),
+                Err(error) => errors.push(format!("{name}: {error}")),
             }
         }
     }
@@ -78,7 +78,7 @@ fn expand_directories(patterns: &[String]) -> BTreeSet<PathBuf> {
     directories
 }
 
-fn files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+fn list_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
     let mut files: Vec<_> = entries
         .filter(|path| {
@@ -237,12 +237,12 @@ mod tests {
     use super::*;
     use crate::unix::{
         UnixOptions,
-        testing::{assert_lines, collect_with, tree},
+        testing::{assert_lines, collect_with, create_tree},
     };
 
     #[test]
     fn reads_all_matching_directories_and_drops_duplicate_series() {
-        let root = tree(&[
+        let root = create_tree(&[
             ("app1/metrics/a.prom", "first 1\nboth{a=\"1\",b=\"2\"} 1\n"),
             ("app2/metrics/a.prom", "second 2\nboth{b=\"2\",a=\"1\"} 2\n"),
         ]);
@@ -250,7 +250,7 @@ mod tests {
             textfile_directories: vec![format!("{}/app[0-9]/metrics", root.path().display())],
             ..UnixOptions::default()
         };
-        let text = collect_with(textfile, options);
+        let text = collect_with(collect_textfile, options);
         assert_lines(
             &text,
             &[
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn completes_histograms_and_summaries() {
-        let root = tree(&[
+        let root = create_tree(&[
             (
                 "a.prom",
                 "# TYPE h histogram\nh_bucket{le=\"1.0\"} 1\nh_count 4\n",
@@ -279,7 +279,7 @@ mod tests {
             textfile_directories: vec![root.path().display().to_string()],
             ..UnixOptions::default()
         };
-        let text = collect_with(textfile, options);
+        let text = collect_with(collect_textfile, options);
         assert_lines(
             &text,
             &[
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn reads_files_as_scripts_write_them() {
-        let root = tree(&[(
+        let root = create_tree(&[(
             "a.prom",
             "\u{feff}#TYPE Backup GAUGE \r\n\r\n  Backup 1\r\n",
         )]);
@@ -304,7 +304,7 @@ mod tests {
             ..UnixOptions::default()
         };
         assert_lines(
-            &collect_with(textfile, options),
+            &collect_with(collect_textfile, options),
             &["Backup 1", "node_textfile_scrape_error 0"],
         );
     }

@@ -20,7 +20,10 @@ const PARTS: f64 = 1e6 * 65536.0;
 /// most half a second.
 const OFFSET_MAX: f64 = 4.0;
 
-pub(super) fn timex(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_timex(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     // With no mode bits set, the call only reads.
     let mut timex = Timex::new();
     match adjtimex(&mut timex) {

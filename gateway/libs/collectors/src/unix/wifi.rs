@@ -4,7 +4,9 @@ use std::io;
 
 use super::{
     CollectError, UnixCollector,
-    netlink::{GenericFamily, Messages, attribute, encode, string, unsigned},
+    netlink::{
+        GenericFamily, Messages, decode_string, encode_attribute, find_attribute, find_unsigned,
+    },
 };
 use crate::{files::count, page::ExpositionWriter};
 
@@ -39,7 +41,10 @@ const NUMBERS: [(&str, &[u16], f64); 9] = [
     ("beacon_loss_total", &[18], 1.0),
 ];
 
-pub(super) fn wifi(_: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_wifi(
+    _: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     GenericFamily::open("nl80211")
         .and_then(|family| {
             write_metrics(page, |command, attributes| family.dump(command, attributes))
@@ -54,14 +59,14 @@ fn write_metrics(
     for interface in dump(CMD_GET_INTERFACE, &[])? {
         // A peer-to-peer discovery interface has no network device.
         let (Some(name), Some(index)) = (
-            attribute(&interface, ATTR_IFNAME),
-            attribute(&interface, ATTR_IFINDEX),
+            find_attribute(&interface, ATTR_IFNAME),
+            find_attribute(&interface, ATTR_IFINDEX),
         ) else {
             continue;
         };
-        let (name, index) = (string(name), encode(ATTR_IFINDEX, index));
+        let (name, index) = (decode_string(name), encode_attribute(ATTR_IFINDEX, index));
         let device = ("device", &*name);
-        let megahertz = count(unsigned(&interface, ATTR_WIPHY_FREQ).unwrap_or_default());
+        let megahertz = count(find_unsigned(&interface, ATTR_WIPHY_FREQ).unwrap_or_default());
         let help = "Operating frequency of the device in hertz.";
         page.gauge(
             "node_wifi_interface_frequency_hertz",
@@ -94,16 +99,16 @@ fn write_metrics(
 
 /// Exposes a network if the device has joined it. Other scan results have no status.
 fn write_network(page: &mut ExpositionWriter, device: (&str, &str), message: &[u8]) -> Option<()> {
-    let network = attribute(message, ATTR_BSS)?;
-    let mode = match unsigned(network, BSS_STATUS)? {
+    let network = find_attribute(message, ATTR_BSS)?;
+    let mode = match find_unsigned(network, BSS_STATUS)? {
         0 | 1 => "client",
         2 => "ad-hoc",
         _ => "unknown",
     };
-    let ssid = attribute(network, BSS_INFORMATION_ELEMENTS).and_then(ssid);
+    let ssid = find_attribute(network, BSS_INFORMATION_ELEMENTS).and_then(find_ssid);
     let labels = [
         device,
-        ("bssid", &mac_address(attribute(network, BSS_BSSID)?)),
+        ("bssid", &mac_address(find_attribute(network, BSS_BSSID)?)),
         ("ssid", &String::from_utf8_lossy(ssid.unwrap_or_default())),
         ("mode", mode),
     ];
@@ -116,7 +121,7 @@ fn write_network(page: &mut ExpositionWriter, device: (&str, &str), message: &[u
 }
 
 /// Returns the SSID, which is information element 0.
-fn ssid(mut elements: &[u8]) -> Option<&[u8]> {
+fn find_ssid(mut elements: &[u8]) -> Option<&[u8]> {
     loop {
         let ([id, length], rest) = elements.split_first_chunk()?;
         let (value, rest) = rest.split_at_checked(usize::from(*length))?;
@@ -128,8 +133,8 @@ fn ssid(mut elements: &[u8]) -> Option<&[u8]> {
 }
 
 fn write_station(page: &mut ExpositionWriter, device: (&str, &str), message: &[u8]) -> Option<()> {
-    let address = mac_address(attribute(message, ATTR_MAC)?);
-    let info = attribute(message, ATTR_STA_INFO)?;
+    let address = mac_address(find_attribute(message, ATTR_MAC)?);
+    let info = find_attribute(message, ATTR_STA_INFO)?;
     let mut write_metrics = |part: &str, value: f64| {
         let labels = [device, ("mac_address", &address)];
         page.by_name(
@@ -143,7 +148,7 @@ fn write_station(page: &mut ExpositionWriter, device: (&str, &str), message: &[u
         count(
             kinds
                 .iter()
-                .find_map(|kind| unsigned(attributes, *kind))
+                .find_map(|kind| find_unsigned(attributes, *kind))
                 .unwrap_or_default(),
         )
     };
@@ -154,13 +159,13 @@ fn write_station(page: &mut ExpositionWriter, device: (&str, &str), message: &[u
         ("receive_bits_per_second", STA_INFO_RX_BITRATE),
         ("transmit_bits_per_second", STA_INFO_TX_BITRATE),
     ] {
-        let rate = attribute(info, kind).unwrap_or_default();
+        let rate = find_attribute(info, kind).unwrap_or_default();
         write_metrics(
             part,
             first(rate, &[RATE_INFO_BITRATE32, RATE_INFO_BITRATE]) * 1e5,
         );
     }
-    let signal = attribute(info, STA_INFO_SIGNAL).and_then(<[u8]>::first);
+    let signal = find_attribute(info, STA_INFO_SIGNAL).and_then(<[u8]>::first);
     write_metrics(
         "signal_dbm",
         signal.map_or(0.0, |signal| signal.cast_signed().into()),
@@ -180,44 +185,62 @@ mod tests {
 
     const PEER: [u8; 6] = [2, 0, 0, 0, 0xab, 1];
 
-    fn number(kind: u16, value: u32) -> Vec<u8> {
-        encode(kind, &value.to_ne_bytes())
+    fn encode_number(kind: u16, value: u32) -> Vec<u8> {
+        encode_attribute(kind, &value.to_ne_bytes())
     }
 
-    fn kernel(command: u8, attributes: &[u8]) -> Messages {
+    fn mock_kernel(command: u8, attributes: &[u8]) -> Messages {
         if command == 5 {
             return vec![
-                number(1, 0),
-                [number(3, 7), encode(4, b"wl0\0"), number(38, 5180)].concat(),
+                encode_number(1, 0),
+                [
+                    encode_number(3, 7),
+                    encode_attribute(4, b"wl0\0"),
+                    encode_number(38, 5180),
+                ]
+                .concat(),
             ];
         }
-        assert_eq!(attributes, number(3, 7));
+        assert_eq!(attributes, encode_number(3, 7));
         if command == 32 {
-            let other = [encode(1, &[9; 6]), encode(6, b"\0\x01x")].concat();
-            let joined = [
-                encode(1, &PEER),
-                encode(6, b"\x03\x01\x24\0\x04home"),
-                number(9, 1),
+            let other = [
+                encode_attribute(1, &[9; 6]),
+                encode_attribute(6, b"\0\x01x"),
             ]
             .concat();
-            return vec![encode(47, &other), encode(47, &joined)];
+            let joined = [
+                encode_attribute(1, &PEER),
+                encode_attribute(6, b"\x03\x01\x24\0\x04home"),
+                encode_number(9, 1),
+            ]
+            .concat();
+            return vec![encode_attribute(47, &other), encode_attribute(47, &joined)];
         }
         let info = [
-            number(1, 250),
-            number(2, 1),
-            encode(23, &6_000_000_000_u64.to_ne_bytes()),
-            number(3, 77),
-            encode(7, &[(-61_i8).cast_unsigned()]),
-            encode(8, &number(5, 8667)),
-            encode(14, &encode(1, &540_u16.to_ne_bytes())),
+            encode_number(1, 250),
+            encode_number(2, 1),
+            encode_attribute(23, &6_000_000_000_u64.to_ne_bytes()),
+            encode_number(3, 77),
+            encode_attribute(7, &[(-61_i8).cast_unsigned()]),
+            encode_attribute(8, &encode_number(5, 8667)),
+            encode_attribute(14, &encode_attribute(1, &540_u16.to_ne_bytes())),
         ];
-        vec![[encode(6, &PEER), encode(21, &info.concat())].concat()]
+        vec![
+            [
+                encode_attribute(6, &PEER),
+                encode_attribute(21, &info.concat()),
+            ]
+            .concat(),
+        ]
     }
 
     #[test]
     fn exposes_network_and_access_point() {
         let text = render_page(|page| {
-            write_metrics(page, |command, attributes| Ok(kernel(command, attributes))).unwrap()
+            write_metrics(page, |command, attributes| {
+                Ok(mock_kernel(command, attributes))
+            })
+            .unwrap()
         });
         let text = text.replace(r#"{device="wl0",mac_address="02:00:00:00:ab:01"}"#, "");
         assert_lines(

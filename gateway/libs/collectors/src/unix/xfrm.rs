@@ -1,9 +1,12 @@
 //! Counts the packets that IPsec dropped, by reason.
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
-pub(super) fn xfrm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_xfrm(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let text = unix
         .options
         .paths
@@ -11,16 +14,17 @@ pub(super) fn xfrm(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<
         .map_err(CollectError::failed)?;
     for line in text.lines() {
         let mut fields = line.split_ascii_whitespace();
-        let (Some(key), Some(packets)) = (fields.next(), fields.next().and_then(number)) else {
+        let (Some(key), Some(packets)) = (fields.next(), fields.next().and_then(parse_number))
+        else {
             continue;
         };
         // `XfrmInNoPols` becomes `node_xfrm_in_no_pols_packets_total`.
         let mut name = String::from("node");
-        for letter in key.chars() {
-            if letter.is_ascii_uppercase() {
+        for character in key.chars() {
+            if character.is_ascii_uppercase() {
                 name.push('_');
             }
-            name.push(letter.to_ascii_lowercase());
+            name.push(character.to_ascii_lowercase());
         }
         name.push_str("_packets_total");
         page.counter(
@@ -42,7 +46,7 @@ mod tests {
     fn converts_keys_to_snake_case() {
         let file = "XfrmInNoPols            \t4\nXfrmAcquireError        \t9\n";
         assert_lines(
-            &collect_from_files(xfrm, &[("proc/net/xfrm_stat", file)]),
+            &collect_from_files(collect_xfrm, &[("proc/net/xfrm_stat", file)]),
             &[
                 "node_xfrm_in_no_pols_packets_total 4",
                 "node_xfrm_acquire_error_packets_total 9",

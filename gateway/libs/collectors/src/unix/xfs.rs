@@ -1,7 +1,7 @@
 //! Collects per-filesystem XFS statistics.
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
 /// The lines of a filesystem's `stats` file and the metric names of their values.
 const LINES: [(&str, &[&str]); 8] = [
@@ -80,7 +80,10 @@ const LINES: [(&str, &[&str]); 8] = [
     ),
 ];
 
-pub(super) fn xfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_xfs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     for system in unix.options.paths.sys("fs/xfs")? {
         let Some(stats) = system.text("stats/stats") else {
             continue;
@@ -93,7 +96,12 @@ pub(super) fn xfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
             for (name, value) in names.into_iter().flat_map(|(_, names)| *names).zip(fields) {
                 let name = format!("node_xfs_{name}");
                 let help = "An XFS filesystem statistic.";
-                page.counter(&name, help, &labels, number(value).unwrap_or_default());
+                page.counter(
+                    &name,
+                    help,
+                    &labels,
+                    parse_number(value).unwrap_or_default(),
+                );
             }
         }
     }

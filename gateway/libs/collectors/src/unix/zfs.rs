@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use super::{CollectError, UnixCollector};
 use crate::{
-    files::{self, SysfsDirectory, number, subdirectories},
+    files::{self, SysfsDirectory, list_subdirectories, parse_number},
     page::ExpositionWriter,
 };
 
@@ -38,16 +38,19 @@ const NUMBERS: [&str; 2] = ["3", "4"];
 
 const HELP: &str = "A ZFS statistic from kstat.";
 
-pub(super) fn zfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(), CollectError> {
+pub(super) fn collect_zfs(
+    unix: &UnixCollector,
+    page: &mut ExpositionWriter,
+) -> Result<(), CollectError> {
     let base = unix.options.paths.proc.join("spl/kstat/zfs");
-    let pools = subdirectories(&base)?;
+    let pools = list_subdirectories(&base)?;
     for (file, subsystem) in SHARED {
         // Which files exist depends on the ZFS version.
-        let text = files::text(&base.join(file)).unwrap_or_default();
-        for (name, kind, value) in rows(&text) {
+        let text = files::read_text(&base.join(file)).unwrap_or_default();
+        for (name, kind, value) in parse_rows(&text) {
             if NUMBERS.contains(&kind) {
                 let name = format!("node_{subsystem}_{}", name.replace('-', "_"));
-                page.untyped(&name, HELP, &[], number(value).unwrap_or_default());
+                page.untyped(&name, HELP, &[], parse_number(value).unwrap_or_default());
             }
         }
     }
@@ -58,7 +61,7 @@ pub(super) fn zfs(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(
 }
 
 /// The rows below the line `name type data`.
-fn rows(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
+fn parse_rows(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     let rows = text.lines().map(|line| {
         let (name, rest) = line
             .trim()
@@ -75,20 +78,25 @@ fn rows(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
 }
 
 fn write_pool(page: &mut ExpositionWriter, pool: &SysfsDirectory) {
-    let of_pool = ("zpool", &*pool.name);
+    let pool_label = ("zpool", &*pool.name);
     let io = pool.text("io").unwrap_or_default();
     let mut lines = io.lines().skip_while(|line| !line.starts_with("nread"));
     if let (Some(names), Some(values)) = (lines.next(), lines.next()) {
         let names = names.split_ascii_whitespace();
         for (name, value) in names.zip(values.split_ascii_whitespace()) {
             let name = format!("node_zfs_zpool_{name}");
-            page.untyped(&name, HELP, &[of_pool], number(value).unwrap_or_default());
+            page.untyped(
+                &name,
+                HELP,
+                &[pool_label],
+                parse_number(value).unwrap_or_default(),
+            );
         }
     }
     if let Some(current) = pool.text("state") {
         for state in STATES {
             let is_current = f64::from(u8::from(current.eq_ignore_ascii_case(state)));
-            let labels = [of_pool, ("state", state)];
+            let labels = [pool_label, ("state", state)];
             page.gauge(
                 "node_zfs_zpool_state",
                 "Whether the pool is in this state.",
@@ -97,23 +105,28 @@ fn write_pool(page: &mut ExpositionWriter, pool: &SysfsDirectory) {
             );
         }
     }
-    for file in sets(&pool.path) {
+    for file in list_datasets(&pool.path) {
         let text = pool.text(&file).unwrap_or_default();
         let mut set = "";
-        for (name, kind, value) in rows(&text) {
+        for (name, kind, value) in parse_rows(&text) {
             if name == "dataset_name" {
                 set = value;
             } else if kind == "4" {
                 let name = format!("node_zfs_zpool_dataset_{name}");
-                let labels = [of_pool, ("dataset", set)];
-                page.untyped(&name, HELP, &labels, number(value).unwrap_or_default());
+                let labels = [pool_label, ("dataset", set)];
+                page.untyped(
+                    &name,
+                    HELP,
+                    &labels,
+                    parse_number(value).unwrap_or_default(),
+                );
             }
         }
     }
 }
 
 /// Returns the names of a pool's dataset files.
-fn sets(pool: &Path) -> Vec<String> {
+fn list_datasets(pool: &Path) -> Vec<String> {
     let entries = fs::read_dir(pool).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.filter(|name| name.starts_with("objset-")).collect()

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{CollectError, UnixCollector};
-use crate::{files::number, page::ExpositionWriter};
+use crate::{files::parse_number, page::ExpositionWriter};
 
-pub(super) fn zoneinfo(
+pub(super) fn collect_zoneinfo(
     unix: &UnixCollector,
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
@@ -26,10 +26,12 @@ pub(super) fn zoneinfo(
             if key == "protection:" {
                 let pages = value
                     .split(['(', ',', ')'])
-                    .filter_map(|pages| number(pages.trim()));
+                    .filter_map(|pages| parse_number(pages.trim()));
                 let pages = pages.enumerate();
                 values.extend(pages.map(|(index, pages)| (format!("protection_{index}"), pages)));
-            } else if let (Some(part), Some(value)) = (metric(key), number(value.trim())) {
+            } else if let (Some(part), Some(value)) =
+                (find_metric_name(key), parse_number(value.trim()))
+            {
                 values.insert(part, value);
             }
         }
@@ -48,7 +50,7 @@ pub(super) fn zoneinfo(
 }
 
 /// Returns the metric name for a key, or `None` if it is not exposed.
-fn metric(key: &str) -> Option<String> {
+fn find_metric_name(key: &str) -> Option<String> {
     let suffix = match key {
         "nr_free_pages" | "nr_anon_pages" | "nr_file_pages" | "nr_anon_transparent_hugepages" => "",
         "nr_kernel_stack" => "s",
@@ -90,7 +92,7 @@ mod tests {
                     high     30\n        protection: (0, 17, 40)\n      numa_hit     9\n  pagesets\n    \
                     cpu: 0\n              high:  378\nNode 1, zone   Normal\n        managed  700\n";
         assert_lines(
-            &collect_from_files(zoneinfo, &[("proc/zoneinfo", file)]),
+            &collect_from_files(collect_zoneinfo, &[("proc/zoneinfo", file)]),
             &[
                 r#"node_zoneinfo_nr_kernel_stacks{node="0",zone="DMA"} 11"#,
                 r#"node_zoneinfo_high_pages{node="0",zone="DMA"} 30"#,

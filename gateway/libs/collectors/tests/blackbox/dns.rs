@@ -5,40 +5,42 @@ use tokio::{
     net::{TcpStream, UdpSocket},
 };
 
-use super::{probe, serve};
+use super::{run_probe, start_server};
 
 /// Responds with an A record, or with the SOA record if that was queried.
-fn answer(question: &[u8]) -> Vec<u8> {
-    let knows = question.windows(3).any(|part| part == b"\x01a\x04");
-    let asks_for_zone = question[question.len() - 3] == 6;
-    let mut answer = question.to_vec();
-    answer[2] |= 0x80;
-    answer[3] = if knows { 0 } else { 3 };
-    answer[7] = u8::from(knows);
-    let data: &[u8] = if asks_for_zone {
+fn build_response(question: &[u8]) -> Vec<u8> {
+    let is_known = question.windows(3).any(|part| part == b"\x01a\x04");
+    let is_soa = question[question.len() - 3] == 6;
+    let mut response = question.to_vec();
+    response[2] |= 0x80;
+    response[3] = if is_known { 0 } else { 3 };
+    response[7] = u8::from(is_known);
+    let data: &[u8] = if is_soa {
         // Two pointers to the queried name, then five numbers.
         b"\xc0\x0c\xc0\x0c\0\0\0\x2a\0\0\0\x01\0\0\0\x02\0\0\0\x03\0\0\0\x04"
     } else {
         b"\x7f\0\0\x09"
     };
-    if knows {
-        let kind = if asks_for_zone { 6 } else { 1 };
+    if is_known {
+        let kind = if is_soa { 6 } else { 1 };
         let length = u8::try_from(data.len()).unwrap();
-        answer.extend([0xc0, 0x0c, 0, kind, 0, 1, 0, 0, 0, 7, 0, length]);
-        answer.extend(data);
+        response.extend([0xc0, 0x0c, 0, kind, 0, 1, 0, 0, 0, 7, 0, length]);
+        response.extend(data);
     }
-    answer
+    response
 }
 
 #[tokio::test]
 async fn counts_and_validates_records() {
-    let tcp = serve(async |mut stream: TcpStream| {
+    let tcp = start_server(async |mut stream: TcpStream| {
         let length = usize::from(stream.read_u16().await.unwrap_or_default());
         let mut question = vec![0; length];
         if stream.read_exact(&mut question).await.is_ok() {
-            let answer = answer(&question);
-            let _ = stream.write_u16(u16::try_from(answer.len()).unwrap()).await;
-            let _ = stream.write_all(&answer).await;
+            let response = build_response(&question);
+            let _ = stream
+                .write_u16(u16::try_from(response.len()).unwrap())
+                .await;
+            let _ = stream.write_all(&response).await;
         }
     });
     let tcp = tcp.await;
@@ -47,23 +49,33 @@ async fn counts_and_validates_records() {
     tokio::spawn(async move {
         let mut question = [0; 512];
         while let Ok((length, from)) = udp.recv_from(&mut question).await {
-            let answer = answer(&question[..length]);
+            let response = build_response(&question[..length]);
             // Send a response with the wrong ID first.
-            let mut other = answer.clone();
+            let mut other = response.clone();
             other[0] ^= 1;
             let _ = udp.send_to(&other, from).await;
-            let _ = udp.send_to(&answer, from).await;
+            let _ = udp.send_to(&response, from).await;
         }
     });
-    let one = "probe_dns_answer_rrs";
+    let record_count = "probe_dns_answer_rrs";
     let table = [
-        ("query_name: a.test, query_type: A", "", one, 1.0),
-        ("query_name: b.test, query_type: A", "NXDOMAIN", one, 0.0),
-        ("query_name: b.test, valid_rcodes: [NXDOMAIN]", "", one, 0.0),
+        ("query_name: a.test, query_type: A", "", record_count, 1.0),
+        (
+            "query_name: b.test, query_type: A",
+            "NXDOMAIN",
+            record_count,
+            0.0,
+        ),
+        (
+            "query_name: b.test, valid_rcodes: [NXDOMAIN]",
+            "",
+            record_count,
+            0.0,
+        ),
         (
             "query_name: b.test, valid_rcodes: [NX]",
             "unknown response code",
-            one,
+            record_count,
             0.0,
         ),
         (
@@ -76,14 +88,14 @@ async fn counts_and_validates_records() {
             "query_name: a.test, query_type: A, validate_answer_rrs: \
              {fail_if_not_matches_regexp: [\"^a.test.\\t7\\tIN\\tA\\t127.0.0.9$\"]}",
             "",
-            one,
+            record_count,
             1.0,
         ),
         (
             "query_name: a.test, query_type: A, validate_authority_rrs: \
              {fail_if_not_matches_regexp: ['.']}",
             "the section is empty",
-            one,
+            record_count,
             1.0,
         ),
     ];
@@ -91,9 +103,9 @@ async fn counts_and_validates_records() {
         for (transport, port) in [("udp", port), ("tcp", tcp)] {
             let settings = format!("{{ {settings}, transport_protocol: {transport} }}");
             let module = format!("{{ prober: dns, dns: {settings} }}");
-            let found = probe(&module, &format!("127.0.0.1:{port}")).await;
-            found.fails_with(reason);
-            found.has(&[(series, value), ("probe_dns_query_succeeded", 1.0)]);
+            let result = run_probe(&module, &format!("127.0.0.1:{port}")).await;
+            result.fails_with(reason);
+            result.has(&[(series, value), ("probe_dns_query_succeeded", 1.0)]);
         }
     }
 }

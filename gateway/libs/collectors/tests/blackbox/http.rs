@@ -11,15 +11,15 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{head, probe, serve};
+use super::{read_head, run_probe, start_server};
 
-fn answer(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+fn build_response(status: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head = format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {length}\r\n\r\n");
     [head.as_bytes(), body].concat()
 }
 
-fn compressed(kind: &str) -> Vec<u8> {
+fn compress_body(kind: &str) -> Vec<u8> {
     let text = b"hello ".repeat(200);
     let best = Compression::best();
     match kind {
@@ -42,44 +42,44 @@ fn compressed(kind: &str) -> Vec<u8> {
 }
 
 /// Responds according to the request path.
-async fn site(mut stream: TcpStream) {
-    let request = head(&mut stream).await;
+async fn serve_site(mut stream: TcpStream) {
+    let request = read_head(&mut stream).await;
     let path = request.split(' ').nth(1).unwrap_or_default().to_owned();
     let (path, query) = path.split_once('?').unwrap_or((&path, ""));
     let has = |part: &str| request.contains(part);
     let bytes = match path {
         "/to" => {
             let location = format!("Location: {query}\r\nSet-Cookie: seen=1; Path=/\r\n");
-            answer("302 Found", &location, b"elsewhere")
+            build_response("302 Found", &location, b"elsewhere")
         }
-        "/cookie" if !has("\r\nCookie: seen=1\r\n") => answer("403 Forbidden", "", b""),
-        "/packed" => answer("200 OK", "", &compressed(query)),
+        "/cookie" if !has("\r\nCookie: seen=1\r\n") => build_response("403 Forbidden", "", b""),
+        "/packed" => build_response("200 OK", "", &compress_body(query)),
         "/chunked" => {
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n".to_vec()
         }
         "/secret" if !has("\r\nAuthorization: Basic dXNlcjpw\r\n") => {
-            answer("401 Unauthorized", "", b"")
+            build_response("401 Unauthorized", "", b"")
         }
         "/silent" => return std::future::pending().await,
         _ => {
             let headers =
                 "X-Two: 1\r\nX-Two: 2\r\nLast-Modified: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
-            answer("200 OK", headers, request.as_bytes())
+            build_response("200 OK", headers, request.as_bytes())
         }
     };
     let _ = stream.write_all(&bytes).await;
 }
 
-fn module(settings: &str) -> String {
+fn http_module(settings: &str) -> String {
     format!("{{ prober: http, timeout: 10s, http: {{ {settings} }} }}")
 }
 
 #[tokio::test]
 async fn exposes_response_metrics() {
-    let port = serve(site).await;
-    let found = probe(&module(""), &format!("127.0.0.1:{port}/chunked")).await;
-    found.fails_with("");
-    found.has(&[
+    let port = start_server(serve_site).await;
+    let result = run_probe(&http_module(""), &format!("127.0.0.1:{port}/chunked")).await;
+    result.fails_with("");
+    result.has(&[
         ("probe_http_status_code", 200.0),
         ("probe_http_version", 1.1),
         ("probe_http_content_length", -1.0),
@@ -91,16 +91,16 @@ async fn exposes_response_metrics() {
         ("probe_http_duration_seconds{phase=\"tls\"}", 0.0),
     ]);
     for phase in ["resolve", "connect", "processing", "transfer"] {
-        found.value(&format!("probe_http_duration_seconds{{phase=\"{phase}\"}}"));
+        result.value(&format!("probe_http_duration_seconds{{phase=\"{phase}\"}}"));
     }
-    let found = probe(&module(""), &format!("http://127.0.0.1:{port}/")).await;
+    let result = run_probe(&http_module(""), &format!("http://127.0.0.1:{port}/")).await;
     let modified = "probe_http_last_modified_timestamp_seconds";
-    found.has(&[(modified, 784_111_777.0)]);
+    result.has(&[(modified, 784_111_777.0)]);
 }
 
 #[tokio::test]
 async fn follows_redirects_with_cookies() {
-    let port = serve(site).await;
+    let port = start_server(serve_site).await;
     let table = [
         ("", "/to?/cookie", "", 1.0, 200.0),
         ("follow_redirects: false", "/to?/", "302", 1.0, 302.0),
@@ -116,28 +116,32 @@ async fn follows_redirects_with_cookies() {
         ("", "/to?ftp://x/", "not HTTP", 1.0, 0.0),
     ];
     for (settings, path, reason, redirects, status) in table {
-        let found = probe(&module(settings), &format!("http://127.0.0.1:{port}{path}")).await;
-        found.fails_with(reason);
-        found.has(&[
+        let result = run_probe(
+            &http_module(settings),
+            &format!("http://127.0.0.1:{port}{path}"),
+        )
+        .await;
+        result.fails_with(reason);
+        result.has(&[
             ("probe_http_redirects", redirects),
             ("probe_http_status_code", status),
         ]);
     }
     // This server redirects to itself forever.
-    let endless = serve(async |mut stream: TcpStream| {
-        head(&mut stream).await;
+    let endless = start_server(async |mut stream: TcpStream| {
+        read_head(&mut stream).await;
         let _ = stream
-            .write_all(&answer("302 Found", "Location: /\r\n", b""))
+            .write_all(&build_response("302 Found", "Location: /\r\n", b""))
             .await;
     });
-    let found = probe(&module(""), &format!("127.0.0.1:{}", endless.await)).await;
-    found.fails_with("302");
-    found.has(&[("probe_http_redirects", 11.0)]);
+    let result = run_probe(&http_module(""), &format!("127.0.0.1:{}", endless.await)).await;
+    result.fails_with("302");
+    result.has(&[("probe_http_redirects", 11.0)]);
 }
 
 #[tokio::test]
 async fn validates_responses() {
-    let port = serve(site).await;
+    let port = start_server(serve_site).await;
     let table = [
         ("fail_if_body_not_matches_regexp: ['(?i)^get']", ""),
         (
@@ -197,16 +201,16 @@ async fn validates_responses() {
         ),
     ];
     for (settings, reason) in table {
-        let found = probe(&module(settings), &format!("http://127.0.0.1:{port}")).await;
-        found.fails_with(reason);
+        let result = run_probe(&http_module(settings), &format!("http://127.0.0.1:{port}")).await;
+        result.fails_with(reason);
         let by_regex = settings.contains("regexp") && !reason.is_empty();
-        found.has(&[("probe_failed_due_to_regex", f64::from(u8::from(by_regex)))]);
+        result.has(&[("probe_failed_due_to_regex", f64::from(u8::from(by_regex)))]);
     }
 }
 
 #[tokio::test]
 async fn decompresses_bodies_up_to_the_limit() {
-    let port = serve(site).await;
+    let port = start_server(serve_site).await;
     let table = [
         ("gzip", "gzip", "0", "", 1200.0),
         ("deflate", "raw", "0", "", 1200.0),
@@ -216,71 +220,71 @@ async fn decompresses_bodies_up_to_the_limit() {
         ("lzma", "gzip", "0", "unknown compression", 0.0),
     ];
     for (compression, kind, limit, reason, length) in table {
-        let settings = module(&format!(
+        let settings = http_module(&format!(
             "compression: {compression}, body_size_limit: {limit}"
         ));
-        let found = probe(&settings, &format!("127.0.0.1:{port}/packed?{kind}")).await;
-        found.fails_with(reason);
-        found.has(&[("probe_http_uncompressed_body_length", length)]);
+        let result = run_probe(&settings, &format!("127.0.0.1:{port}/packed?{kind}")).await;
+        result.fails_with(reason);
+        result.has(&[("probe_http_uncompressed_body_length", length)]);
     }
 }
 
 #[tokio::test]
 async fn sends_basic_auth() {
-    let port = serve(site).await;
-    let basic = module("basic_auth: {username: user, password: p}");
+    let port = start_server(serve_site).await;
+    let basic = http_module("basic_auth: {username: user, password: p}");
     let table = [
         (&basic, "127.0.0.1", ""),
-        (&module(""), "user:p@127.0.0.1", ""),
-        (&module(""), "127.0.0.1", "401"),
+        (&http_module(""), "user:p@127.0.0.1", ""),
+        (&http_module(""), "127.0.0.1", "401"),
     ];
     for (settings, host, reason) in table {
-        let found = probe(settings, &format!("http://{host}:{port}/secret")).await;
-        found.fails_with(reason);
+        let result = run_probe(settings, &format!("http://{host}:{port}/secret")).await;
+        result.fails_with(reason);
     }
 }
 
 #[tokio::test]
 async fn fetches_and_sends_oauth2_token() {
     // This server accepts client credentials only in the form body.
-    let tokens = serve(async |mut stream: TcpStream| {
-        let request = head(&mut stream).await;
+    let tokens = start_server(async |mut stream: TcpStream| {
+        let request = read_head(&mut stream).await;
         let bytes = if request.contains("Authorization") {
-            answer("401 Unauthorized", "", b"")
+            build_response("401 Unauthorized", "", b"")
         } else {
-            answer("200 OK", "", br#"{"access_token": "t", "expires_in": 60}"#)
+            build_response("200 OK", "", br#"{"access_token": "t", "expires_in": 60}"#)
         };
         let _ = stream.write_all(&bytes).await;
     });
-    let (tokens, port) = (tokens.await, serve(site).await);
+    let (tokens, port) = (tokens.await, start_server(serve_site).await);
     let client = format!(
         "oauth2: {{ client_id: a, client_secret: b, token_url: 'http://127.0.0.1:{tokens}' }}"
     );
     let wanted = "fail_if_body_not_matches_regexp: ['Authorization: Bearer t\\r']";
-    let settings = module(&format!("{client}, {wanted}"));
-    let found = probe(&settings, &format!("127.0.0.1:{port}")).await;
-    found.fails_with("");
-    let settings = module("oauth2: { client_id: a, token_url: 'http://127.0.0.1:1' }");
-    let found = probe(&settings, &format!("127.0.0.1:{port}")).await;
-    found.fails_with("failed to get a token from token_url");
+    let settings = http_module(&format!("{client}, {wanted}"));
+    let result = run_probe(&settings, &format!("127.0.0.1:{port}")).await;
+    result.fails_with("");
+    let settings = http_module("oauth2: { client_id: a, token_url: 'http://127.0.0.1:1' }");
+    let result = run_probe(&settings, &format!("127.0.0.1:{port}")).await;
+    result.fails_with("failed to get a token from token_url");
 }
 
 #[tokio::test]
 async fn silent_server_times_out() {
-    let port = serve(site).await;
+    let port = start_server(serve_site).await;
     // The timeout must also cover connecting, or the error names an earlier phase.
     let settings = "{ prober: http, timeout: 2s }";
-    let found = probe(settings, &format!("127.0.0.1:{port}/silent")).await;
-    found.fails_with("timed out after 2s while waiting for the response");
-    found.has(&[("probe_http_status_code", 0.0)]);
+    let result = run_probe(settings, &format!("127.0.0.1:{port}/silent")).await;
+    result.fails_with("timed out after 2s while waiting for the response");
+    result.has(&[("probe_http_status_code", 0.0)]);
 }
 
 #[tokio::test]
 async fn uses_http_proxy() {
-    let proxy = serve(async |mut stream: TcpStream| {
-        let request = head(&mut stream).await;
+    let proxy = start_server(async |mut stream: TcpStream| {
+        let request = read_head(&mut stream).await;
         let _ = stream
-            .write_all(&answer("200 OK", "", request.as_bytes()))
+            .write_all(&build_response("200 OK", "", request.as_bytes()))
             .await;
     });
     let proxy = proxy.await;
@@ -289,16 +293,16 @@ async fn uses_http_proxy() {
         let settings = format!(
             "proxy_url: 'http://user:p@127.0.0.1:{proxy}', skip_resolve_phase_with_proxy: {skips}, {wanted}"
         );
-        let found = probe(&module(&settings), "http://localhost:1/x").await;
-        found.fails_with("");
-        assert_eq!(found.values.contains_key("probe_ip_protocol"), !skips);
+        let result = run_probe(&http_module(&settings), "http://localhost:1/x").await;
+        result.fails_with("");
+        assert_eq!(result.values.contains_key("probe_ip_protocol"), !skips);
     }
 }
 
 #[tokio::test]
 async fn uses_socks_proxy() {
-    let port = serve(site).await;
-    let proxy = serve(async |mut stream: TcpStream| {
+    let port = start_server(serve_site).await;
+    let proxy = start_server(async |mut stream: TcpStream| {
         let mut greeting = [0; 3];
         stream.read_exact(&mut greeting).await.unwrap();
         stream.write_all(&[5, 0]).await.unwrap();
@@ -314,23 +318,23 @@ async fn uses_socks_proxy() {
             .unwrap();
         let _ = tokio::io::copy_bidirectional(&mut stream, &mut server).await;
     });
-    let settings = module(&format!("proxy_url: 'socks5://127.0.0.1:{}'", proxy.await));
-    let found = probe(&settings, &format!("127.0.0.1:{port}")).await;
-    found.fails_with("");
+    let settings = http_module(&format!("proxy_url: 'socks5://127.0.0.1:{}'", proxy.await));
+    let result = run_probe(&settings, &format!("127.0.0.1:{port}")).await;
+    result.fails_with("");
 }
 
 #[tokio::test]
 async fn accepts_malformed_headers_and_latin_1_like_go() {
-    let port = serve(|mut stream| async move {
-        head(&mut stream).await;
+    let port = start_server(|mut stream| async move {
+        read_head(&mut stream).await;
         let headers =
             "X-Folded: a\r\n b\r\nX-Space : c\r\n".to_owned() + &"X-Many: d\r\n".repeat(150);
-        let response = answer("200 OK", &headers, b"caf\xe9 ok");
+        let response = build_response("200 OK", &headers, b"caf\xe9 ok");
         stream.write_all(&response).await.unwrap();
     })
     .await;
     let module = "{prober: http, http: {fail_if_body_not_matches_regexp: ['^caf. ok$']}}";
-    probe(module, &format!("127.0.0.1:{port}"))
+    run_probe(module, &format!("127.0.0.1:{port}"))
         .await
         .fails_with("");
 }

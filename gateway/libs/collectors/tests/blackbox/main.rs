@@ -54,12 +54,12 @@ impl ProbeResult {
 }
 
 /// Runs a probe with a module written in YAML flow style.
-async fn probe(module: &str, target: &str) -> ProbeResult {
+async fn run_probe(module: &str, target: &str) -> ProbeResult {
     let modules = ProbeModules::read(&format!("modules: {{ test: {module} }}")).unwrap();
     let request = ProbeRequest {
         module: "test",
         target,
-        patience: Some(Duration::from_secs(20)),
+        scrape_timeout: Some(Duration::from_secs(20)),
         ..ProbeRequest::default()
     };
     let mut page = Exposition::new();
@@ -80,21 +80,21 @@ async fn probe(module: &str, target: &str) -> ProbeResult {
 }
 
 /// Handles every connection to a new loopback port with `answer`.
-async fn serve<F: Future<Output = ()> + Send + 'static>(
-    answer: impl Fn(TcpStream) -> F + Send + 'static,
+async fn start_server<F: Future<Output = ()> + Send + 'static>(
+    handler: impl Fn(TcpStream) -> F + Send + 'static,
 ) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(answer(stream));
+            tokio::spawn(handler(stream));
         }
     });
     port
 }
 
 /// Reads a request head. Empty if the client sends none.
-async fn head(stream: impl AsyncRead + Unpin) -> String {
+async fn read_head(stream: impl AsyncRead + Unpin) -> String {
     let (mut stream, mut text) = (BufReader::new(stream), String::new());
     while !text.ends_with("\r\n\r\n") {
         if stream.read_line(&mut text).await.unwrap_or_default() == 0 {

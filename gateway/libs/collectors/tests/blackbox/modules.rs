@@ -53,10 +53,10 @@ fn errors_report_their_line() {
         ),
     ];
     for (text, line, reason) in table {
-        let wrong = ProbeModules::read(text).unwrap_err();
-        assert!(wrong.why.contains(reason), "{text}: {wrong}");
-        assert_eq!(wrong.line, Some(line), "{text}: {wrong}");
-        assert!(!wrong.why.contains('\n'), "{wrong}");
+        let error = ProbeModules::read(text).unwrap_err();
+        assert!(error.message.contains(reason), "{text}: {error}");
+        assert_eq!(error.line, Some(line), "{text}: {error}");
+        assert!(!error.message.contains('\n'), "{error}");
     }
 }
 
@@ -82,11 +82,11 @@ async fn rejects_invalid_requests() {
             module,
             target,
             hostname,
-            patience: None,
+            scrape_timeout: None,
         };
         let mut page = Exposition::new();
-        let asked = modules.probe(request, Default::default(), &mut page);
-        let error = asked.await.unwrap_err().to_string();
+        let probing = modules.probe(request, Default::default(), &mut page);
+        let error = probing.await.unwrap_err().to_string();
         assert!(error.starts_with(reason), "{error}");
     }
 }

@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use super::{head, probe, serve};
+use super::{read_head, run_probe, start_server};
 
 /// The expiry year and Unix time of each test certificate.
 const AUTHORITY: (i32, f64) = (2090, 3_786_912_000.0);
@@ -82,30 +82,30 @@ impl TestAuthority {
 
 /// Redirects once to the same server under another name.
 async fn redirect_once(mut stream: TlsStream<TcpStream>) {
-    let request = head(&mut stream).await;
+    let request = read_head(&mut stream).await;
     let host = request.split("Host: ").nth(1).unwrap_or_default();
     let port = host.split(['\r', ':']).nth(1).unwrap_or_default();
-    let answer = if request.starts_with("GET /there ") {
+    let response = if request.starts_with("GET /there ") {
         "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n".to_owned()
     } else {
         format!(
             "HTTP/1.1 307 Go\r\nLocation: https://localhost:{port}/there\r\nContent-Length: 0\r\n\r\n"
         )
     };
-    let _ = stream.write_all(answer.as_bytes()).await;
+    let _ = stream.write_all(response.as_bytes()).await;
     let _ = stream.shutdown().await;
 }
 
 /// Starts a TLS server.
 async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
     acceptor: TlsAcceptor,
-    answer: impl Fn(TlsStream<TcpStream>) -> F + Clone + Send + 'static,
+    handler: impl Fn(TlsStream<TcpStream>) -> F + Clone + Send + 'static,
 ) -> u16 {
-    serve(move |stream| {
-        let (acceptor, answer) = (acceptor.clone(), answer.clone());
+    start_server(move |stream| {
+        let (acceptor, handler) = (acceptor.clone(), handler.clone());
         async move {
             if let Ok(stream) = acceptor.accept(stream).await {
-                answer(stream).await;
+                handler(stream).await;
             }
         }
     })
@@ -113,9 +113,9 @@ async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
 }
 
 async fn serve_hello(mut stream: TlsStream<TcpStream>) {
-    head(&mut stream).await;
-    let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
-    let _ = stream.write_all(answer).await;
+    read_head(&mut stream).await;
+    let response = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
+    let _ = stream.write_all(response).await;
     let _ = stream.shutdown().await;
 }
 
@@ -146,20 +146,20 @@ async fn exposes_certificate_metrics_even_if_verification_fails() {
         for (prober, target) in [("http", "https://localhost"), ("tcp", "localhost")] {
             let tls = if prober == "tcp" { "tls: true, " } else { "" };
             let module = format!("{{ prober: {prober}, {prober}: {{ {tls}{settings} }} }}");
-            let found = probe(&module, &format!("{target}:{port}")).await;
-            found.fails_with(reason);
-            found.has(&[("probe_ssl_earliest_cert_expiry", earliest)]);
-            let shown = found
+            let result = run_probe(&module, &format!("{target}:{port}")).await;
+            result.fails_with(reason);
+            result.has(&[("probe_ssl_earliest_cert_expiry", earliest)]);
+            let exposed = result
                 .values
                 .get("probe_ssl_last_chain_expiry_timestamp_seconds");
-            assert_eq!(shown.copied(), last, "{settings}");
-            let information = found.values.keys();
+            assert_eq!(exposed.copied(), last, "{settings}");
+            let information = result.values.keys();
             let mut information = information.filter(|name| name.contains("last_chain_info"));
             let information = information.next().unwrap();
             let expected = r#"issuer="CN=root",subject="CN=server,O=A\\, B,C=DE",subjectalternative="localhost,*.lan""#;
             assert!(information.contains(expected), "{information}");
             if reason.is_empty() {
-                found.has(&[(r#"probe_tls_version_info{version="TLS 1.3"}"#, 1.0)]);
+                result.has(&[(r#"probe_tls_version_info{version="TLS 1.3"}"#, 1.0)]);
             }
         }
     }
@@ -173,8 +173,8 @@ async fn host_header_sets_the_server_name() {
     for (host, reason) in [("b.lan", ""), ("c.test", "not valid for name")] {
         let settings = format!("headers: {{ Host: {host} }}, {trusted}");
         let module = format!("{{ prober: http, http: {{ {settings} }} }}");
-        let found = probe(&module, &format!("https://127.0.0.1:{port}")).await;
-        found.fails_with(reason);
+        let result = run_probe(&module, &format!("https://127.0.0.1:{port}")).await;
+        result.fails_with(reason);
     }
 }
 
@@ -185,20 +185,20 @@ async fn server_name_does_not_apply_after_redirect_to_another_host() {
     let trusted = authority.trusted();
     let trusted = trusted.replace("ca_file", "server_name: x.lan, ca_file");
     let module = format!("{{ prober: http, http: {{ {trusted} }} }}");
-    let found = probe(&module, &format!("https://127.0.0.1:{port}")).await;
-    found.fails_with("");
-    found.has(&[("probe_http_redirects", 1.0)]);
+    let result = run_probe(&module, &format!("https://127.0.0.1:{port}")).await;
+    result.fails_with("");
+    result.has(&[("probe_http_redirects", 1.0)]);
 }
 
 #[tokio::test]
 async fn tunnels_through_proxy() {
     let authority = TestAuthority::new();
     let port = serve_secure(authority.server(SERVER.0, "http/1.1"), serve_hello).await;
-    let proxy = serve(async |mut stream: TcpStream| {
-        let request = head(&mut stream).await;
+    let proxy = start_server(async |mut stream: TcpStream| {
+        let request = read_head(&mut stream).await;
         assert!(request.contains("x-who: probe\r\n"), "{request}");
-        let place = request.split(' ').nth(1).unwrap_or_default();
-        let mut server = TcpStream::connect(place).await.unwrap();
+        let address = request.split(' ').nth(1).unwrap_or_default();
+        let mut server = TcpStream::connect(address).await.unwrap();
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         let _ = tokio::io::copy_bidirectional(&mut stream, &mut server).await;
     });
@@ -208,9 +208,9 @@ async fn tunnels_through_proxy() {
         authority.trusted()
     );
     let module = format!("{{ prober: http, http: {{ {settings} }} }}");
-    let found = probe(&module, &format!("https://localhost:{port}")).await;
-    found.fails_with("");
-    found.has(&[("probe_http_ssl", 1.0)]);
+    let result = run_probe(&module, &format!("https://localhost:{port}")).await;
+    result.fails_with("");
+    result.has(&[("probe_http_ssl", 1.0)]);
 }
 
 #[tokio::test]
@@ -218,13 +218,13 @@ async fn negotiates_http2() {
     let authority = TestAuthority::new();
     let acceptor = authority.server(SERVER.0, "h2");
     let port = serve_secure(acceptor, async |stream| {
-        let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
+        let service = service_fn(async |request: http::Request<hyper::body::Incoming>| {
             let host = request.uri().authority().map(ToString::to_string);
             let body = Full::new(Bytes::from(host.unwrap_or_default()));
             Ok::<_, std::convert::Infallible>(Response::new(body))
         });
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-        let _ = server.serve_connection(TokioIo::new(stream), answer).await;
+        let _ = server.serve_connection(TokioIo::new(stream), service).await;
     });
     let port = port.await;
     let settings = format!(
@@ -232,16 +232,16 @@ async fn negotiates_http2() {
         authority.trusted()
     );
     let module = format!("{{ prober: http, http: {{ {settings} }} }}");
-    let found = probe(&module, &format!("https://localhost:{port}")).await;
-    found.fails_with("");
-    found.has(&[("probe_http_version", 2.0), ("probe_http_ssl", 1.0)]);
+    let result = run_probe(&module, &format!("https://localhost:{port}")).await;
+    result.fails_with("");
+    result.has(&[("probe_http_version", 2.0), ("probe_http_ssl", 1.0)]);
 }
 
 #[tokio::test]
 async fn upgrades_with_starttls() {
     let authority = TestAuthority::new();
     let acceptor = authority.server(SERVER.0, "smtp");
-    let port = serve(move |stream| {
+    let port = start_server(move |stream| {
         let acceptor = acceptor.clone();
         async move {
             let mut stream = BufReader::new(stream);
@@ -260,16 +260,16 @@ async fn upgrades_with_starttls() {
                  {starttls: true}, {expect: ^250 secure}";
     let settings = format!("query_response: [{steps}], {}", authority.trusted());
     let module = format!("{{ prober: tcp, tcp: {{ {settings} }} }}");
-    let found = probe(&module, &format!("localhost:{}", port.await)).await;
-    found.fails_with("");
-    found.has(&[("probe_ssl_earliest_cert_expiry", SERVER.1)]);
+    let result = run_probe(&module, &format!("localhost:{}", port.await)).await;
+    result.fails_with("");
+    result.has(&[("probe_ssl_earliest_cert_expiry", SERVER.1)]);
 }
 
 /// A gRPC health server whose response depends on the requested service.
 async fn serve_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static) {
-    let answer = service_fn(async |request: http::Request<hyper::body::Incoming>| {
-        let question = request.into_body().collect().await.unwrap().to_bytes();
-        let (health, status): (&[u8], _) = match &question[5..] {
+    let response = service_fn(async |request: http::Request<hyper::body::Incoming>| {
+        let message = request.into_body().collect().await.unwrap().to_bytes();
+        let (health, status): (&[u8], _) = match &message[5..] {
             b"\n\x04down" => (&[0, 0, 0, 0, 2, 8, 2], "0"),
             b"\n\x04gone" => (&[], "5"),
             _ => (&[0, 0, 0, 0, 2, 8, 1], "0"),
@@ -282,17 +282,17 @@ async fn serve_health(stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 
         ];
         let frames = frames.map(Ok::<_, std::convert::Infallible>);
         let body = StreamBody::new(futures::stream::iter(frames));
-        let answer = Response::builder().header("content-type", "application/grpc");
-        answer.body(body)
+        let response = Response::builder().header("content-type", "application/grpc");
+        response.body(body)
     });
     let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-    let _ = server.serve_connection(stream, answer).await;
+    let _ = server.serve_connection(stream, response).await;
 }
 
 #[tokio::test]
 async fn checks_grpc_health() {
     let authority = TestAuthority::new();
-    let plain = serve(async |stream| serve_health(TokioIo::new(stream)).await).await;
+    let plain = start_server(async |stream| serve_health(TokioIo::new(stream)).await).await;
     let secure = authority.server(SERVER.0, "h2");
     let secure = serve_secure(secure, async |stream| {
         serve_health(TokioIo::new(stream)).await
@@ -311,16 +311,16 @@ async fn checks_grpc_health() {
                 authority.trusted()
             );
             let module = format!("{{ prober: grpc, grpc: {{ {settings} }} }}");
-            let found = probe(&module, &format!("localhost:{port}")).await;
-            found.fails_with(reason);
-            found.has(&[
+            let result = run_probe(&module, &format!("localhost:{port}")).await;
+            result.fails_with(reason);
+            result.has(&[
                 ("probe_grpc_status_code", status),
                 ("probe_grpc_ssl", f64::from(u8::from(is_secure))),
             ]);
             for health in healths {
                 let series =
                     format!("probe_grpc_healthcheck_response{{serving_status=\"{health}\"}}");
-                found.has(&[(&*series, f64::from(u8::from(health == expected)))]);
+                result.has(&[(&*series, f64::from(u8::from(health == expected)))]);
             }
         }
     }
@@ -337,7 +337,7 @@ async fn server_certificate_marked_as_ca_is_verified() {
     .await;
     for (trusted, error) in [(&authority, ""), (&TestAuthority::new(), "UnknownIssuer")] {
         let module = format!("{{prober: http, http: {{ {} }} }}", trusted.trusted());
-        probe(&module, &format!("https://localhost:{port}"))
+        run_probe(&module, &format!("https://localhost:{port}"))
             .await
             .fails_with(error);
     }

@@ -5,26 +5,26 @@ use tokio::{
     net::{TcpStream, UnixListener},
 };
 
-use super::{head, probe, serve};
+use super::{read_head, run_probe, start_server};
 
-async fn greet(mut stream: impl AsyncWriteExt + Unpin) {
+async fn send_banner(mut stream: impl AsyncWriteExt + Unpin) {
     let _ = stream.write_all(b"first\r\nSSH-2.0-Test 1\r\n").await;
     let _ = stream.shutdown().await;
 }
 
 #[tokio::test]
 async fn runs_query_response_steps() {
-    let port = serve(async |mut stream: TcpStream| {
-        greet(&mut stream).await;
-        head(&mut stream).await;
+    let port = start_server(async |mut stream: TcpStream| {
+        send_banner(&mut stream).await;
+        read_head(&mut stream).await;
     })
     .await;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("socket");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("socket");
     let listener = UnixListener::bind(&path).unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            greet(stream).await;
+            send_banner(stream).await;
         }
     });
     let table = [
@@ -44,33 +44,33 @@ async fn runs_query_response_steps() {
         ] {
             let settings = format!("{{ query_response: [{step}] }}");
             let module = format!("{{ prober: {prober}, {prober}: {settings} }}");
-            let found = probe(&module, &target).await;
-            found.fails_with(reason);
-            found.has(&[("probe_failed_due_to_regex", by_regex)]);
+            let result = run_probe(&module, &target).await;
+            result.fails_with(reason);
+            result.has(&[("probe_failed_due_to_regex", by_regex)]);
         }
     }
     let labels = "labels: [{name: software, value: '${1}'}]";
     let settings = format!("{{ query_response: [{{expect: '-(\\w+) ', {labels}}}] }}");
     let module = format!("{{ prober: tcp, tcp: {settings} }}");
-    let found = probe(&module, &format!("127.0.0.1:{port}")).await;
-    found.has(&[("probe_expect_info{software=\"Test\"}", 1.0)]);
+    let result = run_probe(&module, &format!("127.0.0.1:{port}")).await;
+    result.has(&[("probe_expect_info{software=\"Test\"}", 1.0)]);
 }
 
 #[tokio::test]
 async fn loopback_replies_to_icmp() {
     for (target, protocol) in [("127.0.0.1", 4.0), ("::1", 6.0)] {
         let module = "{ prober: icmp, icmp: { payload_size: 3000, dont_fragment: true, ttl: 7 } }";
-        let found = probe(module, target).await;
+        let result = run_probe(module, target).await;
         // The test may lack the privilege, or the host may lack IPv6.
         if ["CAP_NET_RAW", "assign requested address", "unreachable"]
             .iter()
-            .any(|why| found.failure.contains(why))
+            .any(|reason| result.failure.contains(reason))
         {
             test_skip::skip(format!("cannot send ICMP to {target}"));
             continue;
         }
-        found.fails_with("");
-        found.has(&[("probe_ip_protocol", protocol)]);
-        found.value("probe_icmp_reply_hop_limit");
+        result.fails_with("");
+        result.has(&[("probe_ip_protocol", protocol)]);
+        result.value("probe_icmp_reply_hop_limit");
     }
 }

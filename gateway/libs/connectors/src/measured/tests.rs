@@ -8,7 +8,7 @@ use super::*;
 
 const NOW: u64 = 1_700_000_000_000_000_000;
 
-fn pair(key: &str, value: &str) -> KeyValue {
+fn string_attribute(key: &str, value: &str) -> KeyValue {
     let value = any_value::Value::StringValue(value.to_owned());
     KeyValue {
         key: key.to_owned(),
@@ -18,15 +18,21 @@ fn pair(key: &str, value: &str) -> KeyValue {
 }
 
 /// Log records of two services, with a route and a duration as string attributes.
-fn request() -> Vec<u8> {
-    let record = |time, route: &str, took: &str| LogRecord {
+fn encode_logs() -> Vec<u8> {
+    let record = |time, route: &str, duration: &str| LogRecord {
         time_unix_nano: time,
-        attributes: vec![pair("route", route), pair("took", took)],
+        attributes: vec![
+            string_attribute("route", route),
+            string_attribute("took", duration),
+        ],
         ..LogRecord::default()
     };
     let logs = |service: &str, log_records| ResourceLogs {
         resource: Some(Resource {
-            attributes: vec![pair("service.name", service), pair("host", "h")],
+            attributes: vec![
+                string_attribute("service.name", service),
+                string_attribute("host", "h"),
+            ],
             ..Resource::default()
         }),
         scope_logs: vec![ScopeLogs {
@@ -51,7 +57,7 @@ fn request() -> Vec<u8> {
     request.encode_to_vec()
 }
 
-fn definition(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricDefinition {
+fn define_metric(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricDefinition {
     let compile = |_: &str| {
         Err(ottl::RegexError::new(
             "regular expressions are not used here",
@@ -75,7 +81,7 @@ fn definition(kind: MetricKind, conditions: &[&str], values: &[&str]) -> MetricD
     }
 }
 
-fn wanted(key: &str, default: Option<&str>) -> AttributeSelector {
+fn select_attribute(key: &str, default: Option<&str>) -> AttributeSelector {
     AttributeSelector {
         key: key.to_owned(),
         default: default.map(|text| AttributeDefault::Text(text.to_owned())),
@@ -84,11 +90,15 @@ fn wanted(key: &str, default: Option<&str>) -> AttributeSelector {
 }
 
 /// Formats the resource, attributes and value of each derived data point.
-fn made(definition: MetricDefinition, looks_around: bool) -> Vec<String> {
-    made_of(&request(), definition, looks_around)
+fn derive_points(definition: MetricDefinition, looks_around: bool) -> Vec<String> {
+    derive_points_from(&encode_logs(), definition, looks_around)
 }
 
-fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> Vec<String> {
+fn derive_points_from(
+    request: &[u8],
+    definition: MetricDefinition,
+    looks_around: bool,
+) -> Vec<String> {
     let settings = MeasureSettings {
         definitions: vec![definition],
         scope: "test",
@@ -111,7 +121,7 @@ fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> 
     .unwrap();
     assert_eq!(protos::count_items(Signal::Metrics, &body), points);
     let request = ExportMetricsServiceRequest::decode(&*body).unwrap();
-    let show = |attributes: &[KeyValue]| -> String {
+    let join_values = |attributes: &[KeyValue]| -> String {
         let texts = attributes.iter().map(|found| match &found.value {
             Some(AnyValue {
                 value: Some(any_value::Value::StringValue(text)),
@@ -122,20 +132,23 @@ fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> 
     };
     let mut found = Vec::new();
     for resource in &request.resource_metrics {
-        let place = show(&resource.resource.as_ref().unwrap().attributes);
+        let resource_labels = join_values(&resource.resource.as_ref().unwrap().attributes);
         let data = resource.scope_metrics[0].metrics[0].data.as_ref().unwrap();
         match data {
             Data::Sum(Sum { data_points, .. }) | Data::Gauge(Gauge { data_points }) => {
                 for point in data_points {
                     let value = point.value.unwrap();
                     let times = [point.start_time_unix_nano, point.time_unix_nano];
-                    let labels = show(&point.attributes);
-                    found.push(format!("{place}|{labels}|{value:?}|{times:?}"));
+                    let labels = join_values(&point.attributes);
+                    found.push(format!("{resource_labels}|{labels}|{value:?}|{times:?}"));
                 }
             }
             Data::Histogram(histogram) => {
                 for point in &histogram.data_points {
-                    found.push(format!("{place}|{:?}|{:?}", point.bucket_counts, point.sum));
+                    found.push(format!(
+                        "{resource_labels}|{:?}|{:?}",
+                        point.bucket_counts, point.sum
+                    ));
                 }
             }
             other => panic!("{other:?}"),
@@ -146,22 +159,22 @@ fn made_of(request: &[u8], definition: MetricDefinition, looks_around: bool) -> 
 
 #[test]
 fn items_are_counted_by_resource_and_attributes() {
-    let mut count = definition(MetricKind::Count, &[], &[]);
+    let mut count = define_metric(MetricKind::Count, &[], &[]);
     let times = format!("[{NOW}, {NOW}]");
     assert_eq!(
-        made(count.clone(), true),
+        derive_points(count.clone(), true),
         [
             "a,h,c||AsInt(3)|[5, 9]".to_owned(),
             format!("b,h,c||AsInt(1)|{times}")
         ]
     );
     count.attributes = vec![
-        wanted("route", None),
-        wanted("host", None),
-        wanted("x", Some("y")),
+        select_attribute("route", None),
+        select_attribute("host", None),
+        select_attribute("x", Some("y")),
     ];
     assert_eq!(
-        made(count.clone(), true),
+        derive_points(count.clone(), true),
         [
             "a,h,c|/x,h,y|AsInt(2)|[5, 7]".to_owned(),
             "a,h,c|/y,h,y|AsInt(1)|[9, 9]".to_owned(),
@@ -169,40 +182,46 @@ fn items_are_counted_by_resource_and_attributes() {
         ]
     );
     // Without the fallback to the resource, a required attribute is missing.
-    assert!(made(count, false).is_empty());
-    let some = definition(MetricKind::Count, &["attributes[\"route\"] == \"/y\""], &[]);
-    assert_eq!(made(some, true), ["a,h,c||AsInt(1)|[9, 9]"]);
+    assert!(derive_points(count, false).is_empty());
+    let filtered = define_metric(MetricKind::Count, &["attributes[\"route\"] == \"/y\""], &[]);
+    assert_eq!(derive_points(filtered, true), ["a,h,c||AsInt(1)|[9, 9]"]);
 }
 
 #[test]
 fn expressions_provide_values() {
-    let mut sum = definition(MetricKind::Sum, &[], &["Int(attributes[\"took\"])"]);
-    sum.resource = vec![wanted("host", None), wanted("zone", Some("z"))];
+    let mut sum = define_metric(MetricKind::Sum, &[], &["Int(attributes[\"took\"])"]);
+    sum.resource = vec![
+        select_attribute("host", None),
+        select_attribute("zone", Some("z")),
+    ];
     // The two services now share one resource.
-    assert_eq!(made(sum, false), ["h,z,c||AsInt(41)|[5, 9]"]);
-    let gauge = definition(MetricKind::Gauge, &[], &["Double(attributes[\"took\"])"]);
-    assert_eq!(made(gauge, false)[0], "a,h,c||AsDouble(30.0)|[5, 9]");
+    assert_eq!(derive_points(sum, false), ["h,z,c||AsInt(41)|[5, 9]"]);
+    let gauge = define_metric(MetricKind::Gauge, &[], &["Double(attributes[\"took\"])"]);
+    assert_eq!(
+        derive_points(gauge, false)[0],
+        "a,h,c||AsDouble(30.0)|[5, 9]"
+    );
     let buckets = BucketLayout::Explicit(vec![5.0, 10.0]);
     let values = ["Int(attributes[\"took\"])", "2"];
-    let histogram = definition(MetricKind::Histogram(buckets), &[], &values);
+    let histogram = define_metric(MetricKind::Histogram(buckets), &[], &values);
     assert_eq!(
-        made(histogram, false),
+        derive_points(histogram, false),
         ["a,h,c|[2, 2, 2]|Some(80.0)", "b,h,c|[2, 0, 0]|Some(2.0)"]
     );
 }
 
 #[test]
 fn numbers_and_strings_are_separate_series() {
-    let mut request = ExportLogsServiceRequest::decode(&*request()).unwrap();
+    let mut request = ExportLogsServiceRequest::decode(&*encode_logs()).unwrap();
     request.resource_logs.truncate(1);
     let records = &mut request.resource_logs[0].scope_logs[0].log_records;
     records[1].attributes[1].value = Some(AnyValue {
         value: Some(any_value::Value::IntValue(3)),
     });
-    records[2].attributes[1] = pair("took", "3");
-    let mut count = definition(MetricKind::Count, &[], &[]);
-    count.attributes = vec![wanted("took", None)];
-    let made = made_of(&request.encode_to_vec(), count, true);
-    assert_eq!(made.len(), 2, "{made:?}");
-    assert_eq!(made[0], "a,h,c|3|AsInt(2)|[5, 7]");
+    records[2].attributes[1] = string_attribute("took", "3");
+    let mut count = define_metric(MetricKind::Count, &[], &[]);
+    count.attributes = vec![select_attribute("took", None)];
+    let points = derive_points_from(&request.encode_to_vec(), count, true);
+    assert_eq!(points.len(), 2, "{points:?}");
+    assert_eq!(points[0], "a,h,c|3|AsInt(2)|[5, 7]");
 }

@@ -12,7 +12,7 @@ use protos::{
 };
 
 use super::SERVICE_NAME;
-use crate::labels::{INSTANCE, UniqueLabels, attribute};
+use crate::labels::{INSTANCE, UniqueLabels, to_key_value};
 
 pub(super) const MESSAGING: &str = "messaging_system";
 pub(super) const DATABASE: &str = "database";
@@ -23,7 +23,7 @@ pub(super) const TRACE_ID_BYTES: usize = 16;
 /// The trace ID followed by the ID of the client span.
 pub(super) type Key = [u8; 24];
 
-pub(super) fn key(trace: &[u8], span: &[u8]) -> Key {
+pub(super) fn build_key(trace: &[u8], span: &[u8]) -> Key {
     let mut key = Key::default();
     let (trace_part, span_part) = key.split_at_mut(TRACE_ID_BYTES);
     for (part, id) in [(trace_part, trace), (span_part, span)] {
@@ -70,7 +70,7 @@ impl ServiceEdge {
             (false, false) => SpanKind::Server,
             (false, true) => SpanKind::Consumer,
         };
-        let text = |name: &str, value: &str| attribute(name, &AttributeValue::Text(value));
+        let text = |name: &str, value: &str| to_key_value(name, &AttributeValue::Text(value));
 
         let (trace_id, client_id) = key.split_at(TRACE_ID_BYTES);
         let span = v1::Span {
@@ -147,15 +147,15 @@ impl EdgeSide {
     ) -> Self {
         let side = if is_client { "client" } else { "server" };
         let labels = dimensions.iter().filter_map(|name| {
-            let value = first(std::slice::from_ref(name), &sources)?;
+            let value = find_first_value(std::slice::from_ref(name), &sources)?;
             Some((format!("{side}_{name}"), value))
         });
-        let took = span
+        let duration = span
             .end_time_unix_nano()
             .saturating_sub(span.start_time_unix_nano());
         Self {
             service: service.to_owned(),
-            seconds: Duration::from_nanos(took).as_secs_f64(),
+            seconds: Duration::from_nanos(duration).as_secs_f64(),
             labels: labels.collect(),
             has_parent: span.parent_span_id().iter().any(|byte| *byte != 0),
         }
@@ -173,7 +173,7 @@ impl EdgeSide {
 }
 
 /// Returns the value of the first of `names` that exists, from the first source that has it.
-pub(super) fn first(names: &[String], sources: &[&[Attribute<'_>]]) -> Option<String> {
+pub(super) fn find_first_value(names: &[String], sources: &[&[Attribute<'_>]]) -> Option<String> {
     names.iter().find_map(|name| {
         let mut attributes = sources.iter().flat_map(|source| source.iter());
         let found = attributes.find(|attribute| attribute.key == name)?;

@@ -6,14 +6,14 @@ use protos::otlp::trace::v1::{self, Status};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::*;
-use crate::testing::{SECOND, points, request as body, span};
+use crate::testing::{SECOND, build_span, encode_spans as body, last_values};
 
 const SERVER: i32 = 2;
 const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 
-fn settings() -> ServiceGraphSettings {
+fn test_settings() -> ServiceGraphSettings {
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     ServiceGraphSettings {
         dimensions: Vec::new(),
@@ -28,7 +28,7 @@ fn settings() -> ServiceGraphSettings {
 }
 
 /// A request with one span, given its service, kind, ID and parent ID, and duration.
-fn one(
+fn encode_one_span(
     service: &str,
     kind: i32,
     ids: [u8; 2],
@@ -37,11 +37,11 @@ fn one(
 ) -> Vec<u8> {
     body(
         &[("service.name", service)],
-        vec![raw(kind, ids, milliseconds, attributes)],
+        vec![build_edge_span(kind, ids, milliseconds, attributes)],
     )
 }
 
-fn raw(
+fn build_edge_span(
     kind: i32,
     [own, parent]: [u8; 2],
     milliseconds: u64,
@@ -51,12 +51,12 @@ fn raw(
         kind,
         span_id: vec![own; 8],
         parent_span_id: vec![parent; 8],
-        ..span("GET", milliseconds, attributes)
+        ..build_span("GET", milliseconds, attributes)
     }
 }
 
 /// Records all requests at once and flushes `seconds` later.
-fn counted(
+fn record_and_flush(
     settings: ServiceGraphSettings,
     bodies: &[Vec<u8>],
     seconds: u64,
@@ -65,11 +65,11 @@ fn counted(
     for body in bodies {
         graph.ingest(body, SECOND);
     }
-    points(&graph.flush((1 + seconds) * SECOND))
+    last_values(&graph.flush((1 + seconds) * SECOND))
 }
 
 /// The key of a metric for the given client and server.
-fn metric(name: &str, client: &str, connection: &str, server: &str, more: &str) -> String {
+fn series_key(name: &str, client: &str, connection: &str, server: &str, more: &str) -> String {
     let labels = format!("client={client}{more} connection_type={connection}");
     let failed = "failed=Some(BoolValue(false))";
     format!(" | traces_service_graph_{name} | {labels} {failed} server={server}")
@@ -78,20 +78,23 @@ fn metric(name: &str, client: &str, connection: &str, server: &str, more: &str) 
 #[test]
 fn spans_are_paired_in_any_order() {
     let mut bodies = [
-        one("shop", CLIENT, [1, 9], 500, &[]),
-        one("stock", SERVER, [2, 1], 5, &[]),
+        encode_one_span("shop", CLIENT, [1, 9], 500, &[]),
+        encode_one_span("stock", SERVER, [2, 1], 5, &[]),
     ];
     for _ in 0..2 {
         assert_eq!(
-            counted(settings(), &bodies, 0),
+            record_and_flush(test_settings(), &bodies, 0),
             BTreeMap::from([
-                (metric("request_total", "shop", "", "stock", ""), vec![1]),
                 (
-                    metric("request_client", "shop", "", "stock", ""),
+                    series_key("request_total", "shop", "", "stock", ""),
+                    vec![1]
+                ),
+                (
+                    series_key("request_client", "shop", "", "stock", ""),
                     vec![1, 0, 1, 0]
                 ),
                 (
-                    metric("request_server", "shop", "", "stock", ""),
+                    series_key("request_server", "shop", "", "stock", ""),
                     vec![1, 1, 0, 0]
                 ),
             ])
@@ -102,13 +105,13 @@ fn spans_are_paired_in_any_order() {
 
 #[test]
 fn request_fails_if_either_span_fails() {
-    let mut failed = raw(SERVER, [2, 1], 5, &[]);
+    let mut failed = build_edge_span(SERVER, [2, 1], 5, &[]);
     failed.status = Some(Status {
         code: 2,
         ..Status::default()
     });
     let bodies = [
-        one("a", PRODUCER, [1, 9], 5, &[]),
+        encode_one_span("a", PRODUCER, [1, 9], 5, &[]),
         body(
             &[("service.name", "b")],
             vec![v1::Span {
@@ -117,8 +120,8 @@ fn request_fails_if_either_span_fails() {
             }],
         ),
     ];
-    let found = counted(settings(), &bodies, 0);
-    let failed = found
+    let series = record_and_flush(test_settings(), &bodies, 0);
+    let failed = series
         .iter()
         .find(|(key, _)| key.contains("request_failed_total"));
     let (key, count) = failed.unwrap();
@@ -132,83 +135,83 @@ fn request_fails_if_either_span_fails() {
 #[test]
 fn missing_side_becomes_virtual_node() {
     let requests = |settings: ServiceGraphSettings, body: Vec<u8>, seconds| {
-        let found = counted(settings, &[body], seconds).into_iter();
-        let mut found = found.filter(|(key, _)| key.contains("request_total"));
-        found.next().map(|(key, _)| key)
+        let series = record_and_flush(settings, &[body], seconds).into_iter();
+        let mut series = series.filter(|(key, _)| key.contains("request_total"));
+        series.next().map(|(key, _)| key)
     };
-    let database = one("a", CLIENT, [1, 9], 5, &[("db.name", "orders")]);
-    let expected = metric("request_total", "a", "database", "orders", "");
-    assert_eq!(requests(settings(), database, 0), Some(expected));
+    let database = encode_one_span("a", CLIENT, [1, 9], 5, &[("db.name", "orders")]);
+    let expected = series_key("request_total", "a", "database", "orders", "");
+    assert_eq!(requests(test_settings(), database, 0), Some(expected));
 
-    let peer = one("a", CLIENT, [1, 9], 5, &[("peer.service", "mail")]);
+    let peer = encode_one_span("a", CLIENT, [1, 9], 5, &[("peer.service", "mail")]);
     assert_eq!(
-        requests(settings(), peer.clone(), 1),
+        requests(test_settings(), peer.clone(), 1),
         None,
         "the server span may still arrive"
     );
-    let expected = metric("request_total", "a", "virtual_node", "mail", "");
-    assert_eq!(requests(settings(), peer.clone(), 2), Some(expected));
+    let expected = series_key("request_total", "a", "virtual_node", "mail", "");
+    assert_eq!(requests(test_settings(), peer.clone(), 2), Some(expected));
     let without = ServiceGraphSettings {
         peers: Vec::new(),
-        ..settings()
+        ..test_settings()
     };
     assert_eq!(requests(without, peer, 2), None);
 
-    let root = one("a", SERVER, [1, 0], 5, &[]);
+    let root = encode_one_span("a", SERVER, [1, 0], 5, &[]);
     let labelled = ServiceGraphSettings {
         has_virtual_label: true,
-        ..settings()
+        ..test_settings()
     };
     let expected =
-        metric("request_total", "user", "virtual_node", "a", "") + " virtual_node=client";
+        series_key("request_total", "user", "virtual_node", "a", "") + " virtual_node=client";
     assert_eq!(requests(labelled, root, 0), Some(expected));
     // The client span exists, but was sent elsewhere.
-    let child = one("a", SERVER, [1, 9], 5, &[]);
-    assert_eq!(requests(settings(), child, 2), None);
+    let child = encode_one_span("a", SERVER, [1, 9], 5, &[]);
+    assert_eq!(requests(test_settings(), child, 2), None);
 }
 
 #[test]
 fn dimensions_are_prefixed_by_side() {
     let settings = ServiceGraphSettings {
         dimensions: vec!["zone".to_owned()],
-        ..settings()
+        ..test_settings()
     };
     let bodies = [
-        one("a", CLIENT, [1, 9], 5, &[("zone", "x")]),
-        one("b", SERVER, [2, 1], 5, &[("zone", "y")]),
+        encode_one_span("a", CLIENT, [1, 9], 5, &[("zone", "x")]),
+        encode_one_span("b", SERVER, [2, 1], 5, &[("zone", "y")]),
     ];
-    let found = counted(settings, &bodies, 0);
-    let expected = metric("request_total", "a", "", "b", " client_zone=x") + " server_zone=y";
-    assert_eq!(found.get(&expected), Some(&vec![1]), "{found:?}");
+    let series = record_and_flush(settings, &bodies, 0);
+    let expected = series_key("request_total", "a", "", "b", " client_zone=x") + " server_zone=y";
+    assert_eq!(series.get(&expected), Some(&vec![1]), "{series:?}");
 }
 
 #[test]
 fn all_series_have_instance_label() {
     let settings = ServiceGraphSettings {
         instance: Some("node-1".to_owned()),
-        ..settings()
+        ..test_settings()
     };
     let bodies = [
-        one("a", CLIENT, [1, 9], 5, &[]),
-        one("b", SERVER, [2, 1], 5, &[]),
-        one("c", CLIENT, [3, 9], 5, &[]),
+        encode_one_span("a", CLIENT, [1, 9], 5, &[]),
+        encode_one_span("b", SERVER, [2, 1], 5, &[]),
+        encode_one_span("c", CLIENT, [3, 9], 5, &[]),
     ];
-    let found = counted(settings, &bodies, 2);
-    assert!(found.len() > 3, "{found:?}");
+    let series = record_and_flush(settings, &bodies, 2);
+    assert!(series.len() > 3, "{series:?}");
     let has_name = |series: &String| series.contains("collector.instance.id=node-1");
-    assert!(found.keys().all(has_name), "{found:?}");
+    assert!(series.keys().all(has_name), "{series:?}");
 }
 
 #[test]
 fn spans_over_store_limit_are_counted_as_dropped() {
     let settings = ServiceGraphSettings {
         waiting_max: 1,
-        ..settings()
+        ..test_settings()
     };
-    let bodies = [1, 2, 3].map(|id| one("a", CLIENT, [id, 9], 5, &[]));
-    let found = counted(settings, &bodies, 0);
+    let bodies = [1, 2, 3].map(|id| encode_one_span("a", CLIENT, [id, 9], 5, &[]));
+    let series = record_and_flush(settings, &bodies, 0);
     let key = " | traces_service_graph_dropped_spans_total | client=a connection_type= server=";
-    assert_eq!(found, BTreeMap::from([(key.to_owned(), vec![2])]));
+    assert_eq!(series, BTreeMap::from([(key.to_owned(), vec![2])]));
 }
 
 #[test]
@@ -220,23 +223,23 @@ fn each_request_is_counted_once_in_any_order() {
         for id in 1..chance.random_range(2..100) {
             let services = ["a", "b", "c"];
             let [client, server] = [(); 2].map(|()| services[chance.random_range(0..3)]);
-            spans.push(one(client, CLIENT, [id, 200], 5, &[]));
-            spans.push(one(server, SERVER, [100 + id, id], 5, &[]));
+            spans.push(encode_one_span(client, CLIENT, [id, 200], 5, &[]));
+            spans.push(encode_one_span(server, SERVER, [100 + id, id], 5, &[]));
             *expected
-                .entry(metric("request_total", client, "", server, ""))
+                .entry(series_key("request_total", client, "", server, ""))
                 .or_default() += 1;
         }
         spans.shuffle(&mut chance);
-        let mut graph = ServiceGraph::new(Arc::new(settings()), 0);
+        let mut graph = ServiceGraph::new(Arc::new(test_settings()), 0);
         // All spans arrive before the first one expires.
         for (number, body) in (0..).zip(&spans) {
             graph.ingest(body, SECOND + number * 1_000_000);
         }
-        let found = points(&graph.flush(10 * SECOND)).into_iter();
-        let found = found
+        let series = last_values(&graph.flush(10 * SECOND)).into_iter();
+        let series = series
             .filter(|(key, _)| !key.contains("request_client") && !key.contains("request_server"));
-        let found: BTreeMap<_, _> = found.map(|(key, value)| (key, value[0])).collect();
-        assert_eq!(found, expected, "seed {seed}");
+        let series: BTreeMap<_, _> = series.map(|(key, value)| (key, value[0])).collect();
+        assert_eq!(series, expected, "seed {seed}");
         assert!(graph.edges.is_empty() && graph.order.is_empty());
     }
 }
@@ -245,24 +248,24 @@ fn each_request_is_counted_once_in_any_order() {
 fn moved_spans_count_like_spans_that_stayed() {
     let settings = ServiceGraphSettings {
         dimensions: vec!["http_method".to_owned(), "peer.service".to_owned()],
-        ..settings()
+        ..test_settings()
     };
     let failed = v1::Span {
         status: Some(Status {
             code: 2,
             ..Status::default()
         }),
-        ..raw(CONSUMER, [4, 3], 10, &[])
+        ..build_edge_span(CONSUMER, [4, 3], 10, &[])
     };
     let before = [
-        one("shop", CLIENT, [1, 9], 500, &[("http_method", "GET")]),
+        encode_one_span("shop", CLIENT, [1, 9], 500, &[("http_method", "GET")]),
         body(&[("service.name", "mail")], vec![failed]),
-        one("shop", CLIENT, [5, 9], 1000, &[("db.system", "redis")]),
+        encode_one_span("shop", CLIENT, [5, 9], 1000, &[("db.system", "redis")]),
     ]
     .concat();
     let after = [
-        one("stock", SERVER, [2, 1], 5, &[]),
-        one("shop", PRODUCER, [3, 9], 5, &[]),
+        encode_one_span("stock", SERVER, [2, 1], 5, &[]),
+        encode_one_span("shop", PRODUCER, [3, 9], 5, &[]),
     ]
     .concat();
 
@@ -275,7 +278,7 @@ fn moved_spans_count_like_spans_that_stayed() {
 
     assert!(old_owner.flush(60 * SECOND).is_empty());
     assert_eq!(
-        counted(settings.clone(), &[after.clone(), moved], 9),
-        counted(settings, &[before, after], 9)
+        record_and_flush(settings.clone(), &[after.clone(), moved], 9),
+        record_and_flush(settings, &[before, after], 9)
     );
 }

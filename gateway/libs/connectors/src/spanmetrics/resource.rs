@@ -14,7 +14,7 @@ use protos::{
 use super::{SpanMetricsSettings, sampled::adjusted_count};
 use crate::{
     histogram::{self, Histogram},
-    labels::{UniqueLabels, attribute},
+    labels::{UniqueLabels, to_key_value},
     series::{FlushInterval, SERIES_BYTES, SeriesBudget, SeriesKey, SeriesTable, series_bytes},
 };
 
@@ -49,7 +49,7 @@ impl SpanObservation<'_> {
         let (start, end) = (self.head.start_time_unix_nano, self.head.end_time_unix_nano);
         self.settings
             .unit
-            .of(Duration::from_nanos(end.saturating_sub(start)))
+            .convert(Duration::from_nanos(end.saturating_sub(start)))
     }
 }
 
@@ -57,7 +57,9 @@ impl ResourceState {
     pub(super) fn new(attributes: &[Attribute<'_>]) -> Self {
         let attributes = attributes.iter();
         Self {
-            attributes: attributes.map(|it| attribute(it.key, &it.value)).collect(),
+            attributes: attributes
+                .map(|it| to_key_value(it.key, &it.value))
+                .collect(),
             seen: 0,
             calls: SeriesTable::default(),
             durations: SeriesTable::default(),
@@ -92,7 +94,7 @@ impl ResourceState {
         &mut self,
         counted: SpanObservation<'a>,
         mut labels: UniqueLabels<'a>,
-        room: &mut SeriesBudget,
+        budget: &mut SeriesBudget,
         memory: &mut Vec<u8>,
     ) {
         let SpanObservation {
@@ -116,7 +118,7 @@ impl ResourceState {
 
         labels.extend(&settings.calls_dimensions, &sources);
         let mut key = labels.key(memory);
-        let calls = self.calls.series(&labels, key, room, now, || 0);
+        let calls = self.calls.series(&labels, key, budget, now, || 0);
         calls.value += times;
         calls.add_exemplar(span, duration, exemplars_max);
 
@@ -128,7 +130,7 @@ impl ResourceState {
                 key = labels.key(memory);
             }
             let new = || Histogram::new(buckets);
-            let durations = self.durations.series(&labels, key, room, now, new);
+            let durations = self.durations.series(&labels, key, budget, now, new);
             durations.value.observe(buckets, duration, times);
             durations.add_exemplar(span, duration, exemplars_max);
         }
@@ -145,7 +147,7 @@ impl ResourceState {
             labels.extend(&settings.dimensions, &sources);
             labels.extend(dimensions, &sources);
             let key = labels.key(memory);
-            let events = self.events.series(&labels, key, room, now, || 0);
+            let events = self.events.series(&labels, key, budget, now, || 0);
             events.value += times;
             events.add_exemplar(span, duration, exemplars_max);
         }
@@ -166,7 +168,7 @@ impl ResourceState {
         let mut metrics = vec![metric("calls", "", self.calls.sum(temporality, interval))];
         if let Some(buckets) = &settings.buckets {
             let series = self.durations.iter_mut();
-            let data = histogram::data(buckets, temporality, series, interval);
+            let data = histogram::build_data(buckets, temporality, series, interval);
             metrics.push(metric("duration", settings.unit.name(), data));
         }
         if self.events.len() > 0 {

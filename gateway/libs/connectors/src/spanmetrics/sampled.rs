@@ -9,18 +9,18 @@ const RANDOM_BITS: usize = 56;
 /// rejected fraction in `tracestate`: `ot=th:c` is three quarters. A fractional count is rounded up
 /// or down at random, based on the span ID, so that the sum is unbiased.
 pub(super) fn adjusted_count(span: SpanHead<'_>) -> u64 {
-    let Some(rejected) = threshold(span.trace_state) else {
+    let Some(rejected) = parse_threshold(span.trace_state) else {
         return 1;
     };
-    let all = 1 << RANDOM_BITS;
-    let kept = all - rejected;
-    let chance = span.span_id.first_chunk().copied();
-    let chance = u64::from_be_bytes(chance.unwrap_or_default());
-    all / kept + u64::from(chance % kept < all % kept)
+    let total = 1 << RANDOM_BITS;
+    let sampled = total - rejected;
+    let randomness = span.span_id.first_chunk().copied();
+    let randomness = u64::from_be_bytes(randomness.unwrap_or_default());
+    total / sampled + u64::from(randomness % sampled < total % sampled)
 }
 
 /// Parses the rejection threshold.
-fn threshold(trace_state: &str) -> Option<u64> {
+fn parse_threshold(trace_state: &str) -> Option<u64> {
     let mut members = trace_state.split(',');
     let fields = members.find_map(|member| member.trim().strip_prefix("ot="))?;
     let digits = fields.split(';').find_map(|it| it.strip_prefix("th:"))?;
@@ -38,7 +38,7 @@ mod tests {
         otlp::{Message, trace},
     };
 
-    fn count(trace_state: &str, ids: impl Iterator<Item = u64>) -> u64 {
+    fn sum_adjusted_counts(trace_state: &str, ids: impl Iterator<Item = u64>) -> u64 {
         let one = |id: u64| {
             let span = trace::v1::Span {
                 span_id: id.to_be_bytes().to_vec(),
@@ -63,7 +63,11 @@ mod tests {
             ("ot=th:123456789abcdef", 1),
             ("other=th:8", 1),
         ] {
-            assert_eq!(count(trace_state, [1].into_iter()), spans, "{trace_state}");
+            assert_eq!(
+                sum_adjusted_counts(trace_state, [1].into_iter()),
+                spans,
+                "{trace_state}"
+            );
         }
     }
 
@@ -71,7 +75,7 @@ mod tests {
     fn fractional_counts_are_unbiased() {
         // About 2/3 of spans are kept, so 1000 spans represent 1500.
         let step = u64::MAX / 1000;
-        let spans = count(
+        let spans = sum_adjusted_counts(
             "ot=th:55555555555555",
             (0..1000).map(|number| number * step),
         );

@@ -70,7 +70,7 @@ pub enum TimeUnit {
 
 impl TimeUnit {
     /// Converts a duration to this unit.
-    pub fn of(self, duration: Duration) -> f64 {
+    pub fn convert(self, duration: Duration) -> f64 {
         let nanoseconds = duration.as_nanos() as f64;
         match self {
             Self::Milliseconds => nanoseconds / 1e6,
@@ -121,8 +121,8 @@ impl SpanMetricsSettings {
         let mut labels = UniqueLabels::default();
         let texts = [
             (SPAN_NAME, span.name),
-            (SPAN_KIND, kind(span.kind)),
-            (STATUS_CODE, status(span.status_code)),
+            (SPAN_KIND, kind_name(span.kind)),
+            (STATUS_CODE, status_name(span.status_code)),
         ];
         let instance = self.instance.iter().map(|it| (INSTANCE, it.as_str()));
         let texts = texts.into_iter().chain(instance);
@@ -148,7 +148,7 @@ impl SpanMetricsSettings {
 }
 
 /// The Collector's name for a span kind.
-fn kind(number: i32) -> &'static str {
+fn kind_name(number: i32) -> &'static str {
     match number {
         0 => "SPAN_KIND_UNSPECIFIED",
         1 => "SPAN_KIND_INTERNAL",
@@ -160,7 +160,7 @@ fn kind(number: i32) -> &'static str {
     }
 }
 
-fn status(number: i32) -> &'static str {
+fn status_name(number: i32) -> &'static str {
     match number {
         0 => "STATUS_CODE_UNSET",
         1 => "STATUS_CODE_OK",

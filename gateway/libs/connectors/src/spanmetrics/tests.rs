@@ -11,10 +11,13 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use super::*;
 use crate::{
     BucketLayout, Dimension,
-    testing::{SECOND, decode, labels, points, request, span, text},
+    testing::{
+        SECOND, build_span, decode_metrics, encode_spans, format_labels, last_values,
+        string_attribute,
+    },
 };
 
-fn settings() -> SpanMetricsSettings {
+fn test_settings() -> SpanMetricsSettings {
     SpanMetricsSettings {
         namespace: "traces.span.metrics".to_owned(),
         temporality: AggregationTemporality::Cumulative,
@@ -36,14 +39,14 @@ fn settings() -> SpanMetricsSettings {
     }
 }
 
-fn named(name: &str, default: Option<&str>) -> Dimension {
+fn named_dimension(name: &str, default: Option<&str>) -> Dimension {
     Dimension::Named {
         name: name.to_owned(),
         default: default.map(str::to_owned),
     }
 }
 
-fn taken(settings: SpanMetricsSettings, bodies: &[Vec<u8>]) -> SpanMetrics {
+fn ingest_all(settings: SpanMetricsSettings, bodies: &[Vec<u8>]) -> SpanMetrics {
     let mut metrics = SpanMetrics::new(Arc::new(settings), SECOND);
     for body in bodies {
         metrics.ingest(body, 2 * SECOND);
@@ -53,16 +56,20 @@ fn taken(settings: SpanMetricsSettings, bodies: &[Vec<u8>]) -> SpanMetrics {
 
 #[test]
 fn spans_are_counted_and_measured() {
-    let mut failed = span("GET /", 10, &[]);
+    let mut failed = build_span("GET /", 10, &[]);
     failed.status = Some(trace::v1::Status {
         code: 2,
         ..trace::v1::Status::default()
     });
-    let spans = vec![span("GET /", 1, &[]), failed, span("GET /", 2000, &[])];
+    let spans = vec![
+        build_span("GET /", 1, &[]),
+        failed,
+        build_span("GET /", 2000, &[]),
+    ];
     let shop = [("service.name", "shop")];
     // A resource without a service name is ignored.
-    let nameless = request(&[], vec![span("GET /", 1, &[])]);
-    let mut metrics = taken(settings(), &[request(&shop, spans), nameless]);
+    let nameless = encode_spans(&[], vec![build_span("GET /", 1, &[])]);
+    let mut metrics = ingest_all(test_settings(), &[encode_spans(&shop, spans), nameless]);
     let expected = |status: &str, metric: &str, value: &[u64]| {
         let labels = "service.name=shop span.kind=SPAN_KIND_SERVER span.name=GET /";
         let name = format!("service.name=shop | traces.span.metrics.{metric} | ");
@@ -72,7 +79,7 @@ fn spans_are_counted_and_measured() {
         )
     };
     assert_eq!(
-        points(&metrics.flush(3 * SECOND)),
+        last_values(&metrics.flush(3 * SECOND)),
         BTreeMap::from([
             expected("UNSET", "calls", &[2]),
             expected("ERROR", "calls", &[1]),
@@ -87,21 +94,21 @@ fn labels_follow_configured_dimensions() {
     let settings = SpanMetricsSettings {
         namespace: String::new(),
         dimensions: vec![
-            named("region", None),
-            named("http.method", Some("GET")),
-            named("absent", None),
+            named_dimension("region", None),
+            named_dimension("http.method", Some("GET")),
+            named_dimension("absent", None),
             Dimension::Glob("app.*".to_owned()),
         ],
-        calls_dimensions: vec![named("user", None)],
-        duration_dimensions: vec![named("disk", Some("ssd"))],
-        events_dimensions: Some(vec![named("exception.type", None)]),
+        calls_dimensions: vec![named_dimension("user", None)],
+        duration_dimensions: vec![named_dimension("disk", Some("ssd"))],
+        events_dimensions: Some(vec![named_dimension("exception.type", None)]),
         exclude_dimensions: vec!["span.kind".to_owned(), "status.code".to_owned()],
         scopes: vec!["tracer".to_owned()],
         instance: Some("me".to_owned()),
         resource_keys: vec!["service.name".to_owned()],
-        ..settings()
+        ..test_settings()
     };
-    let mut one = span(
+    let mut one = build_span(
         "a",
         1,
         &[
@@ -112,22 +119,22 @@ fn labels_follow_configured_dimensions() {
         ],
     );
     one.events = vec![trace::v1::span::Event {
-        attributes: vec![text("exception.type", "E")],
+        attributes: vec![string_attribute("exception.type", "E")],
         ..trace::v1::span::Event::default()
     }];
-    let of = |pod| [("service.name", "s"), ("pod", pod), ("region", "us")];
+    let resource_for = |pod| [("service.name", "s"), ("pod", pod), ("region", "us")];
     let bodies = [
-        request(&of("1"), vec![one]),
-        request(
-            &of("2"),
-            vec![span(
+        encode_spans(&resource_for("1"), vec![one]),
+        encode_spans(
+            &resource_for("2"),
+            vec![build_span(
                 "a",
                 1,
                 &[("app.a", "1"), ("app.b", "2"), ("user", "u")],
             )],
         ),
     ];
-    let found = points(&taken(settings, &bodies).flush(3 * SECOND));
+    let series = last_values(&ingest_all(settings, &bodies).flush(3 * SECOND));
     let resource = "pod=1 region=us service.name=s";
     let scope = "span.instrumentation.scope.name=tracer span.instrumentation.scope.version=1.2";
     let key = |metric: &str, more: [&str; 2], region: &str| {
@@ -138,7 +145,7 @@ fn labels_follow_configured_dimensions() {
         )
     };
     assert_eq!(
-        found,
+        series,
         BTreeMap::from([
             (key("calls", ["", " user=u"], "eu"), vec![1]),
             (key("calls", ["", " user=u"], "us"), vec![1]),
@@ -160,12 +167,12 @@ fn series_over_limit_go_to_overflow() {
     let settings = SpanMetricsSettings {
         series_max: 2,
         buckets: None,
-        ..settings()
+        ..test_settings()
     };
-    let spans = ["a", "b", "c", "d", "a"].map(|name| span(name, 1, &[]));
-    let body = request(&[("service.name", "s")], spans.to_vec());
-    let found = points(&taken(settings, &[body]).flush(3 * SECOND));
-    let counts: Vec<_> = found
+    let spans = ["a", "b", "c", "d", "a"].map(|name| build_span(name, 1, &[]));
+    let body = encode_spans(&[("service.name", "s")], spans.to_vec());
+    let series = last_values(&ingest_all(settings, &[body]).flush(3 * SECOND));
+    let counts: Vec<_> = series
         .iter()
         .map(|(key, value)| {
             (
@@ -179,10 +186,10 @@ fn series_over_limit_go_to_overflow() {
 
 #[test]
 fn new_counter_starts_at_zero() {
-    let body = request(&[("service.name", "s")], vec![span("a", 1, &[])]);
-    let mut metrics = taken(settings(), &[body]);
+    let body = encode_spans(&[("service.name", "s")], vec![build_span("a", 1, &[])]);
+    let mut metrics = ingest_all(test_settings(), &[body]);
     let mut calls = |now| {
-        let metrics = decode(&metrics.flush(now));
+        let metrics = decode_metrics(&metrics.flush(now));
         let metric = metrics[0].scope_metrics[0].metrics[0].clone();
         let Some(Data::Sum(sum)) = metric.data else {
             panic!("{metric:?}");
@@ -212,12 +219,12 @@ fn exemplars_are_sent_once() {
     let settings = SpanMetricsSettings {
         exemplars_max: 2,
         buckets: Some(BucketLayout::Exponential(160)),
-        ..settings()
+        ..test_settings()
     };
-    let spans = (1..5).map(|time| span("a", time, &[])).collect();
-    let mut metrics = taken(settings, &[request(&[("service.name", "s")], spans)]);
+    let spans = (1..5).map(|time| build_span("a", time, &[])).collect();
+    let mut metrics = ingest_all(settings, &[encode_spans(&[("service.name", "s")], spans)]);
     let mut exemplars = || {
-        let metrics = decode(&metrics.flush(3 * SECOND));
+        let metrics = decode_metrics(&metrics.flush(3 * SECOND));
         let metric = metrics[0].scope_metrics[0].metrics[1].clone();
         let Some(Data::ExponentialHistogram(data)) = metric.data else {
             panic!("{metric:?}");
@@ -234,19 +241,20 @@ fn exemplars_are_sent_once() {
 
 #[test]
 fn idle_series_expire() {
-    let body = |service: &str| request(&[("service.name", service)], vec![span("a", 1, &[])]);
+    let body =
+        |service: &str| encode_spans(&[("service.name", service)], vec![build_span("a", 1, &[])]);
     let expiring = [
         SpanMetricsSettings {
             resource_expiration: Duration::from_secs(10),
-            ..settings()
+            ..test_settings()
         },
         SpanMetricsSettings {
             series_expiration: Duration::from_secs(10),
-            ..settings()
+            ..test_settings()
         },
         SpanMetricsSettings {
             resources_max: 1,
-            ..settings()
+            ..test_settings()
         },
     ];
     for settings in expiring {
@@ -254,11 +262,11 @@ fn idle_series_expire() {
         metrics.ingest(&body("old"), SECOND);
         metrics.ingest(&body("new"), 9 * SECOND);
         // Each resource is flushed at least once.
-        assert_eq!(decode(&metrics.flush(11 * SECOND)).len(), 2);
-        let left = decode(&metrics.flush(12 * SECOND));
+        assert_eq!(decode_metrics(&metrics.flush(11 * SECOND)).len(), 2);
+        let left = decode_metrics(&metrics.flush(12 * SECOND));
         assert_eq!(left.len(), 1);
         assert_eq!(
-            labels(&left[0].resource.as_ref().unwrap().attributes),
+            format_labels(&left[0].resource.as_ref().unwrap().attributes),
             "service.name=new"
         );
     }
@@ -267,8 +275,8 @@ fn idle_series_expire() {
 #[test]
 fn each_span_is_counted_once_in_any_order() {
     for seed in 0..50 {
-        let mut chance = StdRng::seed_from_u64(seed);
-        let is_delta = chance.random();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let is_delta = rng.random();
         let settings = SpanMetricsSettings {
             temporality: if is_delta {
                 AggregationTemporality::Delta
@@ -276,23 +284,23 @@ fn each_span_is_counted_once_in_any_order() {
                 AggregationTemporality::Cumulative
             },
             namespace: String::new(),
-            dimensions: vec![named("user", Some("nobody"))],
-            ..settings()
+            dimensions: vec![named_dimension("user", Some("nobody"))],
+            ..test_settings()
         };
         let bounds = [2, 10, 100];
         let mut expected: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         let mut bodies = Vec::new();
-        for _ in 0..chance.random_range(1..30) {
-            let service = ["a", "b", "c"][chance.random_range(0..3)];
+        for _ in 0..rng.random_range(1..30) {
+            let service = ["a", "b", "c"][rng.random_range(0..3)];
             let mut spans = Vec::new();
-            for _ in 0..chance.random_range(0..5) {
-                let name = ["GET", "PUT"][chance.random_range(0..2)];
-                let user = ["", "x", "y"][chance.random_range(0..3)];
-                let took = chance.random_range(0..200);
+            for _ in 0..rng.random_range(0..5) {
+                let name = ["GET", "PUT"][rng.random_range(0..2)];
+                let user = ["", "x", "y"][rng.random_range(0..3)];
+                let duration = rng.random_range(0..200);
                 let attributes = [("user", user)];
-                spans.push(span(
+                spans.push(build_span(
                     name,
-                    took,
+                    duration,
                     &attributes[usize::from(user.is_empty())..],
                 ));
                 let user = if user.is_empty() { "nobody" } else { user };
@@ -310,33 +318,33 @@ fn each_span_is_counted_once_in_any_order() {
                     }
                 };
                 count("calls", None);
-                let bucket = bounds.iter().position(|bound| took <= *bound);
+                let bucket = bounds.iter().position(|bound| duration <= *bound);
                 count("duration", Some(bucket.unwrap_or(bounds.len())));
             }
-            bodies.push(request(&[("service.name", service)], spans));
+            bodies.push(encode_spans(&[("service.name", service)], spans));
         }
-        bodies.shuffle(&mut chance);
+        bodies.shuffle(&mut rng);
         let mut metrics = SpanMetrics::new(Arc::new(settings), 0);
-        let mut found: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        let mut series: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         let mut flush = |metrics: &mut SpanMetrics, now| {
-            for (key, counts) in points(&metrics.flush(now)) {
-                match found.get_mut(&key).filter(|_| is_delta) {
+            for (key, counts) in last_values(&metrics.flush(now)) {
+                match series.get_mut(&key).filter(|_| is_delta) {
                     Some(sum) => sum
                         .iter_mut()
                         .zip(counts)
                         .for_each(|(sum, more)| *sum += more),
-                    None => _ = found.insert(key, counts),
+                    None => _ = series.insert(key, counts),
                 }
             }
         };
         for (now, body) in (1..).zip(&bodies) {
             metrics.ingest(body, now * SECOND);
-            if chance.random_bool(0.2) {
+            if rng.random_bool(0.2) {
                 flush(&mut metrics, now * SECOND + 1);
             }
         }
         flush(&mut metrics, 1000 * SECOND);
-        assert_eq!(found, expected, "seed {seed}");
+        assert_eq!(series, expected, "seed {seed}");
     }
 }
 
@@ -350,20 +358,21 @@ fn cached_series_keys_do_not_change_the_metrics() {
                 code: rng.random_range(0..3),
                 ..trace::v1::Status::default()
             }),
-            ..span(&rng.random_range(0..names).to_string(), milliseconds, &[])
+            ..build_span(&rng.random_range(0..names).to_string(), milliseconds, &[])
         });
-        request(&[("service.name", service)], spans.collect())
+        encode_spans(&[("service.name", service)], spans.collect())
     });
     for series_max in [0, 5] {
         // A dimension bypasses the cache, and an absent one adds no label.
-        let [cached, uncached] = [vec![], vec![named("absent", None)]].map(|dimensions| {
-            let settings = SpanMetricsSettings {
-                dimensions,
-                series_max,
-                ..settings()
-            };
-            points(&taken(settings, &[bodies.concat()]).flush(3 * SECOND))
-        });
+        let [cached, uncached] =
+            [vec![], vec![named_dimension("absent", None)]].map(|dimensions| {
+                let settings = SpanMetricsSettings {
+                    dimensions,
+                    series_max,
+                    ..test_settings()
+                };
+                last_values(&ingest_all(settings, &[bodies.concat()]).flush(3 * SECOND))
+            });
         assert_eq!(cached, uncached);
     }
 }

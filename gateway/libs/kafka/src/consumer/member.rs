@@ -25,7 +25,7 @@ use super::{
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, PartitionId,
     context::CallbackContext,
-    partition::{offsets, to_list},
+    partition::{list_offsets, to_list},
     tls::TlsOptions,
 };
 
@@ -479,7 +479,7 @@ impl GroupMember {
 
     /// Advances past markers, which would otherwise count as lag.
     fn skip_transaction_markers(&mut self) -> Result<(), KafkaError> {
-        for (partition, position) in offsets(&self.consumer.position()?) {
+        for (partition, position) in list_offsets(&self.consumer.position()?) {
             if !self.is_processing(&partition)
                 && let Some(progress) = self.assigned.get_mut(&partition)
                 && !progress.has_stale_position
@@ -571,11 +571,11 @@ impl GroupMember {
         let list = self
             .consumer
             .committed_offsets(list.clone(), self.settings.timeout)?;
-        let committed = offsets(&list);
+        let committed = list_offsets(&list);
         for element in list.elements() {
             // An error must not be mistaken for a partition without a committed offset.
             element.error()?;
-            let partition = PartitionId::of(&element);
+            let partition = PartitionId::from_element(&element);
             let committed = committed.get(&partition).copied();
             let (reply, start) = mpsc::channel();
             self.send(MemberEvent::Start(partition.clone(), committed, reply));
@@ -618,7 +618,7 @@ impl GroupMember {
         if new.count() > 0
             && let Ok(resolved) = self.consumer.offsets_for_times(new, self.settings.timeout)
         {
-            for (partition, offset) in offsets(&resolved) {
+            for (partition, offset) in list_offsets(&resolved) {
                 self.open_window(&partition, &OffsetCommit::at(offset));
                 starts
                     .entry(partition)
@@ -635,7 +635,11 @@ impl GroupMember {
     }
 
     fn revoke(&mut self, list: TopicPartitionList) -> Result<(), KafkaError> {
-        let revoked: Vec<_> = list.elements().iter().map(PartitionId::of).collect();
+        let revoked: Vec<_> = list
+            .elements()
+            .iter()
+            .map(PartitionId::from_element)
+            .collect();
         wait_until(REVOKE_WAIT, || {
             self.stop.is_cancelled() || self.drain(&revoked)
         });

@@ -133,7 +133,7 @@ pub async fn run(
             sleep(STOP_TIMEOUT).await;
         };
         tokio::select! {
-            (result, ()) = async { tokio::join!(member, dispatch(events, handler)) } => result?,
+            (result, ()) = async { tokio::join!(member, dispatch_events(events, handler)) } => result?,
             () = overdue => tracing::warn!(
                 group = options.group,
                 "failed to leave the consumer group within {STOP_TIMEOUT:?}; uncommitted records \
@@ -144,7 +144,10 @@ pub async fn run(
     Ok(())
 }
 
-async fn dispatch(mut events: mpsc::UnboundedReceiver<MemberEvent>, handler: &impl RecordHandler) {
+async fn dispatch_events(
+    mut events: mpsc::UnboundedReceiver<MemberEvent>,
+    handler: &impl RecordHandler,
+) {
     let mut running = FuturesUnordered::new();
     loop {
         let event = tokio::select! {

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use rdkafka::{ClientConfig, config::RDKafkaLogLevel};
 
-use crate::{PartitionEnd, settings::millis};
+use crate::{PartitionEnd, settings::format_millis};
 
 /// Fetching pauses while this many kilobytes of record values are queued.
 const PREFETCH_KILOBYTES: u32 = 4096;
@@ -137,15 +137,15 @@ impl ConsumerOptions {
             .set("partition.assignment.strategy", strategies.join(","))
             .set(
                 "session.timeout.ms",
-                millis(self.session_timeout, 1..=3_600_000),
+                format_millis(self.session_timeout, 1..=3_600_000),
             )
             .set(
                 "heartbeat.interval.ms",
-                millis(self.heartbeat_interval, 1..=3_600_000),
+                format_millis(self.heartbeat_interval, 1..=3_600_000),
             )
             .set(
                 "max.poll.interval.ms",
-                millis(poll_interval, 1..=86_400_000),
+                format_millis(poll_interval, 1..=86_400_000),
             )
             .set("enable.auto.commit", "false")
             .set("enable.auto.offset.store", "false")
@@ -159,7 +159,10 @@ impl ConsumerOptions {
             .set("metadata.max.age.ms", "900000")
             .set("client.rack", &fetch.rack)
             .set("fetch.min.bytes", fetch.bytes_min.max(0).to_string())
-            .set("fetch.wait.max.ms", millis(fetch.wait_max, 0..=300_000))
+            .set(
+                "fetch.wait.max.ms",
+                format_millis(fetch.wait_max, 0..=300_000),
+            )
             .set("fetch.max.bytes", &bytes_max)
             // librdkafka rejects a value above `fetch.max.bytes`.
             .set("message.max.bytes", bytes_max)

@@ -96,7 +96,7 @@ impl ConsumedRecord {
             key: message.key().map(Bytes::copy_from_slice),
             value: message.payload().map(Bytes::copy_from_slice),
             headers: headers
-                .flat_map(|all| (0..all.count()).filter_map(|index| header(all, index)))
+                .flat_map(|all| (0..all.count()).filter_map(|index| copy_header(all, index)))
                 .collect(),
         }
     }
@@ -114,7 +114,7 @@ impl ConsumedRecord {
 
 /// Copies a header, unless its name is not UTF-8. Brokers store such names, but `rdkafka` panics on
 /// them. The panic is not printed, because it can recur for every record.
-fn header(headers: &BorrowedHeaders, index: usize) -> Option<(String, Bytes)> {
+fn copy_header(headers: &BorrowedHeaders, index: usize) -> Option<(String, Bytes)> {
     thread_local!(static EXPECTS_PANIC: Cell<bool> = const { Cell::new(false) });
     static HOOK: Once = Once::new();
     static WARNING: Once = Once::new();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rdkafka::ClientConfig;
 
-use crate::settings::millis;
+use crate::settings::format_millis;
 
 /// The highest compression level that librdkafka accepts.
 pub const COMPRESSION_LEVEL_MAX: i32 = 12;
@@ -120,7 +120,7 @@ impl ProducerOptions {
             .set("allow.auto.create.topics", self.creates_topics.to_string())
             .set(
                 "topic.metadata.refresh.interval.ms",
-                millis(self.refresh_interval, 1000..=3_600_000),
+                format_millis(self.refresh_interval, 1000..=3_600_000),
             )
             // A missing topic is reported after this time, which allows for its automatic creation.
             .set("topic.metadata.propagation.max.ms", "2000");

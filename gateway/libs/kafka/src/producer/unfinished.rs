@@ -113,9 +113,9 @@ mod tests {
         }
         let claimed = ["c", "a", "a", "a"].map(|topic| records.claim(topic, &message).is_some());
         assert_eq!(claimed, [false, true, true, false]);
-        for is_kept in [true, false] {
+        for is_retained in [true, false] {
             tokio::time::advance(2 * DELIVERY_TIMEOUT).await;
-            assert_eq!(records.claim("b", &message).is_some(), is_kept);
+            assert_eq!(records.claim("b", &message).is_some(), is_retained);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Matches and checks call arguments against a function's parameters.
 
-use super::{Compiler, unknown};
-use crate::error::nearest;
+use super::{Compiler, describe_unknown};
+use crate::error::find_similar;
 use crate::eval::{Expr, Lambda};
 use crate::functions::{CompiledArgument, FunctionParameter, Glob, OttlFunction, ParameterKind};
 use crate::tree::{Expression, SyntaxNode};
@@ -44,10 +44,13 @@ impl Compiler {
                 None => index,
                 Some(name) => {
                     has_names = true;
-                    find(function, name).ok_or_else(|| {
+                    find_parameter(function, name).ok_or_else(|| {
                         let known = parameters.iter().map(|parameter| parameter.name);
-                        let what = "no such parameter:";
-                        CompileError::new(value.at, unknown(what, name, nearest(name, known)))
+                        let problem = "no such parameter:";
+                        CompileError::new(
+                            value.at,
+                            describe_unknown(problem, name, find_similar(name, known)),
+                        )
                     })?
                 }
             };
@@ -73,14 +76,15 @@ impl Compiler {
         parameter: &FunctionParameter,
         given: &Expression,
     ) -> Result<CompiledArgument, CompileError> {
-        let invalid = |why: &str| CompileError::new(given.at, format!("{} {why}", parameter.name));
+        let invalid =
+            |error: &str| CompileError::new(given.at, format!("{} {error}", parameter.name));
         let compile = self.target.compile;
         let argument = match (parameter.kind, &given.node) {
             (ParameterKind::Path, SyntaxNode::Path(segments))
                 if !self.is_local(&segments[0].name) =>
             {
-                let path = self.place(given.at, segments)?;
-                if path.place.is_fixed() {
+                let path = self.resolve_path(given.at, segments)?;
+                if path.field.is_fixed() {
                     return Err(invalid("is read-only and cannot be modified"));
                 }
                 CompiledArgument::Path(path)
@@ -101,7 +105,7 @@ impl Compiler {
                         return Err(CompileError::new(value.at, "must be a string"));
                     }
                     if parameter.kind == ParameterKind::Texts {
-                        check(ParameterKind::Text, &compiled, value.at)?;
+                        check_literal(ParameterKind::Text, &compiled, value.at)?;
                     }
                     Ok(compiled)
                 });
@@ -150,7 +154,7 @@ impl Compiler {
             }
             (kind, _) => {
                 let value = self.value(given)?;
-                check(kind, &value, given.at)?;
+                check_literal(kind, &value, given.at)?;
                 match (kind, value) {
                     (ParameterKind::Pattern, Expr::Literal(Value::Text(source))) => {
                         let pattern = compile(&source)
@@ -200,36 +204,36 @@ impl Compiler {
 }
 
 /// Finds a parameter by name, ignoring case and underscores.
-fn find(function: &OttlFunction, name: &str) -> Option<usize> {
+fn find_parameter(function: &OttlFunction, name: &str) -> Option<usize> {
     let plain = |name: &str| name.replace('_', "").to_ascii_lowercase();
     let mut parameters = function.parameters.iter();
     parameters.position(|parameter| plain(parameter.name) == plain(name))
 }
 
 /// Rejects a literal of the wrong type.
-fn check(kind: ParameterKind, value: &Expr, at: usize) -> Result<(), CompileError> {
-    let must = |is_true: bool, what: &str| {
+fn check_literal(kind: ParameterKind, value: &Expr, at: usize) -> Result<(), CompileError> {
+    let require = |is_true: bool, expected: &str| {
         if is_true {
             Ok(())
         } else {
-            Err(CompileError::new(at, format!("must be {what}")))
+            Err(CompileError::new(at, format!("must be {expected}")))
         }
     };
     let literal = value.literal();
     let is_written = |is_kind: fn(&Value<'_>) -> bool| literal.is_some_and(is_kind);
     match kind {
-        ParameterKind::WrittenText => must(
+        ParameterKind::WrittenText => require(
             is_written(|value| matches!(value, Value::Text(_))),
             "a string",
         ),
         ParameterKind::WrittenInt => {
-            must(is_written(|value| matches!(value, Value::Int(_))), "an int")
+            require(is_written(|value| matches!(value, Value::Int(_))), "an int")
         }
-        ParameterKind::WrittenBool => must(
+        ParameterKind::WrittenBool => require(
             is_written(|value| matches!(value, Value::Bool(_))),
             "a bool",
         ),
-        ParameterKind::WrittenDouble => must(
+        ParameterKind::WrittenDouble => require(
             is_written(|value| matches!(value, Value::Double(_) | Value::Int(_))),
             "a float",
         ),

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use protos::Signal;
 
-use super::symbols;
+use super::list_symbols;
 use crate::context::ContextLevel;
-use crate::functions::{FunctionRegistry, known};
+use crate::functions::{FunctionRegistry, available_functions};
 use crate::parser;
 use crate::path::{level_of, reach};
 use crate::tree::{Expression, SyntaxNode};
@@ -70,10 +70,13 @@ pub(crate) fn infer(
         .clone()
         .find(|level| hints.levels.contains(level));
     let fits = |level: &ContextLevel| {
-        let known: BTreeSet<&str> = known(functions, *level)
+        let known: BTreeSet<&str> = available_functions(functions, *level)
             .map(|function| function.name)
             .collect();
-        let symbols: BTreeSet<&str> = symbols(*level).into_iter().map(|(name, _)| name).collect();
+        let symbols: BTreeSet<&str> = list_symbols(*level)
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect();
         hints.functions.is_subset(&known) && hints.symbols.is_subset(&symbols)
     };
     if !hints.has_paths {
@@ -136,9 +139,9 @@ impl<'t> ContextHints<'t> {
             }
             // An upper-case name may also be a function, such as `SHA256`.
             SyntaxNode::Name(name)
-                if !name.contains(|letter: char| letter.is_ascii_lowercase()) =>
+                if !name.contains(|character: char| character.is_ascii_lowercase()) =>
             {
-                if !known(FunctionRegistry::Transform, ContextLevel::Log)
+                if !available_functions(FunctionRegistry::Transform, ContextLevel::Log)
                     .any(|function| function.name == name)
                 {
                     self.symbols.insert(name);

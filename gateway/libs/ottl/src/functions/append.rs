@@ -37,7 +37,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
 /// A target that is not a list becomes the first element of one.
 fn append(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
     let target = target(arguments)?;
-    let scope = EvalScope::of(context);
+    let scope = EvalScope::new(context);
     let mut list = match target.get(scope)? {
         Value::Nil => Vec::new(),
         Value::List(values) => values,
@@ -59,7 +59,7 @@ fn delete_index(
     context: &mut EvalContext<'_>,
 ) -> Result<(), EvalError> {
     let target = target(arguments)?;
-    let mut list = coerce::list(target.get(EvalScope::of(context))?.into_owned())?;
+    let mut list = coerce::list(target.get(EvalScope::new(context))?.into_owned())?;
     let inputs = inputs(arguments, context);
     let start = inputs.int(1)?;
     let end = inputs.int_or(2, start.saturating_add(1))?;

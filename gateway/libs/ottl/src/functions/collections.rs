@@ -43,7 +43,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         ],
         |inputs| {
             let (values, item) = (inputs.list(0)?, inputs.any(1)?);
-            Ok(position(&values, &item).is_some().into())
+            Ok(find_index(&values, &item).is_some().into())
         },
     ),
     converter(
@@ -60,7 +60,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
                         "invalid value type for Index function, value must be a string",
                     ));
                 }
-                (values, value) => position(&coerce::list(values)?, &value),
+                (values, value) => find_index(&coerce::list(values)?, &value),
             };
             Ok(Value::Int(found.map_or(-1, |at| at as i64)))
         },
@@ -90,7 +90,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
                     )));
                 }
             };
-            Ok(Value::List(sort(
+            Ok(Value::List(sort_values(
                 values,
                 &*inputs.text_or(1, "asc")? == "desc",
             )))
@@ -104,7 +104,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
     }),
 ];
 
-fn position(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
+fn find_index(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
     values
         .iter()
         .position(|value| compare(value, ComparisonOperator::Equal, wanted))
@@ -115,8 +115,8 @@ fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let (has_keys, has_values) = (inputs.has(1), inputs.has(2));
     let mut result = MapBuilder::default();
     for (index, part) in inputs.list(0)?.into_iter().enumerate() {
-        let of = |error: EvalError, what: &str| {
-            error.within(format!("could not extract {what} from element {index}"))
+        let with_context = |error: EvalError, subject: &str| {
+            error.within(format!("could not extract {subject} from element {index}"))
         };
         if !matches!(part, Value::Map(_)) && (has_keys || has_values) {
             let kind = part.type_name();
@@ -125,7 +125,7 @@ fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             )));
         }
         let key: Cow<'_, str> = if has_keys {
-            match walk(&part, &keys).map_err(|error| of(error, "key"))? {
+            match follow_keys(&part, &keys).map_err(|error| with_context(error, "key"))? {
                 Value::Text(key) => key,
                 other => {
                     let kind = other.type_name();
@@ -138,7 +138,7 @@ fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             index.to_string().into()
         };
         let value = if has_values {
-            walk(&part, &values).map_err(|error| of(error, "value"))?
+            follow_keys(&part, &values).map_err(|error| with_context(error, "value"))?
         } else {
             part
         };
@@ -148,7 +148,7 @@ fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 /// Follows a path of keys through nested maps.
-fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, EvalError> {
+fn follow_keys<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, EvalError> {
     if keys.is_empty() {
         return Err(EvalError::new("must provide at least one path item"));
     }
@@ -170,7 +170,7 @@ fn walk<'v>(value: &Value<'v>, keys: &[Cow<'_, str>]) -> Result<Value<'v>, EvalE
 
 /// Sorts numbers numerically, and mixed scalars as strings. A list that contains any other type is
 /// returned unchanged.
-fn sort(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>> {
+fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>> {
     let has_parts = |value: &Value<'_>| {
         !matches!(
             value,
@@ -199,7 +199,8 @@ fn sort(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>> {
     if values.iter().all(is_number) {
         values.sort_by(order)
     } else {
-        values.sort_by_cached_key(|value| value.shown().map(Cow::into_owned).unwrap_or_default())
+        values
+            .sort_by_cached_key(|value| value.stringify().map(Cow::into_owned).unwrap_or_default())
     }
     if is_descending {
         values.reverse();

@@ -17,10 +17,10 @@ use crate::path::hex;
 use crate::{EvalError, Value};
 
 pub(super) const TABLE: &[OttlFunction] = &[
-    converter("MD5", TARGET, digest::<Md5>),
-    converter("SHA1", TARGET, digest::<Sha1>),
-    converter("SHA256", TARGET, digest::<Sha256>),
-    converter("SHA512", TARGET, digest::<Sha512>),
+    converter("MD5", TARGET, hex_digest::<Md5>),
+    converter("SHA1", TARGET, hex_digest::<Sha1>),
+    converter("SHA256", TARGET, hex_digest::<Sha256>),
+    converter("SHA512", TARGET, hex_digest::<Sha512>),
     converter("FNV", TARGET, |inputs| {
         let text = inputs.text(0)?;
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
@@ -53,13 +53,13 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| {
             let text = inputs.text(0)?;
             let variant = inputs.text_or(1, "base64")?;
-            let engine = base64(&variant)
+            let engine = find_base64(&variant)
                 .ok_or_else(|| EvalError::new(format!("unsupported base64 variant: {variant}")))?;
             Ok(engine.encode(&*text).into())
         },
     ),
     converter("Base64Decode", TARGET, |inputs| {
-        decode(inputs.text(0)?.as_bytes(), "base64").map(Value::from)
+        decode_bytes(inputs.text(0)?.as_bytes(), "base64").map(Value::from)
     }),
     converter(
         "Decode",
@@ -70,8 +70,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| {
             let encoding = inputs.text(1)?;
             let text = match inputs.any(0)? {
-                Value::Text(text) => decode(text.as_bytes(), &encoding)?,
-                Value::Bytes(bytes) => decode(&bytes, &encoding)?,
+                Value::Text(text) => decode_bytes(text.as_bytes(), &encoding)?,
+                Value::Bytes(bytes) => decode_bytes(&bytes, &encoding)?,
                 other => {
                     let kind = other.type_name();
                     let message = format!("unsupported type provided to Decode function: {kind}");
@@ -82,9 +82,11 @@ pub(super) const TABLE: &[OttlFunction] = &[
         },
     )
     .checked(|arguments, _| match super::literal_text(arguments, 1) {
-        Some(encoding) if base64(encoding).is_none() && charset(encoding).is_none() => Err(
-            CheckError::invalid(format!("unsupported encoding '{encoding}'")),
-        ),
+        Some(encoding) if find_base64(encoding).is_none() && find_charset(encoding).is_none() => {
+            Err(CheckError::invalid(format!(
+                "unsupported encoding '{encoding}'"
+            )))
+        }
         _ => Ok(()),
     }),
     converter("UUID", &[], |_| {
@@ -100,12 +102,12 @@ pub(super) const TABLE: &[OttlFunction] = &[
     }),
 ];
 
-fn digest<D: Digest>(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+fn hex_digest<D: Digest>(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     Ok(hex(&D::digest(inputs.text(0)?.as_bytes())).into())
 }
 
 /// Looks up a base64 variant by its OTTL name.
-fn base64(variant: &str) -> Option<&'static GeneralPurpose> {
+fn find_base64(variant: &str) -> Option<&'static GeneralPurpose> {
     const STRICT: GeneralPurposeConfig = GeneralPurposeConfig::new()
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical)
         .with_decode_allow_trailing_bits(true);
@@ -122,7 +124,7 @@ fn base64(variant: &str) -> Option<&'static GeneralPurpose> {
 
 /// Looks up a character set, including the Collector's names that are not WHATWG labels or differ
 /// from them.
-fn charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
+fn find_charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
     match &*name.to_ascii_lowercase() {
         "" | "nop" | "ascii" | "us-ascii" | "utf-8-raw" | "utf8-raw" => Some(encoding_rs::UTF_8),
         "utf-16" | "utf16" => Some(encoding_rs::UTF_16LE),
@@ -130,8 +132,8 @@ fn charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
     }
 }
 
-fn decode(bytes: &[u8], encoding: &str) -> Result<String, EvalError> {
-    if let Some(engine) = base64(encoding) {
+fn decode_bytes(bytes: &[u8], encoding: &str) -> Result<String, EvalError> {
+    if let Some(engine) = find_base64(encoding) {
         // Go ignores line breaks in base64.
         let broken = |byte: &u8| matches!(byte, b'\r' | b'\n');
         let bytes: Vec<u8> = bytes.iter().copied().filter(|byte| !broken(byte)).collect();
@@ -139,7 +141,7 @@ fn decode(bytes: &[u8], encoding: &str) -> Result<String, EvalError> {
         let bytes = bytes.map_err(|error| EvalError::new(format!("could not decode: {error}")))?;
         return Ok(String::from_utf8_lossy(&bytes).into_owned());
     }
-    let charset = charset(encoding);
+    let charset = find_charset(encoding);
     let charset =
         charset.ok_or_else(|| EvalError::new(format!("unsupported encoding '{encoding}'")))?;
     Ok(charset.decode_without_bom_handling(bytes).0.into_owned())

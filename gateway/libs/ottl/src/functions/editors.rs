@@ -6,8 +6,8 @@ use std::collections::HashSet;
 use regex::Regex;
 
 use super::{
-    CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, editor, literal_text, optional,
-    ready, required, written,
+    CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, editor, literal_argument,
+    literal_text, optional, ready, required,
 };
 use crate::context::EvalContext;
 use crate::error::CheckError;
@@ -21,7 +21,7 @@ const TARGET: super::FunctionParameter = required("target", ParameterKind::Path)
 
 pub(super) const TABLE: &[OttlFunction] = &[
     editor("set", &[TARGET, required("value", ParameterKind::Any)], set).checked(|arguments, _| {
-        if let (Some(key), Some(value)) = (target_key(arguments), written(arguments, 1))
+        if let (Some(key), Some(value)) = (target_key(arguments), literal_argument(arguments, 1))
             && !matches!(value, Value::Nil)
             && let Ok(value) = value.encoded()
         {
@@ -79,7 +79,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         limit,
     )
     .checked(|arguments, _| {
-        let Some(Value::Int(limit)) = written(arguments, 1) else {
+        let Some(Value::Int(limit)) = literal_argument(arguments, 1) else {
             return Ok(());
         };
         let first = match arguments.get(2) {
@@ -110,7 +110,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
     editor("stringify_all", &[TARGET], |arguments, context| {
         target(arguments)?.update(context, |_, value| match value {
             Value::Text(_) => None,
-            value => Some(value.shown().ok()?.into_owned().into()),
+            value => Some(value.stringify().ok()?.into_owned().into()),
         })
     }),
     editor(
@@ -125,7 +125,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
     )
     .checked(|arguments, _| {
         let marker = literal_text(arguments, 3).unwrap_or_default().len() as i64;
-        match written(arguments, 1) {
+        match literal_argument(arguments, 1) {
             Some(Value::Int(limit)) if *limit < 0 => Err(CheckError::invalid(format!(
                 "invalid limit for truncate_all function, {limit} cannot be negative"
             ))),
@@ -144,7 +144,7 @@ pub(super) fn inputs<'v>(
     arguments: &'v [CompiledArgument],
     context: &'v EvalContext<'_>,
 ) -> FunctionInputs<'v> {
-    FunctionInputs::new(arguments, EvalScope::of(context))
+    FunctionInputs::new(arguments, EvalScope::new(context))
 }
 
 /// The target of an editor, which is its first argument.
@@ -200,13 +200,13 @@ fn limit(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Resul
     let OrderedMap(entries) = target.map(context)?;
     let is_first = |key: &str| first.iter().any(|first| first == key);
     let present = entries.iter().filter(|(key, _)| is_first(key)).count();
-    let mut room = limit.saturating_sub(present);
+    let mut remaining = limit.saturating_sub(present);
     target.retain(context, |key| {
         if is_first(key) {
             return true;
         }
-        let has_room = room > 0;
-        room -= usize::from(has_room);
+        let has_room = remaining > 0;
+        remaining -= usize::from(has_room);
         has_room
     })
 }

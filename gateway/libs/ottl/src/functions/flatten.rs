@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::editors::{inputs, target};
-use super::{OttlFunction, ParameterKind, editor, optional, required, written};
+use super::{OttlFunction, ParameterKind, editor, literal_argument, optional, required};
 use crate::error::CheckError;
 use crate::item_memory::{ELEMENT_BYTES, ItemMemory};
 use crate::value::{MapBuilder, OrderedMap};
@@ -30,21 +30,21 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
             keeps_all: inputs.bool_or(3, false)?,
         };
         for (key, value) in entries {
-            let key = join(&prefix, &key);
+            let key = join_keys(&prefix, &key);
             flat.add(key, value, 0)?;
         }
         let map = flat.map;
         target.set(context, &map.into())
     },
 )
-.checked(|arguments, _| match written(arguments, 2) {
+.checked(|arguments, _| match literal_argument(arguments, 2) {
     Some(Value::Int(depth)) if *depth < 1 => Err(CheckError::invalid(format!(
         "invalid depth '{depth}' for flatten function, must be greater than 0"
     ))),
     _ => Ok(()),
 })];
 
-fn join(prefix: &str, key: &str) -> String {
+fn join_keys(prefix: &str, key: &str) -> String {
     match prefix {
         "" => key.to_owned(),
         prefix => format!("{prefix}.{key}"),
@@ -74,7 +74,7 @@ impl Flattener<'_> {
         match value {
             Value::Map(OrderedMap(entries)) if depth < self.depth_max => {
                 for (inner, value) in entries {
-                    self.add(join(&key, &inner), value, depth + 1)?;
+                    self.add(join_keys(&key, &inner), value, depth + 1)?;
                 }
             }
             Value::List(values) if depth < self.depth_max => {

@@ -65,9 +65,9 @@ pub fn fluent_time_formats(mut rest: &str) -> Option<Vec<String>> {
     let mut formats = vec![String::new()];
     while let Some((literal, after)) = rest.split_once('%') {
         let after = after.trim_start_matches(['-', ':', '3', '6', '9']);
-        let letter = after.chars().next()?;
-        let unchanged = format!("%{letter}");
-        let spellings = match letter {
+        let character = after.chars().next()?;
+        let unchanged = format!("%{character}");
+        let spellings = match character {
             'b' | 'B' | 'h' => vec!["%B", "%b"],
             'a' | 'A' => vec!["%A", "%a"],
             'z' | 'Z' => vec![
@@ -75,7 +75,7 @@ pub fn fluent_time_formats(mut rest: &str) -> Option<Vec<String>> {
             ],
             'L' | 'N' => vec!["%f"],
             'n' | 't' => vec![" "],
-            _ if SAME_DIRECTIVES.contains(letter) => vec![unchanged.as_str()],
+            _ if SAME_DIRECTIVES.contains(character) => vec![unchanged.as_str()],
             _ => return None,
         };
 
@@ -197,7 +197,7 @@ fn format_value(value: &Value<'_>) -> Result<String, EvalError> {
             let elements: Result<Vec<_>, _> = values.iter().map(format_value).collect();
             format!("\"[{}]\"", elements?.join(" "))
         }
-        other => other.shown()?.into_owned(),
+        other => other.stringify()?.into_owned(),
     })
 }
 

@@ -163,18 +163,19 @@ impl RecordParser {
             (TimeSyntax::Layout(_), _) => Some(Value::Bool(false)),
             // Fluentd keeps an event whose time is out of range, such as one in milliseconds.
             (_, number) => parse_seconds(
-                &number.shown()?,
+                &number.stringify()?,
                 matches!(syntax, TimeSyntax::FractionalSeconds),
             )
             .map(Value::Int),
         };
 
-        let is_kept = if self.agent == FluentAgent::Fluentd || matches!(time, Some(Value::Int(_))) {
-            inputs.bool_or(KEEP_TIME, false)?
-        } else {
-            self.format == RecordFormat::Json
-        };
-        if !is_kept {
+        let keeps_time =
+            if self.agent == FluentAgent::Fluentd || matches!(time, Some(Value::Int(_))) {
+                inputs.bool_or(KEEP_TIME, false)?
+            } else {
+                self.format == RecordFormat::Json
+            };
+        if !keeps_time {
             record.0.remove(index);
         } else if self.format == RecordFormat::Cri {
             record.0[index..].rotate_left(1);

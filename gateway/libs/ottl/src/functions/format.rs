@@ -49,25 +49,28 @@ fn sprintf(format: &str, values: &[Value<'_>]) -> Result<String, String> {
             let directive = format!("{}s", &directive[..directive.len() - 1]);
             go::sprintf(&directive, vec![Argument::Text(digits)], VALUE_BYTES_MAX)?
         } else {
-            let operand = value.map(|value| argument(value, verb));
+            let operand = value.map(|value| to_argument(value, verb));
             go::sprintf(directive, Vec::from_iter(operand), VALUE_BYTES_MAX)?
         };
         rest = tail;
     }
-    let extra = values.map(|value| argument(value, 'v')).collect();
+    let extra = values.map(|value| to_argument(value, 'v')).collect();
     out += &go::sprintf(rest, extra, VALUE_BYTES_MAX)?;
     Ok(out)
 }
 
-fn argument(value: &Value<'_>, verb: char) -> Argument {
+fn to_argument(value: &Value<'_>, verb: char) -> Argument {
     let content = match (value, verb) {
         (Value::Nil, _) => return Argument::Nil,
         (Value::Bool(value), _) => Argument::Bool(*value),
         (Value::Int(number), _) | (Value::Duration(number), 'd') => Argument::Long(*number),
         (Value::Double(number), _) => Argument::Float(*number),
-        (Value::List(values), _) => {
-            Argument::List(values.iter().map(|value| argument(value, verb)).collect())
-        }
+        (Value::List(values), _) => Argument::List(
+            values
+                .iter()
+                .map(|value| to_argument(value, verb))
+                .collect(),
+        ),
         (Value::Bytes(bytes), 's' | 'q') => {
             Argument::Text(String::from_utf8_lossy(bytes).into_owned())
         }
@@ -84,7 +87,7 @@ fn argument(value: &Value<'_>, verb: char) -> Argument {
             let magnitude = Duration::from_nanos(nanoseconds.unsigned_abs());
             Argument::Text(format!("{sign}{}", syntax::format_duration(magnitude)))
         }
-        _ => Argument::Text(value.shown().unwrap_or_default().into_owned()),
+        _ => Argument::Text(value.stringify().unwrap_or_default().into_owned()),
     };
     Argument::Named(value.type_name(), Box::new(content))
 }

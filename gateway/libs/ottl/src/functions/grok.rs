@@ -24,9 +24,9 @@ pub(super) const TABLE: &[OttlFunction] = &[converter(
         optional("named_captures_only", ParameterKind::WrittenBool),
         optional("pattern_definitions", ParameterKind::WrittenTexts),
     ],
-    extract,
+    extract_fields,
 )
-.checked(prepare)];
+.checked(precompile_pattern)];
 
 /// Maximum length of a fully expanded pattern.
 const EXPANDED_BYTES_MAX: usize = 256 << 10;
@@ -50,7 +50,10 @@ enum CaptureType {
 }
 
 /// Compiles the pattern at load time if it is a literal.
-fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), CheckError> {
+fn precompile_pattern(
+    arguments: &mut [CompiledArgument],
+    compile: Compile,
+) -> Result<(), CheckError> {
     let Some(CompiledArgument::Value(pattern)) = arguments.get(1) else {
         return Ok(());
     };
@@ -62,14 +65,17 @@ fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), C
             }
         }
     }
-    let names_only = matches!(super::written(arguments, 2), Some(Value::Bool(true)));
+    let names_only = matches!(
+        super::literal_argument(arguments, 2),
+        Some(Value::Bool(true))
+    );
     let prepared = match pattern.literal() {
         Some(Value::Text(source)) => {
             let compiled = GrokPattern::new(source, names_only, &definitions, compile);
             CompiledArgument::ready(compiled.map_err(CheckError::invalid)?)
         }
         _ => {
-            known(&definitions).map_err(CheckError::invalid)?;
+            parse_definitions(&definitions).map_err(CheckError::invalid)?;
             CompiledArgument::PatternOf(pattern.clone(), compile)
         }
     };
@@ -77,7 +83,7 @@ fn prepare(arguments: &mut [CompiledArgument], compile: Compile) -> Result<(), C
     Ok(())
 }
 
-fn extract(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+fn extract_fields(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let own;
     let grok = match inputs.argument(1) {
         CompiledArgument::PatternOf(source, compile) => {
@@ -136,7 +142,7 @@ impl CaptureType {
 }
 
 /// Parses custom pattern definitions of the form `NAME=pattern`.
-fn known<'d>(definitions: &[&'d str]) -> Result<HashMap<&'d str, &'d str>, String> {
+fn parse_definitions<'d>(definitions: &[&'d str]) -> Result<HashMap<&'d str, &'d str>, String> {
     let definitions = definitions.iter().enumerate().map(|(index, definition)| {
         let (name, pattern) = definition.split_once('=').ok_or_else(|| {
             format!(
@@ -156,7 +162,7 @@ impl GrokPattern {
         compile: Compile,
     ) -> Result<Self, String> {
         let mut expansion = GrokExpansion {
-            known: known(definitions)?,
+            known: parse_definitions(definitions)?,
             names_only,
             out: String::new(),
             fields: HashMap::new(),
@@ -224,7 +230,7 @@ mod tests {
     use super::*;
 
     /// The extracted fields as `key=value`, with `#` after numeric ones.
-    fn fields(pattern: &str, line: &str) -> String {
+    fn format_fields(pattern: &str, line: &str) -> String {
         let compile: Compile = |source| {
             let ascii = source
                 .replace(r"\w", "[[:word:]]")
@@ -254,7 +260,7 @@ mod tests {
     #[test]
     fn every_builtin_pattern_compiles() {
         for name in patterns::names() {
-            fields(&format!("%{{{name}:all}}"), "");
+            format_fields(&format!("%{{{name}:all}}"), "");
         }
     }
 
@@ -271,7 +277,7 @@ mod tests {
             ("%{HOSTNAME:h}", "_ c.d_e", "h=c.d"),
             ("%{URIPATH:p}", "/a/b/", "p=/a/b"),
         ] {
-            assert_eq!(fields(pattern, line), expected, "{pattern}");
+            assert_eq!(format_fields(pattern, line), expected, "{pattern}");
         }
     }
 
@@ -309,7 +315,7 @@ mod tests {
                 "cisco.asa.outcome=Deny cisco.asa.network.transport=UDP source.address=10.0.0.1 destination.address=10.0.0.2 observer.egress.interface.name=dmz",
             ),
         ] {
-            assert_eq!(fields(pattern, line), expected, "{pattern}");
+            assert_eq!(format_fields(pattern, line), expected, "{pattern}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use regex::Regex;
 
-use super::{CompiledArgument, FunctionImpl, Glob, OttlFunction, ready, written};
+use super::{CompiledArgument, FunctionImpl, Glob, OttlFunction, literal_argument, ready};
 use crate::eval::{EvalScope, Expr, Lambda};
 use crate::item_memory::ItemMemory;
 use crate::value::{OrderedMap, Time};
@@ -45,7 +45,7 @@ impl<'v> FunctionInputs<'v> {
 
     /// Returns an argument if it is a literal.
     pub(crate) fn written(&self, index: usize) -> Option<&'v Value<'static>> {
-        written(self.arguments, index)
+        literal_argument(self.arguments, index)
     }
 
     pub(crate) fn any(&self, index: usize) -> Result<Value<'v>, EvalError> {

@@ -74,13 +74,13 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| Ok(crate::coerce::boolean_like(&inputs.any(0)?)?.into()),
     ),
     converter("TraceID", BYTES, |inputs| {
-        Ok(Value::Id(IdKind::Trace(id("TraceID", inputs)?)))
+        Ok(Value::Id(IdKind::Trace(parse_id("TraceID", inputs)?)))
     }),
     converter("SpanID", BYTES, |inputs| {
-        Ok(Value::Id(IdKind::Span(id("SpanID", inputs)?)))
+        Ok(Value::Id(IdKind::Span(parse_id("SpanID", inputs)?)))
     }),
     converter("ProfileID", BYTES, |inputs| {
-        Ok(Value::Id(IdKind::Profile(id("ProfileID", inputs)?)))
+        Ok(Value::Id(IdKind::Profile(parse_id("ProfileID", inputs)?)))
     }),
 ];
 
@@ -132,7 +132,7 @@ fn coalesce(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 /// Parses an ID from raw bytes or hexadecimal digits.
-fn id<const N: usize>(name: &str, inputs: FunctionInputs<'_>) -> Result<[u8; N], EvalError> {
+fn parse_id<const N: usize>(name: &str, inputs: FunctionInputs<'_>) -> Result<[u8; N], EvalError> {
     let bytes = inputs.bytes_like(0)?;
     if let Ok(id) = <[u8; N]>::try_from(&*bytes) {
         return Ok(id);

@@ -13,30 +13,30 @@ const PREDICATE: &[super::FunctionParameter] = &[
 
 pub(super) const TABLE: &[OttlFunction] = &[
     converter("All", PREDICATE, |inputs| {
-        for (key, value) in parts(inputs)?.0 {
-            if !test(inputs, &key, &value)? {
+        for (key, value) in list_elements(inputs)?.0 {
+            if !test_element(inputs, &key, &value)? {
                 return Ok(false.into());
             }
         }
         Ok(true.into())
     }),
     converter("Any", PREDICATE, |inputs| {
-        for (key, value) in parts(inputs)?.0 {
-            if test(inputs, &key, &value)? {
+        for (key, value) in list_elements(inputs)?.0 {
+            if test_element(inputs, &key, &value)? {
                 return Ok(true.into());
             }
         }
         Ok(false.into())
     }),
     converter("Filter", PREDICATE, |inputs| {
-        let (parts, is_map) = parts(inputs)?;
-        let mut kept = Vec::new();
+        let (parts, is_map) = list_elements(inputs)?;
+        let mut matching = Vec::new();
         for (key, value) in parts {
-            if test(inputs, &key, &value)? {
-                kept.push((key, value));
+            if test_element(inputs, &key, &value)? {
+                matching.push((key, value));
             }
         }
-        gather(kept, is_map)
+        build_collection(matching, is_map)
     }),
     converter(
         "Find",
@@ -46,8 +46,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
             optional("mapper", ParameterKind::Lambda(2)),
         ],
         |inputs| {
-            for (key, value) in parts(inputs)?.0 {
-                if test(inputs, &key, &value)? {
+            for (key, value) in list_elements(inputs)?.0 {
+                if test_element(inputs, &key, &value)? {
                     return if inputs.has(2) {
                         inputs.lambda(2)?.call(inputs.scope, &[key, value])
                     } else {
@@ -65,14 +65,14 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("mapper", ParameterKind::Lambda(2)),
         ],
         |inputs| {
-            let (parts, is_map) = parts(inputs)?;
+            let (parts, is_map) = list_elements(inputs)?;
             let mapped = parts.into_iter().map(|(key, value)| {
                 let arguments = [key, value];
                 let value = inputs.lambda(1)?.call(inputs.scope, &arguments)?;
                 let [key, _] = arguments;
                 Ok((key, value))
             });
-            gather(mapped.collect::<Result<_, EvalError>>()?, is_map)
+            build_collection(mapped.collect::<Result<_, EvalError>>()?, is_map)
         },
     ),
     converter(
@@ -101,7 +101,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         ],
         |inputs| {
             let mut result = inputs.any(1)?;
-            for (key, value) in parts(inputs)?.0 {
+            for (key, value) in list_elements(inputs)?.0 {
                 result = inputs
                     .lambda(2)?
                     .call(inputs.scope, &[result, key, value])?;
@@ -129,7 +129,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
 type Parts<'v> = Vec<(Value<'v>, Value<'v>)>;
 
 /// Returns the elements of the first argument with their keys or indexes, and whether it is a map.
-fn parts(inputs: FunctionInputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
+fn list_elements(inputs: FunctionInputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
     match inputs.any(0)? {
         Value::Map(OrderedMap(entries)) => {
             let entries = entries.into_iter();
@@ -156,13 +156,17 @@ fn parts(inputs: FunctionInputs<'_>) -> Result<(Parts<'_>, bool), EvalError> {
     }
 }
 
-fn test(inputs: FunctionInputs<'_>, key: &Value<'_>, value: &Value<'_>) -> Result<bool, EvalError> {
+fn test_element(
+    inputs: FunctionInputs<'_>,
+    key: &Value<'_>,
+    value: &Value<'_>,
+) -> Result<bool, EvalError> {
     inputs
         .lambda(1)?
         .test(inputs.scope, &[key.borrowed(), value.borrowed()])
 }
 
-fn gather(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, EvalError> {
+fn build_collection(parts: Parts<'_>, is_map: bool) -> Result<Value<'_>, EvalError> {
     if !is_map {
         return Ok(Value::List(
             parts.into_iter().map(|(_, value)| value).collect(),

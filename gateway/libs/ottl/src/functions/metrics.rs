@@ -127,7 +127,7 @@ pub fn attributes_mut(metric: &mut Metric) -> Vec<&mut Vec<KeyValue>> {
 }
 
 /// Adds a metric to the current scope. Statements also run on it.
-fn add(context: &mut EvalContext<'_>, metric: &Metric) -> Result<(), EvalError> {
+fn add_metric(context: &mut EvalContext<'_>, metric: &Metric) -> Result<(), EvalError> {
     use protos::otlp::Message;
     context.addable = context.addable.checked_sub(1).ok_or_else(|| {
         EvalError::new("too many metrics were added to one scope; add a condition that the new metric does not match")
@@ -152,7 +152,7 @@ const DELTA: i32 = 1;
 const CUMULATIVE: i32 = 2;
 
 /// Parses an aggregation temporality.
-fn temporality(name: &str) -> Option<i32> {
+fn parse_temporality(name: &str) -> Option<i32> {
     match name {
         "delta" => Some(DELTA),
         "cumulative" => Some(CUMULATIVE),
@@ -162,7 +162,7 @@ fn temporality(name: &str) -> Option<i32> {
 
 const CHECK_TEMPORALITY: super::Check = |arguments, _| {
     let name = super::literal_text(arguments, 0).unwrap_or_default();
-    match temporality(name) {
+    match parse_temporality(name) {
         Some(_) => Ok(()),
         None => Err(CheckError::invalid(format!(
             "unknown aggregation temporality: {name}"

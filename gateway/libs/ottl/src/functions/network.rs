@@ -20,7 +20,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("networks", ParameterKind::Texts),
         ],
         |inputs| {
-            let Some(address) = address(&inputs.text(0)?) else {
+            let Some(address) = parse_address(&inputs.text(0)?) else {
                 return Ok(false.into());
             };
             if let Ok(networks) = inputs.ready::<Vec<IpNet>>(1) {
@@ -69,7 +69,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
 ];
 
 /// Parses an IP address. An IPv4-mapped address becomes IPv4.
-fn address(text: &str) -> Option<IpAddr> {
+fn parse_address(text: &str) -> Option<IpAddr> {
     text.parse()
         .ok()
         .map(|address: IpAddr| address.to_canonical())
@@ -100,7 +100,7 @@ fn community_id(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
                 "{name} port must be between 0 and 65535, got {port}"
             ))
         })?;
-        let address = address(&text);
+        let address = parse_address(&text);
         let address =
             address.ok_or_else(|| EvalError::new(format!("invalid {name} IP: {text}")))?;
         let bytes = match address {

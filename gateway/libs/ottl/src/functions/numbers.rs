@@ -36,10 +36,13 @@ pub(super) const TABLE: &[OttlFunction] = &[
 
 /// Validates a Luhn check digit.
 fn is_luhn(text: &str) -> Result<bool, EvalError> {
-    let digits = text.chars().filter(|letter| *letter != ' ').map(|letter| {
-        let digit = letter.to_digit(10);
-        digit.ok_or_else(|| EvalError::new(format!("{letter:?} is not a digit")))
-    });
+    let digits = text
+        .chars()
+        .filter(|character| *character != ' ')
+        .map(|character| {
+            let digit = character.to_digit(10);
+            digit.ok_or_else(|| EvalError::new(format!("{character:?} is not a digit")))
+        });
     let digits: Vec<u32> = digits.collect::<Result<_, _>>()?;
     let doubled = |digit: u32| digit * 2 / 10 + digit * 2 % 10;
     let sum: u32 = digits
@@ -71,7 +74,7 @@ fn parse_int(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             "invalid base value: {base} for ParseInt function, base cannot be negative"
         )));
     }
-    let wrong = |why: &str| EvalError::new(format!("parsing {text:?}: {why}"));
+    let invalid = |error: &str| EvalError::new(format!("parsing {text:?}: {error}"));
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),
         None => ("", text.strip_prefix('+').unwrap_or(&text)),
@@ -86,13 +89,13 @@ fn parse_int(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             _ => (10, lower.replace('_', "")),
         },
         2..=36 => (base as u32, lower),
-        _ => return Err(wrong(&format!("invalid base {base}"))),
+        _ => return Err(invalid(&format!("invalid base {base}"))),
     };
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
-        return Err(wrong("invalid syntax"));
+        return Err(invalid("invalid syntax"));
     }
     let number = i64::from_str_radix(&format!("{sign}{digits}"), base);
     number
         .map(Value::Int)
-        .map_err(|_| wrong("value out of range"))
+        .map_err(|_| invalid("value out of range"))
 }

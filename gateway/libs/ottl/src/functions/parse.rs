@@ -150,7 +150,7 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
     let mut quote = None;
     let mut is_escaped = false;
     let mut rest = text;
-    while let Some(letter) = rest.chars().next() {
+    while let Some(character) = rest.chars().next() {
         if quote.is_none()
             && let Some(behind) = rest.strip_prefix(delimiter)
         {
@@ -160,19 +160,19 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
             }
             continue;
         }
-        rest = &rest[letter.len_utf8()..];
+        rest = &rest[character.len_utf8()..];
         if is_escaped {
             is_escaped = false;
-        } else if quote.is_none() && matches!(letter, '"' | '\'') {
-            quote = Some(letter);
+        } else if quote.is_none() && matches!(character, '"' | '\'') {
+            quote = Some(character);
             continue;
-        } else if quote == Some(letter) {
+        } else if quote == Some(character) {
             quote = None;
             continue;
         } else {
-            is_escaped = letter == '\\';
+            is_escaped = character == '\\';
         }
-        part.push(letter);
+        part.push(character);
     }
     if !part.is_empty() {
         parts.push(part);
@@ -195,7 +195,7 @@ fn to_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         }
     };
     let pairs = entries.iter().map(|(key, value)| {
-        let value = value.shown()?;
+        let value = value.stringify()?;
         Ok(format!("{}{delimiter}{}", quoted(key), quoted(&value)))
     });
     Ok(pairs

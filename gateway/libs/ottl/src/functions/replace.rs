@@ -56,7 +56,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |arguments, context| {
             let inputs = inputs(arguments, context);
             let glob = inputs.glob(1)?;
-            let replacement = Value::from(whole(inputs)?);
+            let replacement = Value::from(replace_whole(inputs)?);
             let target = target(arguments)?;
             match target.get(inputs.scope)? {
                 Value::Text(text) if glob.matches(&text) => {}
@@ -80,7 +80,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
                 Some(CompiledArgument::Glob(glob)) => Cow::Borrowed(glob),
                 _ => Cow::Owned(inputs.glob(1)?.into_owned()),
             };
-            let replacement = whole(inputs)?;
+            let replacement = replace_whole(inputs)?;
             target(arguments)?.update(context, |_, value| match value {
                 Value::Text(text) if glob.matches(text) => Some(replacement.clone().into()),
                 _ => None,
@@ -97,14 +97,14 @@ const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
 };
 
 /// Computes the replacement for a whole value.
-fn whole(inputs: FunctionInputs<'_>) -> Result<String, EvalError> {
+fn replace_whole(inputs: FunctionInputs<'_>) -> Result<String, EvalError> {
     let replacement = inputs.text(2)?;
-    finish(inputs, &replacement, 3)
+    format_replacement(inputs, &replacement, 3)
 }
 
 /// Applies the optional converter at argument index `function`, then the optional format that
 /// follows it.
-fn finish(
+fn format_replacement(
     inputs: FunctionInputs<'_>,
     replacement: &str,
     function: usize,
@@ -117,14 +117,14 @@ fn finish(
         return Ok(converted);
     }
     let format = inputs.text(function + 1)?;
-    let wrong = || {
+    let invalid_format = || {
         EvalError::new(
             "replacementFormat must be format string containing a single %s and no other format specifiers",
         )
     };
-    let (before, after) = format.split_once("%s").ok_or_else(wrong)?;
+    let (before, after) = format.split_once("%s").ok_or_else(invalid_format)?;
     if before.contains('%') || after.contains('%') {
-        Err(wrong())
+        Err(invalid_format())
     } else {
         Ok(format!("{before}{converted}{after}"))
     }
@@ -132,7 +132,7 @@ fn finish(
 
 /// Replaces all matches in `text`. In the replacement, `$1` and `${name}` refer to capture groups.
 /// Returns `None` if there is no match.
-fn replace(
+fn replace_matches(
     inputs: FunctionInputs<'_>,
     pattern: &Regex,
     text: &str,
@@ -160,7 +160,7 @@ fn replace(
         let start = out.len();
         syntax::pattern::expand(pattern, &groups, replacement, &mut out);
         if has_function {
-            let converted = finish(inputs, &out[start..], function)?;
+            let converted = format_replacement(inputs, &out[start..], function)?;
             out.replace_range(start.., &converted);
         }
     }
@@ -175,7 +175,7 @@ fn replace_pattern(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     };
     let replacement = inputs.text(2)?;
     let pattern = inputs.pattern(1)?;
-    replace(inputs, &pattern, &text, &replacement, 3).map(Value::from)
+    replace_matches(inputs, &pattern, &text, &replacement, 3).map(Value::from)
 }
 
 /// Returns the new value of the target, or nil if it does not change.
@@ -193,7 +193,7 @@ fn replace_all_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalErr
             _ => continue,
         };
         // If the converter fails, the string is left unchanged.
-        if let Ok(Some(replaced)) = replace(inputs, &pattern, text, &replacement, 4) {
+        if let Ok(Some(replaced)) = replace_matches(inputs, &pattern, text, &replacement, 4) {
             *text = Cow::Owned(replaced);
             is_changed = true;
         }

@@ -64,7 +64,9 @@ pub fn ruby_time_format(mut rest: &str) -> Option<String> {
             ("", 'N') => "9f".to_owned(),
             ("3" | "6" | "9", 'L' | 'N') => format!("{flags}f"),
             (":", 'z') => ":z".to_owned(),
-            ("" | "-", letter) if SAME_DIRECTIVES.contains(letter) => format!("{flags}{letter}"),
+            ("" | "-", character) if SAME_DIRECTIVES.contains(character) => {
+                format!("{flags}{character}")
+            }
             _ => return None,
         };
         format.extend([before, "%", directive.as_str()]);
@@ -125,7 +127,7 @@ impl ValueSyntax {
             Value::Bool(flag) => out.push_str(&flag.to_string()),
             Value::Int(number) => out.push_str(&number.to_string()),
             Value::Double(number) if self == Self::Json && !number.is_finite() => out.push_str(nil),
-            Value::Double(number) => out.push_str(&float(*number)),
+            Value::Double(number) => out.push_str(&format_float(*number)),
             Value::Text(text) => self.quote(text, inputs, out)?,
             Value::Bytes(bytes) => self.quote(&String::from_utf8_lossy(bytes), inputs, out)?,
             Value::List(values) => {
@@ -191,7 +193,7 @@ impl ValueSyntax {
 }
 
 /// Rust's `Debug` switches to an exponent at the same magnitudes as Ruby.
-fn float(number: f64) -> String {
+fn format_float(number: f64) -> String {
     let text = format!("{number:?}");
     let Some((digits, exponent)) = text.split_once('e') else {
         return text.replace("inf", "Infinity");

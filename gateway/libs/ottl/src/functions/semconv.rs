@@ -31,20 +31,20 @@ pub(super) const EDITORS: &[OttlFunction] = &[editor(
         optional("original_span_name_attribute", ParameterKind::WrittenText),
     ],
     |arguments, context| {
-        let kept = match inputs(arguments, context) {
+        let original_key = match inputs(arguments, context) {
             inputs if inputs.has(1) => Some(inputs.text(1)?.into_owned()),
             _ => None,
         };
         let span = context.frame(ContextFrame::Item);
         let old = span.text(NAME).to_owned();
-        let Some(name) = derive(span).filter(|name| *name != old) else {
+        let Some(name) = derive_name(span).filter(|name| *name != old) else {
             return Ok(());
         };
         let old = Value::from(old).encoded()?;
         let span = context.frame_mut(ContextFrame::Item);
         span.set_text(NAME, &name);
-        if let Some(kept) = kept {
-            span.set_attribute(ATTRIBUTES, &kept, &old);
+        if let Some(original_key) = original_key {
+            span.set_attribute(ATTRIBUTES, &original_key, &old);
         }
         Ok(())
     },
@@ -84,44 +84,44 @@ const KIND: u32 = 6;
 const ATTRIBUTES: u32 = 9;
 
 /// Derives the span name that the semantic conventions prescribe.
-fn derive(span: &EncodedRecord<'_>) -> Option<String> {
+fn derive_name(span: &EncodedRecord<'_>) -> Option<String> {
     match span.number(KIND) {
-        2 => http(span, "http.route")
-            .or_else(|| rpc(span))
-            .or_else(|| messaging(span)),
-        3 => http(span, "url.template")
-            .or_else(|| rpc(span))
-            .or_else(|| database(span))
-            .or_else(|| messaging(span)),
-        4 | 5 => messaging(span),
+        2 => http_name(span, "http.route")
+            .or_else(|| rpc_name(span))
+            .or_else(|| messaging_name(span)),
+        3 => http_name(span, "url.template")
+            .or_else(|| rpc_name(span))
+            .or_else(|| database_name(span))
+            .or_else(|| messaging_name(span)),
+        4 | 5 => messaging_name(span),
         _ => None,
     }
 }
 
 /// The value of the first of `keys` that exists.
-fn first<'s>(span: &'s EncodedRecord<'_>, keys: &[&str]) -> Option<Cow<'s, str>> {
+fn first_attribute<'s>(span: &'s EncodedRecord<'_>, keys: &[&str]) -> Option<Cow<'s, str>> {
     let value = keys
         .iter()
         .find_map(|key| span.attribute(ATTRIBUTES, key))?;
     Some(protos::AttributeValue::new(value).to_text())
 }
 
-fn joined(parts: [Option<Cow<'_, str>>; 2], between: &str) -> Option<String> {
+fn join_present(parts: [Option<Cow<'_, str>>; 2], separator: &str) -> Option<String> {
     match parts {
-        [Some(one), Some(other)] => Some(format!("{one}{between}{other}")),
+        [Some(one), Some(other)] => Some(format!("{one}{separator}{other}")),
         [one, other] => one.or(other).map(Cow::into_owned),
     }
 }
 
-fn http(span: &EncodedRecord<'_>, subject: &str) -> Option<String> {
-    let method = first(span, &["http.request.method", "http.method"])?;
-    joined([Some(method), first(span, &[subject])], " ")
+fn http_name(span: &EncodedRecord<'_>, subject: &str) -> Option<String> {
+    let method = first_attribute(span, &["http.request.method", "http.method"])?;
+    join_present([Some(method), first_attribute(span, &[subject])], " ")
 }
 
-fn rpc(span: &EncodedRecord<'_>) -> Option<String> {
-    let system = first(span, &["rpc.system.name", "rpc.system"])?;
-    let method = first(span, &["rpc.method", "rpc.grpc.method"]);
-    let service = first(span, &["rpc.service", "rpc.grpc.service"]);
+fn rpc_name(span: &EncodedRecord<'_>) -> Option<String> {
+    let system = first_attribute(span, &["rpc.system.name", "rpc.system"])?;
+    let method = first_attribute(span, &["rpc.method", "rpc.grpc.method"]);
+    let service = first_attribute(span, &["rpc.service", "rpc.grpc.service"]);
     Some(match (service, method) {
         (Some(service), Some(method)) => format!("{service}/{method}"),
         (Some(service), None) => format!("{service}/*"),
@@ -130,27 +130,30 @@ fn rpc(span: &EncodedRecord<'_>) -> Option<String> {
     })
 }
 
-fn database(span: &EncodedRecord<'_>) -> Option<String> {
-    let system = first(span, &["db.system.name", "db.system"])?;
-    if let Some(summary) = first(span, &["db.query.summary"]) {
+fn database_name(span: &EncodedRecord<'_>) -> Option<String> {
+    let system = first_attribute(span, &["db.system.name", "db.system"])?;
+    if let Some(summary) = first_attribute(span, &["db.query.summary"]) {
         return Some(summary.into_owned());
     }
-    let operation = first(span, &["db.operation.name", "db.operation"]);
-    let namespace = first(span, &["db.namespace", "db.name"]);
-    let object = first(span, &["db.collection.name", "db.stored_procedure.name"]);
-    let target = joined([namespace, object], ".").or_else(|| server(span));
-    joined([operation, target.map(Cow::Owned)], " ").or_else(|| Some(system.into_owned()))
+    let operation = first_attribute(span, &["db.operation.name", "db.operation"]);
+    let namespace = first_attribute(span, &["db.namespace", "db.name"]);
+    let object = first_attribute(span, &["db.collection.name", "db.stored_procedure.name"]);
+    let target = join_present([namespace, object], ".").or_else(|| server_address(span));
+    join_present([operation, target.map(Cow::Owned)], " ").or_else(|| Some(system.into_owned()))
 }
 
-fn server(span: &EncodedRecord<'_>) -> Option<String> {
-    let address = first(span, &["server.address"])?;
-    joined([Some(address), first(span, &["server.port"])], ":")
+fn server_address(span: &EncodedRecord<'_>) -> Option<String> {
+    let address = first_attribute(span, &["server.address"])?;
+    join_present(
+        [Some(address), first_attribute(span, &["server.port"])],
+        ":",
+    )
 }
 
-fn messaging(span: &EncodedRecord<'_>) -> Option<String> {
-    let system = first(span, &["messaging.system"])?;
-    let operation = first(span, &["messaging.operation.name", "messaging.operation"]);
-    let is = |key: &str| first(span, &[key]).is_some_and(|value| value == "true");
+fn messaging_name(span: &EncodedRecord<'_>) -> Option<String> {
+    let system = first_attribute(span, &["messaging.system"])?;
+    let operation = first_attribute(span, &["messaging.operation.name", "messaging.operation"]);
+    let is = |key: &str| first_attribute(span, &[key]).is_some_and(|value| value == "true");
     let destination = if is("messaging.destination.temporary") {
         Some("(temporary)".to_owned())
     } else if is("messaging.destination.anonymous") {
@@ -161,9 +164,10 @@ fn messaging(span: &EncodedRecord<'_>) -> Option<String> {
             "messaging.destination.name",
             "messaging.destination",
         ];
-        first(span, &names)
+        first_attribute(span, &names)
             .map(Cow::into_owned)
-            .or_else(|| server(span))
+            .or_else(|| server_address(span))
     };
-    joined([operation, destination.map(Cow::Owned)], " ").or_else(|| Some(system.into_owned()))
+    join_present([operation, destination.map(Cow::Owned)], " ")
+        .or_else(|| Some(system.into_owned()))
 }

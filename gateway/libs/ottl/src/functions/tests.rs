@@ -14,7 +14,7 @@ use crate::path::{PathSyntax, hex};
 use crate::value::{OrderedMap, write_attribute};
 
 fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
-    let why = |error: regex::Error| {
+    let reason = |error: regex::Error| {
         error
             .to_string()
             .lines()
@@ -22,7 +22,7 @@ fn compile(pattern: &str) -> Result<regex::Regex, crate::RegexError> {
             .unwrap_or_default()
             .to_owned()
     };
-    regex::Regex::new(pattern).map_err(|error| crate::RegexError::new(why(error)))
+    regex::Regex::new(pattern).map_err(|error| crate::RegexError::new(reason(error)))
 }
 
 const TARGET: CompileTarget = CompileTarget {
@@ -90,7 +90,7 @@ fn context<'a>(client: &'a ClientInfo, record: &'a [u8]) -> EvalContext<'a> {
 }
 
 /// Formats a value so that its type is visible.
-fn render(value: &Value<'_>) -> String {
+fn render_value(value: &Value<'_>) -> String {
     let quote = |text: &str| {
         let text = text.replace('\\', "\\\\").replace('"', "\\\"");
         let text = text.replace('\n', "\\n").replace('\u{1}', "\\x01");
@@ -104,13 +104,13 @@ fn render(value: &Value<'_>) -> String {
         Value::Text(text) => quote(text),
         Value::Bytes(bytes) => format!("0x{}", hex(bytes)),
         Value::List(values) => {
-            let values: Vec<String> = values.iter().map(render).collect();
+            let values: Vec<String> = values.iter().map(render_value).collect();
             format!("[{}]", values.join(","))
         }
         Value::Map(OrderedMap(entries)) => {
             let mut entries: Vec<String> = entries
                 .iter()
-                .map(|(key, value)| format!("{}:{}", quote(key), render(value)))
+                .map(|(key, value)| format!("{}:{}", quote(key), render_value(value)))
                 .collect();
             entries.sort();
             format!("{{{}}}", entries.join(","))
@@ -122,21 +122,21 @@ fn render(value: &Value<'_>) -> String {
     }
 }
 
-fn evaluated(text: &str) -> String {
+fn evaluate_value(text: &str) -> String {
     let client = ClientInfo::default();
     let record = record();
     let context = context(&client, &record);
     match TARGET.value(text) {
         Err(error) => format!("PARSE {}", error.message),
-        Ok(value) => match value.get(EvalScope::of(&context)) {
-            Ok(value) => render(&value),
+        Ok(value) => match value.get(EvalScope::new(&context)) {
+            Ok(value) => render_value(&value),
             Err(error) => format!("ERROR {error}"),
         },
     }
 }
 
 /// Runs a statement and lists the fields that it changed.
-fn applied(text: &str) -> String {
+fn apply_statement(text: &str) -> String {
     let client = ClientInfo::default();
     let record = record();
     let mut context = context(&client, &record);
@@ -144,11 +144,11 @@ fn applied(text: &str) -> String {
         Err(error) => return format!("PARSE {}", error.message),
         Ok(statement) => statement,
     };
-    let before = fields(&context);
+    let before = list_fields(&context);
     if let Err(error) = statement.apply(&mut context) {
         return format!("ERROR {error}");
     }
-    let after = fields(&context);
+    let after = list_fields(&context);
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let changes = names
         .into_iter()
@@ -167,7 +167,7 @@ fn applied(text: &str) -> String {
 }
 
 /// The fields that a statement can change, by name.
-fn fields(context: &EvalContext<'_>) -> BTreeMap<String, String> {
+fn list_fields(context: &EvalContext<'_>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
     for path in [
         "attributes",
@@ -180,7 +180,7 @@ fn fields(context: &EvalContext<'_>) -> BTreeMap<String, String> {
         match TARGET
             .value(path)
             .unwrap()
-            .get(EvalScope::of(context))
+            .get(EvalScope::new(context))
             .unwrap()
         {
             Value::Map(OrderedMap(entries)) if path.ends_with("attributes") => {
@@ -188,24 +188,24 @@ fn fields(context: &EvalContext<'_>) -> BTreeMap<String, String> {
                 fields.extend(
                     entries
                         .iter()
-                        .map(|(key, value)| (format!("{prefix}{key:?}"), render(value))),
+                        .map(|(key, value)| (format!("{prefix}{key:?}"), render_value(value))),
                 );
             }
             value => {
-                fields.insert(path.to_owned(), render(&value));
+                fields.insert(path.to_owned(), render_value(&value));
             }
         }
     }
     fields
 }
 
-fn met(text: &str) -> String {
+fn evaluate_condition(text: &str) -> String {
     let client = ClientInfo::default();
     let record = record();
     let context = context(&client, &record);
     match TARGET.condition(text) {
         Err(error) => format!("PARSE {}", error.message),
-        Ok(condition) => match condition.is_true(EvalScope::of(&context)) {
+        Ok(condition) => match condition.is_true(EvalScope::new(&context)) {
             Ok(value) => value.to_string(),
             Err(error) => format!("ERROR {error}"),
         },
@@ -218,17 +218,17 @@ const VALUES: &str = include_str!("values.txt");
 
 #[test]
 fn functions_match_the_collector() {
-    let mut wrong = String::new();
+    let mut mismatches = String::new();
     let mut lines = VALUES.lines();
     while let (Some(text), Some(expected)) = (lines.next(), lines.next()) {
         let found = match (text.strip_prefix("! "), text.strip_prefix("? ")) {
-            (Some(text), _) => applied(text),
-            (_, Some(text)) => met(text),
-            _ => evaluated(text),
+            (Some(text), _) => apply_statement(text),
+            (_, Some(text)) => evaluate_condition(text),
+            _ => evaluate_value(text),
         };
         if found != expected.trim_start() {
-            wrong += &format!("{text}\n{expected}\n    {found}\n");
+            mismatches += &format!("{text}\n{expected}\n    {found}\n");
         }
     }
-    assert!(wrong.is_empty(), "{wrong}");
+    assert!(mismatches.is_empty(), "{mismatches}");
 }

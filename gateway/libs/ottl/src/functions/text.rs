@@ -25,10 +25,10 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| {
             let text = inputs.text(0)?;
             Ok(match &*inputs.text(1)? {
-                "lower" => characters(&text, char::to_lowercase).into(),
-                "upper" => characters(&text, char::to_uppercase).into(),
-                "snake" => snake(&text).into(),
-                _ => camel(&text).into(),
+                "lower" => convert_case(&text, char::to_lowercase).into(),
+                "upper" => convert_case(&text, char::to_uppercase).into(),
+                "snake" => to_snake_case(&text).into(),
+                _ => to_camel_case(&text).into(),
             })
         },
     )
@@ -40,16 +40,16 @@ pub(super) const TABLE: &[OttlFunction] = &[
         None => Ok(()),
     }),
     converter("ToLowerCase", TARGET, |inputs| {
-        Ok(characters(&inputs.text(0)?, char::to_lowercase).into())
+        Ok(convert_case(&inputs.text(0)?, char::to_lowercase).into())
     }),
     converter("ToUpperCase", TARGET, |inputs| {
-        Ok(characters(&inputs.text(0)?, char::to_uppercase).into())
+        Ok(convert_case(&inputs.text(0)?, char::to_uppercase).into())
     }),
     converter("ToSnakeCase", TARGET, |inputs| {
-        Ok(snake(&inputs.text(0)?).into())
+        Ok(to_snake_case(&inputs.text(0)?).into())
     }),
     converter("ToCamelCase", TARGET, |inputs| {
-        Ok(camel(&inputs.text(0)?).into())
+        Ok(to_camel_case(&inputs.text(0)?).into())
     }),
     converter(
         "HasPrefix",
@@ -123,9 +123,11 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| {
             let cut = inputs.text_or(1, " ")?;
             Ok(match inputs.text(0)? {
-                Cow::Borrowed(text) => text.trim_matches(|letter| cut.contains(letter)).into(),
+                Cow::Borrowed(text) => text
+                    .trim_matches(|character| cut.contains(character))
+                    .into(),
                 Cow::Owned(text) => {
-                    let text = text.trim_matches(|letter| cut.contains(letter));
+                    let text = text.trim_matches(|character| cut.contains(character));
                     text.to_owned().into()
                 }
             })
@@ -164,11 +166,11 @@ pub(super) const NO_GROUP: &str =
 
 fn concat(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     const TYPICAL_BYTES: usize = 64;
-    let between = inputs.text(1)?;
+    let delimiter = inputs.text(1)?;
     let mut joined = String::with_capacity(TYPICAL_BYTES);
     for (index, part) in inputs.parts(0).iter().enumerate() {
         if index > 0 {
-            joined.push_str(&between);
+            joined.push_str(&delimiter);
         }
         let part = crate::coerce::text_like(part.get(inputs.scope)?)?;
         joined.push_str(part.as_deref().unwrap_or("<nil>"));
@@ -199,16 +201,16 @@ fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
 }
 
 fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let (text, between) = (inputs.text(0)?, inputs.text(1)?);
-    inputs.memory().charge_split(&text, &[&*between])?;
+    let (text, delimiter) = (inputs.text(0)?, inputs.text(1)?);
+    inputs.memory().charge_split(&text, &[&*delimiter])?;
     let owned = |part: &str| Value::from(part.to_owned());
-    Ok(Value::List(match &*between {
+    Ok(Value::List(match &*delimiter {
         // Split into characters, without empty strings at either end.
         "" => text
             .chars()
-            .map(|letter| letter.to_string().into())
+            .map(|character| character.to_string().into())
             .collect(),
-        between => text.split(between).map(owned).collect(),
+        delimiter => text.split(delimiter).map(owned).collect(),
     }))
 }
 
@@ -246,21 +248,21 @@ fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 /// Converts the case of each character that maps to a single character.
-fn characters<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
-    let converted = text.chars().map(|letter| {
-        let mut converted = convert(letter);
+fn convert_case<I: Iterator<Item = char>>(text: &str, convert: impl Fn(char) -> I) -> String {
+    let converted = text.chars().map(|character| {
+        let mut converted = convert(character);
         match (converted.next(), converted.next()) {
             (Some(converted), None) => converted,
             // `İ` becomes a plain `i`, as in Go.
             (Some('i'), Some('\u{307}')) => 'i',
-            _ => letter,
+            _ => character,
         }
     });
     converted.collect()
 }
 
 /// Converts `HTTPServer name` to `http_server_name`. Digits form separate words.
-fn snake(text: &str) -> String {
+fn to_snake_case(text: &str) -> String {
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum CharacterCase {
         Lower,
@@ -312,22 +314,22 @@ fn snake(text: &str) -> String {
 
 /// Converts `http server_name` to `HttpServerName`. Characters other than letters and digits are
 /// removed.
-fn camel(text: &str) -> String {
+fn to_camel_case(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let (mut begins, mut after_capital) = (true, false);
     for byte in text.trim().bytes() {
-        let letter = char::from(byte);
+        let character = char::from(byte);
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' => {
                 out.push(match (begins, after_capital) {
-                    (true, _) => letter.to_ascii_uppercase(),
-                    (false, true) => letter.to_ascii_lowercase(),
-                    (false, false) => letter,
+                    (true, _) => character.to_ascii_uppercase(),
+                    (false, true) => character.to_ascii_lowercase(),
+                    (false, false) => character,
                 });
                 begins = false;
             }
             b'0'..=b'9' => {
-                out.push(letter);
+                out.push(character);
                 begins = true;
             }
             b'_' | b' ' | b'-' | b'.' => begins = true,

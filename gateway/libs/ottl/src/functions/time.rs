@@ -61,7 +61,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
         },
     )
     .checked(|arguments, _| {
-        arguments[1] = CompiledArgument::ready(format(arguments)?);
+        arguments[1] = CompiledArgument::ready(compile_format(arguments)?);
         Ok(())
     }),
     converter(
@@ -73,8 +73,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
             }
             let text = inputs.text(0)?;
             let duration = parse_duration(&text);
-            let wrong = || EvalError::new(format!("time: invalid duration {text:?}"));
-            duration.map(Value::Duration).ok_or_else(wrong)
+            let invalid = || EvalError::new(format!("time: invalid duration {text:?}"));
+            duration.map(Value::Duration).ok_or_else(invalid)
         },
     )
     .checked(|arguments, _| {
@@ -104,7 +104,7 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("time", ParameterKind::Time),
             required("duration", ParameterKind::Duration),
         ],
-        truncate,
+        truncate_time,
     ),
     converter("UnixNano", TIME, |inputs| {
         Ok(inputs.time(0)?.unix_nanoseconds().into())
@@ -175,7 +175,7 @@ fn in_units(nanoseconds: i64, unit: i64) -> f64 {
 }
 
 /// Compiles the format argument of `Time` and `FormatTime`.
-fn format(arguments: &[CompiledArgument]) -> Result<TimeFormat, CheckError> {
+fn compile_format(arguments: &[CompiledArgument]) -> Result<TimeFormat, CheckError> {
     match literal_text(arguments, 1) {
         None | Some("") => Err(CheckError::invalid("format cannot be nil")),
         Some(format) => Ok(TimeFormat::new(format)?),
@@ -193,8 +193,8 @@ impl TimeParseOptions {
     fn new(arguments: &[CompiledArgument]) -> Result<Self, CheckError> {
         let layout = literal_text(arguments, 1).unwrap_or_default();
         Ok(Self {
-            format: format(arguments)?,
-            zone: location(literal_text(arguments, 2).unwrap_or_default(), layout)?,
+            format: compile_format(arguments)?,
+            zone: find_zone(literal_text(arguments, 2).unwrap_or_default(), layout)?,
             locale: match literal_text(arguments, 3) {
                 None | Some("") => None,
                 Some(tag) => Some(Locale::new(tag)?),
@@ -210,7 +210,7 @@ fn ends_with_literal_z(format: &str) -> bool {
 
 /// Looks up a time zone. The default is UTC if the format implies it, and the host's zone
 /// otherwise.
-fn location(name: &str, format: &str) -> Result<TimeZone, CheckError> {
+fn find_zone(name: &str, format: &str) -> Result<TimeZone, CheckError> {
     match name {
         "" if ends_with_literal_z(format) => Ok(TimeZone::UTC),
         "" | "Local" => Ok(TimeZone::system()),
@@ -219,7 +219,7 @@ fn location(name: &str, format: &str) -> Result<TimeZone, CheckError> {
 }
 
 /// As in Go, truncation is relative to the start of year 1, so weeks start on Monday.
-fn truncate(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+fn truncate_time(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     /// Nanoseconds from year 1 to the Unix epoch.
     const BEFORE: i128 = 62_135_596_800 * 1_000_000_000;
     let (time, step) = (inputs.time(0)?, inputs.duration(1)?);

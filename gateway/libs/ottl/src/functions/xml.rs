@@ -20,10 +20,10 @@ const TARGET: FunctionParameter = required("target", ParameterKind::Text);
 pub(super) const TABLE: &[OttlFunction] = &[
     converter("ParseXML", super::text::TARGET, |inputs| {
         let text = charged_xml(inputs, 0)?;
-        maps::whole(&text)
+        maps::to_full_map(&text)
     }),
     converter("ParseSimplifiedXML", super::text::TARGET, |inputs| {
-        maps::simplified(&document(inputs)?)
+        maps::to_simplified_map(&document(inputs)?)
     }),
     converter(
         "GetXML",
@@ -83,8 +83,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
             let mut document = document(inputs)?;
             let inserted = XmlDocument::new(&charged_xml(inputs, 2)?)?;
             // The inserted nodes can have only one parent, so only the first match receives them.
-            let mut places = inputs.ready::<XPath>(1)?.find(&document).into_iter();
-            match places.next() {
+            let mut parents = inputs.ready::<XPath>(1)?.find(&document).into_iter();
+            match parents.next() {
                 Some(XPathMatch::Node(node)) if document.node(node).can_hold() => {
                     document.graft(node, &inserted);
                     Ok(document.text().into())

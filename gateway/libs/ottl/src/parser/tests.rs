@@ -59,8 +59,9 @@ fn expressions() -> BoxedStrategy<Expression> {
                 .prop_map(|(is_minus, value)| SyntaxNode::Signed(is_minus, Box::new(value))),
             (prop::sample::select(operators.to_vec()), pair())
                 .prop_map(|(operator, (left, right))| SyntaxNode::Math(operator, left, right)),
-            (prop::sample::select(comparisons.to_vec()), pair())
-                .prop_map(|(how, (left, right))| SyntaxNode::Compare(how, left, right)),
+            (prop::sample::select(comparisons.to_vec()), pair()).prop_map(
+                |(comparison, (left, right))| SyntaxNode::Compare(comparison, left, right)
+            ),
             inner
                 .clone()
                 .prop_map(|value| SyntaxNode::Not(Box::new(value))),

@@ -22,14 +22,14 @@ impl ResolvedPath {
     ) -> Result<(), EvalError> {
         let mut buffer = mem::take(&mut context.memory);
         buffer.clear();
-        let value = evaluate(FunctionInputs::new(arguments, EvalScope::of(context)))?;
+        let value = evaluate(FunctionInputs::new(arguments, EvalScope::new(context)))?;
 
         if matches!(value, Value::Nil) {
             drop(value);
         } else if let Some((number, key)) = self.encoded_target(context) {
             value.encode(&mut buffer)?;
             drop(value);
-            let record = context.frame_mut(self.place.frame);
+            let record = context.frame_mut(self.field.frame);
             match key {
                 Some(key) => record.set_attribute(number, key, &buffer),
                 None => record.set_bytes(number, &buffer),
@@ -54,7 +54,7 @@ impl ResolvedPath {
         context: &mut EvalContext<'_>,
         value: Value<'static>,
     ) -> Result<(), EvalError> {
-        match (self.place.form, &*self.keys, value) {
+        match (self.field.form, &*self.keys, value) {
             (FieldType::Cache, [], Value::Map(map)) => context.cache = map,
             (FieldType::Cache, [PathKey::Text(key)], value) => {
                 context.cache.set(key.clone(), value)
@@ -74,7 +74,7 @@ impl ResolvedPath {
         is_wanted: impl Fn(bool) -> bool,
     ) -> Result<(), EvalError> {
         let mut entries = mem::take(&mut context.merge_buffer);
-        let source = evaluate(FunctionInputs::new(arguments, EvalScope::of(context)))?;
+        let source = evaluate(FunctionInputs::new(arguments, EvalScope::new(context)))?;
         let source = coerce::map(source)?;
 
         if let Some((frame, number)) = self.attributes(context) {
@@ -87,7 +87,7 @@ impl ResolvedPath {
 
         let source = source.into_owned();
         context.merge_buffer = entries;
-        let mut target = MapBuilder::from(match (self.place.form, &*self.keys) {
+        let mut target = MapBuilder::from(match (self.field.form, &*self.keys) {
             (FieldType::Cache, []) => mem::take(&mut context.cache),
             _ => self.map(context)?,
         });

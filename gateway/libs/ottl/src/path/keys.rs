@@ -93,13 +93,13 @@ pub(crate) fn pick<'v>(
             (Value::Bytes(bytes), EvaluatedKey::Index(index)) => {
                 Value::Int(bytes[index_of(index, bytes.len())?].into())
             }
-            (value, key) => return Err(cannot(&value, &key)),
+            (value, key) => return Err(indexing_error(&value, &key)),
         };
     }
     Ok(value)
 }
 
-fn cannot(value: &Value<'_>, key: &EvaluatedKey<'_>) -> EvalError {
+fn indexing_error(value: &Value<'_>, key: &EvaluatedKey<'_>) -> EvalError {
     let kind = match key {
         EvaluatedKey::Text(_) => "string",
         EvaluatedKey::Index(_) => "int",
@@ -141,7 +141,7 @@ pub(crate) fn put(
                 let index = index_of(*index, values.len())?;
                 &mut values[index]
             }
-            (value, key) => return Err(cannot(value, key)),
+            (value, key) => return Err(indexing_error(value, key)),
         };
     }
     *value = new;

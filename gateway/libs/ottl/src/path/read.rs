@@ -28,7 +28,7 @@ pub(super) const KINDS: [(&str, &str); 6] = [
 impl ResolvedPath {
     /// Whether the path is a resource attribute with a constant key.
     pub(crate) fn is_resource_attribute(&self) -> bool {
-        self.place.frame == ContextFrame::Resource && self.attribute_key().is_some()
+        self.field.frame == ContextFrame::Resource && self.attribute_key().is_some()
     }
 
     /// Whether a path of the span context is the span's name.
@@ -38,7 +38,7 @@ impl ResolvedPath {
             number: 5,
             form: FieldType::Text,
         };
-        self.place == NAME && self.keys.is_empty()
+        self.field == NAME && self.keys.is_empty()
     }
 
     /// Looks up a constant key in the cache or in a map body, without reading the other entries.
@@ -48,12 +48,12 @@ impl ResolvedPath {
         context: &'v EvalContext<'v>,
         key: &PathKey,
     ) -> Option<Option<Value<'v>>> {
-        match (self.place.form, key) {
+        match (self.field.form, key) {
             (FieldType::Cache, PathKey::Text(key)) => {
                 Some(context.cache.get(key).map(|value| value.borrowed()))
             }
             (FieldType::Body, PathKey::Text(key)) => {
-                let body = context.frame(self.place.frame).bytes(self.place.number);
+                let body = context.frame(self.field.frame).bytes(self.field.number);
                 match AttributeValue::new(body) {
                     AttributeValue::Map(entries) => Some(entries.get(key).map(Value::from)),
                     _ => None,
@@ -66,9 +66,9 @@ impl ResolvedPath {
     /// Reads the current value.
     pub(crate) fn get<'v>(&'v self, scope: EvalScope<'v>) -> Result<Value<'v>, EvalError> {
         let context = scope.context;
-        let record = context.frame(self.place.frame);
+        let record = context.frame(self.field.frame);
         let Some((first, rest)) = self.keys.split_first() else {
-            return self.place.read(context);
+            return self.field.read(context);
         };
         if let Some(value) = self.look_up_entry(context, first) {
             return value.map_or(Ok(Value::Nil), |value| pick(value, rest, scope, false));
@@ -81,17 +81,17 @@ impl ResolvedPath {
                 None => Ok(Value::Nil),
             }
         };
-        match self.place.form {
-            FieldType::Attributes => attribute(self.place.number),
+        match self.field.form {
+            FieldType::Attributes => attribute(self.field.number),
             FieldType::Point(_) => context
                 .kind
                 .map_or(Ok(Value::Nil), |kind| attribute(kind.attributes())),
             FieldType::TraceState => {
-                let state = record.text(self.place.number);
+                let state = record.text(self.field.number);
                 let value = tracestate::get(state, &first.name(scope)?);
                 Ok(value.unwrap_or_default().into())
             }
-            FieldType::Body => match self.place.read(context)? {
+            FieldType::Body => match self.field.read(context)? {
                 value @ (Value::Map(_) | Value::List(_)) => pick(value, &self.keys, scope, false),
                 other => {
                     let kind = value_type(&other);
@@ -99,7 +99,7 @@ impl ResolvedPath {
                     Err(EvalError::new(message))
                 }
             },
-            _ => pick(self.place.read(context)?, &self.keys, scope, false),
+            _ => pick(self.field.read(context)?, &self.keys, scope, false),
         }
     }
 }
@@ -120,17 +120,17 @@ impl FieldRef {
             FieldType::Time => Time::utc((record.number(number) as i64).into())
                 .map(Value::Time)
                 .into(),
-            FieldType::TraceId => Value::Id(IdKind::Trace(id(record.bytes(number)))),
-            FieldType::SpanId => Value::Id(IdKind::Span(id(record.bytes(number)))),
-            FieldType::TraceIdText => hex(&id::<16>(record.bytes(number))).into(),
-            FieldType::SpanIdText => hex(&id::<8>(record.bytes(number))).into(),
-            FieldType::Attributes => attributes(record, number),
+            FieldType::TraceId => Value::Id(IdKind::Trace(to_id(record.bytes(number)))),
+            FieldType::SpanId => Value::Id(IdKind::Span(to_id(record.bytes(number)))),
+            FieldType::TraceIdText => hex(&to_id::<16>(record.bytes(number))).into(),
+            FieldType::SpanIdText => hex(&to_id::<8>(record.bytes(number))).into(),
+            FieldType::Attributes => read_attributes(record, number),
             FieldType::Body => Value::decode(record.bytes(number)),
             FieldType::BodyText => AttributeValue::new(record.bytes(number)).to_text().into(),
-            FieldType::KindText => kind(record.number(number))
+            FieldType::KindText => find_span_kind(record.number(number))
                 .map_or("", |(text, _)| text)
                 .into(),
-            FieldType::KindSymbol => kind(record.number(number))
+            FieldType::KindSymbol => find_span_kind(record.number(number))
                 .map_or("", |(_, text)| text)
                 .into(),
             FieldType::Status => {
@@ -144,7 +144,7 @@ impl FieldRef {
                 let status = EncodedRecord::new(record.bytes(number).into());
                 status.text(2).to_owned().into()
             }
-            FieldType::Messages(name) => messages(record, name, number),
+            FieldType::Messages(name) => read_messages(record, name, number),
             FieldType::MetricType => Value::Int(context.kind.map_or(0, metric_type)),
             FieldType::Temporality => match context.kind {
                 None | Some(MetricKind::Gauge | MetricKind::Summary) => Value::Nil,
@@ -155,7 +155,7 @@ impl FieldRef {
                 _ => Value::Nil,
             },
             FieldType::DataPoints => match context.kind {
-                Some(kind) => messages(record, points_name(kind), number),
+                Some(kind) => read_messages(record, points_name(kind), number),
                 None => Value::Nil,
             },
             FieldType::Point(field) => match context.kind {
@@ -188,7 +188,7 @@ impl FieldRef {
 }
 
 /// An ID of the wrong length reads as all zeros.
-fn id<const N: usize>(bytes: &[u8]) -> [u8; N] {
+fn to_id<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.try_into().unwrap_or([0; N])
 }
 
@@ -197,17 +197,17 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     HEXLOWER.encode(bytes)
 }
 
-fn kind(number: u64) -> Option<&'static (&'static str, &'static str)> {
+fn find_span_kind(number: u64) -> Option<&'static (&'static str, &'static str)> {
     KINDS.get(usize::try_from(number).ok()?)
 }
 
-fn attributes<'v>(record: &'v EncodedRecord<'_>, number: u32) -> Value<'v> {
+fn read_attributes<'v>(record: &'v EncodedRecord<'_>, number: u32) -> Value<'v> {
     let entries = record.attributes(number);
     let entries = entries.map(|(key, value)| (Cow::Borrowed(key), Value::decode(value)));
     Value::Map(OrderedMap(entries.collect()))
 }
 
-fn messages<'v>(record: &'v EncodedRecord<'_>, name: &'static str, number: u32) -> Value<'v> {
+fn read_messages<'v>(record: &'v EncodedRecord<'_>, name: &'static str, number: u32) -> Value<'v> {
     Value::Messages(name, record.all(number).map(Cow::Borrowed).collect())
 }
 
@@ -267,21 +267,22 @@ fn read_point<'v>(record: &'v EncodedRecord<'_>, kind: MetricKind, field: PointF
     };
     let buckets = || EncodedRecord::new(record.bytes(number).into());
     match field {
-        PointField::Attributes => attributes(record, number),
+        PointField::Attributes => read_attributes(record, number),
         PointField::ValueDouble | PointField::Sum => {
             Value::Double(f64::from_bits(record.number(number)))
         }
         PointField::ValueInt | PointField::Count | PointField::ZeroCount => {
             Value::Int(record.number(number) as i64)
         }
-        PointField::Exemplars => messages(record, "pmetric.ExemplarSlice", number),
+        PointField::Exemplars => read_messages(record, "pmetric.ExemplarSlice", number),
         PointField::Flags => Value::Int((record.number(number) as u32).into()),
         PointField::BucketCounts => {
-            let counts = fixed(record, number).map(|count| Value::Int(count as i64));
+            let counts = read_fixed64s(record, number).map(|count| Value::Int(count as i64));
             Value::List(counts.collect())
         }
         PointField::ExplicitBounds => {
-            let bounds = fixed(record, number).map(|bits| Value::Double(f64::from_bits(bits)));
+            let bounds =
+                read_fixed64s(record, number).map(|bits| Value::Double(f64::from_bits(bits)));
             Value::List(bounds.collect())
         }
         PointField::Scale => Value::Int(unzigzag(record.number(number))),
@@ -293,10 +294,10 @@ fn read_point<'v>(record: &'v EncodedRecord<'_>, kind: MetricKind, field: PointF
             Value::Int(unzigzag(buckets().number(1)))
         }
         PointField::PositiveCounts | PointField::NegativeCounts => {
-            let counts: Vec<Value<'_>> = varints(&buckets(), 2);
+            let counts: Vec<Value<'_>> = read_varints(&buckets(), 2);
             Value::List(counts)
         }
-        PointField::QuantileValues => messages(
+        PointField::QuantileValues => read_messages(
             record,
             "pmetric.SummaryDataPointValueAtQuantileSlice",
             number,
@@ -310,7 +311,7 @@ const fn unzigzag(value: u64) -> i64 {
 }
 
 /// The values of a repeated 64-bit field, packed or not.
-fn fixed(record: &EncodedRecord<'_>, number: u32) -> impl Iterator<Item = u64> {
+fn read_fixed64s(record: &EncodedRecord<'_>, number: u32) -> impl Iterator<Item = u64> {
     let fields = record.fields().filter(move |field| field.number == number);
     fields.flat_map(|field| match field.value {
         Wire::Fixed64(value) => vec![value],
@@ -325,7 +326,7 @@ fn fixed(record: &EncodedRecord<'_>, number: u32) -> impl Iterator<Item = u64> {
     })
 }
 
-fn varints(record: &EncodedRecord<'_>, number: u32) -> Vec<Value<'static>> {
+fn read_varints(record: &EncodedRecord<'_>, number: u32) -> Vec<Value<'static>> {
     let mut values = Vec::new();
     for field in record.fields().filter(|field| field.number == number) {
         match field.value {

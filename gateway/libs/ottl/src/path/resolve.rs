@@ -3,7 +3,7 @@
 use super::{FieldRef, FieldType, table};
 use crate::CompileError;
 use crate::context::ContextLevel;
-use crate::error::nearest;
+use crate::error::find_similar;
 use crate::tree::PathSegment;
 
 /// Whether paths need a context prefix.
@@ -96,16 +96,16 @@ pub(crate) fn resolve(
     let rows = if is_client {
         table::CLIENT
     } else {
-        table::of(target)
+        table::paths_for(target)
     };
-    if let Some((_, place)) = rows.iter().find(|(known, _)| *known == name) {
-        return with_keys(at, rest, *place);
+    if let Some((_, field)) = rows.iter().find(|(known, _)| *known == name) {
+        return with_keys(at, rest, *field);
     }
     let context = if is_client { CLIENT } else { target.name() };
     let mut message = format!("a {context} has no path {name}");
     let known = rows.iter().map(|(known, _)| *known);
-    match nearest(&name, known.clone()) {
-        Some(meant) => message.push_str(&format!(", did you mean {meant}?")),
+    match find_similar(&name, known.clone()) {
+        Some(suggestion) => message.push_str(&format!(", did you mean {suggestion}?")),
         None => {
             let known: Vec<&str> = known.collect();
             message.push_str(&format!(", but {}", known.join(", ")));
@@ -118,21 +118,21 @@ pub(crate) fn resolve(
 fn with_keys(
     at: usize,
     segments: &[PathSegment],
-    place: FieldRef,
+    field: FieldRef,
 ) -> Result<FieldRef, CompileError> {
     let Some((last, before)) = segments.split_last() else {
-        return Ok(place);
+        return Ok(field);
     };
     let takes = |segment: &&PathSegment| segment.keys.is_empty();
     let invalid = before.iter().find(|segment| !takes(segment));
-    let invalid = invalid.or((!place.form.takes_keys() && !takes(&last)).then_some(last));
+    let invalid = invalid.or((!field.form.takes_keys() && !takes(&last)).then_some(last));
     if let Some(segment) = invalid {
         let at = segment.keys.first().map_or(at, |key| key.at);
         let message = format!("{} cannot be indexed", segment.name);
         return Err(CompileError::new(at, message));
     }
-    if place.form == FieldType::TraceState && last.keys.len() > 1 {
+    if field.form == FieldType::TraceState && last.keys.len() > 1 {
         return Err(CompileError::new(at, "trace_state takes one key"));
     }
-    Ok(place)
+    Ok(field)
 }

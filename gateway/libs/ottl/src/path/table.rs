@@ -7,16 +7,16 @@ use crate::context::{ContextFrame, ContextLevel};
 pub(super) type Row = (&'static str, FieldRef);
 
 const fn row(name: &'static str, frame: ContextFrame, number: u32, form: FieldType) -> Row {
-    let place = FieldRef {
+    let field = FieldRef {
         frame,
         number,
         form,
     };
-    (name, place)
+    (name, field)
 }
 
 /// The paths of `level`.
-pub(super) const fn of(level: ContextLevel) -> &'static [Row] {
+pub(super) const fn paths_for(level: ContextLevel) -> &'static [Row] {
     match level {
         ContextLevel::Resource => RESOURCE,
         ContextLevel::Scope => SCOPE,
@@ -277,7 +277,7 @@ const DATA_POINT: &[Row] = &[
 /// The OTTL name of a data point field.
 pub(super) fn point_name(field: PointField) -> &'static str {
     let mut rows = DATA_POINT.iter();
-    let found = rows.find(|(_, place)| place.form == FieldType::Point(field));
+    let found = rows.find(|(_, candidate)| candidate.form == FieldType::Point(field));
     found.map_or("", |(name, _)| name)
 }
 
@@ -361,7 +361,7 @@ mod tests {
     #[test]
     fn names_are_unique() {
         for level in ContextLevel::ALL {
-            let mut names: Vec<&str> = of(level).iter().map(|(name, _)| *name).collect();
+            let mut names: Vec<&str> = paths_for(level).iter().map(|(name, _)| *name).collect();
             let count = names.len();
             names.sort_unstable();
             names.dedup();

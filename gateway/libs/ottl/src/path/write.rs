@@ -25,15 +25,15 @@ impl ResolvedPath {
         context: &mut EvalContext<'_>,
         value: &Value<'_>,
     ) -> Result<(), EvalError> {
-        let place = &self.place;
+        let field = &self.field;
         let Some((first, rest)) = self.keys.split_first() else {
-            return place.write(context, value);
+            return field.write(context, value);
         };
         let mut encoded = std::mem::take(&mut context.memory);
         encoded.clear();
-        let scope = EvalScope::of(context);
-        let number = match place.form {
-            FieldType::Attributes => Some(place.number),
+        let scope = EvalScope::new(context);
+        let number = match field.form {
+            FieldType::Attributes => Some(field.number),
             FieldType::Point(_) => {
                 let kind = context.kind.ok_or_else(no_point)?;
                 Some(kind.attributes())
@@ -50,29 +50,29 @@ impl ResolvedPath {
             } else {
                 let keys = rest.iter().map(|key| key.selection(scope));
                 let keys: Vec<EvaluatedKey<'_>> = keys.collect::<Result<_, _>>()?;
-                let old = context.frame(place.frame).attribute(number, &name);
+                let old = context.frame(field.frame).attribute(number, &name);
                 let mut whole = old.map_or(Value::Nil, Value::decode).into_owned();
                 put(&mut whole, &keys, value.clone().into_owned())?;
                 whole.encode(&mut encoded)?;
             }
-            let record = context.frame_mut(place.frame);
+            let record = context.frame_mut(field.frame);
             record.set_attribute(number, &name, &encoded);
             context.memory = encoded;
             return Ok(());
         }
-        match place.form {
+        match field.form {
             FieldType::TraceState => {
                 let name = first.name(scope)?;
-                let state = context.frame(place.frame).text(place.number);
-                if let Some(state) = tracestate::insert(state, &name, text(value)?) {
-                    let record = context.frame_mut(place.frame);
-                    record.set_text(place.number, &state);
+                let state = context.frame(field.frame).text(field.number);
+                if let Some(state) = tracestate::insert(state, &name, expect_text(value)?) {
+                    let record = context.frame_mut(field.frame);
+                    record.set_text(field.number, &state);
                 }
                 Ok(())
             }
             FieldType::Body | FieldType::Cache => {
                 let whole = Self {
-                    place: *place,
+                    field: *field,
                     keys: Vec::new(),
                 };
                 let mut old = whole.get(scope)?.into_owned();
@@ -84,9 +84,9 @@ impl ResolvedPath {
                 let keys = self.keys.iter().map(|key| key.selection(scope));
                 let keys: Vec<EvaluatedKey<'_>> = keys.collect::<Result<_, _>>()?;
                 put(&mut old, &keys, value.clone().into_owned())?;
-                place.write(context, &old)
+                field.write(context, &old)
             }
-            _ => place.write(context, value),
+            _ => field.write(context, value),
         }
     }
 }
@@ -95,18 +95,18 @@ impl ResolvedPath {
     /// Copies the value of `from` without decoding it. Returns false, and does nothing, unless both
     /// paths are attributes or bodies and `from` has a value.
     pub(crate) fn copy(&self, from: &Self, context: &mut EvalContext<'_>) -> bool {
-        let places = (from.encoded_target(context), self.encoded_target(context));
-        let (Some((source, source_key)), Some((number, key))) = places else {
+        let targets = (from.encoded_target(context), self.encoded_target(context));
+        let (Some((source, source_key)), Some((number, key))) = targets else {
             return false;
         };
         if let (Some(from_key), Some(key)) = (source_key, key)
-            && (from.place.frame, source) == (self.place.frame, number)
+            && (from.field.frame, source) == (self.field.frame, number)
         {
-            let record = context.frame_mut(self.place.frame);
+            let record = context.frame_mut(self.field.frame);
             return record.copy_attribute(number, from_key, key);
         }
         let mut memory = std::mem::take(&mut context.memory);
-        let record = context.frame(from.place.frame);
+        let record = context.frame(from.field.frame);
         let value = match source_key {
             Some(key) => record.attribute(source, key).unwrap_or_default(),
             None => record.bytes(source),
@@ -116,7 +116,7 @@ impl ResolvedPath {
         }
         memory.clear();
         memory.extend_from_slice(value);
-        let record = context.frame_mut(self.place.frame);
+        let record = context.frame_mut(self.field.frame);
         match key {
             Some(key) => record.set_attribute(number, key, &memory),
             None => record.set_bytes(number, &memory),
@@ -127,7 +127,7 @@ impl ResolvedPath {
 
     /// The key, if the path is an attribute with a literal key.
     pub(crate) fn attribute_key(&self) -> Option<&str> {
-        match (self.place.form, &*self.keys) {
+        match (self.field.form, &*self.keys) {
             (
                 FieldType::Attributes | FieldType::Point(PointField::Attributes),
                 [PathKey::Text(key)],
@@ -142,20 +142,20 @@ impl ResolvedPath {
         context: &mut EvalContext<'_>,
         entry: &EncodedAttribute,
     ) -> Result<(), EvalError> {
-        let number = match self.place.form {
+        let number = match self.field.form {
             FieldType::Point(_) => context.kind.ok_or_else(no_point)?.attributes(),
-            _ => self.place.number,
+            _ => self.field.number,
         };
-        context.frame_mut(self.place.frame).set_entry(number, entry);
+        context.frame_mut(self.field.frame).set_entry(number, entry);
         Ok(())
     }
 
     /// The field number, and the attribute key if any, under which the value is stored as an
     /// `AnyValue`.
     pub(super) fn encoded_target(&self, context: &EvalContext<'_>) -> Option<(u32, Option<&str>)> {
-        match (self.place.form, &*self.keys) {
-            (FieldType::Body, []) => Some((self.place.number, None)),
-            (FieldType::Attributes, [PathKey::Text(key)]) => Some((self.place.number, Some(key))),
+        match (self.field.form, &*self.keys) {
+            (FieldType::Body, []) => Some((self.field.number, None)),
+            (FieldType::Attributes, [PathKey::Text(key)]) => Some((self.field.number, Some(key))),
             (FieldType::Point(_), [PathKey::Text(key)]) => {
                 Some((context.kind?.attributes(), Some(key)))
             }
@@ -170,7 +170,7 @@ impl FieldRef {
         let number = self.number;
         let record = context.frame_mut(self.frame);
         match self.form {
-            FieldType::Text | FieldType::TraceState => record.set_text(number, text(value)?),
+            FieldType::Text | FieldType::TraceState => record.set_text(number, expect_text(value)?),
             FieldType::Count => record.set_varint(number, (int(value)? as u32).into()),
             // Protobuf sign-extends negative enum values to ten bytes.
             FieldType::Enum => record.set_varint(number, i64::from(int(value)? as i32) as u64),
@@ -188,15 +188,15 @@ impl FieldRef {
             FieldType::Nanoseconds => record.set_fixed64(number, int(value)? as u64),
             FieldType::Time => match value {
                 Value::Time(time) => record.set_fixed64(number, time.unix_nanoseconds() as u64),
-                other => return Err(expected("time.Time", other)),
+                other => return Err(type_mismatch("time.Time", other)),
             },
             FieldType::TraceId => match value {
                 Value::Id(IdKind::Trace(id)) => set_id(record, number, id),
-                other => return Err(expected("pcommon.TraceID", other)),
+                other => return Err(type_mismatch("pcommon.TraceID", other)),
             },
             FieldType::SpanId => match value {
                 Value::Id(IdKind::Span(id)) => set_id(record, number, id),
-                other => return Err(expected("pcommon.SpanID", other)),
+                other => return Err(type_mismatch("pcommon.SpanID", other)),
             },
             FieldType::TraceIdText => set_id(record, number, &parse_id(value, 16, "trace")?),
             FieldType::SpanIdText => set_id(record, number, &parse_id(value, 8, "span")?),
@@ -206,7 +206,7 @@ impl FieldRef {
                 record.set(number, |out| write::bytes(out, number, &encoded));
             }
             FieldType::BodyText => {
-                let value = Value::from(text(value)?);
+                let value = Value::from(expect_text(value)?);
                 return Self {
                     form: FieldType::Body,
                     ..*self
@@ -214,7 +214,7 @@ impl FieldRef {
                 .write(context, &value);
             }
             FieldType::KindText | FieldType::KindSymbol => {
-                let text = text(value)?;
+                let text = expect_text(value)?;
                 let is_meant = |(short, symbol): &(&str, &str)| match self.form {
                     FieldType::KindText => *short == text,
                     _ => *symbol == text,
@@ -228,15 +228,15 @@ impl FieldRef {
                 Value::Messages("ptrace.Status", status) => {
                     record.set_bytes(number, status.first().map_or(&[], |status| status));
                 }
-                other => return Err(expected("ptrace.Status", other)),
+                other => return Err(type_mismatch("ptrace.Status", other)),
             },
             FieldType::StatusCode => {
                 let code = i64::from(int(value)? as i32) as u64;
-                change(record, number, |status| status.set_varint(3, code));
+                edit_nested(record, number, |status| status.set_varint(3, code));
             }
             FieldType::StatusMessage => {
-                let text = text(value)?;
-                change(record, number, |status| status.set_text(2, text));
+                let text = expect_text(value)?;
+                edit_nested(record, number, |status| status.set_text(2, text));
             }
             FieldType::Messages(name) => set_messages(record, number, name, value)?,
             FieldType::MetricType => {}
@@ -251,7 +251,7 @@ impl FieldRef {
                     record.set_varint(number, u64::from(*value));
                 }
                 Value::Bool(_) => {}
-                other => return Err(expected("bool", other)),
+                other => return Err(type_mismatch("bool", other)),
             },
             FieldType::DataPoints => {
                 if let Some(kind) = kind {
@@ -289,7 +289,7 @@ impl FieldRef {
     }
 }
 
-fn expected(wanted: &str, found: &Value<'_>) -> EvalError {
+fn type_mismatch(wanted: &str, found: &Value<'_>) -> EvalError {
     match found {
         Value::Nil => EvalError::new("setting a value to nil is not supported"),
         found => EvalError::new(format!("expects {wanted} but got {}", found.type_name())),
@@ -306,10 +306,10 @@ fn no_map(found: &Value<'_>) -> EvalError {
     EvalError::new(message)
 }
 
-fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, EvalError> {
+fn expect_text<'v>(value: &'v Value<'_>) -> Result<&'v str, EvalError> {
     match value {
         Value::Text(text) => Ok(text),
-        other => Err(expected("string", other)),
+        other => Err(type_mismatch("string", other)),
     }
 }
 
@@ -320,10 +320,10 @@ fn set_id(record: &mut EncodedRecord<'_>, number: u32, id: &[u8]) {
 }
 
 fn parse_id(value: &Value<'_>, length: usize, kind: &str) -> Result<Vec<u8>, EvalError> {
-    let id = unhex(text(value)?.as_bytes()).filter(|id| id.len() == length);
+    let id = unhex(expect_text(value)?.as_bytes()).filter(|id| id.len() == length);
     let digits = length * 2;
-    let wrong = || EvalError::new(format!("{kind} ids must be {digits} hex characters"));
-    id.ok_or_else(wrong)
+    let invalid = || EvalError::new(format!("{kind} ids must be {digits} hex characters"));
+    id.ok_or_else(invalid)
 }
 
 fn set_attributes(
@@ -358,13 +358,13 @@ fn set_messages(
     match value {
         Value::Nil => record.set_all(number, &[]),
         Value::Messages(found, messages) if *found == name => record.set_all(number, messages),
-        other => return Err(expected(name, other)),
+        other => return Err(type_mismatch(name, other)),
     }
     Ok(())
 }
 
 /// Edits a nested message.
-fn change(
+fn edit_nested(
     record: &mut EncodedRecord<'_>,
     number: u32,
     change: impl FnOnce(&mut EncodedRecord<'_>),
@@ -409,11 +409,11 @@ fn write_point(
             record.set(number, |out| write::fixed64(out, number, bits));
         }
         PointField::BucketCounts => {
-            let counts = list(value, int)?;
+            let counts = convert_list(value, int)?;
             set_packed(record, number, counts.into_iter().map(|count| count as u64));
         }
         PointField::ExplicitBounds => {
-            let bounds = list(value, double)?;
+            let bounds = convert_list(value, double)?;
             set_packed(record, number, bounds.into_iter().map(f64::to_bits));
         }
         PointField::Scale => record.set_varint(number, zigzag(int(value)?)),
@@ -423,19 +423,19 @@ fn write_point(
             }
             other => {
                 let name = "pmetric.ExponentialHistogramDataPointBuckets";
-                return Err(expected(name, other));
+                return Err(type_mismatch(name, other));
             }
         },
         PointField::PositiveOffset | PointField::NegativeOffset => {
             let offset = zigzag(int(value)?);
-            change(record, number, |buckets| buckets.set_varint(1, offset));
+            edit_nested(record, number, |buckets| buckets.set_varint(1, offset));
         }
         PointField::PositiveCounts | PointField::NegativeCounts => {
             let mut packed = Vec::new();
-            for count in list(value, int)? {
+            for count in convert_list(value, int)? {
                 write::number(&mut packed, count as u64);
             }
-            change(record, number, |buckets| buckets.set_bytes(2, &packed));
+            edit_nested(record, number, |buckets| buckets.set_bytes(2, &packed));
         }
         PointField::QuantileValues => {
             let name = "pmetric.SummaryDataPointValueAtQuantileSlice";
@@ -445,14 +445,14 @@ fn write_point(
     Ok(())
 }
 
-fn list<T>(
+fn convert_list<T>(
     value: &Value<'_>,
     item: impl Fn(&Value<'_>) -> Result<T, EvalError>,
 ) -> Result<Vec<T>, EvalError> {
     match value {
         Value::Nil => Ok(Vec::new()),
         Value::List(values) => values.iter().map(item).collect(),
-        other => Err(expected("pcommon.Slice", other)),
+        other => Err(type_mismatch("pcommon.Slice", other)),
     }
 }
 

@@ -28,11 +28,11 @@ fn statements(signal: Signal, level: ContextLevel, texts: &[&str]) -> StatementS
         ErrorMode::Propagate,
         compile,
     );
-    read.unwrap_or_else(|wrong| panic!("{wrong:?}"))
+    read.unwrap_or_else(|errors| panic!("{errors:?}"))
 }
 
 /// Applies statements and returns the resulting request.
-fn applied(statements: &StatementSequence, body: &[u8]) -> Vec<u8> {
+fn apply_statements(statements: &StatementSequence, body: &[u8]) -> Vec<u8> {
     let changed = statements.apply(body, &ClientInfo::default(), &mut |_, _| {});
     changed.unwrap().unwrap_or_else(|| body.to_vec())
 }
@@ -197,7 +197,7 @@ proptest! {
             "replace_pattern(severity_text, \"nothing\", \"else\")",
         ] {
             let statements = statements(Signal::Logs, ContextLevel::Log, &[text]);
-            prop_assert_eq!(applied(&statements, &body), &*body, "{}", text);
+            prop_assert_eq!(apply_statements(&statements, &body), &*body, "{}", text);
         }
         let body = spans.encode_to_vec();
         for (level, text) in [
@@ -207,7 +207,7 @@ proptest! {
             (ContextLevel::Resource, "delete_key(attributes, \"none\")"),
         ] {
             let statements = statements(Signal::Traces, level, &[text]);
-            prop_assert_eq!(applied(&statements, &body), &*body, "{}", text);
+            prop_assert_eq!(apply_statements(&statements, &body), &*body, "{}", text);
         }
     }
 
@@ -219,7 +219,7 @@ proptest! {
             "set(severity_text, \"X\") where attributes[\"b\"] != nil",
         ];
         let statements = statements(Signal::Logs, ContextLevel::Log, &texts);
-        let body = applied(&statements, &logs.encode_to_vec());
+        let body = apply_statements(&statements, &logs.encode_to_vec());
         for resource in &mut logs.resource_logs {
             for record in resource.scope_logs.iter_mut().flat_map(|scope| &mut scope.log_records) {
                 if record.severity_number > 9 {
@@ -254,7 +254,7 @@ proptest! {
             "set(scope.version, severity_text)",
         ];
         let statements = statements(Signal::Logs, ContextLevel::Log, &texts);
-        let body = applied(&statements, &logs.encode_to_vec());
+        let body = apply_statements(&statements, &logs.encode_to_vec());
         for resource in &mut logs.resource_logs {
             for scope in &mut resource.scope_logs {
                 for record in &mut scope.log_records {
@@ -331,16 +331,16 @@ fn metrics(names: &[&str]) -> ExportMetricsServiceRequest {
     }
 }
 
-fn after(level: ContextLevel, text: &str, names: &[&str]) -> Vec<Metric> {
+fn transform_metrics(level: ContextLevel, text: &str, names: &[&str]) -> Vec<Metric> {
     let statements = statements(Signal::Metrics, level, &[text]);
-    let body = applied(&statements, &metrics(names).encode_to_vec());
+    let body = apply_statements(&statements, &metrics(names).encode_to_vec());
     let mut request = ExportMetricsServiceRequest::decode(&*body).unwrap();
     request.resource_metrics[0].scope_metrics.remove(0).metrics
 }
 
 #[test]
 fn metrics_and_data_points_are_edited() {
-    let found = after(
+    let found = transform_metrics(
         ContextLevel::Metric,
         "set(name, \"z\") where name == \"a\"",
         &["a", "b"],
@@ -348,7 +348,7 @@ fn metrics_and_data_points_are_edited() {
     let names: Vec<&str> = found.iter().map(|metric| &*metric.name).collect();
     assert_eq!(names, ["z", "b"]);
 
-    let found = after(
+    let found = transform_metrics(
         ContextLevel::DataPoint,
         "set(value_int, 7) where attributes[\"k\"] == \"v\"",
         &["a"],
@@ -362,14 +362,14 @@ fn metrics_and_data_points_are_edited() {
     );
 
     let text = "convert_gauge_to_sum(\"cumulative\", true) where name == \"a\"";
-    let found = after(ContextLevel::Metric, text, &["a", "b"]);
+    let found = transform_metrics(ContextLevel::Metric, text, &["a", "b"]);
     assert!(
         matches!(&found[0].data, Some(Data::Sum(sum)) if sum.is_monotonic && sum.data_points.len() == 2)
     );
     assert!(matches!(&found[1].data, Some(Data::Gauge(_))));
 
     // A copy is a separate metric, which statements also run on.
-    let found = after(
+    let found = transform_metrics(
         ContextLevel::Metric,
         "copy_metric(name=\"c\") where name == \"a\"",
         &["a", "b"],
@@ -381,7 +381,7 @@ fn metrics_and_data_points_are_edited() {
 #[test]
 fn added_metrics_are_limited() {
     let names = vec!["a"; 12_000];
-    let found = after(
+    let found = transform_metrics(
         ContextLevel::Metric,
         "copy_metric(name=\"c\") where name == \"a\"",
         &names,
@@ -455,14 +455,14 @@ fn all_errors_are_reported_with_offsets() {
         ErrorMode::Ignore,
         compile,
     );
-    let wrong = read.unwrap_err();
-    let places: Vec<(usize, usize)> = wrong
+    let errors = read.unwrap_err();
+    let offsets: Vec<(usize, usize)> = errors
         .iter()
-        .map(|wrong| (wrong.text.len(), wrong.error.offset))
+        .map(|errors| (errors.text.len(), errors.error.offset))
         .collect();
-    assert_eq!(places, [(11, 4), (13, 0), (28, 10), (19, 18)]);
-    for (wrong, name) in wrong.iter().zip(["body", "set", "IsMatch"]) {
-        assert!(wrong.error.message.contains(name), "{wrong}");
+    assert_eq!(offsets, [(11, 4), (13, 0), (28, 10), (19, 18)]);
+    for (errors, name) in errors.iter().zip(["body", "set", "IsMatch"]) {
+        assert!(errors.error.message.contains(name), "{errors}");
     }
 }
 
@@ -482,7 +482,7 @@ fn error_mode_controls_error_handling() {
         "set(attributes[\"a\"], ParseJSON(\"{\"))",
         "set(severity_text, \"b\")",
     ];
-    for (mode, said, is_changed) in [
+    for (mode, reported, is_changed) in [
         (ErrorMode::Ignore, 2, true),
         (ErrorMode::Silent, 0, true),
         (ErrorMode::Propagate, 0, false),
@@ -504,7 +504,7 @@ fn error_mode_controls_error_handling() {
             });
         assert_eq!(
             (count, matches!(changed, Ok(Some(_)))),
-            (said, is_changed),
+            (reported, is_changed),
             "{mode:?}"
         );
     }
@@ -530,7 +530,7 @@ proptest! {
             let level = Some(ContextLevel::Log);
             let mode = ErrorMode::Silent;
             let sequence = StatementSequence::new(Signal::Logs, level, &texts, &NONE, mode, compile);
-            applied(&sequence.unwrap(), &request.encode_to_vec())
+            apply_statements(&sequence.unwrap(), &request.encode_to_vec())
         };
 
         prop_assert_eq!(run(r#"[""#, r#""]"#), run(r#"[Concat([""#, r#""], severity_text)]"#));

@@ -50,12 +50,12 @@ impl Locale {
             _ => return Some(None),
         };
         let names = self.0.split('\t').nth(column)?.split('|').enumerate();
-        let fitting = names.filter(|(_, name)| {
+        let matching = names.filter(|(_, name)| {
             let begin = text.get(..name.len());
             begin.is_some_and(|begin| begin.to_lowercase() == name.to_lowercase())
         });
         // One name can be a prefix of another.
-        let longest = fitting.max_by_key(|(_, name)| name.len())?;
+        let longest = matching.max_by_key(|(_, name)| name.len())?;
         Some(Some((longest.0, longest.1.len())))
     }
 }

@@ -7,7 +7,7 @@ use crate::tree::ComparisonOperator;
 
 /// Compares two values. Values of different types are unequal and unordered, except for integers
 /// and doubles.
-pub(crate) fn compare(left: &Value<'_>, how: ComparisonOperator, right: &Value<'_>) -> bool {
+pub(crate) fn compare(left: &Value<'_>, operator: ComparisonOperator, right: &Value<'_>) -> bool {
     let order = match (left, right) {
         (Value::Nil, Value::Nil) => Some(Ordering::Equal),
         (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
@@ -21,14 +21,14 @@ pub(crate) fn compare(left: &Value<'_>, how: ComparisonOperator, right: &Value<'
         (Value::Duration(left), Value::Duration(right)) => Some(left.cmp(right)),
         // The remaining types support only equality.
         _ => {
-            return match how {
+            return match operator {
                 ComparisonOperator::Equal => is_same(left, right),
                 ComparisonOperator::NotEqual => !is_same(left, right),
                 _ => false,
             };
         }
     };
-    match how {
+    match operator {
         ComparisonOperator::Equal => order == Some(Ordering::Equal),
         ComparisonOperator::NotEqual => order != Some(Ordering::Equal),
         ComparisonOperator::Less => order == Some(Ordering::Less),
@@ -110,9 +110,13 @@ mod tests {
         ];
         let all = [Equal, NotEqual, Less, LessOrEqual, GreaterOrEqual, Greater];
         for (left, right, expected) in &table {
-            for how in all {
-                let is = compare(left, how, right);
-                assert_eq!(is, expected.contains(&how), "{left:?} {how:?} {right:?}");
+            for operator in all {
+                let is = compare(left, operator, right);
+                assert_eq!(
+                    is,
+                    expected.contains(&operator),
+                    "{left:?} {operator:?} {right:?}"
+                );
             }
         }
     }

@@ -50,7 +50,7 @@ impl<'v> Value<'v> {
 
     /// Formats the value as the Collector formats attributes: lists and maps as JSON, bytes as
     /// base64, and nil as an empty string.
-    pub(crate) fn shown(&self) -> Result<Cow<'_, str>, EvalError> {
+    pub(crate) fn stringify(&self) -> Result<Cow<'_, str>, EvalError> {
         Ok(match self {
             Self::Text(text) => Cow::Borrowed(text),
             Self::Int(number) => number.to_string().into(),

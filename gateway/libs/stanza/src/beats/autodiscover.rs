@@ -53,9 +53,9 @@ pub fn apply_hints(
     hints: &Map<String, Value>,
 ) -> Result<Vec<String>, SettingError> {
     let event = operators.iter().position(|it| it["type"] == "beats_event");
-    let mut event = event.ok_or_else(|| missing("a beats_event operator"))?;
+    let mut event = event.ok_or_else(|| missing_setting("a beats_event operator"))?;
     let mut unsupported = Vec::new();
-    for (name, hint) in nest(hints)? {
+    for (name, hint) in nest_hints(hints)? {
         match (name.as_str(), hint) {
             ("enabled", _) => {}
             ("include_lines" | "exclude_lines", Value::String(list)) => {
@@ -82,11 +82,11 @@ pub fn apply_hints(
     Ok(unsupported)
 }
 
-fn missing(what: &str) -> SettingError {
-    SettingError::invalid(format!("hints require {what}"))
+fn missing_setting(setting: &str) -> SettingError {
+    SettingError::invalid(format!("hints require {setting}"))
 }
 
-fn nest(hints: &Event) -> Result<Event, SettingError> {
+fn nest_hints(hints: &Event) -> Result<Event, SettingError> {
     let mut nested = Event::new();
     for (path, value) in hints {
         let name = path.rsplit('.').next().unwrap_or_default();
@@ -136,7 +136,7 @@ fn add_processors(operators: &mut [Value], processors: Event) -> Result<(), Sett
             .position(|it| it.get("add_agent_metadata").is_some())?;
         Some((list, index))
     });
-    let (list, index) = found.ok_or_else(|| missing("an add_agent_metadata processor"))?;
+    let (list, index) = found.ok_or_else(|| missing_setting("an add_agent_metadata processor"))?;
     list.splice(index..index, added);
     Ok(())
 }

@@ -27,28 +27,33 @@ pub(super) fn build(config: Option<&Value>, compile: Compile) -> Result<Conditio
         }
         ("has_fields", _) => {
             for path in elements(Some(operand)) {
-                parts.push(field(
-                    path.as_str().ok_or_else(|| invalid(operator))?,
+                parts.push(test_field(
+                    path.as_str().ok_or_else(|| invalid_condition(operator))?,
                     |_| true,
                 ));
             }
         }
         (_, Value::Object(operands)) => {
             for (path, expected) in fields::flatten(operands) {
-                parts.push(comparison(operator, &path, expected.clone(), compile)?);
+                parts.push(build_comparison(
+                    operator,
+                    &path,
+                    expected.clone(),
+                    compile,
+                )?);
             }
         }
         _ => {}
     }
     match operator.as_str() {
-        _ if parts.is_empty() => Err(invalid(operator)),
+        _ if parts.is_empty() => Err(invalid_condition(operator)),
         "or" => Ok(Box::new(move |event| parts.iter().any(|part| part(event)))),
         "not" => Ok(Box::new(move |event| !parts.iter().all(|part| part(event)))),
         _ => Ok(Box::new(move |event| parts.iter().all(|part| part(event)))),
     }
 }
 
-fn comparison(
+fn build_comparison(
     operator: &str,
     path: &str,
     expected: Value,
@@ -56,14 +61,14 @@ fn comparison(
 ) -> Result<Condition, SettingError> {
     Ok(match (operator, expected) {
         ("equals", expected @ (Value::String(_) | Value::Number(_) | Value::Bool(_))) => {
-            field(path, move |value| *value == expected)
+            test_field(path, move |value| *value == expected)
         }
-        ("contains", Value::String(part)) => field(path, move |value| {
+        ("contains", Value::String(part)) => test_field(path, move |value| {
             strings(value).any(|text| text.contains(&part))
         }),
         ("regexp", Value::String(pattern)) => {
             let regex = compile(&pattern)?;
-            field(path, move |value| {
+            test_field(path, move |value| {
                 strings(value).any(|text| regex.is_match(text))
             })
         }
@@ -74,20 +79,20 @@ fn comparison(
                 "gte" => f64::ge,
                 "lt" => f64::lt,
                 "lte" => f64::le,
-                _ => return Err(invalid(operator)),
+                _ => return Err(invalid_condition(operator)),
             };
             let limit = limit.as_f64().unwrap_or_default();
-            field(path, move |value| {
+            test_field(path, move |value| {
                 value
                     .as_f64()
                     .is_some_and(|number| compare(&number, &limit))
             })
         }
-        _ => return Err(invalid(operator)),
+        _ => return Err(invalid_condition(operator)),
     })
 }
 
-fn field(path: &str, test: impl Fn(&Value) -> bool + Send + Sync + 'static) -> Condition {
+fn test_field(path: &str, test: impl Fn(&Value) -> bool + Send + Sync + 'static) -> Condition {
     let path = path.to_owned();
     Box::new(move |event| fields::get(event, &path).is_some_and(&test))
 }
@@ -96,7 +101,7 @@ fn strings(value: &Value) -> impl Iterator<Item = &str> {
     elements(Some(value)).iter().filter_map(Value::as_str)
 }
 
-fn invalid(operator: &str) -> SettingError {
+fn invalid_condition(operator: &str) -> SettingError {
     SettingError::invalid(format!(
         "the condition '{operator}' is unsupported or has an invalid operand"
     ))

@@ -17,7 +17,7 @@ pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
         let step = OperatorSettings::new(step)?;
         let from = required_text(&step, "from")?;
         let to = step.text("to")?.unwrap_or(&from).to_owned();
-        let convert = conversion(step.text("type")?.unwrap_or_default()).ok_or_else(|| {
+        let convert = find_conversion(step.text("type")?.unwrap_or_default()).ok_or_else(|| {
             SettingError::invalid(
                 "'type' must be integer, long, float, double, boolean, string or ip",
             )
@@ -49,15 +49,15 @@ pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
 }
 
 /// Returns the conversion to a type. An empty name keeps the type.
-pub(super) fn conversion(name: &str) -> Option<TypeConversion> {
+pub(super) fn find_conversion(name: &str) -> Option<TypeConversion> {
     let convert: TypeConversion = match name {
         "" => |value| Some(value.clone()),
-        "string" => |value| text(value).map(Value::from),
-        "long" => |value| integer(value).map(Value::from),
-        "integer" => |value| i32::try_from(integer(value)?).ok().map(Value::from),
-        "double" => |value| float(&text(value)?),
-        "float" => |value| float(&text(value)?.parse::<f32>().ok()?.to_string()),
-        "boolean" => |value| match text(value)?.as_str() {
+        "string" => |value| to_text(value).map(Value::from),
+        "long" => |value| to_integer(value).map(Value::from),
+        "integer" => |value| i32::try_from(to_integer(value)?).ok().map(Value::from),
+        "double" => |value| parse_float(&to_text(value)?),
+        "float" => |value| parse_float(&to_text(value)?.parse::<f32>().ok()?.to_string()),
+        "boolean" => |value| match to_text(value)?.as_str() {
             "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true.into()),
             "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false.into()),
             _ => None,
@@ -74,7 +74,7 @@ pub(super) fn conversion(name: &str) -> Option<TypeConversion> {
     Some(convert)
 }
 
-fn text(value: &Value) -> Option<String> {
+fn to_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Null => None,
@@ -82,7 +82,7 @@ fn text(value: &Value) -> Option<String> {
     }
 }
 
-fn integer(value: &Value) -> Option<i64> {
+fn to_integer(value: &Value) -> Option<i64> {
     match value.as_str() {
         Some(text) => match text.strip_prefix("0x") {
             Some(digits) => i64::from_str_radix(digits, 16).ok(),
@@ -94,6 +94,6 @@ fn integer(value: &Value) -> Option<i64> {
     }
 }
 
-fn float(text: &str) -> Option<Value> {
+fn parse_float(text: &str) -> Option<Value> {
     serde_json::Number::from_f64(text.parse().ok()?).map(Value::Number)
 }

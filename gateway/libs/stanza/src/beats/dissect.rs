@@ -2,7 +2,7 @@
 
 use super::{
     Event,
-    convert::{TypeConversion, conversion},
+    convert::{TypeConversion, find_conversion},
     fields,
     processors::{Processor, edit},
     required_text,
@@ -73,7 +73,7 @@ impl Tokenizer {
                     .trim_end_matches("->")
                     .to_owned(),
                 appends: key.starts_with('+'),
-                convert: conversion(kind)?,
+                convert: find_conversion(kind)?,
                 is_padded: key.ends_with("->") && !delimiter.is_empty(),
                 delimiter: delimiter.to_owned(),
             });

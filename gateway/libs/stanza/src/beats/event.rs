@@ -5,7 +5,7 @@ use regex::Regex;
 use serde_json::json;
 
 use super::{
-    Event, METADATA, TIMESTAMP, deny_unknown, fields, finish, metadata, multiline::FLAGS,
+    Event, METADATA, TIMESTAMP, deny_unknown, fields, finish_entry, metadata, multiline::FLAGS,
     parse_time, set_time,
 };
 use crate::{
@@ -94,7 +94,7 @@ pub(crate) fn build(
         if removes_nulls {
             remove_nulls(&mut entry.body);
         }
-        finish(entry);
+        finish_entry(entry);
         let matches = |patterns: &[Regex]| patterns.iter().any(|regex| regex.is_match(&text));
         (included.is_empty() || matches(&included)) && !matches(&excluded)
     })))

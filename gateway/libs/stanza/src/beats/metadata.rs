@@ -129,7 +129,7 @@ pub(super) fn cloud(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
     }))
 }
 
-fn text<'e>(event: &'e Event, path: &str) -> Option<&'e str> {
+fn text_at<'e>(event: &'e Event, path: &str) -> Option<&'e str> {
     fields::get(event, path)?.as_str()
 }
 
@@ -141,11 +141,11 @@ pub(super) fn docker(settings: &OperatorSettings<'_>) -> Result<Processor, Setti
         let Some(containers) = &metadata.node.docker else {
             return;
         };
-        let path = text(event, "log.file.path").filter(|_| matches_path);
+        let path = text_at(event, "log.file.path").filter(|_| matches_path);
         let is_from_path = path.is_some();
         let id = match path {
             Some(path) => path.split('/').filter(|name| !name.is_empty()).nth(index),
-            None => id_fields.iter().find_map(|field| text(event, field)),
+            None => id_fields.iter().find_map(|field| text_at(event, field)),
         };
         let Some(id) = id.map(str::to_owned) else {
             return;
@@ -166,7 +166,7 @@ pub(super) fn kubernetes(settings: &OperatorSettings<'_>) -> Result<Processor, S
         .map(|path| format!("{}/", path.trim_end_matches('/')))
         .collect();
     Ok(enrich(move |event, metadata| {
-        let path = text(event, "log.file.path").unwrap_or_default();
+        let path = text_at(event, "log.file.path").unwrap_or_default();
         let id = directories.iter().find_map(|directory| {
             let (_, rest) = path.split_once(directory.as_str())?;
             if directory.ends_with(KUBELET_LINKS) {

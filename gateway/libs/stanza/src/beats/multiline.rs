@@ -137,13 +137,13 @@ impl MultilineOperator {
         let space = self
             .bytes_max
             .saturating_sub(event.text.len() + separator.len());
-        let mut kept = "";
+        let mut appended = "";
         if space > 0 && (self.lines_max == 0 || event.lines_read < self.lines_max) {
-            kept = &line[..line.floor_char_boundary(space)];
-            event.text.extend([separator, kept]);
+            appended = &line[..line.floor_char_boundary(space)];
+            event.text.extend([separator, appended]);
             event.is_joined = event.lines_read > 0;
         }
-        event.is_truncated |= kept.len() < line.len();
+        event.is_truncated |= appended.len() < line.len();
         event.lines_read += 1;
     }
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     DEPTH_MAX, Event, FileMetadata, METADATA, TIMESTAMP, condition, convert, deny_unknown, dissect,
-    elements, event::JsonMerge, fields, finish, metadata, required_text, time,
+    elements, event::JsonMerge, fields, finish_entry, metadata, required_text, time,
 };
 use crate::{
     SettingError, Value, build::string_list, pipeline::OperatorKind, settings::OperatorSettings,
@@ -33,17 +33,17 @@ pub(crate) fn build(
     settings: &OperatorSettings<'_>,
     compile: Compile,
 ) -> Result<OperatorKind, SettingError> {
-    let processors = list(settings.value("processors"), compile)?;
+    let processors = build_processors(settings.value("processors"), compile)?;
     Ok(OperatorKind::Retain(Box::new(move |entry| {
         let Value::Object(event) = &mut entry.body else {
             return true;
         };
         let metadata = entry.metadata.as_deref();
-        let is_kept = processors
+        let is_retained = processors
             .iter()
             .all(|run| run(event, metadata) != ProcessorOutcome::Dropped);
-        finish(entry);
-        is_kept
+        finish_entry(entry);
+        is_retained
     })))
 }
 
@@ -58,20 +58,23 @@ pub(super) fn edit(change: impl Fn(&mut Event) -> bool + Send + Sync + 'static) 
     })
 }
 
-fn list(config: Option<&Value>, compile: Compile) -> Result<Vec<Processor>, SettingError> {
+fn build_processors(
+    config: Option<&Value>,
+    compile: Compile,
+) -> Result<Vec<Processor>, SettingError> {
     elements(config)
         .iter()
-        .map(|config| processor(config, compile))
+        .map(|config| build_processor(config, compile))
         .collect()
 }
 
-fn processor(config: &Value, compile: Compile) -> Result<Processor, SettingError> {
+fn build_processor(config: &Value, compile: Compile) -> Result<Processor, SettingError> {
     let mut settings = OperatorSettings::new(config)?;
     let (test, then, otherwise) = if let Some(test) = settings.value("if") {
         (
             Some(test),
-            list(settings.value("then"), compile)?,
-            list(settings.value("else"), compile)?,
+            build_processors(settings.value("then"), compile)?,
+            build_processors(settings.value("else"), compile)?,
         )
     } else {
         let entries: Vec<_> = settings.entries().collect();
@@ -81,7 +84,7 @@ fn processor(config: &Value, compile: Compile) -> Result<Processor, SettingError
             ));
         };
         settings = OperatorSettings::new(config)?;
-        let action = action(name, &settings, compile).map_err(|error| error.within(name))?;
+        let action = build_action(name, &settings, compile).map_err(|error| error.within(name))?;
         (settings.value("when"), vec![action], Vec::new())
     };
     deny_unknown(&settings)?;
@@ -95,7 +98,7 @@ fn processor(config: &Value, compile: Compile) -> Result<Processor, SettingError
     }))
 }
 
-fn action(
+fn build_action(
     name: &str,
     settings: &OperatorSettings<'_>,
     compile: Compile,
@@ -133,14 +136,14 @@ fn action(
             }))
         }
         "convert" => convert::build(settings),
-        "copy_fields" => all_or_none(settings, "from", &|step| transfer(step, false)),
+        "copy_fields" => all_or_none(settings, "from", &|step| build_transfer(step, false)),
         "decode_json_fields" => decode_json_fields(settings),
         "dissect" => dissect::build(settings),
         "drop_event" => Ok(Box::new(|_, _| ProcessorOutcome::Dropped)),
         "drop_fields" => drop_fields(settings, compile),
         "include_fields" => include_fields(settings),
-        "rename" => all_or_none(settings, "from", &|step| transfer(step, true)),
-        "replace" => all_or_none(settings, "field", &|step| replace(step, compile)),
+        "rename" => all_or_none(settings, "from", &|step| build_transfer(step, true)),
+        "replace" => all_or_none(settings, "field", &|step| build_replace(step, compile)),
         "timestamp" => time::build(settings),
         _ => Err(SettingError::invalid(
             "unsupported processor; use an ingest pipeline or otelcol.processor.transform",
@@ -283,7 +286,7 @@ fn all_or_none(
     }))
 }
 
-fn transfer(step: &OperatorSettings<'_>, removes: bool) -> Result<FieldStep, SettingError> {
+fn build_transfer(step: &OperatorSettings<'_>, removes: bool) -> Result<FieldStep, SettingError> {
     let (from, to) = (required_text(step, "from")?, required_text(step, "to")?);
     Ok(Box::new(move |event| {
         if fields::get(event, &to).is_some() {
@@ -301,7 +304,7 @@ fn transfer(step: &OperatorSettings<'_>, removes: bool) -> Result<FieldStep, Set
     }))
 }
 
-fn replace(step: &OperatorSettings<'_>, compile: Compile) -> Result<FieldStep, SettingError> {
+fn build_replace(step: &OperatorSettings<'_>, compile: Compile) -> Result<FieldStep, SettingError> {
     let (path, replacement) = (
         required_text(step, "field")?,
         required_text(step, "replacement")?,

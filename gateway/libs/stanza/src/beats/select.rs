@@ -2,7 +2,7 @@
 
 use ottl::Compile;
 
-use super::{Event, condition, deny_unknown, elements, fields, required_text, timestamp};
+use super::{Event, condition, deny_unknown, elements, fields, required_text, to_timestamp};
 use crate::{EntryError, SettingError, Value, pipeline::Change, settings::OperatorSettings};
 
 /// Joda date patterns and their `strftime` equivalents.
@@ -37,7 +37,7 @@ pub(crate) fn build(
     let mut rules = Vec::new();
     for rule in elements(settings.value("rules")) {
         let rule = OperatorSettings::new(rule)?;
-        let format = parse(&required_text(&rule, "value")?).ok_or_else(|| {
+        let format = parse_format(&required_text(&rule, "value")?).ok_or_else(|| {
             SettingError::invalid("a format string supports only %{[field]}, %{[field]:default} and numeric dates such as %{+yyyy.MM.dd}")
         })?;
         rules.push((condition::build(rule.value("when"), compile)?, format));
@@ -47,7 +47,7 @@ pub(crate) fn build(
         let time = entry.timestamp.unwrap_or(entry.observed);
         let selected = rules.iter().find_map(|(test, format)| {
             let event = entry.body.as_object().filter(|event| test(event))?;
-            render(format, event, time)
+            render_format(format, event, time)
         });
         let text = selected.ok_or_else(|| {
             EntryError::invalid("no rule applies, or the event lacks a field of its format string")
@@ -62,7 +62,7 @@ pub(crate) fn build(
     }))
 }
 
-fn parse(format: &str) -> Option<Vec<FormatPart>> {
+fn parse_format(format: &str) -> Option<Vec<FormatPart>> {
     let mut pieces = format.split("%{");
     let mut parts = vec![FormatPart::Text(pieces.next()?.to_owned())];
     for piece in pieces {
@@ -99,10 +99,10 @@ fn date_format(pattern: &str) -> Option<String> {
     .collect()
 }
 
-fn render(format: &[FormatPart], event: &Event, time: i64) -> Option<String> {
+fn render_format(format: &[FormatPart], event: &Event, time: i64) -> Option<String> {
     let parts = format.iter().map(|part| match part {
         FormatPart::Text(text) => Some(text.clone()),
-        FormatPart::Date(format) => Some(timestamp(time).strftime(format).to_string()),
+        FormatPart::Date(format) => Some(to_timestamp(time).strftime(format).to_string()),
         FormatPart::Field { path, default } => match fields::get(event, path) {
             Some(Value::String(text)) if !text.is_empty() || default.is_none() => {
                 Some(text.clone())

@@ -7,7 +7,7 @@ use ottl::EvalError;
 use super::{
     ExpressionNode,
     functions::{BuiltinFunction, function},
-    run::{EvalScope, compare, int, member, number, text, truth},
+    run::{EvalScope, compare, get_member, int, number, text, truth},
 };
 use crate::{Map, Value};
 
@@ -62,7 +62,10 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(arrays.collect::<Result<Vec<_>, _>>()?.concat().into())
     }),
     function("flatten", (1, 1), |values| {
-        Ok(leaves(list(&values[0])?).into_iter().cloned().collect())
+        Ok(flatten_arrays(list(&values[0])?)
+            .into_iter()
+            .cloned()
+            .collect())
     }),
     function("fromPairs", (1, 1), |values| {
         let pairs = list(&values[0])?.iter().map(|pair| match &list(pair)?[..] {
@@ -72,15 +75,15 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(pairs.collect::<Result<Map<_, _>, EvalError>>()?.into())
     }),
     function("get", (2, 2), |values| {
-        let found = member(Cow::Borrowed(&*values[0]), &values[1], true);
+        let found = get_member(Cow::Borrowed(&*values[0]), &values[1], true);
         Ok(found.map(Cow::into_owned).unwrap_or_default())
     }),
     function("mean", (1, 64), |values| {
-        let numbers = numbers(values)?;
+        let numbers = collect_numbers(values)?;
         Ok((numbers.iter().sum::<f64>() / numbers.len().max(1) as f64).into())
     }),
     function("median", (1, 64), |values| {
-        let mut numbers = numbers(values)?;
+        let mut numbers = collect_numbers(values)?;
         numbers.sort_by(f64::total_cmp);
         Ok(match numbers.len() {
             0 => 0.0,
@@ -93,7 +96,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
     }),
     function("sort", (1, 2), |values| {
         let elements = list(&values[0])?;
-        sort(elements, elements, values.get(1).map(|order| &**order))
+        sort_by_keys(elements, elements, values.get(1).map(|order| &**order))
     }),
     function("take", (2, 2), |values| {
         let count = usize::try_from(int(&values[1])?)
@@ -113,7 +116,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         let mut seen = HashSet::new();
         Ok(list(&values[0])?
             .iter()
-            .filter(|value| seen.insert(normalize(value)))
+            .filter(|value| seen.insert(normalize_number(value)))
             .cloned()
             .collect())
     }),
@@ -133,7 +136,7 @@ pub(super) fn key(value: &Value) -> String {
 }
 
 /// Converts an integral float to an integer, because `1.0` equals `1`.
-fn normalize(value: &Value) -> Cow<'_, Value> {
+fn normalize_number(value: &Value) -> Cow<'_, Value> {
     let float = value.as_f64().filter(|_| value.is_f64());
     let integral = float.filter(|float| float.fract() == 0.0 && float.abs() < i64::MAX as f64);
     integral.map_or(Cow::Borrowed(value), |float| {
@@ -142,7 +145,7 @@ fn normalize(value: &Value) -> Cow<'_, Value> {
 }
 
 /// The elements of nested arrays, in order.
-pub(super) fn leaves<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v Value> {
+pub(super) fn flatten_arrays<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v Value> {
     let mut pending: Vec<&Value> = values.into_iter().collect();
     pending.reverse();
     let mut leaves = Vec::new();
@@ -155,14 +158,14 @@ pub(super) fn leaves<'v>(values: impl IntoIterator<Item = &'v Value>) -> Vec<&'v
     leaves
 }
 
-fn numbers(values: &[Cow<'_, Value>]) -> Result<Vec<f64>, EvalError> {
-    leaves(values.iter().map(|value| &**value))
+fn collect_numbers(values: &[Cow<'_, Value>]) -> Result<Vec<f64>, EvalError> {
+    flatten_arrays(values.iter().map(|value| &**value))
         .into_iter()
         .map(number)
         .collect()
 }
 
-fn sum(values: &[Value]) -> Result<Value, EvalError> {
+fn sum_values(values: &[Value]) -> Result<Value, EvalError> {
     let integers = values
         .iter()
         .try_fold(0_i64, |sum, value| Some(sum.wrapping_add(value.as_i64()?)));
@@ -173,7 +176,11 @@ fn sum(values: &[Value]) -> Result<Value, EvalError> {
 }
 
 /// Sorts `values` by the corresponding `keys`.
-fn sort(values: &[Value], keys: &[Value], order: Option<&Value>) -> Result<Value, EvalError> {
+fn sort_by_keys(
+    values: &[Value],
+    keys: &[Value],
+    order: Option<&Value>,
+) -> Result<Value, EvalError> {
     let direction = match order.map_or(Ok("asc"), text)? {
         "asc" => std::convert::identity,
         "desc" => Ordering::reverse,
@@ -199,7 +206,7 @@ fn sort(values: &[Value], keys: &[Value], order: Option<&Value>) -> Result<Value
 }
 
 /// Evaluates a predicate function. Without a predicate in `arguments`, each element is its own result.
-pub(super) fn each(
+pub(super) fn evaluate_predicate(
     predicate: PredicateFunction,
     array: &Value,
     arguments: &[ExpressionNode],
@@ -239,8 +246,8 @@ pub(super) fn each(
         PredicateFunction::FindLast => indexes(true).next_back().transpose()?.map(element).into(),
         PredicateFunction::FindLastIndex => indexes(true).next_back().transpose()?.into(),
         PredicateFunction::Map => results()?.into(),
-        PredicateFunction::Sum => sum(&results()?)?,
-        PredicateFunction::SortBy => sort(values, &results()?, extra.as_ref())?,
+        PredicateFunction::Sum => sum_values(&results()?)?,
+        PredicateFunction::SortBy => sort_by_keys(values, &results()?, extra.as_ref())?,
         PredicateFunction::GroupBy => {
             let mut groups = Map::new();
             for (result, value) in results()?.iter().zip(values) {

@@ -38,18 +38,30 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         Some(whole) => Ok(whole.wrapping_abs().into()),
         None => Ok(number(&values[0])?.abs().into()),
     }),
-    function("bitand", (2, 2), |values| bitwise(values, |a, b| a & b)),
-    function("bitnand", (2, 2), |values| bitwise(values, |a, b| a & !b)),
+    function("bitand", (2, 2), |values| {
+        apply_bitwise(values, |a, b| a & b)
+    }),
+    function("bitnand", (2, 2), |values| {
+        apply_bitwise(values, |a, b| a & !b)
+    }),
     function("bitnot", (1, 1), |values| Ok((!int(&values[0])?).into())),
-    function("bitor", (2, 2), |values| bitwise(values, |a, b| a | b)),
-    function("bitshl", (2, 2), |values| shift(values, i64::unbounded_shl)),
-    function("bitshr", (2, 2), |values| shift(values, i64::unbounded_shr)),
+    function("bitor", (2, 2), |values| {
+        apply_bitwise(values, |a, b| a | b)
+    }),
+    function("bitshl", (2, 2), |values| {
+        apply_shift(values, i64::unbounded_shl)
+    }),
+    function("bitshr", (2, 2), |values| {
+        apply_shift(values, i64::unbounded_shr)
+    }),
     function("bitushr", (2, 2), |values| {
-        shift(values, |a, b| {
+        apply_shift(values, |a, b| {
             a.cast_unsigned().unbounded_shr(b).cast_signed()
         })
     }),
-    function("bitxor", (2, 2), |values| bitwise(values, |a, b| a ^ b)),
+    function("bitxor", (2, 2), |values| {
+        apply_bitwise(values, |a, b| a ^ b)
+    }),
     function("ceil", (1, 1), |values| {
         Ok(number(&values[0])?.ceil().into())
     }),
@@ -87,7 +99,9 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(text(&values[0])?.ends_with(text(&values[1])?).into())
     }),
     function("indexOf", (2, 2), |values| {
-        Ok(place(text(&values[0])?.find(text(&values[1])?)))
+        Ok(index_or_minus_one(
+            text(&values[0])?.find(text(&values[1])?),
+        ))
     }),
     function("int", (1, 1), |values| match &*values[0] {
         Value::String(text) => {
@@ -111,7 +125,9 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(list(&values[0])?.last().cloned().unwrap_or_default())
     }),
     function("lastIndexOf", (2, 2), |values| {
-        Ok(place(text(&values[0])?.rfind(text(&values[1])?)))
+        Ok(index_or_minus_one(
+            text(&values[0])?.rfind(text(&values[1])?),
+        ))
     }),
     function("len", (1, 1), |values| {
         Ok(match &*values[0] {
@@ -124,8 +140,8 @@ static FUNCTIONS: &[BuiltinFunction] = &[
     function("lower", (1, 1), |values| {
         Ok(text(&values[0])?.to_lowercase().into())
     }),
-    function("max", (1, 64), |values| extreme(values, false)),
-    function("min", (1, 64), |values| extreme(values, true)),
+    function("max", (1, 64), |values| find_extreme(values, false)),
+    function("min", (1, 64), |values| find_extreme(values, true)),
     function("repeat", (2, 2), |values| {
         let (text, count) = (text(&values[0])?, int(&values[1])?);
         let count = usize::try_from(count).map_err(|_| "the count must not be negative")?;
@@ -138,14 +154,14 @@ static FUNCTIONS: &[BuiltinFunction] = &[
     function("replace", (3, 4), |values| {
         let (from, to) = (text(&values[1])?, text(&values[2])?);
         Ok(text(&values[0])?
-            .replacen(from, to, limit(values.get(3))?)
+            .replacen(from, to, parse_limit(values.get(3))?)
             .into())
     }),
     function("round", (1, 1), |values| {
         Ok(number(&values[0])?.round().into())
     }),
-    function("split", (2, 3), |values| split(values, false)),
-    function("splitAfter", (2, 3), |values| split(values, true)),
+    function("split", (2, 3), |values| split_text(values, false)),
+    function("splitAfter", (2, 3), |values| split_text(values, true)),
     function("string", (1, 1), |values| Ok(go_string(&values[0]).into())),
     function("toBase64", (1, 1), |values| {
         Ok(STANDARD.encode(text(&values[0])?).into())
@@ -158,17 +174,17 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(format!("{value:#}").into())
     }),
     function("trim", (1, 2), |values| {
-        trimmed(values, str::trim, |text, letters| {
-            text.trim_matches(|letter| letters.contains(letter))
+        trim_text(values, str::trim, |text, characters| {
+            text.trim_matches(|character| characters.contains(character))
         })
     }),
     function("trimPrefix", (1, 2), |values| {
-        trimmed(values, str::trim_start, |text, prefix| {
+        trim_text(values, str::trim_start, |text, prefix| {
             text.strip_prefix(prefix).unwrap_or(text)
         })
     }),
     function("trimSuffix", (1, 2), |values| {
-        trimmed(values, str::trim_end, |text, suffix| {
+        trim_text(values, str::trim_end, |text, suffix| {
             text.strip_suffix(suffix).unwrap_or(text)
         })
     }),
@@ -244,25 +260,32 @@ fn go_string(value: &Value) -> String {
     }
 }
 
-fn bitwise(values: &[Cow<'_, Value>], apply: fn(i64, i64) -> i64) -> Result<Value, EvalError> {
+fn apply_bitwise(
+    values: &[Cow<'_, Value>],
+    apply: fn(i64, i64) -> i64,
+) -> Result<Value, EvalError> {
     Ok(apply(int(&values[0])?, int(&values[1])?).into())
 }
 
-fn shift(values: &[Cow<'_, Value>], apply: fn(i64, u32) -> i64) -> Result<Value, EvalError> {
+fn apply_shift(values: &[Cow<'_, Value>], apply: fn(i64, u32) -> i64) -> Result<Value, EvalError> {
     let bits = u32::try_from(int(&values[1])?)
         .map_err(|_| format!("invalid shift count {}", values[1]))?;
     Ok(apply(int(&values[0])?, bits).into())
 }
 
 /// An optional count. As in Go, a negative one means no limit.
-fn limit(value: Option<&Cow<'_, Value>>) -> Result<usize, EvalError> {
+fn parse_limit(value: Option<&Cow<'_, Value>>) -> Result<usize, EvalError> {
     let count = value.map_or(Ok(-1), |value| int(value))?;
     Ok(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
 /// Splits like Go's `strings.SplitN` and `strings.SplitAfterN`.
-fn split(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, EvalError> {
-    let (all, separator, limit) = (text(&values[0])?, text(&values[1])?, limit(values.get(2))?);
+fn split_text(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, EvalError> {
+    let (all, separator, limit) = (
+        text(&values[0])?,
+        text(&values[1])?,
+        parse_limit(values.get(2))?,
+    );
     let mut parts = Vec::new();
     if limit == 0 || all.is_empty() && separator.is_empty() {
         return Ok(parts.into());
@@ -280,27 +303,27 @@ fn split(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, Eval
     Ok(parts.into())
 }
 
-fn place(found: Option<usize>) -> Value {
+fn index_or_minus_one(found: Option<usize>) -> Value {
     found
         .map_or(-1, |at| i64::try_from(at).unwrap_or(-1))
         .into()
 }
 
-fn trimmed(
+fn trim_text(
     values: &[Cow<'_, Value>],
-    blanks: fn(&str) -> &str,
-    given: for<'t> fn(&'t str, &str) -> &'t str,
+    trim_whitespace: fn(&str) -> &str,
+    trim_pattern: for<'t> fn(&'t str, &str) -> &'t str,
 ) -> Result<Value, EvalError> {
     let all = text(&values[0])?;
     Ok(match values.get(1) {
-        None => blanks(all).into(),
-        Some(what) => given(all, text(what)?).into(),
+        None => trim_whitespace(all).into(),
+        Some(pattern) => trim_pattern(all, text(pattern)?).into(),
     })
 }
 
 /// The minimum or maximum of numbers and arrays of numbers.
-fn extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, EvalError> {
-    let all = collections::leaves(values.iter().map(|value| &**value));
+fn find_extreme(values: &[Cow<'_, Value>], is_least: bool) -> Result<Value, EvalError> {
+    let all = collections::flatten_arrays(values.iter().map(|value| &**value));
     let mut found: Option<&Value> = None;
     for value in all {
         number(value)?;

@@ -22,7 +22,7 @@ const SIGNS: [&str; 35] = [
 ///
 /// # Errors
 /// Fails on an invalid character or literal.
-pub(super) fn tokens(source: &str) -> Result<Vec<Token>, CompileError> {
+pub(super) fn tokenize(source: &str) -> Result<Vec<Token>, CompileError> {
     let mut tokens = Vec::new();
     let mut rest = source;
     loop {
@@ -41,11 +41,11 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, CompileError> {
             return Ok(tokens);
         };
         let (token, length) = match first {
-            '"' | '\'' | '`' => text(rest, first)?,
-            '0'..='9' => number(rest)?,
-            '.' if rest[1..].starts_with(|next: char| next.is_ascii_digit()) => number(rest)?,
-            '$' | '_' => name(rest),
-            first if first.is_alphabetic() => name(rest),
+            '"' | '\'' | '`' => scan_string(rest, first)?,
+            '0'..='9' => scan_number(rest)?,
+            '.' if rest[1..].starts_with(|next: char| next.is_ascii_digit()) => scan_number(rest)?,
+            '$' | '_' => scan_name(rest),
+            first if first.is_alphabetic() => scan_name(rest),
             _ => {
                 let sign = SIGNS.iter().find(|sign| rest.starts_with(**sign));
                 let sign = sign.ok_or(CompileError::Character(first))?;
@@ -57,21 +57,23 @@ pub(super) fn tokens(source: &str) -> Result<Vec<Token>, CompileError> {
     }
 }
 
-fn name(text: &str) -> (Token, usize) {
-    let is_part = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '$');
-    let length = text.find(|letter| !is_part(letter)).unwrap_or(text.len());
+fn scan_name(text: &str) -> (Token, usize) {
+    let is_part = |character: char| character.is_alphanumeric() || matches!(character, '_' | '$');
+    let length = text
+        .find(|character| !is_part(character))
+        .unwrap_or(text.len());
     (Token::Name(text[..length].to_owned()), length)
 }
 
-fn number(text: &str) -> Result<(Token, usize), CompileError> {
-    let wrong = |text: &str| CompileError::Number(text.to_owned());
+fn scan_number(text: &str) -> Result<(Token, usize), CompileError> {
+    let invalid = |text: &str| CompileError::Number(text.to_owned());
     for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
         let Some(digits) = text.strip_prefix(prefix) else {
             continue;
         };
         let length = digits.find(|digit: char| !digit.is_digit(radix));
         let digits = &digits[..length.unwrap_or(digits.len())];
-        let value = i64::from_str_radix(digits, radix).map_err(|_| wrong(text))?;
+        let value = i64::from_str_radix(digits, radix).map_err(|_| invalid(text))?;
         return Ok((Token::Int(value), digits.len() + 2));
     }
     let mut length = 0;
@@ -99,19 +101,19 @@ fn number(text: &str) -> Result<(Token, usize), CompileError> {
     };
     token
         .map(|token| (token, length))
-        .ok_or_else(|| wrong(&digits))
+        .ok_or_else(|| invalid(&digits))
 }
 
-fn text(source: &str, quote: char) -> Result<(Token, usize), CompileError> {
+fn scan_string(source: &str, quote: char) -> Result<(Token, usize), CompileError> {
     let mut text = String::new();
-    let mut letters = source.char_indices().skip(1);
-    while let Some((at, letter)) = letters.next() {
-        match letter {
-            letter if letter == quote => return Ok((Token::Text(text), at + 1)),
+    let mut characters = source.char_indices().skip(1);
+    while let Some((at, character)) = characters.next() {
+        match character {
+            character if character == quote => return Ok((Token::Text(text), at + 1)),
             '\\' if quote != '`' => {
-                let escaped = letters.next().map(|(_, letter)| letter);
+                let escaped = characters.next().map(|(_, character)| character);
                 let mut code = |digits: usize| {
-                    let digits: String = letters.by_ref().take(digits).map(|(_, l)| l).collect();
+                    let digits: String = characters.by_ref().take(digits).map(|(_, l)| l).collect();
                     let code = u32::from_str_radix(&digits, 16).ok();
                     code.and_then(char::from_u32)
                         .ok_or(CompileError::CharacterCode(digits))
@@ -127,14 +129,14 @@ fn text(source: &str, quote: char) -> Result<(Token, usize), CompileError> {
                     Some('x') => code(2)?,
                     Some('u') => code(4)?,
                     Some('U') => code(8)?,
-                    Some(letter @ ('\\' | '"' | '\'' | '`')) => letter,
+                    Some(character @ ('\\' | '"' | '\'' | '`')) => character,
                     other => {
                         let other = other.map(String::from).unwrap_or_default();
                         return Err(CompileError::Escape(other));
                     }
                 });
             }
-            letter => text.push(letter),
+            character => text.push(character),
         }
     }
     Err(CompileError::UnclosedString(source.to_owned()))

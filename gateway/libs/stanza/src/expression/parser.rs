@@ -6,7 +6,7 @@ use super::{
     BinaryOperator, CompileError, ExpressionNode,
     collections::PREDICATES,
     functions,
-    lexer::{Token, tokens},
+    lexer::{Token, tokenize},
     time,
 };
 use crate::{Map, Value, field::FieldRoot};
@@ -68,7 +68,7 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<ExpressionNode, Co
         return Err(CompileError::TooLong(BYTES_MAX));
     }
     let mut parser = ExpressionParser {
-        tokens: tokens(source)?,
+        tokens: tokenize(source)?,
         at: 0,
         depth: 0,
         predicates: 0,
@@ -78,11 +78,11 @@ pub(super) fn parse(source: &str, compile: Compile) -> Result<ExpressionNode, Co
     let node = parser.expression()?;
     match parser.tokens.get(parser.at) {
         None => Ok(node),
-        Some(token) => Err(CompileError::UnexpectedToken(describe(token))),
+        Some(token) => Err(CompileError::UnexpectedToken(describe_token(token))),
     }
 }
 
-fn describe(token: &Token) -> String {
+fn describe_token(token: &Token) -> String {
     match token {
         Token::Name(text) | Token::Text(text) => format!("{text:?}"),
         Token::Int(number) => number.to_string(),
@@ -350,7 +350,7 @@ impl ExpressionParser {
                     let mut arguments = vec![node];
                     arguments.extend(self.list(")", Self::expression)?);
                     node = ExpressionNode::Method(
-                        time::method(&name, arguments.len() - 1)?,
+                        time::find_method(&name, arguments.len() - 1)?,
                         arguments,
                     );
                     continue;
@@ -419,7 +419,7 @@ impl ExpressionParser {
                 self.at -= 1;
                 ExpressionNode::Element
             }
-            token => return Err(CompileError::MissingValue(describe(&token))),
+            token => return Err(CompileError::MissingValue(describe_token(&token))),
         })
     }
 

@@ -28,7 +28,7 @@ struct VariableBinding<'e> {
 }
 
 impl<'e> EvalScope<'e> {
-    pub(super) fn of(entry: &'e LogEntry) -> Self {
+    pub(super) fn new(entry: &'e LogEntry) -> Self {
         Self {
             entry,
             element: None,
@@ -66,7 +66,7 @@ impl ExpressionNode {
     pub(super) fn value<'e>(&'e self, scope: &EvalScope<'e>) -> Evaluated<'e> {
         match self {
             Self::Literal(value) => Ok(Cow::Borrowed(value)),
-            Self::Root(root) => Ok(Cow::Borrowed(root.of(scope.entry))),
+            Self::Root(root) => Ok(Cow::Borrowed(root.value_in(scope.entry))),
             Self::Element => Ok(scope.element.map_or(Cow::Owned(NULL), Cow::Borrowed)),
             Self::Index => new(scope.index),
             Self::Accumulator => Ok(scope.accumulator.map_or(Cow::Owned(NULL), Cow::Borrowed)),
@@ -127,13 +127,13 @@ impl ExpressionNode {
                 of,
                 name,
                 is_optional,
-            } => member(of.value(scope)?, &*name.value(scope)?, *is_optional),
+            } => get_member(of.value(scope)?, &*name.value(scope)?, *is_optional),
             Self::Slice { of, from, to } => {
                 let bound = |node: &'e Option<Box<Self>>| match node {
                     Some(node) => int(&*node.value(scope)?).map(Some),
                     None => Ok(None),
                 };
-                slice(&*of.value(scope)?, bound(from)?, bound(to)?)
+                get_slice(&*of.value(scope)?, bound(from)?, bound(to)?)
             }
             Self::Not(node) => new(!truth(&*node.value(scope)?)?),
             Self::Minus(node) => match &*node.value(scope)? {
@@ -165,15 +165,16 @@ impl ExpressionNode {
             Self::Call(function, nodes) => {
                 let values = nodes.iter().map(|node| node.value(scope));
                 let values = values.collect::<Result<Vec<_>, _>>()?;
-                let made = (function.run)(&values);
-                made.map(Cow::Owned)
-                    .map_err(|why| format!("{}: {why}", function.name).into())
+                let result = (function.run)(&values);
+                result
+                    .map(Cow::Owned)
+                    .map_err(|error| format!("{}: {error}", function.name).into())
             }
             Self::Each(predicate, list, arguments) => {
-                collections::each(*predicate, &*list.value(scope)?, arguments, scope)
+                collections::evaluate_predicate(*predicate, &*list.value(scope)?, arguments, scope)
                     .map(Cow::Owned)
             }
-            Self::Binary(operator, one, other) => binary(*operator, one, other, scope),
+            Self::Binary(operator, one, other) => evaluate_binary(*operator, one, other, scope),
         }
     }
 
@@ -182,7 +183,7 @@ impl ExpressionNode {
     }
 }
 
-fn binary<'e>(
+fn evaluate_binary<'e>(
     operator: BinaryOperator,
     one: &'e ExpressionNode,
     other: &'e ExpressionNode,
@@ -267,31 +268,37 @@ fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evalu
 }
 
 /// Indexes a map, array or string.
-pub(super) fn member<'e>(of: Cow<'e, Value>, name: &Value, is_optional: bool) -> Evaluated<'e> {
-    let found = match (&*of, name) {
+pub(super) fn get_member<'e>(
+    container: Cow<'e, Value>,
+    name: &Value,
+    is_optional: bool,
+) -> Evaluated<'e> {
+    let found = match (&*container, name) {
         (Value::Null, _) if is_optional => return Ok(Cow::Owned(NULL)),
         (Value::Object(_), name) => collections::key(name),
         (Value::Array(values), index) => {
-            let index = place(int(index)?, values.len());
+            let index = resolve_index(int(index)?, values.len());
             let value = index.and_then(|index| values.get(index)).cloned();
             return Ok(Cow::Owned(value.ok_or("index out of range")?));
         }
         (Value::String(text), index) => {
-            let index = place(int(index)?, text.chars().count());
-            let letter = index.and_then(|index| text.chars().nth(index));
-            let letter = letter.ok_or("index out of range")?;
-            return new(letter.to_string());
+            let index = resolve_index(int(index)?, text.chars().count());
+            let character = index.and_then(|index| text.chars().nth(index));
+            let character = character.ok_or("index out of range")?;
+            return new(character.to_string());
         }
-        (of, name) => return Err(format!("cannot get {name} from {of}").into()),
+        (container, name) => return Err(format!("cannot get {name} from {container}").into()),
     };
-    Ok(match of {
-        Cow::Borrowed(of) => of.get(&found).map_or(Cow::Owned(NULL), Cow::Borrowed),
-        Cow::Owned(of) => Cow::Owned(of.get(&found).cloned().unwrap_or_default()),
+    Ok(match container {
+        Cow::Borrowed(container) => container
+            .get(&found)
+            .map_or(Cow::Owned(NULL), Cow::Borrowed),
+        Cow::Owned(container) => Cow::Owned(container.get(&found).cloned().unwrap_or_default()),
     })
 }
 
 /// Resolves an index. A negative one counts from the end.
-fn place(index: i64, length: usize) -> Option<usize> {
+fn resolve_index(index: i64, length: usize) -> Option<usize> {
     if index < 0 {
         length.checked_sub(usize::try_from(index.unsigned_abs()).ok()?)
     } else {
@@ -299,13 +306,13 @@ fn place(index: i64, length: usize) -> Option<usize> {
     }
 }
 
-fn slice<'e>(of: &Value, from: Option<i64>, to: Option<i64>) -> Evaluated<'e> {
+fn get_slice<'e>(container: &Value, from: Option<i64>, to: Option<i64>) -> Evaluated<'e> {
     let bounds = |length: usize| {
-        let bound = |index: i64| place(index, length).unwrap_or_default().min(length);
+        let bound = |index: i64| resolve_index(index, length).unwrap_or_default().min(length);
         let (from, to) = (from.map_or(0, bound), to.map_or(length, bound));
         (from, to.max(from) - from)
     };
-    match of {
+    match container {
         Value::Array(values) => {
             let (from, count) = bounds(values.len());
             new(values[from..from + count].to_vec())

@@ -30,7 +30,7 @@ const ZERO_SECONDS: i64 = -62_135_596_800;
 const SECOND: i64 = 1_000_000_000;
 
 pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
-    function("date", (1, 3), date),
+    function("date", (1, 3), parse_date),
     function("duration", (1, 1), |values| {
         let text = text(&values[0])?;
         ottl::parse_duration(text)
@@ -41,7 +41,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
         Ok(from_time(&ottl::now().to_zoned(TimeZone::system())))
     }),
     function("timezone", (1, 1), |values| {
-        zone(&values[0]).map(|_| values[0].clone().into_owned())
+        find_zone(&values[0]).map(|_| values[0].clone().into_owned())
     }),
 ];
 
@@ -49,7 +49,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
 pub(super) type Method = fn(&[Cow<'_, Value>]) -> Result<Value, EvalError>;
 
 /// Looks up a method of Go's `time.Time` or `time.Duration`.
-pub(super) fn method(name: &str, arguments: usize) -> Result<Method, CompileError> {
+pub(super) fn find_method(name: &str, arguments: usize) -> Result<Method, CompileError> {
     let method: Method = match (name, arguments) {
         ("Year", 0) => |values| Ok(time(&values[0])?.year().into()),
         ("Month", 0) => |values| Ok(time(&values[0])?.month().into()),
@@ -68,10 +68,14 @@ pub(super) fn method(name: &str, arguments: usize) -> Result<Method, CompileErro
         ("Before", 1) => |values| Ok((instant(&values[0])? < instant(&values[1])?).into()),
         ("After", 1) => |values| Ok((instant(&values[0])? > instant(&values[1])?).into()),
         ("Equal", 1) => |values| Ok((instant(&values[0])? == instant(&values[1])?).into()),
-        ("Add", 1) => |values| add(&time(&values[0])?, duration(&values[1])?),
+        ("Add", 1) => |values| add_nanoseconds(&time(&values[0])?, duration(&values[1])?),
         ("Sub", 1) => |values| Ok(difference(instant(&values[0])?, instant(&values[1])?)),
         ("UTC", 0) => |values| Ok(from_time(&instant(&values[0])?.to_zoned(TimeZone::UTC))),
-        ("In", 1) => |values| Ok(from_time(&instant(&values[0])?.to_zoned(zone(&values[1])?))),
+        ("In", 1) => |values| {
+            Ok(from_time(
+                &instant(&values[0])?.to_zoned(find_zone(&values[1])?),
+            ))
+        },
         ("Format", 1) => |values| {
             Ok(TimeLayout::new(text(&values[1])?)
                 .format(&time(&values[0])?)
@@ -134,7 +138,7 @@ fn duration(value: &Value) -> Result<i64, EvalError> {
     as_duration(value).ok_or_else(|| format!("expected a duration, got {value}").into())
 }
 
-fn zone(name: &Value) -> Result<TimeZone, EvalError> {
+fn find_zone(name: &Value) -> Result<TimeZone, EvalError> {
     match text(name)? {
         "" | "UTC" => Ok(TimeZone::UTC),
         "Local" => Ok(TimeZone::system()),
@@ -143,14 +147,16 @@ fn zone(name: &Value) -> Result<TimeZone, EvalError> {
 }
 
 /// `date(string[, layout[, zone]])`. Without a layout, it accepts ISO 8601 and the RFC 822, 850 and 1123 formats.
-fn date(values: &[Cow<'_, Value>]) -> Result<Value, EvalError> {
+fn parse_date(values: &[Cow<'_, Value>]) -> Result<Value, EvalError> {
     const LAYOUTS: [&str; 3] = [
         "02 Jan 06 15:04 MST",
         "Monday, 02-Jan-06 15:04:05 MST",
         "Mon, 02 Jan 2006 15:04:05 MST",
     ];
     let input = text(&values[0])?;
-    let zone = values.get(2).map_or(Ok(TimeZone::UTC), |name| zone(name))?;
+    let zone = values
+        .get(2)
+        .map_or(Ok(TimeZone::UTC), |name| find_zone(name))?;
     let parse = |layout: &str| GoTimeFormat::new(layout).zoned(input, &zone);
     if let Some(layout) = values.get(1) {
         let time = parse(text(layout)?)?;
@@ -174,7 +180,7 @@ fn date(values: &[Cow<'_, Value>]) -> Result<Value, EvalError> {
         .ok_or_else(|| format!("invalid date {input:?}").into())
 }
 
-fn add(time: &Zoned, nanoseconds: i64) -> Result<Value, EvalError> {
+fn add_nanoseconds(time: &Zoned, nanoseconds: i64) -> Result<Value, EvalError> {
     let sum = time.checked_add(SignedDuration::from_nanos(nanoseconds));
     Ok(from_time(&sum.map_err(|error| error.to_string())?))
 }
@@ -204,10 +210,10 @@ pub(super) fn calculate(
         (BinaryOperator::Minus, Some(one), Some(other)) => {
             Ok(from_duration(one.wrapping_sub(other)))
         }
-        (BinaryOperator::Plus, None, Some(duration)) => add(&as_time(left)?, duration),
-        (BinaryOperator::Plus, Some(duration), None) => add(&as_time(right)?, duration),
+        (BinaryOperator::Plus, None, Some(duration)) => add_nanoseconds(&as_time(left)?, duration),
+        (BinaryOperator::Plus, Some(duration), None) => add_nanoseconds(&as_time(right)?, duration),
         (BinaryOperator::Minus, None, Some(duration)) => {
-            add(&as_time(left)?, duration.wrapping_neg())
+            add_nanoseconds(&as_time(left)?, duration.wrapping_neg())
         }
         (BinaryOperator::Minus, None, None) => Ok(difference(
             as_time(left)?.timestamp(),

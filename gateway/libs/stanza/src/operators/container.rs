@@ -80,14 +80,14 @@ impl ContainerParser {
             goes_on,
             others,
         } = if is_docker {
-            docker(text)?
+            parse_docker(text)?
         } else {
-            cri(text).ok_or_else(|| {
+            parse_cri(text).ok_or_else(|| {
                 EntryError::invalid("regex pattern does not match: not a container log line")
             })?
         };
 
-        let timestamp = time(&time_text)?;
+        let timestamp = parse_time(&time_text)?;
         drop(time_text);
 
         entry.timestamp = Some(timestamp);
@@ -153,7 +153,7 @@ impl ContainerCache {
             return Ok(());
         }
 
-        let fields = metadata(path).ok_or_else(|| {
+        let fields = parse_path_metadata(path).ok_or_else(|| {
             EntryError::invalid(format!("failed to detect a valid log path: {path:?}"))
         })?;
         let fields = fields.map(|(name, value)| (name.to_owned(), Value::from(value)));
@@ -178,7 +178,7 @@ fn intern(text: &str) -> Cow<'static, str> {
 }
 
 /// Parses an RFC 3339 time into Unix nanoseconds.
-fn time(text: &str) -> Result<i64, EntryError> {
+fn parse_time(text: &str) -> Result<i64, EntryError> {
     let time: Result<jiff::Timestamp, _> = text.parse();
     let time = time.map_err(|_| EntryError::invalid(format!("failed to parse time: {text:?}")))?;
     i64::try_from(time.as_nanosecond())
@@ -186,7 +186,7 @@ fn time(text: &str) -> Result<i64, EntryError> {
 }
 
 /// `2024-04-13T07:59:37.5Z stdout F text`
-fn cri(text: &str) -> Option<ContainerLine<'_>> {
+fn parse_cri(text: &str) -> Option<ContainerLine<'_>> {
     let (time, rest) = text.split_once(' ')?;
     let (stream, rest) = rest.split_once(' ')?;
     let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
@@ -202,7 +202,7 @@ fn cri(text: &str) -> Option<ContainerLine<'_>> {
 }
 
 /// `{"log": "text\n", "stream": "stdout", "time": "2024-04-13T07:59:37.5Z"}`
-fn docker(text: &str) -> Result<ContainerLine<'_>, EntryError> {
+fn parse_docker(text: &str) -> Result<ContainerLine<'_>, EntryError> {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     struct DefaultFields<'t> {
@@ -250,7 +250,7 @@ fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
     })
 }
 
-fn metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
+fn parse_path_metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
     let mut parts = path.rsplit(['/', '\\']);
     let (file, container, pod) = (parts.next()?, parts.next()?, parts.next()?);
     parts.next()?;
@@ -294,7 +294,7 @@ mod tests {
             extra in r#"||,"(log|attrs)":"x""#,
         ) {
             let line = format!(r#"{{"log":{log},"stream":"{stream}","time":"t"{extra}}}"#);
-            prop_assert_eq!(docker(&line).ok(), docker_with_any_fields(&line).ok());
+            prop_assert_eq!(parse_docker(&line).ok(), docker_with_any_fields(&line).ok());
         }
     }
 }

@@ -82,7 +82,7 @@ impl EmbeddedParsers {
     }
 }
 
-fn parser(settings: &OperatorSettings<'_>, parse: Parse) -> Result<Change, SettingError> {
+fn build_parser(settings: &OperatorSettings<'_>, parse: Parse) -> Result<Change, SettingError> {
     let parser = ParserOperator {
         from: settings
             .field("parse_from", false)?
@@ -119,7 +119,7 @@ fn parser(settings: &OperatorSettings<'_>, parse: Parse) -> Result<Change, Setti
 
 pub(crate) fn json(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let keeps_ints = settings.flag("parse_ints", false)?;
-    parser(
+    build_parser(
         settings,
         Box::new(move |text, _| {
             let mut fields = parse_object_fields(text)
@@ -151,7 +151,7 @@ pub(crate) fn json_array(settings: &OperatorSettings<'_>) -> Result<Change, Sett
     let header = settings.text("header")?.filter(|header| !header.is_empty());
     let header =
         header.map(|header| -> Vec<String> { header.split(',').map(str::to_owned).collect() });
-    parser(
+    build_parser(
         settings,
         Box::new(move |text, _| {
             let values: Result<Vec<Value>, _> =
@@ -164,14 +164,14 @@ pub(crate) fn json_array(settings: &OperatorSettings<'_>) -> Result<Change, Sett
             });
             match &header {
                 None => Ok(ParserOutput::Value(Value::Array(values.collect()))),
-                Some(header) => named(header, values.collect()),
+                Some(header) => pair_with_names(header, values.collect()),
             }
         }),
     )
 }
 
 /// Pairs values with names. The counts must match.
-fn named(names: &[String], values: Vec<Value>) -> Result<ParserOutput, EntryError> {
+fn pair_with_names(names: &[String], values: Vec<Value>) -> Result<ParserOutput, EntryError> {
     if names.len() == values.len() {
         Ok(ParserOutput::Fields(
             names.iter().cloned().zip(values).collect(),
@@ -202,7 +202,7 @@ pub(crate) fn regex(
             "no named capture groups in regex pattern: use one such as '^(?P<my_key>.*)$'",
         ));
     }
-    parser(
+    build_parser(
         settings,
         Box::new(move |text, _| {
             let found = pattern
@@ -218,17 +218,17 @@ pub(crate) fn regex(
 }
 
 pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
-    let letter = |name: &str, default: char| -> Result<char, SettingError> {
+    let character = |name: &str, default: char| -> Result<char, SettingError> {
         let text = settings.text(name)?.unwrap_or_default();
-        let mut letters = text.chars();
-        match (letters.next(), letters.next()) {
+        let mut characters = text.chars();
+        match (characters.next(), characters.next()) {
             (None, _) => Ok(default),
-            (Some(letter), None) => Ok(letter),
+            (Some(character), None) => Ok(character),
             _ => Err(SettingError::invalid(format!("invalid '{name}': '{text}'"))),
         }
     };
-    let delimiter = letter("delimiter", ',')?;
-    let header_delimiter = letter("header_delimiter", delimiter)?;
+    let delimiter = character("delimiter", ',')?;
+    let header_delimiter = character("header_delimiter", delimiter)?;
     let is_lazy = settings.flag("lazy_quotes", false)?;
     let ignores_quotes = settings.flag("ignore_quotes", false)?;
     if is_lazy && ignores_quotes {
@@ -257,7 +257,7 @@ pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingErro
         (Some(header), _) => Ok(header),
         (_, Some(attribute)) => Err(attribute),
     };
-    parser(
+    build_parser(
         settings,
         Box::new(move |text, entry| {
             let header = match &header {
@@ -278,7 +278,7 @@ pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingErro
                 csv_fields(text, delimiter, is_lazy)
                     .map_err(|error| EntryError::invalid(error.to_string()))?
             };
-            named(&names, fields.into_iter().map(Value::from).collect())
+            pair_with_names(&names, fields.into_iter().map(Value::from).collect())
         }),
     )
 }
@@ -294,7 +294,7 @@ pub(crate) fn key_value(settings: &OperatorSettings<'_>) -> Result<Change, Setti
             "delimiter and pair_delimiter cannot be the same value",
         ));
     }
-    parser(
+    build_parser(
         settings,
         Box::new(move |text, _| {
             if text.is_empty() {
@@ -321,7 +321,7 @@ pub(crate) fn key_value(settings: &OperatorSettings<'_>) -> Result<Change, Setti
 }
 
 pub(crate) fn uri(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
-    parser(
+    build_parser(
         settings,
         Box::new(|text, _| uri::parse(text).map(ParserOutput::Value)),
     )
@@ -417,8 +417,8 @@ impl TraceParser {
         let read = |field: &EntryField| -> Result<Vec<u8>, EntryError> {
             match field.get(entry) {
                 None => Ok(Vec::new()),
-                Some(Value::String(text)) => hexadecimal(text),
-                Some(other) => hexadecimal(&other.to_string()),
+                Some(Value::String(text)) => decode_hex(text),
+                Some(other) => decode_hex(&other.to_string()),
             }
         };
         let [trace, span, flags] = self.0.each_ref().map(read);
@@ -430,8 +430,10 @@ impl TraceParser {
         ] {
             match bytes {
                 Ok(bytes) => *found = bytes,
-                Err(why) => {
-                    failed = Err(EntryError::invalid(format!("error decoding {name}: {why}")))
+                Err(error) => {
+                    failed = Err(EntryError::invalid(format!(
+                        "error decoding {name}: {error}"
+                    )))
                 }
             }
         }
@@ -439,7 +441,7 @@ impl TraceParser {
     }
 }
 
-fn hexadecimal(text: &str) -> Result<Vec<u8>, EntryError> {
+fn decode_hex(text: &str) -> Result<Vec<u8>, EntryError> {
     HEXLOWER_PERMISSIVE
         .decode(text.as_bytes())
         .map_err(|_| EntryError::invalid(format!("{text:?} is not hexadecimal")))

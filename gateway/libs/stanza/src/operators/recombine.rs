@@ -39,7 +39,7 @@ pub(crate) struct RecombineOperator {
     pub(crate) bytes_max: usize,
     pub(crate) sources_max: usize,
     /// How long an incomplete entry is held.
-    pub(crate) patience: Duration,
+    pub(crate) flush_period: Duration,
 }
 
 /// An entry could not be buffered, and is handed back to continue through the pipeline.
@@ -87,14 +87,14 @@ impl PendingBatch {
 impl RecombineOperator {
     pub(crate) fn is_expired(&self, batch: &PendingBatch, now: i64) -> bool {
         let waited = now.saturating_sub(batch.since);
-        u128::from(waited.unsigned_abs()) >= self.patience.as_nanos()
+        u128::from(waited.unsigned_abs()) >= self.flush_period.as_nanos()
     }
 
     /// Buffers an entry until its combined entry is complete.
     pub(crate) fn add_entry(
         &self,
         pipeline: &OperatorPipeline,
-        place: usize,
+        operator_index: usize,
         entry: LogEntry,
         state: &mut PipelineState,
     ) -> Result<(), RecombineError> {
@@ -105,7 +105,7 @@ impl RecombineOperator {
                 Some(goes_on) => (Ok(false), Ok(!goes_on)),
                 // Not a CRI log line.
                 None => {
-                    pipeline.forward(place, entry, state);
+                    pipeline.forward(operator_index, entry, state);
                     return Ok(());
                 }
             },
@@ -117,23 +117,23 @@ impl RecombineOperator {
             }
         };
         let Some(text) = self.field.get(&entry).and_then(Value::as_str) else {
-            let why = format!("the entry has no string at {}", self.field);
-            return Err(RecombineError::new(entry, EntryError::invalid(why)));
+            let message = format!("the entry has no string at {}", self.field);
+            return Err(RecombineError::new(entry, EntryError::invalid(message)));
         };
         if is_last && state.held.is_empty() {
             // The entry is complete, like almost every container log line.
-            pipeline.forward(place, entry, state);
+            pipeline.forward(operator_index, entry, state);
             return Ok(());
         }
 
         let source = self.source.get(&entry).and_then(Value::as_str);
-        let mut key = (place, source.unwrap_or(DEFAULT_SOURCE).to_owned());
+        let mut key = (operator_index, source.unwrap_or(DEFAULT_SOURCE).to_owned());
         if let (BoundaryRule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
             // A container may write to one stream while a line on the other is incomplete.
             key.1 += &format!("\0{stream}");
         }
         if is_first && let Some(batch) = state.held.remove(&key) {
-            pipeline.forward(place, batch.entry(), state);
+            pipeline.forward(operator_index, batch.entry(), state);
         }
         let batch = match state.held.get_mut(&key) {
             Some(batch) => {
@@ -151,7 +151,7 @@ impl RecombineOperator {
                 batch
             }
             None => {
-                self.flush_if_full(pipeline, place, state);
+                self.flush_if_full(pipeline, operator_index, state);
                 state.held.entry(key.clone()).or_insert(PendingBatch {
                     field: self.field.clone(),
                     text: text.to_owned(),
@@ -170,14 +170,19 @@ impl RecombineOperator {
             || reaches(batch.parts, self.parts_max)
             || !batch.is_recognised && reaches(batch.parts, self.unmatched_max);
         if is_whole && let Some(batch) = state.held.remove(&key) {
-            pipeline.forward(place, batch.entry(), state);
+            pipeline.forward(operator_index, batch.entry(), state);
         }
         Ok(())
     }
 
     /// Flushes all batches if there are too many sources.
-    fn flush_if_full(&self, pipeline: &OperatorPipeline, place: usize, state: &mut PipelineState) {
-        let range = (place, String::new())..(place + 1, String::new());
+    fn flush_if_full(
+        &self,
+        pipeline: &OperatorPipeline,
+        operator_index: usize,
+        state: &mut PipelineState,
+    ) {
+        let range = (operator_index, String::new())..(operator_index + 1, String::new());
         if state.held.len() < self.sources_max
             || state.held.range(range.clone()).count() < self.sources_max
         {
@@ -190,7 +195,7 @@ impl RecombineOperator {
             .collect();
         for key in held {
             if let Some(batch) = state.held.remove(&key) {
-                pipeline.forward(place, batch.entry(), state);
+                pipeline.forward(operator_index, batch.entry(), state);
             }
         }
     }

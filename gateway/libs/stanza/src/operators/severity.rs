@@ -30,10 +30,10 @@ impl SeverityParser {
             "none" | "aliases" | "otel" => {}
             // The Collector treats any other preset as the default.
             _ => {
-                for (usual, name) in DEFAULT_MAPPING {
+                for (default, name) in DEFAULT_MAPPING {
                     for degree in ["", "2", "3", "4"] {
                         let severity = Severity::named(&format!("{name}{degree}"));
-                        names.extend(severity.map(|found| (format!("{usual}{degree}"), found)));
+                        names.extend(severity.map(|found| (format!("{default}{degree}"), found)));
                     }
                 }
             }
@@ -55,7 +55,7 @@ impl SeverityParser {
                     value => std::slice::from_ref(value),
                 };
                 for value in values {
-                    let meant = meant(value).ok_or_else(|| {
+                    let meant = expand_mapping(value).ok_or_else(|| {
                         SettingError::invalid(format!("{value} cannot be parsed as a severity"))
                     })?;
                     names.extend(meant.into_iter().map(|text| (text, severity)));
@@ -76,7 +76,7 @@ impl SeverityParser {
             .ok_or_else(|| EntryError::MissingInput(self.from.clone()))?;
         let text = match value {
             Value::String(text) => text.clone(),
-            value => whole(value)
+            value => to_integer(value)
                 .ok_or_else(|| {
                     EntryError::invalid(format!(
                         "{value} cannot be a severity: \
@@ -98,7 +98,7 @@ impl SeverityParser {
 }
 
 /// Converts an integral number.
-fn whole(value: &Value) -> Option<i64> {
+fn to_integer(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| {
         let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
         Some(number as i64)
@@ -107,7 +107,7 @@ fn whole(value: &Value) -> Option<i64> {
 
 /// Expands a mapping value to the strings that it matches: itself, a class such as `4xx`, or a
 /// range.
-fn meant(value: &Value) -> Option<Vec<String>> {
+fn expand_mapping(value: &Value) -> Option<Vec<String>> {
     let range = |from: i64, to: i64| -> Option<Vec<String>> {
         let (from, to) = (from.min(to), from.max(to));
         const RANGE_MAX: i64 = 10_000;
@@ -121,7 +121,10 @@ fn meant(value: &Value) -> Option<Vec<String>> {
             "5xx" => range(500, 599),
             text => Some(vec![text.to_lowercase()]),
         },
-        Value::Object(bounds) => range(whole(bounds.get("min")?)?, whole(bounds.get("max")?)?),
-        value => Some(vec![whole(value)?.to_string()]),
+        Value::Object(bounds) => range(
+            to_integer(bounds.get("min")?)?,
+            to_integer(bounds.get("max")?)?,
+        ),
+        value => Some(vec![to_integer(value)?.to_string()]),
     }
 }

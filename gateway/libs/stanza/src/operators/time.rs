@@ -83,7 +83,7 @@ impl TimeParser {
         let time = match &self.layout {
             TimeLayout::Strptime(format, zone) => format.nanoseconds(require_string()?, zone)?,
             TimeLayout::Go(format, zone) => format.nanoseconds(require_string()?, zone)?,
-            TimeLayout::Epoch(unit, part) => epoch(value, *unit, *part).ok_or_else(|| {
+            TimeLayout::Epoch(unit, part) => parse_epoch(value, *unit, *part).ok_or_else(|| {
                 EntryError::invalid(format!("invalid value {value} for its layout"))
             })?,
         };
@@ -92,7 +92,7 @@ impl TimeParser {
     }
 }
 
-fn epoch(value: &Value, unit: i64, part: Option<i64>) -> Option<i64> {
+fn parse_epoch(value: &Value, unit: i64, part: Option<i64>) -> Option<i64> {
     let text = match (value, value.as_f64()) {
         (Value::String(text), _) => text.trim().to_owned(),
         (_, Some(number)) if value.is_f64() => match part {

@@ -72,7 +72,7 @@ pub(crate) fn retain(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
         return Err(SettingError::invalid("retain: 'fields' is empty"));
     }
     Ok(Box::new(move |entry| {
-        let kept: Vec<_> = fields
+        let retained: Vec<_> = fields
             .iter()
             .filter_map(|field| Some((field, field.get(entry)?.clone())))
             .collect();
@@ -86,7 +86,7 @@ pub(crate) fn retain(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
                 all.take(entry);
             }
         }
-        for (field, value) in kept {
+        for (field, value) in retained {
             field.set(entry, value);
         }
         Ok(())
@@ -205,13 +205,13 @@ pub(crate) fn regex_replace(
 pub(crate) fn unquote(settings: &OperatorSettings<'_>) -> Result<Change, SettingError> {
     let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
-        let wrong = || EntryError::invalid(format!("{text:?} is not quoted"));
+        let invalid = || EntryError::invalid(format!("{text:?} is not quoted"));
         if let Some(inside) = text
             .strip_prefix('`')
             .and_then(|text| text.strip_suffix('`'))
         {
             return if inside.contains('`') {
-                Err(wrong())
+                Err(invalid())
             } else {
                 Ok(inside.replace('\r', ""))
             };
@@ -220,32 +220,32 @@ pub(crate) fn unquote(settings: &OperatorSettings<'_>) -> Result<Change, Setting
             .strip_prefix('\'')
             .and_then(|text| text.strip_suffix('\''))
         {
-            let letter = unescaped(inside, '\'').ok_or_else(wrong)?;
-            return match letter.chars().count() {
-                1 => Ok(letter),
-                _ => Err(wrong()),
+            let character = unescape_string(inside, '\'').ok_or_else(invalid)?;
+            return match character.chars().count() {
+                1 => Ok(character),
+                _ => Err(invalid()),
             };
         }
         let inside = text
             .strip_prefix('"')
             .and_then(|text| text.strip_suffix('"'));
         inside
-            .and_then(|inside| unescaped(inside, '"'))
-            .ok_or_else(wrong)
+            .and_then(|inside| unescape_string(inside, '"'))
+            .ok_or_else(invalid)
     }))
 }
 
-fn unescaped(text: &str, quote: char) -> Option<String> {
+fn unescape_string(text: &str, quote: char) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut encoded = [0; 4];
     let mut rest = text;
-    while let Some(letter) = rest.chars().next() {
-        rest = &rest[letter.len_utf8()..];
-        if letter == quote || letter == '\n' {
+    while let Some(character) = rest.chars().next() {
+        rest = &rest[character.len_utf8()..];
+        if character == quote || character == '\n' {
             return None;
         }
-        if letter != '\\' {
-            bytes.extend_from_slice(letter.encode_utf8(&mut encoded).as_bytes());
+        if character != '\\' {
+            bytes.extend_from_slice(character.encode_utf8(&mut encoded).as_bytes());
             continue;
         }
         let escaped = rest.chars().next()?;
@@ -277,8 +277,8 @@ fn unescaped(text: &str, quote: char) -> Option<String> {
         rest = &rest[start + count..];
         match escaped {
             'u' | 'U' => {
-                let letter = char::from_u32(code)?;
-                bytes.extend_from_slice(letter.encode_utf8(&mut encoded).as_bytes());
+                let character = char::from_u32(code)?;
+                bytes.extend_from_slice(character.encode_utf8(&mut encoded).as_bytes());
             }
             _ => bytes.push(u8::try_from(code).ok()?),
         }

@@ -11,11 +11,11 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
     if let Some(query) = text.strip_prefix('?') {
         add_query(
             &mut parts,
-            parameters(query).collect::<Result<Vec<_>, _>>()?,
+            parse_query(query).collect::<Result<Vec<_>, _>>()?,
         );
         return Ok(parts.into());
     }
-    let wrong = || EntryError::invalid(format!("parse {text:?}: invalid URI for request"));
+    let invalid = || EntryError::invalid(format!("parse {text:?}: invalid URI for request"));
     let (before, query) = text.split_once('?').unwrap_or((text, ""));
     let rest = match before.split_once("://") {
         Some((scheme, rest)) if is_scheme(scheme) => {
@@ -24,7 +24,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
         }
         _ if before.starts_with('/') || text == "*" => {
             parts.insert("path".to_owned(), escaped_path(before)?.into());
-            add_query(&mut parts, parameters(query).flatten());
+            add_query(&mut parts, parse_query(query).flatten());
             return Ok(parts.into());
         }
         // No authority, as in `mailto:a@example.com` or the `host:443` of a CONNECT request.
@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
             let (scheme, rest) = before
                 .split_once(':')
                 .filter(|(scheme, _)| is_scheme(scheme))
-                .ok_or_else(wrong)?;
+                .ok_or_else(invalid)?;
             parts.insert("scheme".to_owned(), scheme.to_ascii_lowercase().into());
             if rest.starts_with('/') { rest } else { "" }
         }
@@ -45,12 +45,12 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
         _ => (host, ""),
     };
     if !port.bytes().all(|digit| digit.is_ascii_digit()) || host.contains(' ') {
-        return Err(wrong());
+        return Err(invalid());
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
     for (name, value) in [
-        ("user", decoded(user, false)?),
-        ("host", decoded(host, false)?),
+        ("user", percent_decode(user, false)?),
+        ("host", percent_decode(host, false)?),
         ("port", port.to_owned()),
         ("path", escaped_path(path)?),
     ] {
@@ -58,7 +58,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
             parts.insert(name.to_owned(), value.into());
         }
     }
-    add_query(&mut parts, parameters(query).flatten());
+    add_query(&mut parts, parse_query(query).flatten());
     Ok(parts.into())
 }
 
@@ -70,7 +70,7 @@ fn is_scheme(text: &str) -> bool {
 /// Encodes a path like Go's `URL.EscapedPath`, which keeps it unchanged if it is validly encoded.
 fn escaped_path(path: &str) -> Result<String, EntryError> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte);
-    let plain = decoded(path, false)?;
+    let plain = percent_decode(path, false)?;
     if path
         .bytes()
         .all(|byte| is_plain(byte) || b"!'()*[]%".contains(&byte))
@@ -89,7 +89,7 @@ fn escaped_path(path: &str) -> Result<String, EntryError> {
 }
 
 /// Decodes the names and values of a query.
-fn parameters(query: &str) -> impl Iterator<Item = Result<(String, String), EntryError>> {
+fn parse_query(query: &str) -> impl Iterator<Item = Result<(String, String), EntryError>> {
     query
         .split('&')
         .filter(|pair| !pair.is_empty())
@@ -98,7 +98,7 @@ fn parameters(query: &str) -> impl Iterator<Item = Result<(String, String), Entr
                 return Err(EntryError::invalid("a query cannot contain a semicolon"));
             }
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Ok((decoded(name, true)?, decoded(value, true)?))
+            Ok((percent_decode(name, true)?, percent_decode(value, true)?))
         })
 }
 
@@ -119,7 +119,7 @@ fn add_query(parts: &mut Map<String, Value>, pairs: impl IntoIterator<Item = (St
 }
 
 /// Decodes percent-encoding. In a query, `+` is a space.
-fn decoded(text: &str, is_query: bool) -> Result<String, EntryError> {
+fn percent_decode(text: &str, is_query: bool) -> Result<String, EntryError> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, behind @ ..] = rest {

@@ -40,7 +40,7 @@ pub struct FrameDecoder {
     /// Offset of the next message.
     start: usize,
     /// Offset up to which the buffer was searched for a line ending.
-    looked: usize,
+    scanned: usize,
     passing: DiscardState,
     /// Whether a complete line is buffered, and the following bytes will decide whether the message
     /// continues.
@@ -78,7 +78,7 @@ impl FrameDecoder {
             framing,
             buffer: Vec::new(),
             start: 0,
-            looked: 0,
+            scanned: 0,
             passing: DiscardState::Nothing,
             may_go_on: false,
             cut: None,
@@ -109,7 +109,7 @@ impl FrameDecoder {
     /// Frees consumed bytes. Call it when [`FrameDecoder::next`] returns `None`.
     pub fn compact(&mut self) {
         self.buffer.drain(..self.start);
-        self.looked = self.looked.saturating_sub(self.start);
+        self.scanned = self.scanned.saturating_sub(self.start);
         self.start = 0;
         if self.buffer.is_empty() {
             self.buffer = Vec::new();
@@ -182,7 +182,7 @@ impl FrameDecoder {
 
     fn line(&mut self, has_more: bool) -> Option<&[u8]> {
         let start = self.start;
-        let mut from = start.max(self.looked);
+        let mut from = start.max(self.scanned);
         let other = if self.framing.is_raw {
             self.framing.end
         } else {
@@ -196,7 +196,7 @@ impl FrameDecoder {
                     self.start = start + LINE_BYTES_MAX;
                     return Some(&self.buffer[start..start + LINE_BYTES_MAX]);
                 }
-                self.looked = self.buffer.len();
+                self.scanned = self.buffer.len();
                 return None;
             };
             let end = from + found;
@@ -205,26 +205,26 @@ impl FrameDecoder {
             }
             let between = self.buffer[end..].iter();
             let next = end + between.take_while(|byte| is_end(**byte)).count();
-            let behind = &self.buffer[next..];
-            if self.begins(next) || (behind.is_empty() && !has_more) {
+            let after = &self.buffer[next..];
+            if self.begins(next) || (after.is_empty() && !has_more) {
                 break end;
             }
-            if has_more && behind.len() < BEGINNING && !behind.contains(&b'\n') {
+            if has_more && after.len() < BEGINNING && !after.contains(&b'\n') {
                 // Decide when more bytes have arrived.
-                self.looked = end;
+                self.scanned = end;
                 self.may_go_on = true;
                 return None;
             }
 
             // A partial line can look like a timestamp, so this check needs the whole beginning.
-            let beginning = String::from_utf8_lossy(&behind[..behind.len().min(BEGINNING)]);
-            if time::read(&beginning).is_some() {
+            let prefix = String::from_utf8_lossy(&after[..after.len().min(BEGINNING)]);
+            if time::read(&prefix).is_some() {
                 break end;
             }
             from = next;
         };
         self.start = end + 1;
-        self.looked = 0;
+        self.scanned = 0;
         Some(&self.buffer[start..end])
     }
 
@@ -232,12 +232,12 @@ impl FrameDecoder {
     fn continues_after_newline(&self, start: usize) -> bool {
         self.framing.joins_lines
             && !self.framing.is_raw
-            && (self.framing.is_datagram || priority(&self.buffer[start..]))
+            && (self.framing.is_datagram || starts_with_priority(&self.buffer[start..]))
     }
 
     /// Whether the line at `at` starts with a priority or a length prefix.
     fn begins(&self, at: usize) -> bool {
-        priority(&self.buffer[at..]) || matches!(self.length(at), LengthPrefix::Is(..))
+        starts_with_priority(&self.buffer[at..]) || matches!(self.length(at), LengthPrefix::Is(..))
     }
 
     fn skip_rest(&mut self) {
@@ -272,7 +272,7 @@ fn is_end(byte: u8) -> bool {
 }
 
 /// Whether `bytes` starts with a priority such as `<13>`.
-fn priority(bytes: &[u8]) -> bool {
+fn starts_with_priority(bytes: &[u8]) -> bool {
     let Some(inside) = bytes.strip_prefix(b"<") else {
         return false;
     };
@@ -296,21 +296,21 @@ mod tests {
     };
 
     /// Splits `bytes` into messages, feeding them in chunks of `size`.
-    fn read(framing: FramingConfig, bytes: &[u8], size: usize) -> Vec<String> {
+    fn decode_in_chunks(framing: FramingConfig, bytes: &[u8], size: usize) -> Vec<String> {
         let mut frames = FrameDecoder::new(framing);
         let mut found = Vec::new();
-        let shown = |frame: &[u8]| String::from_utf8_lossy(frame).into_owned();
+        let to_text = |frame: &[u8]| String::from_utf8_lossy(frame).into_owned();
         for piece in bytes.chunks(size) {
             frames.buffer().extend_from_slice(piece);
             while let Some(frame) = frames.next(true) {
-                found.push(shown(frame));
+                found.push(to_text(frame));
             }
             frames.compact();
         }
         while let Some(frame) = frames.next(false) {
-            found.push(shown(frame));
+            found.push(to_text(frame));
         }
-        found.extend(frames.rest().map(shown));
+        found.extend(frames.rest().map(to_text));
         found
     }
 
@@ -344,19 +344,25 @@ mod tests {
         ] {
             for size in 1..=bytes.len().max(1) {
                 assert_eq!(
-                    read(FRAMING, bytes.as_bytes(), size),
+                    decode_in_chunks(FRAMING, bytes.as_bytes(), size),
                     expected,
                     "{bytes:?} by {size}"
                 );
             }
         }
         // Ten digits are not a length.
-        assert_eq!(read(FRAMING, b"1234567890 <1>a\n", 99), ["1234567890 <1>a"]);
+        assert_eq!(
+            decode_in_chunks(FRAMING, b"1234567890 <1>a\n", 99),
+            ["1234567890 <1>a"]
+        );
         let datagram = FramingConfig {
             is_datagram: true,
             ..FRAMING
         };
-        assert_eq!(read(datagram, b"panic\n  at a\n", 99), ["panic\n  at a"]);
+        assert_eq!(
+            decode_in_chunks(datagram, b"panic\n  at a\n", 99),
+            ["panic\n  at a"]
+        );
     }
 
     #[test]
@@ -382,18 +388,18 @@ mod tests {
         };
         let mixed = b"CEF:0|a\n5 CEF:12026-01-01 b\n<1>c\n";
         assert_eq!(
-            read(raw, mixed, 99),
+            decode_in_chunks(raw, mixed, 99),
             ["CEF:0|a", "CEF:1", "2026-01-01 b", "<1>c"]
         );
         let nul = FramingConfig { end: 0, ..raw };
-        assert_eq!(read(nul, b"a\nb\0c\0", 99), ["a\nb", "c"]);
+        assert_eq!(decode_in_chunks(nul, b"a\nb\0c\0", 99), ["a\nb", "c"]);
     }
 
     #[test]
     fn overlong_line_is_truncated_and_next_is_read() {
         let long = "x".repeat(LINE_BYTES_MAX + (1 << 17));
         let bytes = format!("<1>a\n<2>{long}\n<3>b\n");
-        let found = read(FRAMING, bytes.as_bytes(), 1 << 16);
+        let found = decode_in_chunks(FRAMING, bytes.as_bytes(), 1 << 16);
         let sizes: Vec<usize> = found.iter().map(String::len).collect();
         assert_eq!(sizes, [4, LINE_BYTES_MAX, 4]);
     }

@@ -142,8 +142,8 @@ impl<'t> SyslogMessage<'t> {
     fn rfc5424(&mut self, text: &'t str) -> bool {
         let mut rest = text;
         let mut next = || {
-            let (word, behind) = rest.split_once(' ')?;
-            rest = behind;
+            let (word, after) = rest.split_once(' ')?;
+            rest = after;
             (!word.is_empty()).then_some(if word == "-" { "" } else { word })
         };
         let is_version = |word: &&str| {
@@ -179,9 +179,9 @@ impl<'t> SyslogMessage<'t> {
         // Some firewalls put their own syntax in the brackets.
         let length = data_length(rest);
         self.is_known = length.is_some();
-        let (data, behind) = rest.split_at(length.unwrap_or_default());
+        let (data, after) = rest.split_at(length.unwrap_or_default());
         self.data = data;
-        self.text = behind.strip_prefix(' ').unwrap_or(behind);
+        self.text = after.strip_prefix(' ').unwrap_or(after);
         true
     }
 
@@ -196,12 +196,12 @@ impl<'t> SyslogMessage<'t> {
             .strip_prefix("1 ")
             .filter(|rest| time::read(rest).is_some())
             .unwrap_or(rest);
-        let Some((stamp, behind)) = time::read(rest).or_else(|| self.counted(rest)) else {
+        let Some((stamp, after)) = time::read(rest).or_else(|| self.counted(rest)) else {
             self.text = text;
             // Without a timestamp, only a process ID proves that the first word is an application
             // name.
             if let Some((tag, proc_id, text)) =
-                tag(text).filter(|(_, proc_id, _)| !proc_id.is_empty())
+                split_tag(text).filter(|(_, proc_id, _)| !proc_id.is_empty())
             {
                 (self.app_name, self.proc_id, self.text) = (tag, proc_id, text);
             }
@@ -209,8 +209,8 @@ impl<'t> SyslogMessage<'t> {
         };
         self.time = Some(stamp);
         self.is_known = true;
-        let behind = behind.strip_prefix(':').unwrap_or(behind);
-        self.content(behind.trim_start_matches(' '));
+        let after = after.strip_prefix(':').unwrap_or(after);
+        self.content(after.trim_start_matches(' '));
     }
 
     /// Parses a timestamp that follows Cisco's counters, host name or unsynchronized-clock marker.
@@ -225,7 +225,7 @@ impl<'t> SyslogMessage<'t> {
                 self.hostname = name;
                 return Some(found);
             }
-            let (part, behind) = rest.split_once(": ")?;
+            let (part, after) = rest.split_once(": ")?;
             if part.bytes().all(|byte| byte.is_ascii_digit()) {
                 numbers.push(part)
             } else if part.starts_with('[') {
@@ -234,7 +234,7 @@ impl<'t> SyslogMessage<'t> {
             } else {
                 return None;
             }
-            rest = behind.trim_start_matches(' ');
+            rest = after.trim_start_matches(' ');
         }
         None
     }
@@ -256,8 +256,8 @@ impl<'t> SyslogMessage<'t> {
     /// Consumes the configured Cisco fields before the timestamp, and returns the rest.
     fn cisco(&mut self, mut rest: &'t str, cisco: CiscoOptions) -> Option<&'t str> {
         let mut next = || {
-            let (part, behind) = rest.split_once(':')?;
-            rest = behind.trim_start_matches(' ');
+            let (part, after) = rest.split_once(':')?;
+            rest = after.trim_start_matches(' ');
             part.bytes()
                 .all(|byte| byte.is_ascii_digit())
                 .then_some(part)
@@ -278,9 +278,9 @@ impl<'t> SyslogMessage<'t> {
         let is_name = |part: &str| !part.is_empty() && !part.contains([' ', '*']);
         let mut hostname = "";
         if cisco.hostname
-            && let Some((name, behind)) = rest.split_once(':').filter(|(part, _)| is_name(part))
+            && let Some((name, after)) = rest.split_once(':').filter(|(part, _)| is_name(part))
         {
-            (hostname, rest) = (name, behind.trim_start_matches(' '));
+            (hostname, rest) = (name, after.trim_start_matches(' '));
         }
         let rest = rest.strip_prefix(['*', '.']).unwrap_or(rest);
         time::read(rest)?;
@@ -291,16 +291,16 @@ impl<'t> SyslogMessage<'t> {
     /// Parses `host app[12]: text` after the timestamp. Only the text is required.
     fn content(&mut self, text: &'t str) {
         let mut rest = text;
-        if let Some((word, behind)) = text.split_once(' ')
+        if let Some((word, after)) = text.split_once(' ')
             && (!word.contains(':') || word.parse::<Ipv6Addr>().is_ok())
-            && !behind.trim_start_matches(' ').is_empty()
+            && !after.trim_start_matches(' ').is_empty()
         {
             self.hostname = word;
-            let behind = behind.trim_start_matches(' ');
-            rest = behind.strip_prefix(": ").unwrap_or(behind);
+            let after = after.trim_start_matches(' ');
+            rest = after.strip_prefix(": ").unwrap_or(after);
         }
         self.text = rest;
-        if let Some((tag, proc_id, text)) = tag(rest) {
+        if let Some((tag, proc_id, text)) = split_tag(rest) {
             (self.app_name, self.proc_id, self.text) = (tag, proc_id, text);
         }
     }
@@ -321,22 +321,22 @@ impl<'t> SyslogMessage<'t> {
             let (name, value) = rest.strip_prefix(' ')?.split_once("=\"")?;
             let end = value_length(value)?;
             rest = &value[end + 1..];
-            Some((id, name, unescaped(&value[..end])))
+            Some((id, name, unescape_value(&value[..end])))
         })
     }
 }
 
 /// Splits `app[12]: text` into the application name, optional process ID and text.
-fn tag(text: &str) -> Option<(&str, &str, &str)> {
+fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
     let end = text.find([' ', ':', '[']).filter(|end| *end > 0)?;
-    let (tag, behind) = text.split_at(end);
-    let (proc_id, behind) = match behind.strip_prefix('[') {
-        None => ("", behind),
+    let (tag, after) = text.split_at(end);
+    let (proc_id, after) = match after.strip_prefix('[') {
+        None => ("", after),
         Some(inside) => inside
             .split_once(']')
             .filter(|(proc_id, _)| !proc_id.contains('['))?,
     };
-    let text = behind.strip_prefix(": ").filter(|text| !text.is_empty())?;
+    let text = after.strip_prefix(": ").filter(|text| !text.is_empty())?;
     Some((tag, proc_id, text))
 }
 
@@ -374,19 +374,19 @@ fn value_length(text: &str) -> Option<usize> {
 }
 
 /// Removes the backslashes that escape `"`, `\` and `]`.
-fn unescaped(value: &str) -> Cow<'_, str> {
+fn unescape_value(value: &str) -> Cow<'_, str> {
     if !value.contains('\\') {
         return Cow::Borrowed(value);
     }
     let mut text = String::with_capacity(value.len());
-    let mut letters = value.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letters.peek() {
-            Some(next @ ('"' | '\\' | ']')) if letter == '\\' => {
+    let mut characters = value.chars().peekable();
+    while let Some(character) = characters.next() {
+        match characters.peek() {
+            Some(next @ ('"' | '\\' | ']')) if character == '\\' => {
                 text.push(*next);
-                letters.next();
+                characters.next();
             }
-            _ => text.push(letter),
+            _ => text.push(character),
         }
     }
     Cow::Owned(text)

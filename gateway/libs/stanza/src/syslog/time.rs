@@ -98,73 +98,75 @@ impl SyslogTime {
 /// Splits off a leading timestamp.
 #[must_use]
 pub(super) fn read(text: &str) -> Option<(SyslogTime, &str)> {
-    let text = match word(text, &DAYS) {
+    let text = match take_word(text, &DAYS) {
         Some((_, rest)) => rest.trim_start_matches([',', ' ']),
         None => text,
     };
     match text.as_bytes().first()? {
-        b'0'..=b'9' => numbers(text)
+        b'0'..=b'9' => parse_numeric_date(text)
             .or_else(|| day_first(text))
-            .or_else(|| epoch(text)),
-        _ => named(text),
+            .or_else(|| parse_epoch(text)),
+        _ => parse_named_date(text),
     }
 }
 
 /// `Jan  7 10:00:00`, with an optional year before or after the time.
-fn named(text: &str) -> Option<(SyslogTime, &str)> {
-    let (month, rest) = word(text, &MONTHS)?;
-    let (day, rest) = digits(between(rest)?, 1, 2)?;
-    let rest = between(rest)?;
-    let (year, rest) = match digits(rest, 4, 4) {
-        Some((year, rest)) if !rest.starts_with(':') => (Some(year), between(rest)?),
+fn parse_named_date(text: &str) -> Option<(SyslogTime, &str)> {
+    let (month, rest) = take_word(text, &MONTHS)?;
+    let (day, rest) = take_digits(skip_separator(rest)?, 1, 2)?;
+    let rest = skip_separator(rest)?;
+    let (year, rest) = match take_digits(rest, 4, 4) {
+        Some((year, rest)) if !rest.starts_with(':') => (Some(year), skip_separator(rest)?),
         _ => (None, rest),
     };
-    let (mut stamp, rest) = clock(rest, month, day)?;
+    let (mut stamp, rest) = parse_clock(rest, month, day)?;
     stamp.year = year.and_then(|year| i16::try_from(year).ok());
-    let (mut stamp, rest) = zone(stamp, rest);
+    let (mut stamp, rest) = parse_zone(stamp, rest);
     if stamp.year.is_none()
-        && let Some((year, behind)) = rest.strip_prefix(' ').and_then(|rest| digits(rest, 4, 4))
+        && let Some((year, after)) = rest
+            .strip_prefix(' ')
+            .and_then(|rest| take_digits(rest, 4, 4))
         && (1970..2200).contains(&year)
-        && (behind.is_empty() || behind.starts_with([' ', ':']))
+        && (after.is_empty() || after.starts_with([' ', ':']))
     {
         stamp.year = i16::try_from(year).ok();
-        return Some(zone(stamp, behind));
+        return Some(parse_zone(stamp, after));
     }
     Some((stamp, rest))
 }
 
 /// `2026-01-07T10:00:00Z`, `2026/01/07 10:00:00` and `2026 Jan  7 10:00:00`.
-fn numbers(text: &str) -> Option<(SyslogTime, &str)> {
-    let (year, rest) = digits(text, 4, 4)?;
-    let rest = between(rest)?;
-    let (month, rest) = match word(rest, &MONTHS) {
+fn parse_numeric_date(text: &str) -> Option<(SyslogTime, &str)> {
+    let (year, rest) = take_digits(text, 4, 4)?;
+    let rest = skip_separator(rest)?;
+    let (month, rest) = match take_word(rest, &MONTHS) {
         Some(found) => found,
-        None => digits(rest, 2, 2)?,
+        None => take_digits(rest, 2, 2)?,
     };
-    let (day, rest) = digits(between(rest)?, 1, 2)?;
+    let (day, rest) = take_digits(skip_separator(rest)?, 1, 2)?;
     let rest = match rest.strip_prefix(['T', 't']) {
         Some(rest) => rest,
-        None => between(rest)?,
+        None => skip_separator(rest)?,
     };
-    let (mut stamp, rest) = clock(rest, month, day)?;
+    let (mut stamp, rest) = parse_clock(rest, month, day)?;
     stamp.year = i16::try_from(year).ok();
-    Some(zone(stamp, rest))
+    Some(parse_zone(stamp, rest))
 }
 
 /// `07 Jan 2026 10:00:00` and `07-Jan-2026 10:00:00`.
 fn day_first(text: &str) -> Option<(SyslogTime, &str)> {
-    let (day, rest) = digits(text, 1, 2)?;
-    let (month, rest) = word(between(rest)?, &MONTHS)?;
-    let (year, rest) = digits(between(rest)?, 4, 4)?;
-    let (mut stamp, rest) = clock(between(rest)?, month, day)?;
+    let (day, rest) = take_digits(text, 1, 2)?;
+    let (month, rest) = take_word(skip_separator(rest)?, &MONTHS)?;
+    let (year, rest) = take_digits(skip_separator(rest)?, 4, 4)?;
+    let (mut stamp, rest) = parse_clock(skip_separator(rest)?, month, day)?;
     stamp.year = i16::try_from(year).ok();
-    Some(zone(stamp, rest))
+    Some(parse_zone(stamp, rest))
 }
 
 /// `1767780000.123456789`.
-fn epoch(text: &str) -> Option<(SyslogTime, &str)> {
-    let (seconds, rest) = digits(text, 10, 10)?;
-    let (nanoseconds, rest) = fraction(rest);
+fn parse_epoch(text: &str) -> Option<(SyslogTime, &str)> {
+    let (seconds, rest) = take_digits(text, 10, 10)?;
+    let (nanoseconds, rest) = parse_fraction(rest);
     let time = jiff::Timestamp::new(i64::from(seconds), nanoseconds).ok()?;
     let time = time.to_zoned(TimeZone::UTC).datetime();
     rest.starts_with(' ').then_some(())?;
@@ -180,11 +182,11 @@ fn epoch(text: &str) -> Option<(SyslogTime, &str)> {
 }
 
 /// Parses a time of day such as `10:00:00.123`.
-fn clock(text: &str, month: u32, day: u32) -> Option<(SyslogTime, &str)> {
-    let (hour, rest) = digits(text, 1, 2)?;
-    let (minute, rest) = digits(rest.strip_prefix(':')?, 2, 2)?;
-    let (second, rest) = digits(rest.strip_prefix(':')?, 2, 2)?;
-    let (nanoseconds, rest) = fraction(rest);
+fn parse_clock(text: &str, month: u32, day: u32) -> Option<(SyslogTime, &str)> {
+    let (hour, rest) = take_digits(text, 1, 2)?;
+    let (minute, rest) = take_digits(rest.strip_prefix(':')?, 2, 2)?;
+    let (second, rest) = take_digits(rest.strip_prefix(':')?, 2, 2)?;
+    let (nanoseconds, rest) = parse_fraction(rest);
     let small = |number: u32| i8::try_from(number).ok();
     let stamp = SyslogTime {
         year: None,
@@ -205,7 +207,7 @@ fn clock(text: &str, month: u32, day: u32) -> Option<(SyslogTime, &str)> {
 }
 
 /// Parses an optional time zone after the time.
-fn zone(stamp: SyslogTime, text: &str) -> (SyslogTime, &str) {
+fn parse_zone(stamp: SyslogTime, text: &str) -> (SyslogTime, &str) {
     let rest = text.strip_prefix(' ').unwrap_or(text);
     let ends = |rest: &str| rest.is_empty() || rest.starts_with([' ', ':']);
     if let Some(rest) = text.strip_prefix(['Z', 'z']).filter(|rest| ends(rest)) {
@@ -216,7 +218,7 @@ fn zone(stamp: SyslogTime, text: &str) -> (SyslogTime, &str) {
         let rest = rest.strip_prefix(name).filter(|rest| ends(rest))?;
         Some((*hours * 3600, rest))
     });
-    match named.or_else(|| offset(rest).filter(|(_, rest)| ends(rest))) {
+    match named.or_else(|| parse_offset(rest).filter(|(_, rest)| ends(rest))) {
         Some((offset, rest)) => {
             let offset = Some(offset);
             (SyslogTime { offset, ..stamp }, rest)
@@ -234,22 +236,22 @@ fn own_zone(text: &str) -> Option<&str> {
 }
 
 /// `+01:00`, `+0100` or `+01`, in seconds.
-fn offset(text: &str) -> Option<(i32, &str)> {
+fn parse_offset(text: &str) -> Option<(i32, &str)> {
     let sign = match text.as_bytes().first()? {
         b'+' => 1,
         b'-' => -1,
         _ => return None,
     };
     let (hours, rest) = text[1..].split_at_checked(2)?;
-    let (hours, _) = digits(hours, 2, 2)?;
-    let minutes = digits(rest.strip_prefix(':').unwrap_or(rest), 2, 2);
+    let (hours, _) = take_digits(hours, 2, 2)?;
+    let minutes = take_digits(rest.strip_prefix(':').unwrap_or(rest), 2, 2);
     let (minutes, rest) = minutes.unwrap_or((0, rest));
     let seconds = i32::try_from(hours * 3600 + minutes * 60).ok()?;
     (hours < 24 && minutes < 60).then_some((sign * seconds, rest))
 }
 
 /// Parses `.123456` or `,123456` into nanoseconds.
-fn fraction(text: &str) -> (i32, &str) {
+fn parse_fraction(text: &str) -> (i32, &str) {
     let Some(inside) = text.strip_prefix(['.', ',']) else {
         return (0, text);
     };
@@ -263,7 +265,7 @@ fn fraction(text: &str) -> (i32, &str) {
 }
 
 /// Skips the separator between the parts of a date.
-fn between(text: &str) -> Option<&str> {
+fn skip_separator(text: &str) -> Option<&str> {
     match text.strip_prefix(['-', '/']) {
         Some(rest) => Some(rest),
         None => {
@@ -274,20 +276,20 @@ fn between(text: &str) -> Option<&str> {
 }
 
 /// Consumes one of `words` and returns its 1-based index.
-fn word<'t>(text: &'t str, words: &[&str]) -> Option<(u32, &'t str)> {
+fn take_word<'t>(text: &'t str, words: &[&str]) -> Option<(u32, &'t str)> {
     let (found, rest) = text.split_at_checked(3)?;
     let ends = rest.starts_with([' ', '/', '-', ',']);
-    let place = words
+    let number = words
         .iter()
         .position(|word| word.eq_ignore_ascii_case(found))?;
-    u32::try_from(place + 1)
+    u32::try_from(number + 1)
         .ok()
         .filter(|_| ends)
-        .map(|place| (place, rest))
+        .map(|number| (number, rest))
 }
 
 /// Consumes a number of `least` to `most` digits.
-fn digits(text: &str, least: usize, most: usize) -> Option<(u32, &str)> {
+fn take_digits(text: &str, least: usize, most: usize) -> Option<(u32, &str)> {
     let length = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = text.split_at(length);
     (least..=most)

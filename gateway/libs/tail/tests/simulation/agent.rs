@@ -17,7 +17,7 @@ pub(crate) struct SimulatedAgent {
     known: Arc<FileRegistry>,
     logs: BTreeMap<PathBuf, TailedLog>,
     /// The persisted state: positions by path, and the positions of finished files.
-    places: BTreeMap<PathBuf, ReadPosition>,
+    positions: BTreeMap<PathBuf, ReadPosition>,
     left: BTreeMap<u64, ReadPosition>,
     /// All delivered lines and their paths.
     pub(crate) taken: Vec<(PathBuf, String)>,
@@ -35,7 +35,7 @@ impl SimulatedAgent {
             disk,
             known: Arc::default(),
             logs: BTreeMap::new(),
-            places: BTreeMap::new(),
+            positions: BTreeMap::new(),
             left: BTreeMap::new(),
             taken: Vec::new(),
             notices: Vec::new(),
@@ -45,8 +45,8 @@ impl SimulatedAgent {
     /// Simulates a crash and restart.
     pub(crate) fn restart(&mut self) {
         self.logs.clear();
-        let places = self.places.values().chain(self.left.values());
-        self.known = Arc::new(FileRegistry::new(places.copied()));
+        let positions = self.positions.values().chain(self.left.values());
+        self.known = Arc::new(FileRegistry::new(positions.copied()));
     }
 
     /// Tails exactly these paths.
@@ -62,24 +62,26 @@ impl SimulatedAgent {
             self.logs.get_mut(&path).unwrap().log.finish();
             while self.read(&path) {}
             self.read_lines(&path, usize::MAX);
-            let mut following = self.logs.remove(&path).unwrap();
-            let rest = following.log.leave(true);
-            let place = rest.last().map(|line| line.end);
-            self.places.extend(place.map(|place| (path.clone(), place)));
-            let left = following.log.take_left().into_iter();
-            self.left.extend(left.map(|place| (place.file, place)));
+            let mut tailed = self.logs.remove(&path).unwrap();
+            let rest = tailed.log.leave(true);
+            let position = rest.last().map(|line| line.end);
+            self.positions
+                .extend(position.map(|position| (path.clone(), position)));
+            let left = tailed.log.take_left().into_iter();
+            self.left
+                .extend(left.map(|position| (position.file, position)));
             self.taken
                 .extend(rest.into_iter().map(|line| (path.clone(), line.text)));
         }
         let mut paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
         // Start with the paths that have positions, so that they claim their files first.
-        paths.sort_by_key(|path| !self.places.contains_key(path));
+        paths.sort_by_key(|path| !self.positions.contains_key(path));
         for path in paths {
             if self.logs.contains_key(&path) {
                 continue;
             }
-            let place = self.places.get(&path);
-            let start = place.map_or(TailStart::Beginning, |place| TailStart::At(*place));
+            let position = self.positions.get(&path);
+            let start = position.map_or(TailStart::Beginning, |position| TailStart::At(*position));
             let options = TailOptions {
                 rest_after: None,
                 line_bytes_max: tail::LINE_BYTES_MAX,
@@ -89,8 +91,8 @@ impl SimulatedAgent {
             };
             let mut log = Tailer::new(self.disk.clone(), self.known.clone(), options, &path, start);
             log.poll(self.disk.now());
-            self.places
-                .extend(log.place().map(|place| (path.clone(), place)));
+            self.positions
+                .extend(log.position().map(|position| (path.clone(), position)));
             let pending = Vec::new();
             self.logs.insert(path, TailedLog { log, pending });
         }
@@ -111,27 +113,28 @@ impl SimulatedAgent {
     }
 
     fn read(&mut self, path: &Path) -> bool {
-        let following = self.logs.get_mut(path).unwrap();
-        let lines = following.log.read(self.disk.now());
+        let tailed = self.logs.get_mut(path).unwrap();
+        let lines = tailed.log.read(self.disk.now());
         let found = !lines.is_empty();
-        following.pending.extend(lines);
-        self.notices.extend(following.log.take_notices());
+        tailed.pending.extend(lines);
+        self.notices.extend(tailed.log.take_notices());
         found
     }
 
     fn read_lines(&mut self, path: &Path, count: usize) {
-        let following = self.logs.get_mut(path).unwrap();
-        let count = count.min(following.pending.len());
-        for line in following.pending.drain(..count) {
-            self.places.insert(path.to_owned(), line.end);
+        let tailed = self.logs.get_mut(path).unwrap();
+        let count = count.min(tailed.pending.len());
+        for line in tailed.pending.drain(..count) {
+            self.positions.insert(path.to_owned(), line.end);
             self.taken.push((path.to_owned(), line.text));
         }
-        if following.pending.is_empty() {
-            let place = following.log.place();
-            self.places
-                .extend(place.map(|place| (path.to_owned(), place)));
-            let left = following.log.take_left().into_iter();
-            self.left.extend(left.map(|place| (place.file, place)));
+        if tailed.pending.is_empty() {
+            let position = tailed.log.position();
+            self.positions
+                .extend(position.map(|position| (path.to_owned(), position)));
+            let left = tailed.log.take_left().into_iter();
+            self.left
+                .extend(left.map(|position| (position.file, position)));
         }
     }
 }

@@ -244,11 +244,11 @@ impl FileSystem for MemoryFileSystem {
         Ok(count)
     }
 
-    fn names(&self, folder: &Path) -> io::Result<Vec<OsString>> {
+    fn names(&self, directory: &Path) -> io::Result<Vec<OsString>> {
         let state = self.0.lock();
         // A directory exists as long as it contains a file.
         let inside = state.names.keys().flat_map(|path| path.ancestors());
-        let inside = inside.filter(|path| path.parent() == Some(folder));
+        let inside = inside.filter(|path| path.parent() == Some(directory));
         let names = inside.filter_map(|path| Some(path.file_name()?.to_owned()));
         Ok(names.collect::<BTreeSet<OsString>>().into_iter().collect())
     }

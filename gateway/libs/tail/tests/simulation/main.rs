@@ -53,7 +53,7 @@ impl LogWriter {
     fn write(&mut self, count: usize, random: &mut StdRng) {
         let mut text = self.rest.take().unwrap_or_default();
         for _ in 0..count {
-            text.push_str(&line(self.lines));
+            text.push_str(&format_line(self.lines));
             text.push('\n');
             self.lines += 1;
         }
@@ -114,9 +114,9 @@ impl LogWriter {
         };
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(&self.disk.text(&file)).unwrap();
-        let packed = self.disk.create(&format!("{path}.gz"));
-        self.disk.append(&packed, &gzip.finish().unwrap());
-        self.disk.copy_time(&file, &packed);
+        let compressed = self.disk.create(&format!("{path}.gz"));
+        self.disk.append(&compressed, &gzip.finish().unwrap());
+        self.disk.copy_time(&file, &compressed);
         self.disk.remove(&path);
     }
 
@@ -129,18 +129,18 @@ impl LogWriter {
     }
 }
 
-fn line(number: usize) -> String {
+fn format_line(number: usize) -> String {
     format!("{number:06} {}", "x".repeat(number % 97))
 }
 
 /// Returns the numbers of the delivered lines, without headers.
-fn numbers(agent: &SimulatedAgent) -> Vec<usize> {
+fn delivered_numbers(agent: &SimulatedAgent) -> Vec<usize> {
     let lines = agent.taken.iter();
     let numbers = lines.filter_map(|(_, text)| {
         let number = text.split(' ').next()?.parse().ok();
         // Headers have no number, and a partial line gets an invalid one.
         number
-            .filter(|number| *text == line(*number))
+            .filter(|number| *text == format_line(*number))
             .or(if text.starts_with('#') {
                 None
             } else {
@@ -162,7 +162,7 @@ enum EventPace {
 }
 
 /// Runs one simulation. An error includes the event history.
-fn run(seed: u64, every_name: bool, pace: EventPace) -> Result<(), String> {
+fn run_simulation(seed: u64, every_name: bool, pace: EventPace) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
     let disk = Arc::new(MemoryFileSystem::default());
     disk.wait(1_000_000_000_000);
@@ -194,8 +194,8 @@ fn run(seed: u64, every_name: bool, pace: EventPace) -> Result<(), String> {
                 agent.work(&mut random);
             }
         }
-        let what = random.random_range(0..20);
-        match what {
+        let action = random.random_range(0..20);
+        match action {
             0..6 => program.write(random.random_range(0..30), &mut random),
             6 => program.rename(&mut random),
             7 => program.copy_and_truncate(),
@@ -217,7 +217,7 @@ fn run(seed: u64, every_name: bool, pace: EventPace) -> Result<(), String> {
             }
         }
         history.push(format!(
-            "{what:2} {} {} {}",
+            "{action:2} {} {} {}",
             program.lines,
             agent.taken.len(),
             disk.describe()
@@ -229,24 +229,27 @@ fn run(seed: u64, every_name: bool, pace: EventPace) -> Result<(), String> {
         agent.follow(&targets(&disk));
         agent.work(&mut random);
     }
-    let mut found = numbers(&agent);
+    let mut delivered = delivered_numbers(&agent);
     if every_name {
-        found.sort_unstable();
+        delivered.sort_unstable();
     }
     let all: Vec<usize> = (0..program.lines).collect();
     // A file may be renamed before it is opened.
     let notices = agent.notices.iter();
     let mut notices = notices.filter(|notice| !matches!(notice, TailNotice::Unreadable { .. }));
-    if found == all && notices.next().is_none() {
+    if delivered == all && notices.next().is_none() {
         return Ok(());
     }
-    let at = found.iter().zip(&all).position(|(one, other)| one != other);
-    let at = at.unwrap_or(found.len().min(all.len()));
+    let at = delivered
+        .iter()
+        .zip(&all)
+        .position(|(one, other)| one != other);
+    let at = at.unwrap_or(delivered.len().min(all.len()));
     Err(format!(
         "seed {seed}: {} of {} lines; from {at} on they are {:?}; {:?}\n{}",
-        found.len(),
+        delivered.len(),
         all.len(),
-        &found[at..found.len().min(at + 5)],
+        &delivered[at..delivered.len().min(at + 5)],
         agent.notices,
         history.join("\n"),
     ))
@@ -260,7 +263,7 @@ fn run_all(every_name: bool, pace: EventPace) {
         None => 0..named("SEEDS").unwrap_or(SEEDS),
     };
     let failed: Vec<String> = seeds
-        .filter_map(|seed| run(seed, every_name, pace).err())
+        .filter_map(|seed| run_simulation(seed, every_name, pace).err())
         .collect();
     let first = failed.iter().min_by_key(|history| history.len());
     let names: Vec<&str> = failed
@@ -314,7 +317,7 @@ fn resumes_after_remount() {
         disk.mount_again();
     }
     let expected: Vec<usize> = (0..program.lines).collect();
-    assert_eq!(numbers(&agent), expected);
+    assert_eq!(delivered_numbers(&agent), expected);
 }
 
 #[test]
@@ -328,7 +331,7 @@ fn reads_preallocated_file_as_it_fills() {
     agent.follow(&[LOG.to_owned()]);
     let mut end = 0;
     for number in 0..2000 {
-        let text = line(number) + "\n";
+        let text = format_line(number) + "\n";
         disk.write_at(&file, end, text.as_bytes());
         end += text.len();
         if number % 100 == 0 {
@@ -342,12 +345,12 @@ fn reads_preallocated_file_as_it_fills() {
     }
     // Finally the file is truncated to its contents and appended to.
     disk.shorten(&file, end);
-    disk.append(&file, (line(2000) + "\n").as_bytes());
+    disk.append(&file, (format_line(2000) + "\n").as_bytes());
     for _ in 0..400 {
         disk.wait(250 * MILLISECOND);
         agent.work(&mut random);
     }
-    assert_eq!(numbers(&agent), (0..=2000).collect::<Vec<_>>());
+    assert_eq!(delivered_numbers(&agent), (0..=2000).collect::<Vec<_>>());
     assert_eq!(agent.notices, []);
 }
 
@@ -364,7 +367,7 @@ fn rewritten_end_does_not_duplicate_lines() {
         let disk = Arc::new(MemoryFileSystem::default());
         disk.wait(1_000_000_000_000);
         let mut random = StdRng::seed_from_u64(1);
-        let mut text: String = (0..40).map(|number| line(number) + "\n").collect();
+        let mut text: String = (0..40).map(|number| format_line(number) + "\n").collect();
         let mut file = disk.create(LOG);
         disk.append(&file, (text.clone() + closing).as_bytes());
         let mut agent = SimulatedAgent::new(disk.clone());
@@ -381,7 +384,7 @@ fn rewritten_end_does_not_duplicate_lines() {
                 disk.shorten(&file, text.len());
             }
             let begin = if is_replaced { 0 } else { text.len() };
-            text += &(line(number) + "\n");
+            text += &(format_line(number) + "\n");
             disk.append(&file, (text[begin..].to_owned() + closing).as_bytes());
             if is_away {
                 agent.restart();
@@ -393,12 +396,12 @@ fn rewritten_end_does_not_duplicate_lines() {
             disk.wait(250 * MILLISECOND);
             agent.work(&mut random);
         }
-        let found = agent
+        let delivered = agent
             .taken
             .iter()
             .filter(|(_, text)| *text != closing.trim());
-        let expected: Vec<String> = (0..80).map(line).collect();
-        let is_same = found.map(|(_, text)| text).eq(&expected);
+        let expected: Vec<String> = (0..80).map(format_line).collect();
+        let is_same = delivered.map(|(_, text)| text).eq(&expected);
         assert!(is_same, "{is_replaced} {is_away} {closing}");
         assert_eq!(agent.notices, []);
     }
@@ -421,7 +424,7 @@ fn reads_late_writes_to_rotated_file() {
         for _ in 0..20 {
             program.write(1, &mut random);
             program.end_line();
-            let late = line(program.lines) + "\n";
+            let late = format_line(program.lines) + "\n";
             program.lines += 1;
             disk.append(&old, late.as_bytes());
             for _ in 0..8 {
@@ -442,9 +445,9 @@ fn reads_late_writes_to_rotated_file() {
         disk.wait(250 * MILLISECOND);
         agent.work(&mut random);
     }
-    let mut found = numbers(&agent);
-    found.sort_unstable();
-    assert_eq!(found, (0..expected).collect::<Vec<_>>());
+    let mut delivered = delivered_numbers(&agent);
+    delivered.sort_unstable();
+    assert_eq!(delivered, (0..expected).collect::<Vec<_>>());
     assert_eq!(agent.notices, []);
 }
 
@@ -472,7 +475,7 @@ fn closes_deleted_rotated_file() {
     disk.remove("/var/log/app.log.1");
     wait(&mut agent);
     assert_eq!(Arc::strong_count(&old), 1);
-    assert_eq!(numbers(&agent), (0..10).collect::<Vec<_>>());
+    assert_eq!(delivered_numbers(&agent), (0..10).collect::<Vec<_>>());
 }
 
 #[test]
@@ -497,7 +500,10 @@ fn clock_set_back_does_not_stall() {
             disk.wait(250 * MILLISECOND);
             agent.work(&mut random);
         }
-        assert_eq!(numbers(&agent), (0..program.lines).collect::<Vec<_>>());
+        assert_eq!(
+            delivered_numbers(&agent),
+            (0..program.lines).collect::<Vec<_>>()
+        );
     }
 }
 
@@ -520,7 +526,7 @@ fn new_log_starts_at_its_first_file() {
         agent.work(&mut random);
     }
     let expected: Vec<usize> = (0..program.lines).collect();
-    assert_eq!(numbers(&agent), expected);
+    assert_eq!(delivered_numbers(&agent), expected);
 }
 
 #[test]
@@ -549,7 +555,7 @@ fn reports_lost_data() {
         agent.work(&mut random);
     }
     let expected: Vec<usize> = (0..100).chain(105..110).collect();
-    assert_eq!(numbers(&agent), expected);
+    assert_eq!(delivered_numbers(&agent), expected);
     assert!(
         matches!(agent.notices[..], [TailNotice::Gone { .. }]),
         "{:?}",

@@ -218,7 +218,12 @@ impl HistogramBlock {
                 bounds.sort_unstable();
                 bounds.dedup();
                 let unit = self.unit.build();
-                BucketLayout::Explicit(bounds.into_iter().map(|bound| unit.of(bound)).collect())
+                BucketLayout::Explicit(
+                    bounds
+                        .into_iter()
+                        .map(|bound| unit.convert(bound))
+                        .collect(),
+                )
             }
             (None, exponential) => {
                 let max_size = exponential.as_ref().map_or(0, |it| it.max_size);

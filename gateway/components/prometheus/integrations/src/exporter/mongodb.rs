@@ -181,7 +181,7 @@ impl MetricsSource for MongoDbSource {
         });
         let dialer = build_dialer(tls.as_ref())?;
         Ok(Self {
-            instance: ConnectionString::place(text),
+            instance: ConnectionString::host_list(text),
             mongodb: MongoDb::new(address, dialer, arguments.options()),
         })
     }

@@ -146,7 +146,7 @@ impl MetricsSource for SqlServerSource {
             EncryptionMode::Preferred | EncryptionMode::Required => Some(tls.client(&[])?),
         };
         Ok(Self {
-            instance: DataSource::place(text),
+            instance: DataSource::address(text),
             server: SqlServer::new(SqlServerOptions {
                 source,
                 dialer: build_dialer(None)?,

@@ -240,7 +240,7 @@ impl MetricsSource for OracleSource {
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let databases = arguments.databases()?;
         let instance = match &*databases {
-            [only] if !only.source.place().is_empty() => only.source.place().to_owned(),
+            [only] if !only.source.hosts().is_empty() => only.source.hosts().to_owned(),
             _ => ctx.id().to_string(),
         };
         let path = |path: String| (!path.is_empty()).then(|| path.into());

@@ -22,7 +22,7 @@ use super::{
     settings::{
         IpProtocol, PatternError, RegexPattern, SettingsError, ValidateSettings, null_as_default,
     },
-    tcp::{SocketError, connect, source_address, split},
+    tcp::{SocketError, connect_tcp, source_address, split_host_port},
     tls::{TlsError, TlsSettings, encrypt},
 };
 use crate::BoxError;
@@ -190,24 +190,24 @@ impl DnsSettings {
         for gauge in [&ANSWERS, &AUTHORITY_RECORDS, &ADDITIONALS, &SUCCEEDED] {
             report.set(gauge, 0.0);
         }
-        let usual = if self.dns_over_tls { 853 } else { 53 };
-        let (host, port) = split(target).unwrap_or((target, usual));
+        let default_port = if self.dns_over_tls { 853 } else { 53 };
+        let (host, port) = split_host_port(target).unwrap_or((target, default_port));
         let protocol = IpProtocol::new(&self.preferred_ip_protocol, self.ip_protocol_fallback);
-        let (mut address, took) = address::find(host, &protocol, report).await?;
+        let (mut address, elapsed) = address::resolve_target(host, &protocol, report).await?;
         address.set_port(port);
-        report.add(&DURATION, "resolve", took.as_secs_f64());
+        report.add(&DURATION, "resolve", elapsed.as_secs_f64());
         let question = self.question()?;
         self.check_transport()?;
-        let begun = Instant::now();
-        let asked = self.exchange(address, host, &question, report).await;
-        let (answer, request) = match asked {
-            Ok((answer, request)) => (Ok(answer), request),
-            Err(why) => (Err(why), Duration::ZERO),
+        let started_at = Instant::now();
+        let result = self.exchange(address, host, &question, report).await;
+        let (response, request_time) = match result {
+            Ok((response, request_time)) => (Ok(response), request_time),
+            Err(error) => (Err(error), Duration::ZERO),
         };
-        let connect = begun.elapsed().saturating_sub(request);
-        report.add(&DURATION, "connect", connect.as_secs_f64());
-        report.add(&DURATION, "request", request.as_secs_f64());
-        self.validate(&answer?, report)
+        let connect_time = started_at.elapsed().saturating_sub(request_time);
+        report.add(&DURATION, "connect", connect_time.as_secs_f64());
+        report.add(&DURATION, "request", request_time.as_secs_f64());
+        self.validate(&response?, report)
     }
 
     /// Checked at probe time, as in blackbox_exporter, so that one broken module does not
@@ -221,9 +221,9 @@ impl DnsSettings {
     }
 
     fn question(&self) -> Result<Message, DnsError> {
-        let number = |text: &str, usual, number: fn(&str) -> Option<u16>| match text {
-            "" => usual,
-            text => number(text).unwrap_or(usual),
+        let number = |text: &str, default, number: fn(&str) -> Option<u16>| match text {
+            "" => default,
+            text => number(text).unwrap_or(default),
         };
         let mut name =
             Name::from_str_relaxed(&self.query_name).map_err(|error| DnsError::QueryName {
@@ -258,7 +258,7 @@ impl DnsSettings {
             report.begin(ProbeStep::HttpResponse);
             return exchange_udp(address, &self.source_ip_address, &question, id).await;
         }
-        let stream = connect(address, &self.source_ip_address).await?;
+        let stream = connect_tcp(address, &self.source_ip_address).await?;
         report.begin(ProbeStep::HttpResponse);
         if !self.dns_over_tls {
             return exchange_tcp(stream, &question, id).await;
@@ -267,15 +267,15 @@ impl DnsSettings {
         exchange_tcp(stream, &question, id).await
     }
 
-    fn validate(&self, answer: &Message, report: &mut ProbeReport) -> Result<(), DnsError> {
+    fn validate(&self, response: &Message, report: &mut ProbeReport) -> Result<(), DnsError> {
         // hickory stores the EDNS record separately, but it counts as an additional record.
-        let options = usize::from(answer.edns.is_some());
-        report.set(&ANSWERS, answer.answers.len() as f64);
-        report.set(&AUTHORITY_RECORDS, answer.authorities.len() as f64);
-        report.set(&ADDITIONALS, (answer.additionals.len() + options) as f64);
+        let options = usize::from(response.edns.is_some());
+        report.set(&ANSWERS, response.answers.len() as f64);
+        report.set(&AUTHORITY_RECORDS, response.authorities.len() as f64);
+        report.set(&ADDITIONALS, (response.additionals.len() + options) as f64);
         report.set(&SUCCEEDED, 1.0);
         if names::type_number(&self.query_type) == Some(SOA) {
-            let mut serials = answer
+            let mut serials = response
                 .answers
                 .iter()
                 .filter_map(|record| match &record.data {
@@ -284,7 +284,7 @@ impl DnsSettings {
                 });
             report.set(&SERIAL, serials.next_back().unwrap_or_default());
         }
-        let code = u16::from(answer.metadata.response_code);
+        let code = u16::from(response.metadata.response_code);
         let mut is_valid = self.valid_rcodes.is_empty() && code == 0;
         for name in &self.valid_rcodes {
             let valid = names::code_number(name);
@@ -296,15 +296,15 @@ impl DnsSettings {
             return Err(DnsError::Rcode(name));
         }
         let sections = [
-            ("answer", &answer.answers, &self.validate_answer_rrs),
+            ("answer", &response.answers, &self.validate_answer_rrs),
             (
                 "authority",
-                &answer.authorities,
+                &response.authorities,
                 &self.validate_authority_rrs,
             ),
             (
                 "additional",
-                &answer.additionals,
+                &response.additionals,
                 &self.validate_additional_rrs,
             ),
         ];
@@ -334,15 +334,15 @@ async fn exchange_udp(
     };
     let socket = UdpSocket::bind(from).await.map_err(failed)?;
     socket.connect(address).await.map_err(failed)?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     socket.send(question).await.map_err(failed)?;
     let mut bytes = vec![0; MESSAGE_BYTES];
     loop {
         let length = socket.recv(&mut bytes).await.map_err(failed)?;
-        let answer = read(&bytes[..length])?;
+        let response = decode_message(&bytes[..length])?;
         // Ignore responses to other or earlier queries.
-        if answer.metadata.id == id {
-            return Ok((answer, begun.elapsed()));
+        if response.metadata.id == id {
+            return Ok((response, started_at.elapsed()));
         }
     }
 }
@@ -352,7 +352,7 @@ async fn exchange_tcp(
     question: &[u8],
     id: u16,
 ) -> Result<(Message, Duration), DnsError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let length = u16::try_from(question.len()).unwrap_or_default();
     let exchange = async {
         stream
@@ -365,15 +365,15 @@ async fn exchange_tcp(
     };
     let exchanged: std::io::Result<Vec<u8>> = exchange.await;
     let bytes = exchanged.map_err(DnsError::Tcp)?;
-    let answer = read(&bytes)?;
-    if answer.metadata.id == id {
-        Ok((answer, begun.elapsed()))
+    let response = decode_message(&bytes)?;
+    if response.metadata.id == id {
+        Ok((response, started_at.elapsed()))
     } else {
         Err(DnsError::WrongId)
     }
 }
 
-fn read(bytes: &[u8]) -> Result<Message, DnsError> {
+fn decode_message(bytes: &[u8]) -> Result<Message, DnsError> {
     Message::from_vec(bytes).map_err(|error| DnsError::Decode(error.into()))
 }
 
@@ -393,7 +393,7 @@ struct RecordValidator {
 
 impl RecordValidator {
     fn validate(&self, records: &[Record]) -> Result<(), RecordsError> {
-        let texts: Vec<String> = records.iter().map(records::text).collect();
+        let texts: Vec<String> = records.iter().map(records::format_record).collect();
         self.validate_records(&texts)
     }
 

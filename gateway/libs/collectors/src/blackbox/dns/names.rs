@@ -124,36 +124,36 @@ const CODES: [(&str, u16); 21] = [
     ("BADCOOKIE", 23),
 ];
 
-fn number(table: &[(&str, u16)], name: &str) -> Option<u16> {
-    let found = table.iter().find(|(known, _)| *known == name);
-    found.map(|(_, number)| *number)
+fn find_number(table: &[(&str, u16)], name: &str) -> Option<u16> {
+    let entry = table.iter().find(|(known, _)| *known == name);
+    entry.map(|(_, number)| *number)
 }
 
-fn name(table: &'static [(&str, u16)], number: u16) -> Option<&'static str> {
-    let found = table.iter().find(|(_, known)| *known == number);
-    found.map(|(name, _)| *name)
+fn find_name(table: &'static [(&str, u16)], number: u16) -> Option<&'static str> {
+    let entry = table.iter().find(|(_, known)| *known == number);
+    entry.map(|(name, _)| *name)
 }
 
 pub(super) fn type_number(name: &str) -> Option<u16> {
-    number(&TYPES, name)
+    find_number(&TYPES, name)
 }
 
 pub(super) fn class_number(name: &str) -> Option<u16> {
-    number(&CLASSES, name)
+    find_number(&CLASSES, name)
 }
 
 pub(super) fn code_number(name: &str) -> Option<u16> {
-    number(&CODES, name)
+    find_number(&CODES, name)
 }
 
 pub(super) fn type_name(number: u16) -> String {
-    name(&TYPES, number).map_or_else(|| format!("TYPE{number}"), str::to_owned)
+    find_name(&TYPES, number).map_or_else(|| format!("TYPE{number}"), str::to_owned)
 }
 
 pub(super) fn class_name(number: u16) -> String {
-    name(&CLASSES, number).map_or_else(|| format!("CLASS{number}"), str::to_owned)
+    find_name(&CLASSES, number).map_or_else(|| format!("CLASS{number}"), str::to_owned)
 }
 
 pub(super) fn code_name(number: u16) -> String {
-    name(&CODES, number).map_or_else(|| number.to_string(), str::to_owned)
+    find_name(&CODES, number).map_or_else(|| number.to_string(), str::to_owned)
 }

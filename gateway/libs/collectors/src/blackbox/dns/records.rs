@@ -15,57 +15,57 @@ const DS: u16 = 43;
 const RRSIG: u16 = 46;
 const DNSKEY: u16 = 48;
 
-pub(super) fn text(record: &Record) -> String {
+pub(super) fn format_record(record: &Record) -> String {
     let kind = type_name(record.record_type().into());
     let class = class_name(record.dns_class.into());
-    let data = data(&record.data);
+    let data = format_data(&record.data);
     format!("{}\t{}\t{class}\t{kind}\t{data}", record.name, record.ttl)
 }
 
-fn data(data: &RData) -> String {
+fn format_data(data: &RData) -> String {
     match data {
-        RData::TXT(strings) => quoted(&strings.txt_data),
-        RData::HINFO(machine) => quoted([&machine.cpu, &machine.os]),
+        RData::TXT(strings) => quote_strings(&strings.txt_data),
+        RData::HINFO(machine) => quote_strings([&machine.cpu, &machine.os]),
         RData::CAA(authority) => {
-            let value = quoted([&authority.value]);
+            let value = quote_strings([&authority.value]);
             format!("{} {} {value}", authority.flags(), authority.tag)
         }
         RData::NAPTR(rule) => {
-            let strings = quoted([&rule.flags, &rule.services, &rule.regexp]);
+            let strings = quote_strings([&rule.flags, &rule.services, &rule.regexp]);
             let (order, preference) = (rule.order, rule.preference);
             format!("{order} {preference} {strings} {}", rule.replacement)
         }
         RData::Unknown { code, rdata } => {
             let bytes = &rdata.anything;
-            signed(u16::from(*code), bytes).unwrap_or_else(|| raw(bytes))
+            format_dnssec(u16::from(*code), bytes).unwrap_or_else(|| format_unknown(bytes))
         }
-        RData::NULL(null) => raw(&null.anything),
+        RData::NULL(null) => format_unknown(&null.anything),
         RData::OPT(_) => String::new(),
         others => others.to_string(),
     }
 }
 
 /// Formats data of an unknown type (RFC 3597).
-fn raw(bytes: &[u8]) -> String {
+fn format_unknown(bytes: &[u8]) -> String {
     format!("\\# {} {}", bytes.len(), HEXUPPER.encode(bytes))
 }
 
 /// Quotes and escapes character strings.
-fn quoted<T: AsRef<[u8]>>(strings: impl IntoIterator<Item = T>) -> String {
+fn quote_strings<T: AsRef<[u8]>>(strings: impl IntoIterator<Item = T>) -> String {
     let quote = |text: T| {
-        let letters = text.as_ref().iter().map(|byte| match byte {
+        let characters = text.as_ref().iter().map(|byte| match byte {
             b'"' | b'\\' => format!("\\{}", char::from(*byte)),
             b' '..=b'~' => char::from(*byte).to_string(),
             byte => format!("\\{byte:03}"),
         });
-        format!("\"{}\"", letters.collect::<String>())
+        format!("\"{}\"", characters.collect::<String>())
     };
     let strings: Vec<String> = strings.into_iter().map(quote).collect();
     strings.join(" ")
 }
 
 /// Formats DNSSEC keys and signatures as in zone files.
-fn signed(code: u16, bytes: &[u8]) -> Option<String> {
+fn format_dnssec(code: u16, bytes: &[u8]) -> Option<String> {
     let short = |at: usize| Some(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     let long = |at: usize| Some(u32::from_be_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let time = |at: usize| {

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 
 /// Maximum buffered size if `body_size_limit` is not set, so that a broken server cannot exhaust
 /// memory.
-const KEPT_BYTES: usize = 64 << 20;
+const STORED_BYTES_MAX: usize = 64 << 20;
 
 /// Compressed bytes to decode at a time before checking limits. They expand at most 1000-fold.
 const PIECE_BYTES: usize = 4096;
@@ -23,43 +23,44 @@ pub(super) struct BodySummary {
     pub(super) length: u64,
     pub(super) text: Vec<u8>,
     /// The error that ended reading early, if any.
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 /// Reads a body. It is an error if its encoding differs from `compression`.
-pub(super) async fn read(
+pub(super) async fn read_body(
     mut incoming: Incoming,
     compression: &str,
     length_max: u64,
-    is_kept: bool,
+    stores_body: bool,
 ) -> BodySummary {
     let sink = BodySink {
         body: BodySummary::default(),
         length_max,
-        is_kept,
+        stores_body,
     };
-    let (mut unpacker, mut trouble) = match Decompressor::new(compression, sink) {
-        Ok(unpacker) => (unpacker, None),
+    let (mut decompressor, mut read_error) = match Decompressor::new(compression, sink) {
+        Ok(decompressor) => (decompressor, None),
         Err(sink) => {
-            let why = format!("unknown compression {compression:?}: expected gzip, br or deflate");
-            (Decompressor::Plain(sink), Some(why))
+            let message =
+                format!("unknown compression {compression:?}: expected gzip, br or deflate");
+            (Decompressor::Plain(sink), Some(message))
         }
     };
-    while trouble.is_none() {
+    while read_error.is_none() {
         match incoming.frame().await {
             None => break,
             Some(Ok(frame)) => {
                 let data = frame.into_data().unwrap_or_default();
-                trouble = unpacker
+                read_error = decompressor
                     .write_chunk(&data)
                     .err()
                     .map(|error| error.to_string());
             }
-            Some(Err(error)) => trouble = Some(format!("failed to read the body: {error}")),
+            Some(Err(error)) => read_error = Some(format!("failed to read the body: {error}")),
         }
     }
-    let mut body = unpacker.finish(trouble.is_none());
-    body.trouble = trouble.or(body.trouble);
+    let mut body = decompressor.finish(read_error.is_none());
+    body.error = read_error.or(body.error);
     body
 }
 
@@ -67,34 +68,36 @@ pub(super) async fn read(
 struct BodySink {
     body: BodySummary,
     length_max: u64,
-    is_kept: bool,
+    stores_body: bool,
 }
 
 impl Write for BodySink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = match self.length_max {
+        let remaining = match self.length_max {
             0 => u64::MAX,
             length_max => length_max - self.body.length,
         };
-        let fitting = bytes.len().min(usize::try_from(room).unwrap_or(usize::MAX));
-        let (fitting, rest) = bytes.split_at(fitting);
-        self.body.length += fitting.len() as u64;
+        let accepted = bytes
+            .len()
+            .min(usize::try_from(remaining).unwrap_or(usize::MAX));
+        let (accepted, rest) = bytes.split_at(accepted);
+        self.body.length += accepted.len() as u64;
         if !rest.is_empty() {
-            let why = format!(
+            let message = format!(
                 "the body is larger than body_size_limit = {}",
                 self.length_max
             );
-            return Err(io::Error::other(why));
+            return Err(io::Error::other(message));
         }
-        if self.is_kept {
-            if self.body.text.len() + fitting.len() > KEPT_BYTES {
-                let why = format!(
-                    "the body is larger than {KEPT_BYTES} bytes, the limit for regular \
+        if self.stores_body {
+            if self.body.text.len() + accepted.len() > STORED_BYTES_MAX {
+                let message = format!(
+                    "the body is larger than {STORED_BYTES_MAX} bytes, the limit for regular \
                      expression checks"
                 );
-                return Err(io::Error::other(why));
+                return Err(io::Error::other(message));
             }
-            self.body.text.extend(fitting);
+            self.body.text.extend(accepted);
         }
         Ok(bytes.len())
     }
@@ -169,7 +172,7 @@ impl Decompressor {
         };
         let mut body = sink.map(|sink| std::mem::take(&mut sink.body));
         let body = body.get_or_insert_default();
-        body.trouble = ended
+        body.error = ended
             .err()
             .map(|error| format!("the body is truncated: {error}"));
         std::mem::take(body)

@@ -111,7 +111,7 @@ impl ProbeDialer<'_> {
         name: &str,
         report: &mut ProbeReport,
     ) -> Result<ProbeConnection, ConnectionError> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let route = self.proxy.route(url)?;
         let is_secure = url.scheme() == "https";
         let forwarder = route
@@ -120,22 +120,22 @@ impl ProbeDialer<'_> {
         let stream: Stream = match &route {
             None => Box::new(connect_any(addresses, url).await?),
             Some(route) => {
-                let failed = |why| ConnectionError::Proxy {
+                let failed = |reason| ConnectionError::Proxy {
                     proxy: route.address.to_string(),
-                    source: Box::new(why),
+                    source: Box::new(reason),
                 };
                 let proxy = self.connect_proxy(&route.address).await.map_err(failed)?;
                 match &forwarder {
                     Some(_) => proxy,
                     None => {
-                        let place = place(url, addresses)?;
-                        let tunnel = self.tunnel(proxy, route, place).await;
+                        let destination = build_tunnel_uri(url, addresses)?;
+                        let tunnel = self.tunnel(proxy, route, destination).await;
                         tunnel.map_err(failed)?
                     }
                 }
             }
         };
-        let connect = begun.elapsed();
+        let connect = started_at.elapsed();
         let (stream, handshake) = if !is_secure {
             (stream, None)
         } else {
@@ -149,7 +149,7 @@ impl ProbeDialer<'_> {
         };
         let is_http2 = handshake.as_ref().is_some_and(|found| found.is_http2);
         let tls = match handshake {
-            Some(_) => begun.elapsed().saturating_sub(connect),
+            Some(_) => started_at.elapsed().saturating_sub(connect),
             None => Duration::ZERO,
         };
         let (sender, driver) = http_handshake(stream, is_http2).await?;
@@ -169,7 +169,7 @@ impl ProbeDialer<'_> {
             .parse()
             .map_err(|_| ConnectionError::InvalidUrl)?;
         let host = url.host_str().unwrap_or_default();
-        let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
+        let addresses = address::resolve_host(host.trim_matches(['[', ']'])).await?;
         let stream = connect_any(&addresses, &url).await?;
         if url.scheme() != "https" {
             return Ok(Box::new(stream));
@@ -186,14 +186,14 @@ impl ProbeDialer<'_> {
         &self,
         proxy: Stream,
         route: &ProxyServer,
-        place: Uri,
+        destination: Uri,
     ) -> Result<Stream, ConnectionError> {
-        let mut reached = Some(TokioIo::new(proxy));
+        let mut connection = Some(TokioIo::new(proxy));
         let connect_any = tower::service_fn(move |_: Uri| {
-            let reached = reached
+            let connection = connection
                 .take()
                 .ok_or("the proxy connection is already in use");
-            std::future::ready(reached)
+            std::future::ready(connection)
         });
         if route.is_socks() {
             let mut socks = SocksV5::new(route.address.clone(), connect_any);
@@ -203,7 +203,7 @@ impl ProbeDialer<'_> {
                     credentials.password.expose().to_owned(),
                 );
             }
-            let opened = socks.call(place).await;
+            let opened = socks.call(destination).await;
             return Ok(opened
                 .map_err(|error| ConnectionError::Tunnel(error.into()))?
                 .into_inner());
@@ -213,7 +213,7 @@ impl ProbeDialer<'_> {
             tunnel = tunnel.with_auth(authorization);
         }
         tunnel = tunnel.with_headers(self.proxy.headers()?);
-        let opened = tunnel.call(place).await;
+        let opened = tunnel.call(destination).await;
         Ok(opened
             .map_err(|error| ConnectionError::Tunnel(error.into()))?
             .into_inner())
@@ -233,15 +233,16 @@ impl ProbeConnection {
             (path, None) => path.to_owned(),
             (path, Some(query)) => format!("{path}?{query}"),
         };
-        let whole = format!("{}://{host}{path}", url.scheme());
-        let is_whole = self.forwarder.is_some() || matches!(self.sender, RequestSender::Http2(_));
-        let uri = if is_whole { whole } else { path };
+        let absolute_uri = format!("{}://{host}{path}", url.scheme());
+        let is_absolute =
+            self.forwarder.is_some() || matches!(self.sender, RequestSender::Http2(_));
+        let uri = if is_absolute { absolute_uri } else { path };
         *request.uri_mut() = uri.parse().map_err(|_| ConnectionError::RequestUri(uri))?;
         if let Some(authorization) = self.forwarder.as_ref().and_then(ProxyServer::authorization) {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization);
         }
-        let answer = match &mut self.sender {
+        let response = match &mut self.sender {
             RequestSender::Http2(sender) => sender.send_request(request).await,
             RequestSender::Http1(sender) => {
                 let host = HeaderValue::from_str(host)
@@ -252,7 +253,7 @@ impl ProbeConnection {
                 sender.send_request(request).await
             }
         };
-        answer.map_err(ConnectionError::Request)
+        response.map_err(ConnectionError::Request)
     }
 }
 
@@ -265,28 +266,28 @@ async fn connect_any(
         "socks5" | "socks5h" => 1080,
         _ => 80,
     });
-    let mut trouble = ConnectionError::NoAddress;
+    let mut last_error = ConnectionError::NoAddress;
     for address in addresses {
         let mut address = *address;
         address.set_port(port);
-        match tcp::connect(address, "").await {
+        match tcp::connect_tcp(address, "").await {
             Ok(stream) => return Ok(stream),
-            Err(error) => trouble = error.into(),
+            Err(error) => last_error = error.into(),
         }
     }
-    Err(trouble)
+    Err(last_error)
 }
 
 /// Returns the tunnel destination: the resolved address, or the host name if the proxy resolves it.
-fn place(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, ConnectionError> {
+fn build_tunnel_uri(url: &Url, addresses: &[SocketAddr]) -> Result<Uri, ConnectionError> {
     let port = url.port_or_known_default().unwrap_or(443);
     let host = match addresses.first().map(SocketAddr::ip) {
         Some(IpAddr::V4(ip)) => ip.to_string(),
         Some(IpAddr::V6(ip)) => format!("[{ip}]"),
         None => url.host_str().unwrap_or_default().to_owned(),
     };
-    let place = format!("{}://{host}:{port}/", url.scheme());
-    place
+    let destination = format!("{}://{host}:{port}/", url.scheme());
+    destination
         .parse()
         .map_err(|_| ConnectionError::TunnelDestination { host, port })
 }

@@ -47,14 +47,14 @@ pub(crate) enum CredentialsError {
 ///
 /// # Errors
 /// Fails if a file cannot be read or the token request fails.
-pub(super) async fn authorization(
+pub(super) async fn build_authorization(
     settings: &HttpSettings,
     agent: &HeaderValue,
 ) -> Result<Option<HeaderValue>, CredentialsError> {
     if let Some(given) = &settings.basic_auth {
         let name = secret_or_file(&Secret::new(&*given.username), &given.username_file)?;
         let password = secret_or_file(&given.password, &given.password_file)?;
-        return basic(name.expose(), password.expose()).map(Some);
+        return build_basic_auth(name.expose(), password.expose()).map(Some);
     }
     if let Some(given) = &settings.authorization {
         let kind = match given.kind.trim() {
@@ -62,28 +62,31 @@ pub(super) async fn authorization(
             kind => kind,
         };
         let credentials = secret_or_file(&given.credentials, &given.credentials_file)?;
-        return header(kind, credentials.expose()).map(Some);
+        return build_header(kind, credentials.expose()).map(Some);
     }
     if let Some(client) = &settings.oauth2 {
-        let token = token(client, agent).await;
-        let token = token.map_err(|why| CredentialsError::OAuth2(Box::new(why)))?;
-        return header("Bearer", &token).map(Some);
+        let token = fetch_token(client, agent).await;
+        let token = token.map_err(|error| CredentialsError::OAuth2(Box::new(error)))?;
+        return build_header("Bearer", &token).map(Some);
     }
     let token = secret_or_file(&settings.bearer_token, &settings.bearer_token_file)?;
     match token.expose() {
         "" => Ok(None),
-        token => header("Bearer", token).map(Some),
+        token => build_header("Bearer", token).map(Some),
     }
 }
 
-pub(super) fn basic(name: &str, password: &str) -> Result<HeaderValue, CredentialsError> {
-    header(
+pub(super) fn build_basic_auth(
+    name: &str,
+    password: &str,
+) -> Result<HeaderValue, CredentialsError> {
+    build_header(
         "Basic",
         &BASE64_STANDARD.encode(format!("{name}:{password}")),
     )
 }
 
-fn header(kind: &str, credentials: &str) -> Result<HeaderValue, CredentialsError> {
+fn build_header(kind: &str, credentials: &str) -> Result<HeaderValue, CredentialsError> {
     let value = HeaderValue::from_str(&format!("{kind} {credentials}"));
     let mut value = value.map_err(|_| CredentialsError::InvalidHeader)?;
     value.set_sensitive(true);
@@ -97,28 +100,28 @@ struct TokenResponse {
 }
 
 /// Fetches a token. Client credentials are sent in a header first, and in the form if that fails.
-async fn token(client: &OAuth2, agent: &HeaderValue) -> Result<String, CredentialsError> {
+async fn fetch_token(client: &OAuth2, agent: &HeaderValue) -> Result<String, CredentialsError> {
     let secret = secret_or_file(&client.client_secret, &client.client_secret_file)?;
     let (id, secret) = (&*client.client_id, secret.expose());
     let encoded =
         |text: &str| -> String { form_urlencoded::byte_serialize(text.as_bytes()).collect() };
-    let authorization = basic(&encoded(id), &encoded(secret))?;
-    let first = request_token(client, agent, form(client, &[]), Some(authorization)).await;
+    let authorization = build_basic_auth(&encoded(id), &encoded(secret))?;
+    let first = request_token(client, agent, encode_form(client, &[]), Some(authorization)).await;
     if first.is_ok() {
         return first;
     }
-    let own = [("client_id", id), ("client_secret", secret)];
-    request_token(client, agent, form(client, &own), None).await
+    let extra = [("client_id", id), ("client_secret", secret)];
+    request_token(client, agent, encode_form(client, &extra), None).await
 }
 
-fn form(client: &OAuth2, own: &[(&str, &str)]) -> String {
+fn encode_form(client: &OAuth2, extra: &[(&str, &str)]) -> String {
     let mut form = form_urlencoded::Serializer::new(String::new());
     form.append_pair("grant_type", "client_credentials");
     if !client.scopes.is_empty() {
         form.append_pair("scope", &client.scopes.join(" "));
     }
     form.extend_pairs(&client.endpoint_params);
-    form.extend_pairs(own);
+    form.extend_pairs(extra);
     form.finish()
 }
 
@@ -142,7 +145,7 @@ async fn request_token(
         headers.insert(header::AUTHORIZATION, authorization);
     }
     let host = url.host_str().unwrap_or_default();
-    let addresses = address::lookup(host.trim_matches(['[', ']'])).await?;
+    let addresses = address::resolve_host(host.trim_matches(['[', ']'])).await?;
     let dialer = ProbeDialer {
         tls: &client.tls_config,
         proxy: client.proxy(),
@@ -150,13 +153,13 @@ async fn request_token(
     };
     let mut report = ProbeReport::default();
     let mut connection = dialer.open(&url, &addresses, host, &mut report).await?;
-    let authority = super::authority(&url);
-    let answer = connection.send(request, &url, &authority).await?;
-    let status = answer.status();
+    let authority = super::format_authority(&url);
+    let response = connection.send(request, &url, &authority).await?;
+    let status = response.status();
     if !status.is_success() {
         return Err(CredentialsError::Status(status));
     }
-    let body = body::read(answer.into_body(), "", TOKEN_BYTES, true).await;
+    let body = body::read_body(response.into_body(), "", TOKEN_BYTES, true).await;
     let token: Result<TokenResponse, _> = serde_json::from_slice(&body.text);
     let token = token.map_err(|_| CredentialsError::NoToken)?;
     Ok(token.access_token)

@@ -171,8 +171,8 @@ impl HttpSettings {
         for phase in ["connect", "tls", "processing", "transfer"] {
             report.add(&DURATION, phase, 0.0);
         }
-        let answer = self.follow(first, report).await?;
-        self.validate(answer, report).await
+        let final_response = self.follow(first, report).await?;
+        self.validate(final_response, report).await
     }
 
     async fn first(
@@ -193,24 +193,24 @@ impl HttpSettings {
         let mut addresses = Vec::new();
         if !is_found_by_proxy {
             let protocol = self.protocol();
-            let (address, took) = address::find(&host, &protocol, report).await?;
-            report.add(&DURATION, "resolve", took.as_secs_f64());
+            let (address, elapsed) = address::resolve_target(&host, &protocol, report).await?;
+            report.add(&DURATION, "resolve", elapsed.as_secs_f64());
             addresses.push(address);
         }
         let (mut headers, given_host) = self.headers()?;
         if !url.username().is_empty() && !headers.contains_key(header::AUTHORIZATION) {
             let decoded = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy();
             let password = decoded(url.password().unwrap_or_default());
-            let given = credentials::basic(&decoded(url.username()), &password)?;
-            headers.insert(header::AUTHORIZATION, given);
+            let configured = credentials::build_basic_auth(&decoded(url.username()), &password)?;
+            headers.insert(header::AUTHORIZATION, configured);
         }
         // Keep the credentials out of error messages.
         let _ = url.set_username("").and_then(|()| url.set_password(None));
         let agent = HeaderValue::from_static(AGENT);
         if !headers.contains_key(header::AUTHORIZATION)
-            && let Some(given) = credentials::authorization(self, &agent).await?
+            && let Some(configured) = credentials::build_authorization(self, &agent).await?
         {
-            headers.insert(header::AUTHORIZATION, given);
+            headers.insert(header::AUTHORIZATION, configured);
         }
         headers.entry(header::USER_AGENT).or_insert(agent);
         let method = match &*self.method {
@@ -230,7 +230,7 @@ impl HttpSettings {
         let given_name = given_host.as_deref().map(host_without_port);
         Ok(NextRequest {
             name: given_name.map_or(host, str::to_owned),
-            host: given_host.unwrap_or_else(|| authority(&url)),
+            host: given_host.unwrap_or_else(|| format_authority(&url)),
             url,
             addresses,
             method,
@@ -243,13 +243,16 @@ impl HttpSettings {
     fn headers(&self) -> Result<(HeaderMap, Option<String>), HttpError> {
         let (mut headers, mut host) = (HeaderMap::new(), None);
         for (name, value) in &self.headers {
-            let wrong = || HttpError::Header(name.to_owned());
+            let invalid_header = || HttpError::Header(name.to_owned());
             if name.eq_ignore_ascii_case("host") {
                 host = Some(value.clone());
                 continue;
             }
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
-            headers.insert(name, HeaderValue::from_str(value).map_err(|_| wrong())?);
+            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid_header())?;
+            headers.insert(
+                name,
+                HeaderValue::from_str(value).map_err(|_| invalid_header())?,
+            );
         }
         self.add_own_headers(&mut headers)?;
         Ok((headers, host))
@@ -257,23 +260,23 @@ impl HttpSettings {
 
     /// Adds `http_headers`, whose values can come from files.
     fn add_own_headers(&self, headers: &mut HeaderMap) -> Result<(), HttpError> {
-        for (name, given) in &self.http_headers {
-            let wrong = || HttpError::HttpHeader(name.to_owned());
-            let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?;
-            let mut values: Vec<String> = given.values.clone();
+        for (name, configured) in &self.http_headers {
+            let invalid_header = || HttpError::HttpHeader(name.to_owned());
+            let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid_header())?;
+            let mut values: Vec<String> = configured.values.clone();
             values.extend(
-                given
+                configured
                     .secrets
                     .iter()
                     .map(|secret| secret.0.expose().to_owned()),
             );
-            for file in &given.files {
+            for file in &configured.files {
                 let text = fs::read_to_string(file);
                 let text = text.map_err(|source| FileError::new(file, source))?;
                 values.push(text.trim().to_owned());
             }
             for value in values {
-                let mut value = HeaderValue::from_str(&value).map_err(|_| wrong())?;
+                let mut value = HeaderValue::from_str(&value).map_err(|_| invalid_header())?;
                 value.set_sensitive(true);
                 headers.append(header.clone(), value);
             }
@@ -310,10 +313,10 @@ impl HttpSettings {
             if let Some(cookies) = jar.header(&next.url) {
                 request.headers_mut().append(header::COOKIE, cookies);
             }
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let response = connection.send(request, &next.url, &next.host).await?;
-            let took = begun.elapsed();
-            report.add(&DURATION, "processing", took.as_secs_f64());
+            let elapsed = started_at.elapsed();
+            report.add(&DURATION, "processing", elapsed.as_secs_f64());
             jar.keep(&next.url, response.headers());
             let location = response.headers().get(header::LOCATION);
             let location =
@@ -334,9 +337,9 @@ impl HttpSettings {
             if next.redirect_to(&location, response.status(), &first_host)? {
                 // The configured server name does not apply to another host.
                 tls.server_name.clear();
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 next.addresses = self.find(&next.url).await?;
-                report.add(&DURATION, "resolve", begun.elapsed().as_secs_f64());
+                report.add(&DURATION, "resolve", started_at.elapsed().as_secs_f64());
             }
         }
     }
@@ -346,7 +349,7 @@ impl HttpSettings {
         if self.skip_resolve_phase_with_proxy && self.proxy().route(url)?.is_some() {
             return Ok(Vec::new());
         }
-        let mut addresses = address::lookup(&bare_host(url)).await?;
+        let mut addresses = address::resolve_host(&bare_host(url)).await?;
         let prefers_ip4 = self.protocol().prefers_ip4;
         addresses.sort_by_key(|address| address.is_ipv4() != prefers_ip4);
         Ok(addresses)
@@ -356,20 +359,20 @@ impl HttpSettings {
     /// failure is returned.
     async fn validate(
         &self,
-        answer: FinalResponse,
+        final_response: FinalResponse,
         report: &mut ProbeReport,
     ) -> Result<(), HttpError> {
         let FinalResponse {
             response,
             connection,
-            began,
+            began: started_at,
             is_left,
-        } = answer;
+        } = final_response;
         let (head, incoming) = response.into_parts();
         let status = head.status.as_u16();
         report.set(&STATUS, f64::from(status));
         report.set(&CONTENT_LENGTH, content_length(&head.headers, &incoming));
-        let (version, number) = version(head.version);
+        let (version, number) = describe_version(head.version);
         report.set(&VERSION, number);
         let modified = head.headers.get(header::LAST_MODIFIED);
         let modified =
@@ -385,23 +388,28 @@ impl HttpSettings {
         }
         let has_patterns = !self.fail_if_body_matches_regexp.is_empty()
             || !self.fail_if_body_not_matches_regexp.is_empty();
-        let is_kept = verdict.is_ok() && has_patterns;
-        if !is_left || is_kept {
-            let body = body::read(incoming, &self.compression, self.body_size_limit, is_kept);
+        let needs_body = verdict.is_ok() && has_patterns;
+        if !is_left || needs_body {
+            let body = body::read_body(
+                incoming,
+                &self.compression,
+                self.body_size_limit,
+                needs_body,
+            );
             let body = body.await;
             if !is_left {
                 report.set(&BODY_LENGTH, body.length as f64);
             }
-            if is_kept {
-                verdict = match &body.trouble {
-                    Some(trouble) => Err(HttpError::Body(trouble.clone())),
+            if needs_body {
+                verdict = match &body.error {
+                    Some(error) => Err(HttpError::Body(error.clone())),
                     None => self.validate_body(&body.text),
                 };
                 report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
             }
-            verdict = verdict.and(body.trouble.map(HttpError::Body).map_or(Ok(()), Err));
+            verdict = verdict.and(body.error.map(HttpError::Body).map_or(Ok(()), Err));
         }
-        report.add(&DURATION, "transfer", began.elapsed().as_secs_f64());
+        report.add(&DURATION, "transfer", started_at.elapsed().as_secs_f64());
         let versions = &self.valid_http_versions;
         if !versions.is_empty() && !versions.iter().any(|valid| valid == version) {
             verdict = verdict.and(Err(HttpError::Version(version.to_owned())));
@@ -493,7 +501,7 @@ impl NextRequest {
         // A relative redirect keeps the server and its name, including a configured `Host`.
         let is_path = Url::parse(location).is_err() && !location.starts_with("//");
         if !is_path {
-            self.host = authority(&url);
+            self.host = format_authority(&url);
             self.name = bare_host(&url);
         }
         let host = bare_host(&url);
@@ -530,7 +538,7 @@ fn bare_host(url: &Url) -> String {
 }
 
 /// The host of a URL, with its port unless that is the default.
-fn authority(url: &Url) -> String {
+fn format_authority(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     match url.port() {
         Some(port) => format!("{host}:{port}"),
@@ -553,7 +561,7 @@ fn content_length(headers: &HeaderMap, body: &Incoming) -> f64 {
     length.map_or(-1.0, |length| length as f64)
 }
 
-fn version(version: Version) -> (&'static str, f64) {
+fn describe_version(version: Version) -> (&'static str, f64) {
     match version {
         Version::HTTP_10 => ("HTTP/1.0", 1.0),
         Version::HTTP_2 => ("HTTP/2.0", 2.0),

@@ -7,7 +7,7 @@ use syntax::Secret;
 
 use super::{
     super::{
-        settings::{RegexPattern, ValidateSettings, null_as_default, secret, size},
+        settings::{RegexPattern, ValidateSettings, deserialize_size, null_as_default, secret},
         tls::TlsSettings,
     },
     proxy::ProxySettings,
@@ -50,7 +50,7 @@ pub(in super::super) struct HttpSettings {
     pub(super) body: String,
     pub(super) body_file: String,
     pub(super) compression: String,
-    #[serde(deserialize_with = "size")]
+    #[serde(deserialize_with = "deserialize_size")]
     pub(super) body_size_limit: u64,
     pub(super) basic_auth: Option<BasicAuth>,
     pub(super) authorization: Option<Authorization>,
@@ -197,7 +197,7 @@ impl ValidateSettings for HttpSettings {
         }
         for (name, value) in &self.headers {
             let asks = name.eq_ignore_ascii_case("accept-encoding");
-            if asks && !accepts(value, &self.compression) {
+            if asks && !accepts_encoding(value, &self.compression) {
                 return Err(SettingsError::AcceptEncoding {
                     name: name.to_owned(),
                     value: value.to_owned(),
@@ -211,12 +211,12 @@ impl ValidateSettings for HttpSettings {
 
 impl HttpSettings {
     fn check_credentials(&self) -> Result<(), SettingsError> {
-        let wrong = |rule| Err(SettingsError::Constraint(rule));
+        let violation = |rule| Err(SettingsError::Constraint(rule));
         let both = |text: &str, file: &str| !text.is_empty() && !file.is_empty();
         let token = self.bearer_token.expose();
         let has_token = !token.is_empty() || !self.bearer_token_file.is_empty();
         if both(token, &self.bearer_token_file) {
-            return wrong("at most one of bearer_token & bearer_token_file must be configured");
+            return violation("at most one of bearer_token & bearer_token_file must be configured");
         }
         let blocks = [
             self.basic_auth.is_some(),
@@ -225,31 +225,34 @@ impl HttpSettings {
             has_token,
         ];
         if blocks.into_iter().filter(|is_set| *is_set).count() > 1 {
-            return wrong(
+            return violation(
                 "at most one of basic_auth, oauth2, authorization, bearer_token & \
                  bearer_token_file must be configured",
             );
         }
         if let Some(basic) = &self.basic_auth {
             if both(basic.password.expose(), &basic.password_file) {
-                return wrong(
+                return violation(
                     "at most one of basic_auth password & password_file must be configured",
                 );
             }
             if both(&basic.username, &basic.username_file) {
-                return wrong(
+                return violation(
                     "at most one of basic_auth username & username_file must be configured",
                 );
             }
         }
-        if let Some(given) = &self.authorization {
-            if both(given.credentials.expose(), &given.credentials_file) {
-                return wrong(
+        if let Some(authorization) = &self.authorization {
+            if both(
+                authorization.credentials.expose(),
+                &authorization.credentials_file,
+            ) {
+                return violation(
                     "at most one of authorization credentials & credentials_file must be configured",
                 );
             }
-            if given.kind.trim().eq_ignore_ascii_case("basic") {
-                return wrong(
+            if authorization.kind.trim().eq_ignore_ascii_case("basic") {
+                return violation(
                     "authorization type cannot be set to \"basic\", use \"basic_auth\" instead",
                 );
             }
@@ -258,13 +261,13 @@ impl HttpSettings {
             client.tls_config.check()?;
             client.proxy().check()?;
             if client.client_id.is_empty() {
-                return wrong("oauth2 client_id must be configured");
+                return violation("oauth2 client_id must be configured");
             }
             if client.token_url.is_empty() {
-                return wrong("oauth2 token_url must be configured");
+                return violation("oauth2 token_url must be configured");
             }
             if both(client.client_secret.expose(), &client.client_secret_file) {
-                return wrong(
+                return violation(
                     "at most one of oauth2 client_secret & client_secret_file must be configured",
                 );
             }
@@ -300,7 +303,7 @@ impl OAuth2 {
 }
 
 /// Whether an `Accept-Encoding` header allows `compression`.
-fn accepts(header: &str, compression: &str) -> bool {
+fn accepts_encoding(header: &str, compression: &str) -> bool {
     if header.is_empty() || compression.is_empty() {
         return true;
     }
@@ -310,8 +313,8 @@ fn accepts(header: &str, compression: &str) -> bool {
         let quality = quality.strip_prefix("q=").unwrap_or(quality);
         (name.trim(), quality.parse().unwrap_or(0.0_f64))
     });
-    let fitting = parts.filter(|(name, _)| *name == compression || *name == "*");
-    fitting.map(|(_, quality)| quality).fold(0.0, f64::max) > 0.0
+    let matching = parts.filter(|(name, _)| *name == compression || *name == "*");
+    matching.map(|(_, quality)| quality).fold(0.0, f64::max) > 0.0
 }
 
 #[cfg(test)]
@@ -331,7 +334,7 @@ mod tests {
             ("*;q=0", "gzip", false),
         ];
         for (header, compression, expected) in table {
-            assert_eq!(accepts(header, compression), expected, "{header}");
+            assert_eq!(accepts_encoding(header, compression), expected, "{header}");
         }
     }
 }

@@ -19,7 +19,7 @@ impl HealthChecks<'_> {
     async fn grants(&self) -> CheckResult {
         let rows = self.server.run_query(|_| "SHOW GRANTS".to_owned()).await?;
         let grants = rows.rows.iter().flatten().flatten();
-        let missing = missing(grants.map(|grant| grant.to_uppercase()));
+        let missing = find_missing_grants(grants.map(|grant| grant.to_uppercase()));
         let value = if missing.is_empty() {
             String::new()
         } else {
@@ -46,7 +46,7 @@ impl DatabaseCollector for HealthChecks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let checks = [
             (
                 "AlloyVersion",
@@ -55,21 +55,21 @@ impl DatabaseCollector for HealthChecks<'_> {
             ("RequiredGrantsPresent", self.grants().await),
             ("PerformanceSchemaHasRows", self.digests().await),
         ];
-        send_checks(checks, teller).await
+        send_checks(checks, events).await
     }
 }
 
 /// Returns the privileges that are missing from the uppercase `grants`.
-fn missing(grants: impl Iterator<Item = String>) -> Vec<&'static str> {
+fn find_missing_grants(grants: impl Iterator<Item = String>) -> Vec<&'static str> {
     let grants: Vec<String> = grants.collect();
-    let has = |names: &[&str], places: &[&str]| {
+    let has = |names: &[&str], scopes: &[&str]| {
         grants.iter().any(|grant| {
             let is_granted = |name: &&str| grant.contains(*name);
             let is_all = grant.contains("ALL PRIVILEGES");
             (is_all || names.iter().any(is_granted))
-                && places
+                && scopes
                     .iter()
-                    .any(|place| grant.contains(&format!(" ON {place}")))
+                    .any(|scope| grant.contains(&format!(" ON {scope}")))
         })
     };
     let wanted = [
@@ -88,7 +88,7 @@ fn missing(grants: impl Iterator<Item = String>) -> Vec<&'static str> {
         ),
         ("SHOW VIEW", has(&["SHOW VIEW"], &[""])),
     ];
-    let missing = wanted.into_iter().filter(|(_, is_there)| !is_there);
+    let missing = wanted.into_iter().filter(|(_, is_present)| !is_present);
     missing.map(|(name, _)| name).collect()
 }
 
@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn lists_missing_grants() {
-        let missing = |grants: &[&str]| missing(grants.iter().map(|grant| grant.to_uppercase()));
+        let missing =
+            |grants: &[&str]| find_missing_grants(grants.iter().map(|grant| grant.to_uppercase()));
         assert!(missing(&["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost`"]).is_empty());
         let some = [
             "GRANT PROCESS, BINLOG MONITOR ON *.* TO `corten`@`127.0.0.1`",

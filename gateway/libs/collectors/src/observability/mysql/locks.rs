@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{DatabaseCollector, EventSender, LogLine, SqlRowReader, text::LogfmtBuilder},
-    Server, milliseconds,
+    Server, format_milliseconds,
 };
 use crate::observability::ObserveError;
 
@@ -37,19 +37,19 @@ impl DatabaseCollector for LocksCollector<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let threshold = self.threshold.as_nanos() * 1000;
         let query = format!("{WAITS} WHERE w.lock_time > {threshold}");
         let rows = self.server.run_query(|_| query).await?;
-        teller
-            .send_lines(rows.rows.iter().map(|row| line(row)).collect())
+        events
+            .send_lines(rows.rows.iter().map(|row| format_lock(row)).collect())
             .await;
         Ok(())
     }
 }
 
-fn line(row: &[Option<String>]) -> LogLine {
-    let mut fields = SqlRowReader::of(row);
+fn format_lock(row: &[Option<String>]) -> LogLine {
+    let mut fields = SqlRowReader::new(row);
     let mut text = LogfmtBuilder::new();
     for name in [
         "waiting_digest",
@@ -65,7 +65,10 @@ fn line(row: &[Option<String>]) -> LogLine {
         "blocking_timer_wait",
         "blocking_lock_time",
     ] {
-        text = text.pair(name, milliseconds(fields.number().unwrap_or_default()));
+        text = text.pair(
+            name,
+            format_milliseconds(fields.number().unwrap_or_default()),
+        );
     }
     LogLine {
         op: "query_data_locks",
@@ -81,7 +84,7 @@ mod tests {
 
     #[test]
     fn reports_waiting_and_blocking_statements() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[&[
                 "a",
@@ -95,7 +98,7 @@ mod tests {
             ]],
         );
         assert_eq!(
-            line(&rows.rows[0]).text,
+            format_lock(&rows.rows[0]).text,
             "level=\"info\" waiting_digest=\"a\" waiting_digest_text=\"UPDATE `t`\" blocking_digest=\"b\" \
              blocking_digest_text=\"\" waiting_timer_wait=\"3.000000ms\" waiting_lock_time=\"2.000000ms\" \
              blocking_timer_wait=\"9.000000ms\" blocking_lock_time=\"0.000000ms\""

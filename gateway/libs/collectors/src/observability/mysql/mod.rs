@@ -17,14 +17,14 @@ use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 
 use super::{
-    CONNECTIONS, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, SqlRowReader, list,
-    run_periodically,
+    CONNECTIONS, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, SqlRowReader,
+    format_list, run_periodically,
 };
 use crate::{
     mysql::{DataSource, LoginSettings, MARIADB, MysqlCollector, MysqlConnection},
     observability::ObserveError,
     page::ExpositionWriter,
-    sql::{ConnectionPool, quoted},
+    sql::{ConnectionPool, quote_literal},
 };
 
 /// The system schemas.
@@ -147,7 +147,7 @@ impl ObservedServer {
 
 impl DatabaseObserver for ObservedServer {
     async fn identify(&self) -> Result<ServerIdentity, ObserveError> {
-        let asked = self.server.run_query(|connection| {
+        let query = self.server.run_query(|connection| {
             let id = if is_mariadb(connection) {
                 // MariaDB has no server UUID.
                 "concat(@@server_id, '-', @@port)"
@@ -156,19 +156,19 @@ impl DatabaseObserver for ObservedServer {
             };
             format!("SELECT {id}, @@hostname, version()")
         });
-        let rows = asked.await?;
+        let rows = query.await?;
         let mut fields =
-            SqlRowReader::of(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
+            SqlRowReader::new(rows.rows.first().ok_or(ObserveError::NoRows("identity"))?);
         let [id, host, version] = std::array::from_fn(|_| fields.text());
-        Ok(ServerIdentity::of(&format!("{id}:{host}"), version))
+        Ok(ServerIdentity::new(&format!("{id}:{host}"), version))
     }
 
-    async fn run(&self, identity: &ServerIdentity, teller: EventSender) {
+    async fn run(&self, identity: &ServerIdentity, events: EventSender) {
         let (options, server) = (&self.options, &self.server);
         let own = OWN.into_iter();
         let excluded = own.chain(options.excluded_schemas.iter().map(String::as_str));
-        let excluded = &*list(excluded, text);
-        let mut looking: Vec<BoxFuture<'_, ()>> = Vec::new();
+        let excluded = &*format_list(excluded, quote_string);
+        let mut collectors: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some((interval, limit)) = options.statements {
             let collector = statements::QueryDetailsCollector {
                 interval,
@@ -176,19 +176,19 @@ impl DatabaseObserver for ObservedServer {
                 server,
                 excluded,
             };
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some(interval) = options.schema {
             let collector = schema::SchemaCollector::new(interval, server, excluded);
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some(samples) = &options.samples {
             let collector =
                 samples::QuerySampleCollector::new(samples, server, excluded, &self.seen);
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
             if let Some(interval) = samples.sets_up {
                 let collector = setup::ConsumerEnabler { interval, server };
-                looking.push(run_periodically(collector, &teller));
+                collectors.push(run_periodically(collector, &events));
             }
         }
         if let Some(interval) = options.consumers {
@@ -197,7 +197,7 @@ impl DatabaseObserver for ObservedServer {
                 server,
                 seen: &self.seen,
             };
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some((interval, updates)) = options.actors {
             let collector = setup::SetupActors {
@@ -205,7 +205,7 @@ impl DatabaseObserver for ObservedServer {
                 updates,
                 server,
             };
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some((interval, threshold)) = options.locks {
             let collector = locks::LocksCollector {
@@ -213,25 +213,25 @@ impl DatabaseObserver for ObservedServer {
                 threshold,
                 server,
             };
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some(plans) = &options.plans {
             let collector =
                 plans::ExplainPlanCollector::new(plans, server, excluded, &identity.version);
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         let checks = checks::HealthChecks {
             interval: options.checks,
             server,
             excluded,
         };
-        looking.push(run_periodically(checks, &teller));
+        collectors.push(run_periodically(checks, &events));
         let ping = super::PingCollector {
             server,
             presence: &self.presence,
         };
-        looking.push(run_periodically(ping, &teller));
-        join_all(looking).await;
+        collectors.push(run_periodically(ping, &events));
+        join_all(collectors).await;
     }
 
     async fn write(&self, identity: Option<&ServerIdentity>, page: &mut Exposition) {
@@ -286,16 +286,16 @@ fn is_mariadb(connection: &MysqlConnection) -> bool {
 }
 
 /// Quotes a string literal.
-fn text(text: &str) -> String {
-    quoted(&text.replace('\\', r"\\"))
+fn quote_string(text: &str) -> String {
+    quote_literal(&text.replace('\\', r"\\"))
 }
 
 /// Quotes an identifier.
-fn name(name: &str) -> String {
+fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
 /// Formats picoseconds as milliseconds for a log line.
-fn milliseconds(picoseconds: u64) -> String {
+fn format_milliseconds(picoseconds: u64) -> String {
     format!("{:.6}ms", picoseconds as f64 / 1e9)
 }

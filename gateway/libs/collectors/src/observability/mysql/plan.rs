@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::super::{
     plan::{PlanDetails, PlanNode},
-    statement::condition,
+    statement::normalize_condition,
 };
 
 /// Operations that wrap other steps: MySQL's key and the common name.
@@ -15,48 +15,48 @@ const AROUND: [(&str, &str); 3] = [
 ];
 
 /// Converts a query block. Returns `None` if the optimizer found that no row can match.
-pub(super) fn step(block: &Value) -> Option<PlanNode> {
+pub(super) fn convert_plan(block: &Value) -> Option<PlanNode> {
     let message = block["message"].as_str().unwrap_or_default();
-    (!message.contains("no matching row in const table")).then(|| first(block))
+    (!message.contains("no matching row in const table")).then(|| convert_block(block))
 }
 
-fn first(block: &Value) -> PlanNode {
+fn convert_block(block: &Value) -> PlanNode {
     if block["table"].is_object() {
-        return table(&block["table"]);
+        return convert_table(&block["table"]);
     }
     if let Some(tables) = block["nested_loop"].as_array() {
-        return joined(tables);
+        return build_join_tree(tables);
     }
     for (name, operation) in AROUND {
         if block[name].is_object() {
-            return around(operation, [&block[name]]);
+            return wrap_blocks(operation, [&block[name]]);
         }
     }
     match block["union_result"]["query_specifications"].as_array() {
-        Some(parts) => around("Union", parts.iter().map(|part| &part["query_block"])),
-        None => around("Unknown", []),
+        Some(parts) => wrap_blocks("Union", parts.iter().map(|part| &part["query_block"])),
+        None => wrap_blocks("Unknown", []),
     }
 }
 
-fn around<'b>(operation: &str, blocks: impl IntoIterator<Item = &'b Value>) -> PlanNode {
+fn wrap_blocks<'b>(operation: &str, blocks: impl IntoIterator<Item = &'b Value>) -> PlanNode {
     PlanNode {
         operation: operation.to_owned(),
-        children: blocks.into_iter().map(first).collect(),
+        children: blocks.into_iter().map(convert_block).collect(),
         ..PlanNode::default()
     }
 }
 
-fn table(table: &Value) -> PlanNode {
+fn convert_table(table: &Value) -> PlanNode {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let materialized = &table["materialized_from_subquery"]["query_block"];
     let materialized = materialized
         .is_object()
-        .then(|| around("Materialized Subquery", [materialized]));
+        .then(|| wrap_blocks("Materialized Subquery", [materialized]));
     let attached = table["attached_subqueries"]
         .as_array()
         .into_iter()
         .flatten();
-    let attached = attached.map(|part| around("Attached Subquery", [&part["query_block"]]));
+    let attached = attached.map(|part| wrap_blocks("Attached Subquery", [&part["query_block"]]));
     PlanNode {
         operation: "Table Scan".to_owned(),
         details: PlanDetails {
@@ -68,7 +68,9 @@ fn table(table: &Value) -> PlanNode {
             access_type: table["access_type"].as_str().map(str::to_lowercase),
             key_used: text(&table["key"]),
             join_algorithm: (table["using_join_buffer"] == "hash join").then_some("hash"),
-            condition: table["attached_condition"].as_str().map(condition),
+            condition: table["attached_condition"]
+                .as_str()
+                .map(normalize_condition),
             ..PlanDetails::default()
         },
         children: materialized.into_iter().chain(attached).collect(),
@@ -76,7 +78,7 @@ fn table(table: &Value) -> PlanNode {
 }
 
 /// Converts a list of tables to a left-deep join tree.
-fn joined(tables: &[Value]) -> PlanNode {
+fn build_join_tree(tables: &[Value]) -> PlanNode {
     let join = |algorithm: &'static str, children| PlanNode {
         operation: match algorithm {
             "hash" => "Hash Join",
@@ -90,7 +92,7 @@ fn joined(tables: &[Value]) -> PlanNode {
         children,
     };
     let tables = tables.iter().filter(|part| part["table"].is_object());
-    let mut tables = tables.map(|part| table(&part["table"]));
+    let mut tables = tables.map(|part| convert_table(&part["table"]));
     let Some(first) = tables.next() else {
         return join("nested_loop", Vec::new());
     };
@@ -133,7 +135,7 @@ mod tests {
         let mut second = table("b");
         second["details"]["condition"] = "( `s` . `b` . `c` = ? )".into();
         assert_eq!(
-            serde_json::to_value(step(&block)).unwrap(),
+            serde_json::to_value(convert_plan(&block)).unwrap(),
             json!({
                 "operation": "Ordering Operation",
                 "details": {"estimatedRows": 0},
@@ -149,10 +151,13 @@ mod tests {
             })
         );
         assert_eq!(
-            step(&json!({"message": "no matching row in const table"})),
+            convert_plan(&json!({"message": "no matching row in const table"})),
             None
         );
         let union = json!({"union_result": {"query_specifications": [{"query_block": scan("a")}]}});
-        assert_eq!(step(&union).unwrap().children[0].operation, "Table Scan");
+        assert_eq!(
+            convert_plan(&union).unwrap().children[0].operation,
+            "Table Scan"
+        );
     }
 }

@@ -11,9 +11,9 @@ use super::{
         plan::{Outcome, PlanSubject},
         statement::{is_cut, is_reading},
     },
-    ExplainPlanOptions, Server, is_mariadb, name,
-    plan::step,
-    text,
+    ExplainPlanOptions, Server, is_mariadb,
+    plan::convert_plan,
+    quote_identifier, quote_string,
 };
 use crate::{
     mysql::MysqlConnection,
@@ -34,7 +34,7 @@ pub(super) struct ExplainPlanCollector<'o> {
     batch: usize,
     /// Statements that can never be explained.
     refused: BTreeSet<String>,
-    told: KeyThrottle,
+    throttle: KeyThrottle,
 }
 
 struct DigestStatement {
@@ -65,14 +65,14 @@ impl<'o> ExplainPlanCollector<'o> {
             waiting: Vec::new(),
             batch: 0,
             refused: BTreeSet::new(),
-            told: KeyThrottle::default(),
+            throttle: KeyThrottle::default(),
         }
     }
 
     /// Queues the statements that have run since the last query.
     async fn find(&mut self) -> Result<(), ObserveError> {
         let since = match &self.last_seen {
-            Some(time) => text(time),
+            Some(time) => quote_string(time),
             None => format!(
                 "now() - INTERVAL {} SECOND",
                 self.options.lookback.as_secs()
@@ -87,7 +87,7 @@ impl<'o> ExplainPlanCollector<'o> {
         );
         let rows = self.server.run_query(|_| query).await?;
         for row in &rows.rows {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             let [schema, digest, text] = std::array::from_fn(|_| fields.text());
             let seen = fields.next().map(str::to_owned);
             self.last_seen = self.last_seen.take().max(seen);
@@ -96,7 +96,7 @@ impl<'o> ExplainPlanCollector<'o> {
                 digest,
                 text,
             };
-            if self.told.is_due(&statement.key()) {
+            if self.throttle.is_due(&statement.key()) {
                 self.waiting.push(statement);
             }
         }
@@ -118,12 +118,12 @@ impl<'o> ExplainPlanCollector<'o> {
         if !is_reading(&statement.text, SqlDialect::MySql) {
             return Ok(Some(Err("query contains reserved word")));
         }
-        match explain(lease, statement).await {
-            Ok(plan) => Ok(step(&plan["query_block"]).map(Ok)),
-            Err(QueryError::Rejected(why)) => {
-                tracing::debug!("failed to explain statement {}: {why}", statement.digest);
+        match explain_statement(lease, statement).await {
+            Ok(plan) => Ok(convert_plan(&plan["query_block"]).map(Ok)),
+            Err(QueryError::Rejected(reason)) => {
+                tracing::debug!("failed to explain statement {}: {reason}", statement.digest);
                 // A permission error is permanent.
-                if why.contains("denied") {
+                if reason.contains("denied") {
                     self.refused.insert(statement.key());
                 }
                 Ok(None)
@@ -140,7 +140,7 @@ impl DatabaseCollector for ExplainPlanCollector<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let lease = self.server.lease().await?;
         let has_samples = !is_mariadb(lease.connection()) && lease.connection().version[0] >= 8;
         drop(lease);
@@ -156,28 +156,28 @@ impl DatabaseCollector for ExplainPlanCollector<'_> {
         let mut lines = Vec::new();
         for statement in self.waiting.split_off(rest) {
             if let Some(outcome) = self.outcome(&mut lease, &statement).await? {
-                let about = PlanSubject {
+                let subject = PlanSubject {
                     engine: "MySQL",
                     version: self.version,
                     database: &statement.schema,
                     statement: &statement.digest,
                 };
-                lines.push(about.line(&outcome));
-                self.told.told(statement.key());
+                lines.push(subject.line(&outcome));
+                self.throttle.record(statement.key());
             }
-            teller.send_if_full(&mut lines).await;
+            events.send_if_full(&mut lines).await;
         }
-        teller.send_lines(lines).await;
+        events.send_lines(lines).await;
         Ok(())
     }
 }
 
-async fn explain(
+async fn explain_statement(
     lease: &mut ConnectionLease<'_, MysqlConnection>,
     statement: &DigestStatement,
 ) -> Result<Value, QueryError> {
     lease
-        .run_query(&format!("USE {}", name(&statement.schema)))
+        .run_query(&format!("USE {}", quote_identifier(&statement.schema)))
         .await?;
     // MySQL 8.3 added a second format. Older servers use the first and lack the setting.
     if lease.connection().version >= [8, 3, 0] {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::{
     super::{
-        DatabaseCollector, EventSender, LogLine, SqlRowReader, statement::traceparent,
+        DatabaseCollector, EventSender, LogLine, SqlRowReader, statement::find_traceparent,
         text::LogfmtBuilder,
     },
-    MetricState, QuerySampleOptions, Server, is_mariadb, milliseconds,
+    MetricState, QuerySampleOptions, Server, format_milliseconds, is_mariadb,
 };
 use crate::{
     mysql::MysqlConnection,
@@ -124,9 +124,9 @@ impl<'o> QuerySampleCollector<'o> {
     fn send_lines(&self, clock: ServerClock, rows: &ResultSet) -> Vec<LogLine> {
         let (mut lines, mut last) = (Vec::new(), None);
         for row in &rows.rows {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             let statement = SampledStatement::read(&mut fields);
-            let time = Some(clock.time(statement.end.wrapping_sub(statement.took)));
+            let time = Some(clock.time(statement.end.wrapping_sub(statement.elapsed)));
             // A statement has one row per wait event.
             let key = Some((statement.thread.clone(), statement.event.clone()));
             if last != key {
@@ -144,7 +144,7 @@ impl<'o> QuerySampleCollector<'o> {
             };
             let op = if self.options.sorts_waits {
                 self.seen
-                    .add_wait_time(&statement.digest, &statement.schema, wait.took);
+                    .add_wait_time(&statement.digest, &statement.schema, wait.elapsed);
                 "wait_event_v2"
             } else {
                 "wait_event"
@@ -163,7 +163,7 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let rows = self.server.run_query(|connection: &MysqlConnection| {
             let schema = if is_mariadb(connection) { "information_schema" } else { "performance_schema" };
             format!(
@@ -171,7 +171,8 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
             )
         });
         let rows = rows.await?;
-        let mut fields = SqlRowReader::of(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
+        let mut fields =
+            SqlRowReader::new(rows.rows.first().ok_or(ObserveError::NoRows("uptime"))?);
         let clock = ServerClock {
             now: fields.number().unwrap_or_default(),
             uptime: fields.number().unwrap_or_default(),
@@ -187,7 +188,7 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
             .run_query(|connection| self.query(connection.version, &since));
         let rows = rows.await?;
         self.last = Some(clock);
-        teller.send_lines(self.send_lines(clock, &rows)).await;
+        events.send_lines(self.send_lines(clock, &rows)).await;
         Ok(())
     }
 }
@@ -201,7 +202,7 @@ struct SampledStatement {
     digest: String,
     sql: String,
     end: u64,
-    took: u64,
+    elapsed: u64,
     /// Rows examined, sent and affected, and errors.
     counts: [u64; 4],
     error: u64,
@@ -224,7 +225,7 @@ impl SampledStatement {
             digest: fields.text(),
             sql: fields.text(),
             end: number(fields),
-            took: number(fields),
+            elapsed: number(fields),
             counts: std::array::from_fn(|_| number(fields)),
             error: number(fields),
             state: fields.text(),
@@ -240,7 +241,7 @@ impl SampledStatement {
         let [examined, sent, affected, errors] = self.counts;
         let [controlled, total] = self.memory;
         // Error messages can contain literals, so they are redacted like the statement.
-        let shown = |text| Some(text).filter(|_| shows_texts);
+        let if_enabled = |text| Some(text).filter(|_| shows_texts);
         LogfmtBuilder::new()
             .pair("schema", &self.schema)
             .pair("user", &self.user)
@@ -257,12 +258,12 @@ impl SampledStatement {
             .pair("returned_sqlstate", &self.state)
             .pair("max_controlled_memory", format!("{controlled}b"))
             .pair("max_total_memory", format!("{total}b"))
-            .pair("cpu_time", milliseconds(self.processor))
-            .pair("elapsed_time", milliseconds(self.took))
-            .pair("elapsed_time_ms", milliseconds(self.took))
-            .optional_pair("traceparent", traceparent(&self.sql))
-            .optional_pair("sql_text", shown(&self.sql))
-            .optional_pair("message_text", self.message.as_ref().and_then(shown))
+            .pair("cpu_time", format_milliseconds(self.processor))
+            .pair("elapsed_time", format_milliseconds(self.elapsed))
+            .pair("elapsed_time_ms", format_milliseconds(self.elapsed))
+            .optional_pair("traceparent", find_traceparent(&self.sql))
+            .optional_pair("sql_text", if_enabled(&self.sql))
+            .optional_pair("message_text", self.message.as_ref().and_then(if_enabled))
             .finish()
     }
 }
@@ -274,21 +275,21 @@ struct WaitEvent {
     name: String,
     object: String,
     object_type: String,
-    took: u64,
+    elapsed: u64,
 }
 
 impl WaitEvent {
     fn read(fields: &mut SqlRowReader<'_>) -> Option<Self> {
         let event = fields.next();
         let [end_event, name, object, object_type] = std::array::from_fn(|_| fields.text());
-        let took = fields.number();
+        let elapsed = fields.number();
         Some(Self {
             event: event?.to_owned(),
             end_event,
             name,
             object,
             object_type,
-            took: took?,
+            elapsed: elapsed?,
         })
     }
 
@@ -303,10 +304,13 @@ impl WaitEvent {
             .pair("wait_event_id", &self.event)
             .pair("wait_end_event_id", &self.end_event)
             .pair("wait_event_name", &self.name)
-            .optional_pair("wait_event_type", is_sorted.then(|| sorted(&self.name)))
+            .optional_pair(
+                "wait_event_type",
+                is_sorted.then(|| classify_wait(&self.name)),
+            )
             .pair("wait_object_name", &self.object)
             .pair("wait_object_type", &self.object_type)
-            .pair("wait_time", milliseconds(self.took))
+            .pair("wait_time", format_milliseconds(self.elapsed))
             .finish()
     }
 }
@@ -323,7 +327,7 @@ const REPLICATION: [&str; 7] = [
 ];
 
 /// Classifies a wait event into the categories common to all databases.
-fn sorted(event: &str) -> &'static str {
+fn classify_wait(event: &str) -> &'static str {
     let steps: Vec<&str> = event.splitn(5, '/').collect();
     match steps[..] {
         ["wait", "io", "file", "sql", name] if name.starts_with("relaylog") => "Replication Wait",
@@ -423,7 +427,7 @@ mod tests {
         ];
         let first = [&statement[..], &outer, &inner].concat();
         let second = [&statement[..], &lock, &nothing].concat();
-        let rows = ResultSet::of(&[], &[&first, &second]);
+        let rows = ResultSet::from_table(&[], &[&first, &second]);
         let clock = ServerClock {
             now: 100,
             uptime: 10,

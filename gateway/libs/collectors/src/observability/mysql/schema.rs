@@ -10,11 +10,13 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 
 use super::{
     super::{
-        DatabaseCollector, EventSender, KeyThrottle, LogLine, SqlRowReader, list,
-        table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
+        DatabaseCollector, EventSender, KeyThrottle, LogLine, SqlRowReader, format_list,
+        table::{
+            ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encode_json_base64,
+        },
         text::LogfmtBuilder,
     },
-    Server, is_mariadb, name, text,
+    Server, is_mariadb, quote_identifier, quote_string,
 };
 use crate::{mysql::MysqlConnection, observability::ObserveError, sql::ConnectionLease};
 
@@ -26,7 +28,7 @@ pub(super) struct SchemaCollector<'o> {
     interval: Duration,
     server: &'o Server,
     excluded: &'o str,
-    told: KeyThrottle,
+    throttle: KeyThrottle,
 }
 
 impl<'o> SchemaCollector<'o> {
@@ -35,7 +37,7 @@ impl<'o> SchemaCollector<'o> {
             interval,
             server,
             excluded,
-            told: KeyThrottle::default(),
+            throttle: KeyThrottle::default(),
         }
     }
 }
@@ -47,7 +49,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let mut lease = self.server.lease().await?;
         let query = format!(
             "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema NOT IN {} ORDER BY 1, 2",
@@ -55,7 +57,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
         );
         let mut schemas: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for row in &lease.run_query(&query).await?.rows {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             schemas
                 .entry(fields.text())
                 .or_default()
@@ -64,30 +66,32 @@ impl DatabaseCollector for SchemaCollector<'_> {
         let (mut lines, mut keys) = (Vec::new(), BTreeSet::new());
         for (schema, tables) in &schemas {
             for table in tables {
-                keys.insert(full(schema, table));
+                keys.insert(qualify_table(schema, table));
                 lines.push(LogLine {
                     op: "table_detection",
                     time: None,
-                    text: about(schema, table).finish(),
+                    text: start_line(schema, table).finish(),
                 });
             }
         }
-        teller.send_lines(lines).await;
-        self.told.keep(|key| keys.contains(key));
+        events.send_lines(lines).await;
+        self.throttle.keep(|key| keys.contains(key));
 
         let mut failed = Vec::new();
         for (schema, mut tables) in schemas {
-            tables.retain(|table| self.told.is_due(&full(&schema, table)));
-            for some in tables.chunks(TABLES) {
+            tables.retain(|table| self.throttle.is_due(&qualify_table(&schema, table)));
+            for batch in tables.chunks(TABLES) {
                 let mut lines = Vec::new();
-                for (table, described) in describe(&mut lease, &schema, some).await? {
-                    let place = full(&schema, &table);
+                for (table, definition) in describe_tables(&mut lease, &schema, batch).await? {
+                    let qualified_name = qualify_table(&schema, &table);
                     // The table may have been dropped, or access may be denied.
-                    let created = match lease.run_query(&format!("SHOW CREATE TABLE {place}")).await
+                    let created = match lease
+                        .run_query(&format!("SHOW CREATE TABLE {qualified_name}"))
+                        .await
                     {
                         Ok(rows) => rows.rows.first().and_then(|row| row.get(1)?.clone()),
-                        Err(why) => {
-                            failed.push(ObserveError::within(&place, why));
+                        Err(error) => {
+                            failed.push(ObserveError::within(&qualified_name, error));
                             continue;
                         }
                     };
@@ -95,14 +99,14 @@ impl DatabaseCollector for SchemaCollector<'_> {
                     lines.push(LogLine {
                         op: "create_statement",
                         time: None,
-                        text: about(&schema, &table)
+                        text: start_line(&schema, &table)
                             .pair("create_statement", created)
-                            .pair("table_spec", encoded(&described))
+                            .pair("table_spec", encode_json_base64(&definition))
                             .finish(),
                     });
-                    self.told.told(place);
+                    self.throttle.record(qualified_name);
                 }
-                teller.send_lines(lines).await;
+                events.send_lines(lines).await;
             }
         }
         let count = failed.len();
@@ -116,26 +120,26 @@ impl DatabaseCollector for SchemaCollector<'_> {
     }
 }
 
-fn full(schema: &str, table: &str) -> String {
-    format!("{}.{}", name(schema), name(table))
+fn qualify_table(schema: &str, table: &str) -> String {
+    format!("{}.{}", quote_identifier(schema), quote_identifier(table))
 }
 
-fn about(schema: &str, table: &str) -> LogfmtBuilder {
+fn start_line(schema: &str, table: &str) -> LogfmtBuilder {
     LogfmtBuilder::new()
         .pair("schema", schema)
         .pair("table", table)
 }
 
 /// Fetches the columns, indexes and foreign keys of tables.
-async fn describe(
+async fn describe_tables(
     lease: &mut ConnectionLease<'_, MysqlConnection>,
     schema: &str,
     tables: &[String],
 ) -> Result<BTreeMap<String, TableDefinition>, ObserveError> {
     let chosen = format!(
         "table_schema = {} AND table_name IN {}",
-        text(schema),
-        list(tables.iter().map(String::as_str), text)
+        quote_string(schema),
+        format_list(tables.iter().map(String::as_str), quote_string)
     );
     let columns = format!(
         "SELECT table_name, column_name, column_type, is_nullable, column_default, column_key, extra \
@@ -158,21 +162,24 @@ async fn describe(
          WHERE {chosen} AND constraint_name <> 'PRIMARY' AND referenced_table_schema IS NOT NULL \
          ORDER BY table_name, constraint_name, ordinal_position"
     );
-    let mut found: BTreeMap<String, TableDefinition> = BTreeMap::new();
+    let mut definitions: BTreeMap<String, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
-        let mut fields = SqlRowReader::of(row);
-        found
+        let mut fields = SqlRowReader::new(row);
+        definitions
             .entry(fields.text())
             .or_default()
             .columns
-            .push(column(fields));
+            .push(read_column(fields));
     }
     for row in &lease.run_query(&indexes).await?.rows {
-        let mut fields = SqlRowReader::of(row);
-        index(&mut found.entry(fields.text()).or_default().indexes, fields);
+        let mut fields = SqlRowReader::new(row);
+        add_index_column(
+            &mut definitions.entry(fields.text()).or_default().indexes,
+            fields,
+        );
     }
     for row in &lease.run_query(&keys).await?.rows {
-        let mut fields = SqlRowReader::of(row);
+        let mut fields = SqlRowReader::new(row);
         let [
             table,
             name,
@@ -180,7 +187,7 @@ async fn describe(
             referenced_table_name,
             referenced_column_name,
         ] = std::array::from_fn(|_| fields.text());
-        found
+        definitions
             .entry(table)
             .or_default()
             .foreign_keys
@@ -191,10 +198,10 @@ async fn describe(
                 referenced_column_name,
             });
     }
-    Ok(found)
+    Ok(definitions)
 }
 
-fn column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
+fn read_column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
     let [name, kind, nullable] = std::array::from_fn(|_| fields.text());
     let default = fields.next();
     let (key, extra) = (fields.text(), fields.text().to_uppercase());
@@ -213,7 +220,7 @@ fn column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
 }
 
 /// Adds a column to the last index, or starts a new index.
-fn index(indexes: &mut Vec<IndexDefinition>, mut fields: SqlRowReader<'_>) {
+fn add_index_column(indexes: &mut Vec<IndexDefinition>, mut fields: SqlRowReader<'_>) {
     let (name, kind, is_repeatable) = (fields.text(), fields.text(), fields.flag());
     let nullable = fields.flag();
     let (column, expression) = (fields.next(), fields.next());
@@ -245,7 +252,7 @@ mod tests {
 
     #[test]
     fn parses_columns_and_indexes() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[&[
                 "at",
@@ -256,10 +263,10 @@ mod tests {
                 "on update current_timestamp()",
             ]],
         );
-        let found = column(SqlRowReader::of(&rows.rows[0]));
+        let found = read_column(SqlRowReader::new(&rows.rows[0]));
         assert_eq!(found.default_value, "now() ON UPDATE CURRENT_TIMESTAMP");
         assert!(found.not_null && !found.primary_key && !found.auto_increment);
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[
                 &["PRIMARY", "BTREE", "0", "", "id", "-"],
@@ -270,7 +277,7 @@ mod tests {
         let mut found = Vec::new();
         rows.rows
             .iter()
-            .for_each(|row| index(&mut found, SqlRowReader::of(row)));
+            .for_each(|row| add_index_column(&mut found, SqlRowReader::new(row)));
         let [primary, both] = &found[..] else {
             panic!("{found:?}");
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{DatabaseCollector, EventSender, SqlRowReader},
-    MetricState, Server, text,
+    MetricState, Server, quote_string,
 };
 use crate::observability::ObserveError;
 
@@ -26,7 +26,7 @@ impl DatabaseCollector for SetupConsumers<'_> {
         let query = "SELECT name, enabled FROM performance_schema.setup_consumers";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
         let consumers = rows.rows.iter().map(|row| {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             (fields.text(), fields.flag())
         });
         *self.seen.consumers.lock() = consumers.collect();
@@ -76,7 +76,7 @@ impl DatabaseCollector for SetupActors<'_> {
     async fn collect(&mut self, _: &EventSender) -> Result<(), ObserveError> {
         let query = "SELECT substring_index(current_user(), '@', 1)";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
-        let user = text(
+        let user = quote_string(
             rows.rows
                 .first()
                 .map_or("", |row| row[0].as_deref().unwrap_or_default()),

@@ -6,7 +6,7 @@ use super::{
     super::{
         DatabaseCollector, EventSender, LogLine, SqlRowReader,
         lexer::SqlDialect,
-        statement::{is_cut, tables},
+        statement::{find_tables, is_cut},
         text::LogfmtBuilder,
     },
     Server, is_mariadb,
@@ -29,7 +29,7 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let rows = self.server.run_query(|connection| {
             // Fetch the unredacted sample only if the digest text is truncated and may lack table
             // names.
@@ -44,17 +44,17 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         });
         let mut lines = Vec::new();
         for row in &rows.await?.rows {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             let [schema, digest, statement] = std::array::from_fn(|_| fields.text());
-            write(&schema, &digest, &statement, fields.next(), &mut lines);
-            teller.send_if_full(&mut lines).await;
+            write_statement(&schema, &digest, &statement, fields.next(), &mut lines);
+            events.send_if_full(&mut lines).await;
         }
-        teller.send_lines(lines).await;
+        events.send_lines(lines).await;
         Ok(())
     }
 }
 
-fn write(
+fn write_statement(
     schema: &str,
     digest: &str,
     statement: &str,
@@ -74,7 +74,7 @@ fn write(
         .pair("digest", digest)
         .pair("digest_text", statement);
     add("query_association", text);
-    for table in tables(whole.unwrap_or(statement), SqlDialect::MySql) {
+    for table in find_tables(whole.unwrap_or(statement), SqlDialect::MySql) {
         let text = LogfmtBuilder::new()
             .pair("schema", schema)
             .pair("digest", digest)
@@ -90,21 +90,21 @@ mod tests {
     #[test]
     fn truncated_digest_uses_tables_of_its_sample() {
         let mut lines = Vec::new();
-        write(
+        write_statement(
             "shop",
             "abc",
             "SELECT * FROM `a` WHERE `b` IN (...)",
             None,
             &mut lines,
         );
-        write(
+        write_statement(
             "shop",
             "def",
             "SELECT `x` , ...",
             Some("SELECT x, 'secret' FROM b"),
             &mut lines,
         );
-        write(
+        write_statement(
             "shop",
             "ghi",
             "SELECT * FROM `a` , ...",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{CheckResult, DatabaseCollector, EventSender, SqlRowReader, send_checks},
-    Exclusions, Server, single,
+    Exclusions, Server, single_value,
 };
 use crate::observability::ObserveError;
 
@@ -26,7 +26,7 @@ const PRIVILEGES: &str = "SELECT has_table_privilege('pg_stat_statements', 'SELE
 impl HealthChecks<'_> {
     async fn run_query(&self, sql: String) -> Result<String, ObserveError> {
         let rows = self.server.run_query(|_| sql).await?;
-        Ok(single(&rows).to_owned())
+        Ok(single_value(&rows).to_owned())
     }
 
     async fn extension(&self) -> CheckResult {
@@ -58,7 +58,7 @@ impl HealthChecks<'_> {
             .rows
             .first()
             .ok_or(ObserveError::NoRows("privileges"))?;
-        let mut fields = SqlRowReader::of(row);
+        let mut fields = SqlRowReader::new(row);
         let [selects, monitors, reads, is_hidden] = std::array::from_fn(|_| fields.flag());
         let value = format!(
             "can_select_view={selects},has_pg_monitor_role={monitors},has_pg_read_all_stats_role={reads},\
@@ -85,7 +85,7 @@ impl DatabaseCollector for HealthChecks<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let checks = [
             (
                 "AlloyVersion",
@@ -97,6 +97,6 @@ impl DatabaseCollector for HealthChecks<'_> {
             ("MonitoringUserPrivileges", self.privileges().await),
             ("PgStatStatementsHasRows", self.statements().await),
         ];
-        send_checks(checks, teller).await
+        send_checks(checks, events).await
     }
 }

@@ -71,9 +71,9 @@ pub enum ParsedLogLine {
 #[derive(Debug)]
 pub struct ErrorCounts {
     excluded_databases: Vec<String>,
-    who: Mutex<ServerSettings>,
+    settings: Mutex<ServerSettings>,
     /// Errors logged before this time are ignored.
-    begun: Timestamp,
+    started_at: Timestamp,
     counts: Mutex<BTreeMap<ErrorLabels, u64>>,
     unreadable: AtomicU64,
     /// Whether to report errors with their statements.
@@ -94,14 +94,14 @@ impl ErrorCounts {
         excluded_users: Vec<String>,
         emits_entries: bool,
     ) -> Self {
-        let who = ServerSettings {
+        let session = ServerSettings {
             excluded_users,
             zone: None,
         };
         Self {
             excluded_databases,
-            who: Mutex::new(who),
-            begun: Timestamp::now(),
+            settings: Mutex::new(session),
+            started_at: Timestamp::now(),
             counts: Mutex::default(),
             unreadable: AtomicU64::default(),
             emits_entries,
@@ -112,7 +112,7 @@ impl ErrorCounts {
     /// Sets the users to exclude and the time zone of the log.
     pub(super) fn know(&self, excluded_users: Vec<String>, zone: &str) {
         let zone = TimeZone::get(zone).ok();
-        *self.who.lock() = ServerSettings {
+        *self.settings.lock() = ServerSettings {
             excluded_users,
             zone,
         };
@@ -141,7 +141,7 @@ impl ErrorCounts {
             };
         };
         let (prefix, [time, zone, before, database, process, code]) = parts.extract();
-        let Some((label, text)) = labelled(&line[prefix.len()..]) else {
+        let Some((label, text)) = split_label(&line[prefix.len()..]) else {
             return other;
         };
         match label {
@@ -153,14 +153,17 @@ impl ErrorCounts {
             _ => return other,
         }
         let user = before.rsplit(':').next().unwrap_or_default().trim();
-        let who = self.who.lock();
-        let is_excluded = who.excluded_users.iter().any(|excluded| excluded == user)
+        let session = self.settings.lock();
+        let is_excluded = session
+            .excluded_users
+            .iter()
+            .any(|excluded| excluded == user)
             || self
                 .excluded_databases
                 .iter()
                 .any(|excluded| excluded == database);
-        let time = moment(time, zone, who.zone.as_ref());
-        if is_excluded || time.is_some_and(|time| time <= self.begun) {
+        let time = parse_timestamp(time, zone, session.zone.as_ref());
+        if is_excluded || time.is_some_and(|time| time <= self.started_at) {
             return other;
         }
         Some(ParsedLogLine::Error(LoggedError {
@@ -234,7 +237,7 @@ impl ErrorCounts {
 
 /// Splits a message into its label and text. The application name precedes the label and can look
 /// like one, so the last of consecutive labels is used.
-fn labelled(text: &str) -> Option<(&str, &str)> {
+fn split_label(text: &str) -> Option<(&str, &str)> {
     let mut found = LABEL.captures(text)?;
     loop {
         let (label, end) = (found.get(1)?.as_str(), found.get(0)?.end());
@@ -246,7 +249,7 @@ fn labelled(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Parses a log timestamp. Returns `None` if the time zone is unknown.
-fn moment(time: &str, zone: &str, known: Option<&TimeZone>) -> Option<Timestamp> {
+fn parse_timestamp(time: &str, zone: &str, known: Option<&TimeZone>) -> Option<Timestamp> {
     let time: DateTime = time.parse().ok()?;
     let zone = match (zone, zone.split_at(1)) {
         ("UTC" | "GMT", _) => TimeZone::UTC,
@@ -274,9 +277,9 @@ mod tests {
 
     use super::*;
 
-    fn line(time: &str, who: &str, rest: &str) -> String {
+    fn build_line(time: &str, session: &str, rest: &str) -> String {
         format!(
-            "{time}:::1(5000):{who}:[77]:4:42P01:2026-12-20 10:29:59 UTC:25/112:0:693c34cb.2398:{rest}"
+            "{time}:::1(5000):{session}:[77]:4:42P01:2026-12-20 10:29:59 UTC:25/112:0:693c34cb.2398:{rest}"
         )
     }
 
@@ -285,19 +288,19 @@ mod tests {
         let errors = ErrorCounts::new(vec!["hidden".to_owned()], vec!["me".to_owned()], false);
         let now = "2999-12-20 10:30:00.123 UTC";
         let seen = [
-            line(
+            build_line(
                 now,
                 "linus@app",
                 "psqlERROR:  relation \"x\" does not exist",
             ),
-            line(now, "linus@app", "FATAL:  ERROR:  twice"),
-            line(now, "linus@app", "psqlSTATEMENT:  SELECT 'ERROR:  x'"),
-            line(now, "linus@app", "psqlLOG:  no ERROR: here"),
-            line(now, "linus@hidden", "ERROR:  x"),
-            line(now, "me@app", "ERROR:  x"),
-            line("2020-12-20 10:30:00 UTC", "linus@app", "ERROR:  old"),
-            line("2020-12-20 10:30:00 -0330", "linus@app", "ERROR:  old"),
-            line(
+            build_line(now, "linus@app", "FATAL:  ERROR:  twice"),
+            build_line(now, "linus@app", "psqlSTATEMENT:  SELECT 'ERROR:  x'"),
+            build_line(now, "linus@app", "psqlLOG:  no ERROR: here"),
+            build_line(now, "linus@hidden", "ERROR:  x"),
+            build_line(now, "me@app", "ERROR:  x"),
+            build_line("2020-12-20 10:30:00 UTC", "linus@app", "ERROR:  old"),
+            build_line("2020-12-20 10:30:00 -0330", "linus@app", "ERROR:  old"),
+            build_line(
                 "2020-12-20 10:30:00 PST",
                 "linus@app",
                 "ERROR:  with an unknown time zone",
@@ -328,7 +331,7 @@ mod tests {
                 lines.iter().filter_map(|line| errors.read(line)).collect();
             errors.count(&seen);
         };
-        let told = || {
+        let take_lines = || {
             let lines = errors.failures.lock().take().into_iter();
             lines.map(|line| line.text).collect::<Vec<_>>()
         };
@@ -341,39 +344,39 @@ mod tests {
         };
         let now = "2999-12-20 10:30:00.123 UTC";
         read(&[
-            line(
+            build_line(
                 now,
                 "linus@app",
                 "psqlERROR:  relation \"x\" does not exist at character 15",
             ),
-            line(now, "linus@app", "psqlHINT:  look"),
-            line(now, "linus@app", "psqlSTATEMENT:  SELECT *"),
+            build_line(now, "linus@app", "psqlHINT:  look"),
+            build_line(now, "linus@app", "psqlSTATEMENT:  SELECT *"),
             "\t  FROM x WHERE a = 1".to_owned(),
-            line(now, "linus@app", "psqlERROR:  x"),
+            build_line(now, "linus@app", "psqlERROR:  x"),
         ]);
-        assert_eq!(told(), [text("SELECT * FROM x WHERE a = $1")]);
+        assert_eq!(take_lines(), [text("SELECT * FROM x WHERE a = $1")]);
         // This statement may still continue.
-        read(&[line(
+        read(&[build_line(
             now,
             "linus@app",
             "psqlSTATEMENT:  SELECT 'ERROR:  x'\n\tFROM y",
         )]);
-        assert_eq!(told(), [""; 0]);
-        assert_eq!(told(), [text("SELECT $1 FROM y")]);
+        assert_eq!(take_lines(), [""; 0]);
+        assert_eq!(take_lines(), [text("SELECT $1 FROM y")]);
         // An error without a statement, and the statement of an excluded user.
         read(&[
-            line(now, "linus@app", "psqlFATAL:  too many"),
-            line(now, "me@app", "ERROR:  x"),
-            line(now, "me@app", "STATEMENT:  SELECT 1").replace("[77]", "[78]"),
-            line(now, "linus@app", "psqlLOG:  x"),
+            build_line(now, "linus@app", "psqlFATAL:  too many"),
+            build_line(now, "me@app", "ERROR:  x"),
+            build_line(now, "me@app", "STATEMENT:  SELECT 1").replace("[77]", "[78]"),
+            build_line(now, "linus@app", "psqlLOG:  x"),
         ]);
-        assert_eq!((told(), told()), (Vec::new(), Vec::new()));
+        assert_eq!((take_lines(), take_lines()), (Vec::new(), Vec::new()));
     }
 
     #[test]
     fn resolves_server_time_zone_abbreviation() {
         let zone = TimeZone::get("America/New_York").unwrap();
-        let moment = |name| moment("2026-01-01 00:00:00", name, Some(&zone));
+        let moment = |name| parse_timestamp("2026-01-01 00:00:00", name, Some(&zone));
         assert_eq!(moment("EST"), "2026-01-01T05:00:00Z".parse().ok());
         assert_eq!(moment("PST"), None);
     }

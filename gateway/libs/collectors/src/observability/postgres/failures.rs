@@ -81,7 +81,7 @@ impl ErrorAssembler {
         if self.whole.len() >= WAITING {
             self.whole.pop_front();
         }
-        self.whole.push_back(failure.told(&number));
+        self.whole.push_back(failure.to_log_line(&number));
     }
 
     /// Takes the completed errors.
@@ -94,7 +94,7 @@ impl ErrorAssembler {
 }
 
 impl LoggedError {
-    fn told(&self, number: &str) -> LogLine {
+    fn to_log_line(&self, number: &str) -> LogLine {
         let ErrorLabels {
             severity,
             code,
@@ -127,9 +127,9 @@ impl DatabaseCollector for ErrorLogCollector {
         INTERVAL
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let lines = self.0.failures.lock().take();
-        teller.send_lines(lines).await;
+        events.send_lines(lines).await;
         Ok(())
     }
 }

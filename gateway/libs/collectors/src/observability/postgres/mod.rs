@@ -21,14 +21,14 @@ use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 
 use super::{
-    CONNECTIONS, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, SqlRowReader, list,
-    run_periodically,
+    CONNECTIONS, DatabaseObserver, EventSender, ProviderInfo, ServerIdentity, SqlRowReader,
+    format_list, run_periodically,
 };
 use crate::{
     observability::ObserveError,
     page::ExpositionWriter,
     postgres::{DataSource, PostgresCollector, PostgresConnection},
-    sql::{ConnectionPool, ResultSet, quoted},
+    sql::{ConnectionPool, ResultSet, quote_literal},
 };
 
 /// Administrative users of cloud providers, and the monitoring user that Grafana recommends.
@@ -126,7 +126,7 @@ impl ObservedServer {
     async fn excluded_users(&self) -> Result<Vec<String>, ObserveError> {
         let query = "SELECT current_user, current_setting('log_timezone')";
         let rows = self.server.run_query(|_| query.to_owned()).await?;
-        let mut fields = SqlRowReader::of(
+        let mut fields = SqlRowReader::new(
             rows.rows
                 .first()
                 .ok_or(ObserveError::NoRows("current_user"))?,
@@ -143,22 +143,22 @@ impl ObservedServer {
 
 impl DatabaseObserver for ObservedServer {
     async fn identify(&self) -> Result<ServerIdentity, ObserveError> {
-        let asked = self.server.run_query(|_| {
+        let query = self.server.run_query(|_| {
             "SELECT (pg_control_system()).system_identifier, inet_server_addr(), inet_server_port(), \
              current_setting('server_version')"
                 .to_owned()
         });
-        let rows = asked.await?;
+        let rows = query.await?;
         let row = rows.rows.first().ok_or(ObserveError::NoRows("identity"))?;
-        let mut fields = SqlRowReader::of(row);
+        let mut fields = SqlRowReader::new(row);
         let [system, address, port, version] = std::array::from_fn(|_| fields.text());
-        Ok(ServerIdentity::of(
+        Ok(ServerIdentity::new(
             &format!("{system}:{address}:{port}"),
             version,
         ))
     }
 
-    async fn run(&self, identity: &ServerIdentity, teller: EventSender) {
+    async fn run(&self, identity: &ServerIdentity, events: EventSender) {
         let users = match self.excluded_users().await {
             Ok(users) => users,
             // The server is down, and the caller reconnects.
@@ -169,11 +169,11 @@ impl DatabaseObserver for ObservedServer {
             databases: &options.excluded_databases,
             users: &users,
         };
-        let mut looking: Vec<BoxFuture<'_, ()>> = Vec::new();
+        let mut collectors: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some(interval) = options.schema {
             let collector =
                 schema::SchemaCollector::new(interval, server, excluded, self.tables.clone());
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some((interval, limit)) = options.statements {
             let collector = statements::QueryDetailsCollector {
@@ -184,7 +184,7 @@ impl DatabaseObserver for ObservedServer {
                 tables: options.schema.map(|_| self.tables.clone()),
                 with_fingerprints: options.tells_errors,
             };
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some(samples) = &options.samples {
             let own = Exclusions {
@@ -195,7 +195,7 @@ impl DatabaseObserver for ObservedServer {
                 ..excluded
             };
             let collector = samples::QuerySampleCollector::new(samples, server, own);
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if let Some((interval, ratio)) = options.plans {
             let collector = plans::ExplainPlanCollector::new(
@@ -205,24 +205,24 @@ impl DatabaseObserver for ObservedServer {
                 excluded,
                 &identity.version,
             );
-            looking.push(run_periodically(collector, &teller));
+            collectors.push(run_periodically(collector, &events));
         }
         if options.tells_errors {
-            let told = failures::ErrorLogCollector(self.errors.clone());
-            looking.push(run_periodically(told, &teller));
+            let collector = failures::ErrorLogCollector(self.errors.clone());
+            collectors.push(run_periodically(collector, &events));
         }
         let checks = checks::HealthChecks {
             interval: options.checks,
             server,
             excluded,
         };
-        looking.push(run_periodically(checks, &teller));
+        collectors.push(run_periodically(checks, &events));
         let ping = super::PingCollector {
             server,
             presence: &self.presence,
         };
-        looking.push(run_periodically(ping, &teller));
-        join_all(looking).await;
+        collectors.push(run_periodically(ping, &events));
+        join_all(collectors).await;
     }
 
     async fn write(&self, identity: Option<&ServerIdentity>, page: &mut Exposition) {
@@ -255,7 +255,7 @@ impl Exclusions<'_> {
     fn database(&self, column: &str) -> String {
         let always = std::iter::once("azure_maintenance");
         let names = always.chain(self.databases.iter().map(String::as_str));
-        format!("{column} NOT IN {}", list(names, quoted))
+        format!("{column} NOT IN {}", format_list(names, quote_literal))
     }
 
     /// SQL condition that `name` is not an excluded user.
@@ -263,7 +263,7 @@ impl Exclusions<'_> {
         match self.users {
             [] => "true".to_owned(),
             users => {
-                let users = list(users.iter().map(String::as_str), quoted);
+                let users = format_list(users.iter().map(String::as_str), quote_literal);
                 format!("{name} NOT IN {users}")
             }
         }
@@ -271,7 +271,7 @@ impl Exclusions<'_> {
 }
 
 /// Returns the only value of a result.
-fn single(rows: &ResultSet) -> &str {
+fn single_value(rows: &ResultSet) -> &str {
     let value = rows.rows.first().and_then(|row| row.first()?.as_deref());
     value.unwrap_or_default()
 }

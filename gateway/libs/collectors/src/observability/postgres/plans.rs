@@ -12,9 +12,9 @@ use super::{
         DatabaseCollector, EventSender, KeyThrottle, SqlRowReader,
         lexer::{SqlDialect, TokenKind, tokens},
         plan::{PlanDetails, PlanNode, PlanSubject},
-        statement::{is_cut, is_reading, redacted},
+        statement::{is_cut, is_reading, redact_literals},
     },
-    Exclusions, Server, single,
+    Exclusions, Server, single_value,
 };
 use crate::{
     observability::ObserveError,
@@ -26,7 +26,7 @@ use crate::{
 const STATEMENTS: usize = 200;
 
 /// Error messages that indicate a permanent failure.
-const LASTING: [&str; 2] = ["permission denied", "syntax error"];
+const PERMANENT_ERRORS: [&str; 2] = ["permission denied", "syntax error"];
 
 /// Identifies a statement by database and query ID.
 type Key = (String, String);
@@ -44,8 +44,8 @@ pub(super) struct ExplainPlanCollector<'o> {
     batch: usize,
     /// Call count of each statement when it was last explained. `None` means it can never be
     /// explained.
-    asked: HashMap<Key, Option<u64>>,
-    told: KeyThrottle,
+    explained_calls: HashMap<Key, Option<u64>>,
+    throttle: KeyThrottle,
 }
 
 impl<'o> ExplainPlanCollector<'o> {
@@ -65,8 +65,8 @@ impl<'o> ExplainPlanCollector<'o> {
             version: format!("{number}.0"),
             waiting: Vec::new(),
             batch: 0,
-            asked: HashMap::new(),
-            told: KeyThrottle::default(),
+            explained_calls: HashMap::new(),
+            throttle: KeyThrottle::default(),
         }
     }
 
@@ -81,15 +81,17 @@ impl<'o> ExplainPlanCollector<'o> {
             self.excluded.user("pg_get_userbyid(s.userid)"),
         );
         let rows = self.server.run_query(|_| query).await?;
-        let found: HashMap<Key, u64> = rows.rows.iter().map(|row| read(row)).collect();
-        self.asked.retain(|key, _| found.contains_key(key));
-        let keys: BTreeSet<String> = found.keys().map(joined).collect();
-        self.told.keep(|key| keys.contains(key));
-        for (key, calls) in found {
-            let asked = self.asked.entry(key.clone()).or_insert(Some(0));
+        let call_counts: HashMap<Key, u64> =
+            rows.rows.iter().map(|row| read_call_count(row)).collect();
+        self.explained_calls
+            .retain(|key, _| call_counts.contains_key(key));
+        let keys: BTreeSet<String> = call_counts.keys().map(throttle_key).collect();
+        self.throttle.keep(|key| keys.contains(key));
+        for (key, calls) in call_counts {
+            let explained_calls = self.explained_calls.entry(key.clone()).or_insert(Some(0));
             // Denylisted statements are reported again periodically.
-            if *asked != Some(calls) && self.told.is_due(&joined(&key)) {
-                *asked = asked.map(|_| calls);
+            if *explained_calls != Some(calls) && self.throttle.is_due(&throttle_key(&key)) {
+                *explained_calls = explained_calls.map(|_| calls);
                 self.waiting.push(key);
             }
         }
@@ -108,7 +110,7 @@ impl<'o> ExplainPlanCollector<'o> {
         );
         let rows = self.server.run_query(|_| query).await?;
         let texts = rows.rows.iter().map(|row| {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             ((fields.text(), fields.text()), fields.text())
         });
         let texts = texts.filter(|(key, _)| keys.contains(key));
@@ -120,14 +122,14 @@ impl<'o> ExplainPlanCollector<'o> {
         &mut self,
         database: &str,
         statements: Vec<(String, String)>,
-        teller: &EventSender,
+        events: &EventSender,
     ) -> Result<(), ObserveError> {
         let source = self.server.source().database(database);
         let mut lease = None;
         let mut lines = Vec::new();
         for (number, text) in statements {
             let key = (database.to_owned(), number);
-            let outcome = if matches!(self.asked.get(&key), Some(None)) {
+            let outcome = if matches!(self.explained_calls.get(&key), Some(None)) {
                 Some(Err("query denylisted"))
             } else if is_cut(&text) {
                 Some(Err("query is truncated"))
@@ -136,19 +138,22 @@ impl<'o> ExplainPlanCollector<'o> {
             } else {
                 let lease = match &mut lease {
                     Some(lease) => lease,
-                    None => {
-                        lease.insert(prepare(self.server.visit(&source).await?, database).await?)
-                    }
+                    None => lease.insert(
+                        prepare_session(self.server.visit(&source).await?, database).await?,
+                    ),
                 };
-                match plan(lease, &text).await {
+                match fetch_plan(lease, &text).await {
                     Ok(step) => Some(Ok(step)),
-                    Err(QueryError::Rejected(why)) => {
+                    Err(QueryError::Rejected(reason)) => {
                         tracing::debug!(
-                            "failed to explain statement {} in {database}: {why}",
+                            "failed to explain statement {} in {database}: {reason}",
                             key.1
                         );
-                        if LASTING.iter().any(|lasting| why.contains(lasting)) {
-                            self.asked.insert(key.clone(), None);
+                        if PERMANENT_ERRORS
+                            .iter()
+                            .any(|lasting| reason.contains(lasting))
+                        {
+                            self.explained_calls.insert(key.clone(), None);
                         }
                         None
                     }
@@ -156,18 +161,18 @@ impl<'o> ExplainPlanCollector<'o> {
                 }
             };
             if let Some(outcome) = outcome {
-                let about = PlanSubject {
+                let subject = PlanSubject {
                     engine: "PostgreSQL",
                     version: &self.version,
                     database,
                     statement: &key.1,
                 };
-                lines.push(about.line(&outcome));
-                self.told.told(joined(&key));
+                lines.push(subject.line(&outcome));
+                self.throttle.record(throttle_key(&key));
             }
-            teller.send_if_full(&mut lines).await;
+            events.send_if_full(&mut lines).await;
         }
-        teller.send_lines(lines).await;
+        events.send_lines(lines).await;
         Ok(())
     }
 }
@@ -179,7 +184,7 @@ impl DatabaseCollector for ExplainPlanCollector<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         if self.waiting.is_empty() {
             self.find().await?;
         }
@@ -192,7 +197,7 @@ impl DatabaseCollector for ExplainPlanCollector<'_> {
                 databases.entry(database).or_default().push((number, text));
             }
             for (database, statements) in databases {
-                failed.extend(self.explain(&database, statements, teller).await.err());
+                failed.extend(self.explain(&database, statements, events).await.err());
             }
         }
         if failed.is_empty() {
@@ -203,20 +208,20 @@ impl DatabaseCollector for ExplainPlanCollector<'_> {
     }
 }
 
-fn read(row: &[Option<String>]) -> (Key, u64) {
-    let mut fields = SqlRowReader::of(row);
+fn read_call_count(row: &[Option<String>]) -> (Key, u64) {
+    let mut fields = SqlRowReader::new(row);
     (
         (fields.text(), fields.text()),
         fields.number().unwrap_or_default(),
     )
 }
 
-fn joined((database, number): &Key) -> String {
+fn throttle_key((database, number): &Key) -> String {
     format!("{number} {database}")
 }
 
 /// Makes the session read-only and forces generic plans.
-async fn prepare<'l>(
+async fn prepare_session<'l>(
     mut lease: ConnectionLease<'l, PostgresConnection>,
     database: &str,
 ) -> Result<ConnectionLease<'l, PostgresConnection>, ObserveError> {
@@ -229,14 +234,14 @@ async fn prepare<'l>(
     Ok(lease)
 }
 
-async fn plan(
+async fn fetch_plan(
     lease: &mut ConnectionLease<'_, PostgresConnection>,
     statement: &str,
 ) -> Result<PlanNode, QueryError> {
     lease
         .run_query(&format!("PREPARE corten_plan AS {statement}"))
         .await?;
-    let values = vec!["NULL"; parameters(statement)].join(", ");
+    let values = vec!["NULL"; count_parameters(statement)].join(", ");
     let values = if values.is_empty() {
         values
     } else {
@@ -249,20 +254,20 @@ async fn plan(
         .await;
     lease.run_query("DEALLOCATE corten_plan").await?;
     let rows = explained?;
-    let plans: Value = serde_json::from_str(single(&rows))
+    let plans: Value = serde_json::from_str(single_value(&rows))
         .map_err(|error| QueryError::Rejected(format!("invalid plan: {error}")))?;
-    Ok(step(&plans[0]["Plan"]))
+    Ok(convert_node(&plans[0]["Plan"]))
 }
 
 /// Returns the number of parameters, which is the highest placeholder number.
-fn parameters(statement: &str) -> usize {
-    let places = tokens(statement, SqlDialect::PostgreSql)
+fn count_parameters(statement: &str) -> usize {
+    let parameters = tokens(statement, SqlDialect::PostgreSql)
         .filter(|token| token.kind == TokenKind::Parameter);
-    let numbers = places.filter_map(|token| token.text.strip_prefix('$')?.parse().ok());
+    let numbers = parameters.filter_map(|token| token.text.strip_prefix('$')?.parse().ok());
     numbers.max().unwrap_or(0)
 }
 
-fn step(node: &Value) -> PlanNode {
+fn convert_node(node: &Value) -> PlanNode {
     let text = |name: &str| {
         let text = node[name].as_str().filter(|text| !text.is_empty());
         text.map(str::to_owned)
@@ -273,27 +278,28 @@ fn step(node: &Value) -> PlanNode {
     };
     let children = node["Plans"].as_array().map_or(&[][..], Vec::as_slice);
     let cost = |node: &Value| node["Total Cost"].as_f64().unwrap_or_default();
-    let own = cost(node) - children.iter().map(cost).sum::<f64>();
+    let own_cost = cost(node) - children.iter().map(cost).sum::<f64>();
     PlanNode {
-        operation: operation(node),
+        operation: name_operation(node),
         details: PlanDetails {
             estimated_rows: node["Plan Rows"].as_i64().unwrap_or_default(),
-            estimated_cost: Some(((own * 100.0).round() / 100.0).max(0.0)),
+            estimated_cost: Some(((own_cost * 100.0).round() / 100.0).max(0.0)),
             alias: text("Alias"),
             key_used: text("Index Name"),
             join_type: text("Join Type"),
             join_algorithm: (node["Node Type"] == "Hash Join").then_some("hash"),
-            condition: text("Filter").map(|filter| redacted(&filter, SqlDialect::PostgreSql)),
+            condition: text("Filter")
+                .map(|filter| redact_literals(&filter, SqlDialect::PostgreSql)),
             group_by_keys: texts("Group Key"),
             sort_keys: texts("Sort Key"),
             ..PlanDetails::default()
         },
-        children: children.iter().map(step).collect(),
+        children: children.iter().map(convert_node).collect(),
     }
 }
 
 /// Names a plan node's operation, such as `Partial Hashed Aggregate`.
-fn operation(node: &Value) -> String {
+fn name_operation(node: &Value) -> String {
     let text = |name: &str| node[name].as_str().unwrap_or_default();
     let strategy = match text("Strategy") {
         "Sorted" => "Group",
@@ -326,7 +332,7 @@ mod tests {
             }]
         });
         assert_eq!(
-            serde_json::to_value(step(&plan)).unwrap(),
+            serde_json::to_value(convert_node(&plan)).unwrap(),
             json!({
                 "operation": "Finalize Hashed Aggregate",
                 "details": {"estimatedRows": 3, "estimatedCost": 2.25, "groupByKeys": ["a.b"]},
@@ -339,6 +345,6 @@ mod tests {
                 }]
             })
         );
-        assert_eq!(parameters("SELECT $2, $1, $2, '$9'"), 2);
+        assert_eq!(count_parameters("SELECT $2, $1, $2, '$9'"), 2);
     }
 }

@@ -9,11 +9,11 @@ use std::{
 use super::{
     super::{
         DatabaseCollector, EventSender, LogLine, SqlRowReader,
-        statement::traceparent,
-        text::{LogfmtBuilder, duration},
+        statement::find_traceparent,
+        text::{LogfmtBuilder, format_duration},
     },
     Exclusions, QuerySampleOptions, Server,
-    waits::{SampledWait, WaitEvent, WaitTracker, sorted},
+    waits::{SampledWait, WaitEvent, WaitTracker, classify_wait},
 };
 use crate::observability::ObserveError;
 
@@ -27,7 +27,7 @@ pub(super) struct QuerySampleCollector<'o> {
     excluded: Exclusions<'o>,
     running: HashMap<Key, TrackedStatement>,
     /// Finished statements that were already reported. A session lists one until it runs the next.
-    told: HashSet<Key>,
+    reported: HashSet<Key>,
 }
 
 /// Identifies an execution by process ID, query ID and start time.
@@ -77,7 +77,7 @@ impl<'o> QuerySampleCollector<'o> {
             server,
             excluded,
             running: HashMap::new(),
-            told: HashSet::new(),
+            reported: HashSet::new(),
         }
     }
 
@@ -114,7 +114,7 @@ impl<'o> QuerySampleCollector<'o> {
                 if let Some(statement) = self.running.get_mut(&key) {
                     statement.end = end;
                     statement.last.state = session.state;
-                } else if !self.told.contains(&key) {
+                } else if !self.reported.contains(&key) {
                     let statement = TrackedStatement {
                         last: session,
                         on_processor: None,
@@ -129,10 +129,10 @@ impl<'o> QuerySampleCollector<'o> {
                 active.insert(key);
             }
         }
-        self.told = ended;
+        self.reported = ended;
         let mut lines = Vec::new();
-        let over = self.running.extract_if(|key, _| !active.contains(key));
-        for (_, statement) in over {
+        let finished = self.running.extract_if(|key, _| !active.contains(key));
+        for (_, statement) in finished {
             statement.write(self.options, &mut lines);
         }
         lines
@@ -168,7 +168,7 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
         self.options.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let query = self.query();
         let mut lease = self.server.lease().await?;
         if lease.connection().version[0] < SINCE {
@@ -180,7 +180,7 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
         // Other users' statements are hidden without the right privileges.
         let sessions = sessions.filter(|session| session.text != "<insufficient privilege>");
         let lines = self.observe(sessions);
-        teller.send_lines(lines).await;
+        events.send_lines(lines).await;
         Ok(())
     }
 }
@@ -188,7 +188,7 @@ impl DatabaseCollector for QuerySampleCollector<'_> {
 impl SessionRow {
     /// Reads the columns in the order of the query.
     fn read(row: &[Option<String>]) -> Self {
-        let mut fields = SqlRowReader::of(row);
+        let mut fields = SqlRowReader::new(row);
         let time = |fields: &mut SqlRowReader<'_>| Some(fields.number::<i64>()? * 1000);
         Self {
             now: time(&mut fields).unwrap_or_default(),
@@ -230,8 +230,9 @@ impl TrackedStatement {
         let last = &self.last;
         let end = self.end.unwrap_or(last.now);
         let time = Some(last.query_start.unwrap_or(end));
-        let since =
-            |start: Option<i64>| start.map_or_else(String::new, |start| duration(end - start));
+        let since = |start: Option<i64>| {
+            start.map_or_else(String::new, |start| format_duration(end - start))
+        };
         let text = LogfmtBuilder::new()
             .pair("datname", &last.database)
             .pair("pid", last.pid)
@@ -246,9 +247,9 @@ impl TrackedStatement {
             .pair("xact_time", since(last.transaction_start))
             .pair("query_time", since(last.query_start))
             .pair("queryid", last.query_id)
-            .optional_pair("cpu_time", self.on_processor.map(duration))
+            .optional_pair("cpu_time", self.on_processor.map(format_duration))
             .optional_pair("query", options.shows_texts.then_some(&last.text))
-            .optional_pair("traceparent", traceparent(&last.text));
+            .optional_pair("traceparent", find_traceparent(&last.text));
         lines.push(LogLine {
             op: "query_sample",
             time,
@@ -268,7 +269,7 @@ impl TrackedStatement {
     fn wait(&self, wait: &WaitEvent, options: &QuerySampleOptions) -> String {
         let last = &self.last;
         let kind = if options.sorts_waits {
-            sorted(&wait.kind, &wait.event)
+            classify_wait(&wait.kind, &wait.event)
         } else {
             &wait.kind
         };
@@ -282,7 +283,7 @@ impl TrackedStatement {
             .pair("state", &wait.state)
             .pair("xid", last.transaction)
             .pair("xmin", last.oldest_transaction)
-            .pair("wait_time", duration(wait.length()))
+            .pair("wait_time", format_duration(wait.length()))
             .pair("wait_event_type", kind)
             .pair("wait_event", &wait.event)
             .pair("wait_event_name", format!("{}:{}", wait.kind, wait.event))
@@ -301,14 +302,14 @@ mod tests {
     };
 
     /// A session with PID 7 in the database `app`, at `now` seconds.
-    fn session(now: i64, state: &str, wait: &str, text: &str) -> SessionRow {
+    fn build_session(now: i64, state: &str, wait: &str, text: &str) -> SessionRow {
         let now = (now * 1_000_000).to_string();
         let (kind, event) = if wait.is_empty() {
             ("-", "-")
         } else {
             ("Lock", wait)
         };
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[&[
                 &now,
@@ -336,7 +337,7 @@ mod tests {
         SessionRow::read(&rows.rows[0])
     }
 
-    fn told(looks: &[&[SessionRow]], shows_texts: bool) -> Vec<Vec<LogLine>> {
+    fn observe_rounds(rounds: &[&[SessionRow]], shows_texts: bool) -> Vec<Vec<LogLine>> {
         let options = QuerySampleOptions {
             interval: Duration::from_secs(10),
             shows_texts,
@@ -349,29 +350,29 @@ mod tests {
             users: &[],
         };
         let mut sessions = QuerySampleCollector::new(&options, &server, excluded);
-        let looks = looks.iter();
-        looks
-            .map(|collect| sessions.observe(collect.iter().cloned()))
+        let rounds = rounds.iter();
+        rounds
+            .map(|round| sessions.observe(round.iter().cloned()))
             .collect()
     }
 
     #[test]
     fn statement_is_reported_when_it_finishes() {
         let text = "SELECT 'secret' /*traceparent='00-1-2-01'*/";
-        let mut idle = session(6, "idle", "", text);
+        let mut idle = build_session(6, "idle", "", text);
         idle.state_change = Some(5_500_000_000);
-        let looks = told(
+        let rounds = observe_rounds(
             &[
-                &[session(3, "active", "", text)],
-                &[session(4, "active", "relation", text)],
-                &[session(5, "active", "relation", text)],
+                &[build_session(3, "active", "", text)],
+                &[build_session(4, "active", "relation", text)],
+                &[build_session(5, "active", "relation", text)],
                 &[idle.clone()],
                 &[idle],
                 &[],
             ],
             false,
         );
-        let lines: Vec<&LogLine> = looks[3].iter().collect();
+        let lines: Vec<&LogLine> = rounds[3].iter().collect();
         assert_eq!(
             lines[0].text,
             "level=\"info\" datname=\"app\" pid=\"7\" leader_pid=\"\" user=\"linus\" app=\"shop\" \
@@ -386,17 +387,17 @@ mod tests {
              blocked_by_pids=\"[8 9]\" queryid=\"42\""
         );
         assert!(lines.iter().all(|line| line.time == Some(2_000_000_000)));
-        let numbers: Vec<usize> = looks.iter().map(Vec::len).collect();
+        let numbers: Vec<usize> = rounds.iter().map(Vec::len).collect();
         assert_eq!(numbers, [0, 0, 0, 2, 0, 0]);
     }
 
     #[test]
     fn statement_text_is_optional() {
-        let looks = told(&[&[session(3, "idle", "", "SELECT 'secret'")]], true);
-        assert!(looks[0][0].text.ends_with("query=\"SELECT 'secret'\""));
+        let rounds = observe_rounds(&[&[build_session(3, "idle", "", "SELECT 'secret'")]], true);
+        assert!(rounds[0][0].text.ends_with("query=\"SELECT 'secret'\""));
         // A statement that disappears without becoming idle ends at its last sample.
-        let looks = told(&[&[session(3, "active", "", "x")], &[]], false);
-        assert!(looks[1][0].text.contains("state=\"active\""));
-        assert!(looks[1][0].text.contains("query_time=\"1s\""));
+        let rounds = observe_rounds(&[&[build_session(3, "active", "", "x")], &[]], false);
+        assert!(rounds[1][0].text.contains("state=\"active\""));
+        assert!(rounds[1][0].text.contains("query_time=\"1s\""));
     }
 }

@@ -10,8 +10,10 @@ use serde_json::Value;
 
 use super::{
     super::{
-        DatabaseCollector, EventSender, KeyThrottle, LogLine, SqlRowReader, list,
-        table::{ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encoded},
+        DatabaseCollector, EventSender, KeyThrottle, LogLine, SqlRowReader, format_list,
+        table::{
+            ColumnDefinition, ForeignKey, IndexDefinition, TableDefinition, encode_json_base64,
+        },
         text::LogfmtBuilder,
     },
     Exclusions, Server, Tables,
@@ -19,7 +21,7 @@ use super::{
 use crate::{
     observability::ObserveError,
     postgres::PostgresConnection,
-    sql::{ConnectionLease, quoted},
+    sql::{ConnectionLease, quote_literal},
 };
 
 /// Number of tables to describe per query.
@@ -38,7 +40,7 @@ pub(super) struct SchemaCollector<'o> {
     server: &'o Server,
     excluded: Exclusions<'o>,
     tables: Tables,
-    told: KeyThrottle,
+    throttle: KeyThrottle,
 }
 
 impl<'o> SchemaCollector<'o> {
@@ -53,14 +55,14 @@ impl<'o> SchemaCollector<'o> {
             server,
             excluded,
             tables,
-            told: KeyThrottle::default(),
+            throttle: KeyThrottle::default(),
         }
     }
 
     async fn collect_database(
         &mut self,
         database: &str,
-        teller: &EventSender,
+        events: &EventSender,
     ) -> Result<(), ObserveError> {
         let source = self.server.source().database(database);
         let mut lease = self.server.visit(&source).await?;
@@ -69,35 +71,36 @@ impl<'o> SchemaCollector<'o> {
              WHERE {OWN} AND c.relkind IN ('r', 'v', 'm', 'f', 'p') AND c.relname NOT LIKE 'pg\\_%' ORDER BY 1, 2"
         );
         let rows = lease.run_query(&query).await?;
-        let places: BTreeSet<TableName> = rows
+        let table_names: BTreeSet<TableName> = rows
             .rows
             .iter()
-            .map(|row| place(&mut SqlRowReader::of(row)))
+            .map(|row| read_table_name(&mut SqlRowReader::new(row)))
             .collect();
-        let detected = places.iter().map(|place| LogLine {
+        let detected = table_names.iter().map(|table_name| LogLine {
             op: "table_detection",
             time: None,
-            text: about(database, place).finish(),
+            text: start_line(database, table_name).finish(),
         });
-        teller.send_lines(detected.collect()).await;
+        events.send_lines(detected.collect()).await;
         self.tables
             .lock()
-            .insert(database.to_owned(), places.clone());
+            .insert(database.to_owned(), table_names.clone());
 
-        let due = |place: &&TableName| self.told.is_due(&key(database, place));
-        let due: Vec<TableName> = places.iter().filter(due).cloned().collect();
-        for some in due.chunks(TABLES) {
-            let found = describe(&mut lease, some).await?;
-            let lines = found.iter().map(|(place, table)| LogLine {
+        let due =
+            |table_name: &&TableName| self.throttle.is_due(&throttle_key(database, table_name));
+        let due: Vec<TableName> = table_names.iter().filter(due).cloned().collect();
+        for batch in due.chunks(TABLES) {
+            let definitions = describe_tables(&mut lease, batch).await?;
+            let lines = definitions.iter().map(|(table_name, table)| LogLine {
                 op: "create_statement",
                 time: None,
-                text: about(database, place)
-                    .pair("table_spec", encoded(table))
+                text: start_line(database, table_name)
+                    .pair("table_spec", encode_json_base64(table))
                     .finish(),
             });
-            teller.send_lines(lines.collect()).await;
-            for place in some {
-                self.told.told(key(database, place));
+            events.send_lines(lines.collect()).await;
+            for table_name in batch {
+                self.throttle.record(throttle_key(database, table_name));
             }
         }
         Ok(())
@@ -111,7 +114,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let query = format!(
             "SELECT d.datname FROM pg_database d WHERE NOT d.datistemplate AND d.datallowconn \
              AND has_database_privilege(d.datname, 'CONNECT') AND {} ORDER BY 1",
@@ -122,20 +125,20 @@ impl DatabaseCollector for SchemaCollector<'_> {
         // A failing database does not stop the others.
         let mut failed = Vec::new();
         for database in &databases {
-            if let Err(why) = self.collect_database(database, teller).await {
-                failed.push(ObserveError::within(database, why));
+            if let Err(error) = self.collect_database(database, events).await {
+                failed.push(ObserveError::within(database, error));
             }
         }
         let mut tables = self.tables.lock();
         tables.retain(|database, _| databases.contains(database));
-        let is_there = |key: &str| {
+        let exists = |key: &str| {
             let mut parts = key.splitn(3, '\0').map(str::to_owned);
             let [database, schema, table] =
                 std::array::from_fn(|_| parts.next().unwrap_or_default());
-            let places = tables.get(&database);
-            places.is_some_and(|places| places.contains(&(schema, table)))
+            let table_names = tables.get(&database);
+            table_names.is_some_and(|table_names| table_names.contains(&(schema, table)))
         };
-        self.told.keep(is_there);
+        self.throttle.keep(exists);
         if failed.is_empty() {
             Ok(())
         } else {
@@ -145,15 +148,15 @@ impl DatabaseCollector for SchemaCollector<'_> {
 }
 
 /// Joins names with NUL, which cannot occur in them.
-fn key(database: &str, (schema, table): &TableName) -> String {
+fn throttle_key(database: &str, (schema, table): &TableName) -> String {
     [database, schema, table].join("\0")
 }
 
-fn place(fields: &mut SqlRowReader<'_>) -> TableName {
+fn read_table_name(fields: &mut SqlRowReader<'_>) -> TableName {
     (fields.text(), fields.text())
 }
 
-fn about(database: &str, (schema, table): &TableName) -> LogfmtBuilder {
+fn start_line(database: &str, (schema, table): &TableName) -> LogfmtBuilder {
     LogfmtBuilder::new()
         .pair("datname", database)
         .pair("schema", schema)
@@ -161,15 +164,18 @@ fn about(database: &str, (schema, table): &TableName) -> LogfmtBuilder {
 }
 
 /// Fetches the columns, indexes and foreign keys of tables.
-async fn describe(
+async fn describe_tables(
     lease: &mut ConnectionLease<'_, PostgresConnection>,
-    places: &[TableName],
+    table_names: &[TableName],
 ) -> Result<BTreeMap<TableName, TableDefinition>, ObserveError> {
-    let names = list(places.iter().map(|(schema, _)| schema.as_str()), quoted);
-    let pairs = places
+    let names = format_list(
+        table_names.iter().map(|(schema, _)| schema.as_str()),
+        quote_literal,
+    );
+    let pairs = table_names
         .iter()
-        .map(|(schema, table)| format!("({}, {})", quoted(schema), quoted(table)));
-    let chosen = format!(
+        .map(|(schema, table)| format!("({}, {})", quote_literal(schema), quote_literal(table)));
+    let filter = format!(
         "n.nspname IN {names} AND (n.nspname, t.relname) IN ({})",
         pairs.collect::<Vec<_>>().join(", ")
     );
@@ -180,7 +186,7 @@ async fn describe(
                 WHERE k.conrelid = t.oid AND k.contype = 'p' AND a.attnum = ANY (k.conkey)) \
          FROM pg_attribute a JOIN pg_class t ON t.oid = a.attrelid JOIN pg_namespace n ON n.oid = t.relnamespace \
             LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
-         WHERE {chosen} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY 1, 2, a.attnum"
+         WHERE {filter} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY 1, 2, a.attnum"
     );
     // Column number 0 means an expression.
     let indexes = format!(
@@ -192,7 +198,7 @@ async fn describe(
             JOIN pg_class t ON t.oid = x.indrelid JOIN pg_namespace n ON n.oid = t.relnamespace \
             CROSS JOIN generate_subscripts(x.indkey, 1) p \
             LEFT JOIN pg_attribute a ON a.attrelid = t.oid AND a.attnum = x.indkey[p] \
-         WHERE {chosen} GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3"
+         WHERE {filter} GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3"
     );
     let keys = format!(
         "SELECT n.nspname, t.relname, k.conname, a.attname, r.relname, b.attname \
@@ -200,28 +206,28 @@ async fn describe(
             JOIN pg_class r ON r.oid = k.confrelid CROSS JOIN generate_subscripts(k.conkey, 1) p \
             JOIN pg_attribute a ON a.attrelid = t.oid AND a.attnum = k.conkey[p] \
             JOIN pg_attribute b ON b.attrelid = r.oid AND b.attnum = k.confkey[p] \
-         WHERE {chosen} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
+         WHERE {filter} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
     );
     let mut tables: BTreeMap<TableName, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
-        let mut fields = SqlRowReader::of(row);
+        let mut fields = SqlRowReader::new(row);
         tables
-            .entry(place(&mut fields))
+            .entry(read_table_name(&mut fields))
             .or_default()
             .columns
-            .push(column(fields));
+            .push(read_column(fields));
     }
     for row in &lease.run_query(&indexes).await?.rows {
-        let mut fields = SqlRowReader::of(row);
+        let mut fields = SqlRowReader::new(row);
         tables
-            .entry(place(&mut fields))
+            .entry(read_table_name(&mut fields))
             .or_default()
             .indexes
-            .push(index(fields));
+            .push(read_index(fields));
     }
     for row in &lease.run_query(&keys).await?.rows {
-        let mut fields = SqlRowReader::of(row);
-        let place = place(&mut fields);
+        let mut fields = SqlRowReader::new(row);
+        let table_name = read_table_name(&mut fields);
         let [
             name,
             column_name,
@@ -229,7 +235,7 @@ async fn describe(
             referenced_column_name,
         ] = std::array::from_fn(|_| fields.text());
         tables
-            .entry(place)
+            .entry(table_name)
             .or_default()
             .foreign_keys
             .push(ForeignKey {
@@ -242,7 +248,7 @@ async fn describe(
     Ok(tables)
 }
 
-fn column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
+fn read_column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
     let (name, kind, not_null) = (fields.text(), fields.text(), fields.flag());
     let default_value = fields.text();
     let is_identity = matches!(fields.next(), Some("a" | "d"));
@@ -256,7 +262,7 @@ fn column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
     }
 }
 
-fn index(mut fields: SqlRowReader<'_>) -> IndexDefinition {
+fn read_index(mut fields: SqlRowReader<'_>) -> IndexDefinition {
     let (name, kind, unique) = (fields.text(), fields.text(), fields.flag());
     let mut names = || -> Option<Vec<String>> {
         let names: Value = serde_json::from_str(fields.next()?).ok()?;
@@ -280,13 +286,13 @@ mod tests {
     use super::*;
     use crate::sql::ResultSet;
 
-    fn fields(rows: &ResultSet) -> SqlRowReader<'_> {
-        SqlRowReader::of(&rows.rows[0])
+    fn first_row(rows: &ResultSet) -> SqlRowReader<'_> {
+        SqlRowReader::new(&rows.rows[0])
     }
 
     #[test]
     fn parses_columns_and_indexes() {
-        let rows = ResultSet::of(
+        let rows = ResultSet::from_table(
             &[],
             &[&[
                 "id",
@@ -297,19 +303,19 @@ mod tests {
                 "t",
             ]],
         );
-        let found = column(fields(&rows));
-        assert!(found.auto_increment && found.primary_key && found.not_null);
-        let rows = ResultSet::of(
+        let definitions = read_column(first_row(&rows));
+        assert!(definitions.auto_increment && definitions.primary_key && definitions.not_null);
+        let rows = ResultSet::from_table(
             &[],
             &[&["i", "btree", "t", "[\"a\", \"b\"]", "[\"lower(c)\"]", "f"]],
         );
-        let found = index(fields(&rows));
-        assert_eq!(found.columns.unwrap(), ["a", "b"]);
+        let definitions = read_index(first_row(&rows));
+        assert_eq!(definitions.columns.unwrap(), ["a", "b"]);
         assert_eq!(
-            (found.expressions, found.nullable),
+            (definitions.expressions, definitions.nullable),
             (vec!["lower(c)".to_owned()], true)
         );
-        let rows = ResultSet::of(&[], &[&["i", "btree", "f", "-", "[\"lower(c)\"]", "t"]]);
-        assert_eq!(index(fields(&rows)).columns, None);
+        let rows = ResultSet::from_table(&[], &[&["i", "btree", "f", "-", "[\"lower(c)\"]", "t"]]);
+        assert_eq!(read_index(first_row(&rows)).columns, None);
     }
 }

@@ -7,7 +7,7 @@ use super::{
         DatabaseCollector, EventSender, LogLine, SqlRowReader,
         fingerprint::fingerprint,
         lexer::SqlDialect,
-        statement::{TableName, bare, tables},
+        statement::{TableName, find_tables, strip_secrets},
         text::LogfmtBuilder,
     },
     Exclusions, Server, Tables,
@@ -34,7 +34,7 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         self.interval
     }
 
-    async fn collect(&mut self, teller: &EventSender) -> Result<(), ObserveError> {
+    async fn collect(&mut self, events: &EventSender) -> Result<(), ObserveError> {
         let query = format!(
             "SELECT s.queryid, d.datname, s.query \
              FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \
@@ -50,20 +50,20 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         let (tables, none) = (tables.unwrap_or_default(), BTreeSet::new());
         let mut lines = Vec::new();
         for row in &rows.rows {
-            let mut fields = SqlRowReader::of(row);
+            let mut fields = SqlRowReader::new(row);
             let [id, database, statement] = std::array::from_fn(|_| fields.text());
             let known = tables.get(&database).unwrap_or(&none);
             let number = self.with_fingerprints.then(|| fingerprint(&statement));
             let number = number.flatten();
-            write(&id, number, &database, &statement, known, &mut lines);
-            teller.send_if_full(&mut lines).await;
+            write_statement(&id, number, &database, &statement, known, &mut lines);
+            events.send_if_full(&mut lines).await;
         }
-        teller.send_lines(lines).await;
+        events.send_lines(lines).await;
         Ok(())
     }
 }
 
-fn write(
+fn write_statement(
     id: &str,
     number: Option<String>,
     database: &str,
@@ -78,10 +78,13 @@ fn write(
     let text = LogfmtBuilder::new()
         .pair("queryid", id)
         .optional_pair("query_fingerprint", number)
-        .pair("querytext", bare(statement, SqlDialect::PostgreSql))
+        .pair(
+            "querytext",
+            strip_secrets(statement, SqlDialect::PostgreSql),
+        )
         .pair("datname", database);
     add("query_association", text);
-    for name in tables(statement, SqlDialect::PostgreSql) {
+    for name in find_tables(statement, SqlDialect::PostgreSql) {
         let text = LogfmtBuilder::new()
             .pair("queryid", id)
             .pair("datname", database)
@@ -109,7 +112,7 @@ mod tests {
         let known = known.map(|(schema, table)| (schema.to_owned(), table.to_owned()));
         let mut lines = Vec::new();
         let statement = "SELECT * /* why */ FROM Orders, shop.\"Items\", gone WHERE a = $1";
-        write("-7", None, "app", statement, &known.into(), &mut lines);
+        write_statement("-7", None, "app", statement, &known.into(), &mut lines);
         let texts: Vec<&str> = lines.iter().map(|line| &*line.text).collect();
         assert_eq!(
             texts,

@@ -10,14 +10,14 @@ pub(super) struct WaitEvent {
     /// The session's state during the wait.
     pub(super) state: String,
     /// Unix nanoseconds.
-    begun: i64,
+    started_at: i64,
     seen: i64,
 }
 
 impl WaitEvent {
     /// Lower bound of the duration, in nanoseconds.
     pub(super) fn length(&self) -> i64 {
-        (self.seen - self.begun).max(0)
+        (self.seen - self.started_at).max(0)
     }
 }
 
@@ -65,7 +65,7 @@ impl WaitTracker {
             event: seen.event,
             blockers: seen.blockers,
             state: seen.state,
-            begun: since.max(last).unwrap_or(now),
+            started_at: since.max(last).unwrap_or(now),
             seen: now,
         });
         self.is_open = true;
@@ -92,7 +92,7 @@ const REPLICATION: [&str; 11] = [
 ];
 
 /// Classifies a wait event into the categories common to all databases.
-pub(super) fn sorted(kind: &str, event: &str) -> &'static str {
+pub(super) fn classify_wait(kind: &str, event: &str) -> &'static str {
     if REPLICATION.iter().any(|start| event.starts_with(start)) {
         return "Replication Wait";
     }
@@ -130,7 +130,7 @@ mod tests {
             .map(|wait| (wait.blockers[0], wait.length()))
             .collect();
         assert_eq!(found, [(7, 16), (8, 10), (8, 10)]);
-        assert_eq!(sorted("IPC", "SyncRep"), "Replication Wait");
-        assert_eq!(sorted("Lock", "relation"), "Lock Wait");
+        assert_eq!(classify_wait("IPC", "SyncRep"), "Replication Wait");
+        assert_eq!(classify_wait("Lock", "relation"), "Lock Wait");
     }
 }

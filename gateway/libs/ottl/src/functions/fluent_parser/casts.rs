@@ -18,9 +18,9 @@ pub(super) fn cast_field(
     *field = match (kind, &*field) {
         (_, Value::Nil | Value::Bool(false)) | ("string", Value::Text(_)) => return Ok(()),
         ("string", other) => ValueSyntax::Ruby.format(other, inputs)?.into(),
-        ("integer", other) => Value::Int(parse_integer(&other.shown()?)),
-        ("float", other) => Value::Double(parse_float(&other.shown()?)),
-        ("bool", other) => match other.shown()?.to_lowercase().as_str() {
+        ("integer", other) => Value::Int(parse_integer(&other.stringify()?)),
+        ("float", other) => Value::Double(parse_float(&other.stringify()?)),
+        ("bool", other) => match other.stringify()?.to_lowercase().as_str() {
             word if agent == FluentAgent::Fluentd => {
                 Value::Bool(matches!(word, "true" | "yes" | "1"))
             }

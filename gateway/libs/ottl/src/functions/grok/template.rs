@@ -77,16 +77,16 @@ pub(super) fn compile(source: &str) -> Vec<(String, String)> {
         } else if let Some(name) = name.strip_suffix(" (tab-separated)") {
             patterns.push((
                 name.to_owned(),
-                pattern(&template.replace(' ', r"\t"), prefix),
+                compile_pattern(&template.replace(' ', r"\t"), prefix),
             ));
         } else {
-            patterns.push((name.to_owned(), pattern(&template, prefix)));
+            patterns.push((name.to_owned(), compile_pattern(&template, prefix)));
         }
     }
     patterns
 }
 
-fn pattern(mut template: &str, prefix: &str) -> String {
+fn compile_pattern(mut template: &str, prefix: &str) -> String {
     let mut out = String::new();
     while let Some(character) = template.chars().next() {
         if let Some((sign, regex)) = OPERATORS
@@ -99,7 +99,7 @@ fn pattern(mut template: &str, prefix: &str) -> String {
             .strip_prefix('{')
             .and_then(|rest| rest.split_once('}'))
         {
-            out.push_str(&reference(field, prefix));
+            out.push_str(&compile_reference(field, prefix));
             template = rest;
         } else {
             if r"\.+*?()|[]^$".contains(character) {
@@ -113,9 +113,9 @@ fn pattern(mut template: &str, prefix: &str) -> String {
 }
 
 /// Compiles the text between a pair of braces.
-fn reference(field: &str, prefix: &str) -> String {
+fn compile_reference(field: &str, prefix: &str) -> String {
     if let Some(field) = field.strip_suffix('-') {
-        return format!("(?:-|{})", reference(field, prefix));
+        return format!("(?:-|{})", compile_reference(field, prefix));
     }
     let (name, kind) = match field.split_once(':') {
         Some(parts) => parts,

@@ -49,12 +49,12 @@ pub(super) const TABLE: &[OttlFunction] = &[
             }
             let inputs = inputs(arguments, context);
             if inputs.has(1) {
-                let kept = inputs.strings(1)?;
+                let group_keys = inputs.strings(1)?;
                 for list in attributes_mut(&mut metric) {
-                    list.retain(|attribute| kept.iter().any(|key| *key == attribute.key));
+                    list.retain(|attribute| group_keys.iter().any(|key| *key == attribute.key));
                 }
             }
-            aggregate(arguments, context, metric)
+            aggregate_metric(arguments, context, metric)
         },
     )
     .checked(CHECK),
@@ -82,13 +82,13 @@ pub(super) const TABLE: &[OttlFunction] = &[
                     *attribute = new.clone();
                 }
             }
-            aggregate(arguments, context, metric)
+            aggregate_metric(arguments, context, metric)
         },
     )
     .checked(CHECK),
 ];
 
-fn aggregate(
+fn aggregate_metric(
     arguments: &[CompiledArgument],
     context: &mut EvalContext<'_>,
     mut metric: Metric,
@@ -106,16 +106,18 @@ fn aggregate(
 pub fn aggregate_points(metric: &mut Metric, function: &str) {
     match &mut metric.data {
         Some(Data::Gauge(data)) => {
-            data.data_points = numbers(std::mem::take(&mut data.data_points), false, function);
+            data.data_points =
+                aggregate_numbers(std::mem::take(&mut data.data_points), false, function);
         }
         Some(Data::Sum(data)) => {
             let is_delta = data.aggregation_temporality == DELTA;
-            data.data_points = numbers(std::mem::take(&mut data.data_points), is_delta, function);
+            data.data_points =
+                aggregate_numbers(std::mem::take(&mut data.data_points), is_delta, function);
         }
         Some(Data::Histogram(data)) => {
             let is_delta = data.aggregation_temporality == DELTA;
             let points = std::mem::take(&mut data.data_points);
-            let groups = group(points, |point| {
+            let groups = group_points(points, |point| {
                 let bounds = point.explicit_bounds.iter().map(|bound| bound.to_bits());
                 let rest = [
                     u64::from(point.min.is_some()),
@@ -132,13 +134,13 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
             });
             data.data_points = groups
                 .into_iter()
-                .filter_map(merged(merge_histogram))
+                .filter_map(merge_group(merge_histogram))
                 .collect();
         }
         Some(Data::ExponentialHistogram(data)) => {
             let is_delta = data.aggregation_temporality == DELTA;
             let points = std::mem::take(&mut data.data_points);
-            let groups = group(points, |point| {
+            let groups = group_points(points, |point| {
                 let rest = vec![
                     u64::from(point.min.is_some()),
                     u64::from(point.max.is_some()),
@@ -160,15 +162,15 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
 
 /// Groups data points by their attributes, in any order, and by the additional key that `key`
 /// returns.
-fn group<P>(points: Vec<P>, key: impl Fn(&P) -> (&Vec<KeyValue>, Vec<u64>)) -> Vec<Vec<P>> {
-    let mut places: HashMap<(Vec<u8>, Vec<u64>), usize> = HashMap::new();
+fn group_points<P>(points: Vec<P>, key: impl Fn(&P) -> (&Vec<KeyValue>, Vec<u64>)) -> Vec<Vec<P>> {
+    let mut indexes: HashMap<(Vec<u8>, Vec<u64>), usize> = HashMap::new();
     let mut groups: Vec<Vec<P>> = Vec::new();
     for point in points {
         let (attributes, rest) = key(&point);
         let mut values = attributes.clone();
         values.sort_by(|one, other| one.key.cmp(&other.key));
         let attributes = KeyValueList { values }.encode_to_vec();
-        let at = *places.entry((attributes, rest)).or_insert(groups.len());
+        let at = *indexes.entry((attributes, rest)).or_insert(groups.len());
         match groups.get_mut(at) {
             Some(group) => group.push(point),
             None => groups.push(vec![point]),
@@ -178,7 +180,7 @@ fn group<P>(points: Vec<P>, key: impl Fn(&P) -> (&Vec<KeyValue>, Vec<u64>)) -> V
 }
 
 /// Merges a group into one data point.
-fn merged<P>(merge: impl Fn(&mut P, P)) -> impl Fn(Vec<P>) -> Option<P> {
+fn merge_group<P>(merge: impl Fn(&mut P, P)) -> impl Fn(Vec<P>) -> Option<P> {
     move |group| {
         group.into_iter().reduce(|mut first, next| {
             merge(&mut first, next);
@@ -187,8 +189,12 @@ fn merged<P>(merge: impl Fn(&mut P, P)) -> impl Fn(Vec<P>) -> Option<P> {
     }
 }
 
-fn numbers(points: Vec<NumberDataPoint>, is_delta: bool, function: &str) -> Vec<NumberDataPoint> {
-    let groups = group(points, |point| {
+fn aggregate_numbers(
+    points: Vec<NumberDataPoint>,
+    is_delta: bool,
+    function: &str,
+) -> Vec<NumberDataPoint> {
+    let groups = group_points(points, |point| {
         let start = if is_delta {
             point.start_time_unix_nano
         } else {
@@ -201,14 +207,14 @@ fn numbers(points: Vec<NumberDataPoint>, is_delta: bool, function: &str) -> Vec<
         let start = group.iter().map(|point| point.start_time_unix_nano).min()?;
         let mut first = group.into_iter().next()?;
         first.start_time_unix_nano = start;
-        first.value = combine(&values, function);
+        first.value = combine_values(&values, function);
         Some(first)
     });
     groups.collect()
 }
 
 /// Aggregates numbers. The result has the type of the first one.
-fn combine(values: &[Number], function: &str) -> Option<Number> {
+fn combine_values(values: &[Number], function: &str) -> Option<Number> {
     let count = values.len();
     if count <= 1 {
         return values.first().copied();
@@ -287,7 +293,7 @@ fn merge_exponential(
         positive.push(point.scale, point.positive.take());
         negative.push(point.scale, point.negative.take());
     }
-    let mut total = merged(add_exponential_totals)(group)?;
+    let mut total = merge_group(add_exponential_totals)(group)?;
     let scales = [positive.scale(), negative.scale()].into_iter().flatten();
     total.scale = scales.min().unwrap_or(total.scale);
     total.positive = positive.merge(total.scale);

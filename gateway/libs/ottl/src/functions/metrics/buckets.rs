@@ -8,8 +8,8 @@ use crate::context::{ContextFrame, EvalContext};
 use crate::error::CheckError;
 use crate::functions::editors::inputs;
 use crate::functions::{
-    CompiledArgument, OttlFunction, ParameterKind, editor, literal_text, optional, required,
-    written,
+    CompiledArgument, OttlFunction, ParameterKind, editor, literal_argument, literal_text,
+    optional, required,
 };
 use crate::record::EncodedRecord;
 use crate::{EvalError, Value, coerce};
@@ -20,7 +20,7 @@ pub(super) const METRIC: &[OttlFunction] = &[editor(
         required("distribution_fn", ParameterKind::WrittenText),
         required("explicit_bounds", ParameterKind::WrittenDoubles),
     ],
-    convert,
+    convert_to_explicit,
 )
 .checked(|arguments, _| {
     if matches!(arguments.get(1), Some(CompiledArgument::List(bounds)) if bounds.is_empty()) {
@@ -40,11 +40,11 @@ pub(super) const DATA_POINT: &[OttlFunction] = &[editor(
         required("target_value", ParameterKind::DoubleLike),
         optional("method", ParameterKind::WrittenText),
     ],
-    merge,
+    merge_buckets,
 )
 .checked(|arguments, _| match literal_text(arguments, 1) {
     None | Some("remove_explicit_bound") => Ok(()),
-    Some("limit_buckets") => match written(arguments, 0) {
+    Some("limit_buckets") => match literal_argument(arguments, 0) {
         Some(value) => limit_of(value).map(drop).map_err(CheckError::Literal),
         None => Ok(()),
     },
@@ -54,7 +54,10 @@ pub(super) const DATA_POINT: &[OttlFunction] = &[editor(
 })];
 
 /// Converts an exponential histogram to one with explicit bounds.
-fn convert(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
+fn convert_to_explicit(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let mut metric = context.metric()?;
     let Some(Data::ExponentialHistogram(source)) = metric.data else {
         return Ok(());
@@ -70,7 +73,7 @@ fn convert(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Res
         .data_points
         .into_iter()
         .map(|point| HistogramDataPoint {
-            bucket_counts: distribute(&point, &bounds, &spread),
+            bucket_counts: distribute_counts(&point, &bounds, &spread),
             explicit_bounds: bounds.clone(),
             start_time_unix_nano: point.start_time_unix_nano,
             time_unix_nano: point.time_unix_nano,
@@ -92,7 +95,11 @@ fn convert(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Res
 }
 
 /// Distributes the counts over buckets with these upper bounds and an overflow bucket.
-fn distribute(point: &ExponentialHistogramDataPoint, bounds: &[f64], spread: &str) -> Vec<u64> {
+fn distribute_counts(
+    point: &ExponentialHistogramDataPoint,
+    bounds: &[f64],
+    spread: &str,
+) -> Vec<u64> {
     let mut counts = vec![0; bounds.len() + 1];
     let bucket_of = |value: f64| {
         let found = bounds.iter().position(|bound| value <= *bound);
@@ -116,8 +123,8 @@ fn distribute(point: &ExponentialHistogramDataPoint, bounds: &[f64], spread: &st
                 "midpoint" => counts[bucket_of(f64::midpoint(lower, upper))] += count,
                 "uniform" => {
                     let buckets = (last - first + 1) as u64;
-                    for (place, slot) in (0..).zip(&mut counts[first..=last]) {
-                        *slot += count / buckets + u64::from(place < count % buckets);
+                    for (offset, slot) in (0..).zip(&mut counts[first..=last]) {
+                        *slot += count / buckets + u64::from(offset < count % buckets);
                     }
                 }
                 _ => {
@@ -151,7 +158,10 @@ fn limit_of(value: &Value<'_>) -> Result<usize, EvalError> {
 const COUNTS: u32 = 6;
 const BOUNDS: u32 = 7;
 
-fn merge(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
+fn merge_buckets(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     if context.kind != Some(protos::MetricKind::Histogram) {
         return Ok(());
     }
@@ -257,9 +267,13 @@ mod tests {
             ("upper", &[-3.0, 0.0, 100.0], &[0, 11, 10, 0]),
             ("upper", &[0.5], &[11, 10]),
         ] {
-            assert_eq!(distribute(&point, bounds, spread), expected, "{bounds:?}");
+            assert_eq!(
+                distribute_counts(&point, bounds, spread),
+                expected,
+                "{bounds:?}"
+            );
         }
-        let counts = distribute(&point, &[2.0, 3.0, 5.0, 10.0], "random");
+        let counts = distribute_counts(&point, &[2.0, 3.0, 5.0, 10.0], "random");
         assert_eq!((counts.len(), counts.iter().sum()), (5, 21));
     }
 }

@@ -7,7 +7,7 @@ use protos::otlp::metrics::v1::{
     Gauge, Metric, NumberDataPoint, Sum, SummaryDataPoint, metric::Data,
 };
 
-use super::{CHECK_TEMPORALITY, add, temporality, text_attribute};
+use super::{CHECK_TEMPORALITY, add_metric, parse_temporality, text_attribute};
 use crate::EvalError;
 use crate::context::EvalContext;
 use crate::functions::editors::inputs;
@@ -66,7 +66,7 @@ pub(super) const METRIC: &[OttlFunction] = &[
                     *text = inputs.text(index)?.into_owned();
                 }
             }
-            add(context, &metric)
+            add_metric(context, &metric)
         },
     ),
     editor(
@@ -75,7 +75,7 @@ pub(super) const METRIC: &[OttlFunction] = &[
             required("multiplier", ParameterKind::WrittenDouble),
             optional("unit", ParameterKind::Text),
         ],
-        scale,
+        scale_metric,
     ),
 ];
 
@@ -110,13 +110,13 @@ fn sum_of(
     let inputs = inputs(arguments, context);
     Ok(Sum {
         data_points,
-        aggregation_temporality: temporality(&inputs.text(0)?).unwrap_or_default(),
+        aggregation_temporality: parse_temporality(&inputs.text(0)?).unwrap_or_default(),
         is_monotonic: inputs.bool_or(1, false)?,
     })
 }
 
 /// Creates a metric derived from `metric`, with the same description and unit and a suffixed name.
-pub(super) fn sibling(metric: &Metric, suffix: &str, data: Data) -> Metric {
+pub(super) fn derive_metric(metric: &Metric, suffix: &str, data: Data) -> Metric {
     Metric {
         name: format!("{}{suffix}", metric.name),
         description: metric.description.clone(),
@@ -145,7 +145,7 @@ fn summary_to_sum(
     });
     let sum = sum_of(arguments, context, points.collect())?;
     let suffix = inputs(arguments, context).text_or(2, suffix)?.into_owned();
-    add(context, &sibling(&metric, &suffix, Data::Sum(sum)))
+    add_metric(context, &derive_metric(&metric, &suffix, Data::Sum(sum)))
 }
 
 fn quantiles_to_gauge(
@@ -174,13 +174,16 @@ fn quantiles_to_gauge(
         }
     }
     let suffix = inputs.text_or(1, ".quantiles")?.into_owned();
-    add(
+    add_metric(
         context,
-        &sibling(&metric, &suffix, Data::Gauge(Gauge { data_points })),
+        &derive_metric(&metric, &suffix, Data::Gauge(Gauge { data_points })),
     )
 }
 
-fn scale(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
+fn scale_metric(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let mut metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let factor = inputs.double_like(0)?.unwrap_or(1.0);

@@ -4,8 +4,8 @@ use protos::otlp::common::v1::KeyValue;
 use protos::otlp::metrics::v1::number_data_point::Value as Number;
 use protos::otlp::metrics::v1::{NumberDataPoint, Sum, metric::Data};
 
-use super::convert::sibling;
-use super::{CUMULATIVE, add, kind_name};
+use super::convert::derive_metric;
+use super::{CUMULATIVE, add_metric, kind_name};
 use crate::EvalError;
 use crate::context::EvalContext;
 use crate::functions::editors::inputs;
@@ -20,10 +20,10 @@ const PARAMETERS: &[FunctionParameter] = &[
 
 pub(super) const TABLE: &[OttlFunction] = &[
     editor("extract_sum_metric", PARAMETERS, |arguments, context| {
-        extract(arguments, context, "extract_sum_metric", "_sum")
+        extract_metric(arguments, context, "extract_sum_metric", "_sum")
     }),
     editor("extract_count_metric", PARAMETERS, |arguments, context| {
-        extract(arguments, context, "extract_count_metric", "_count")
+        extract_metric(arguments, context, "extract_count_metric", "_count")
     }),
 ];
 
@@ -35,7 +35,7 @@ struct PointFields<'m> {
     count: u64,
 }
 
-fn extract(
+fn extract_metric(
     arguments: &[CompiledArgument],
     context: &mut EvalContext<'_>,
     name: &str,
@@ -99,9 +99,9 @@ fn extract(
         aggregation_temporality: temporality,
         is_monotonic: inputs.bool_or(0, false)?,
     };
-    let mut extracted = sibling(&metric, &inputs.text_or(1, suffix)?, Data::Sum(sum));
+    let mut extracted = derive_metric(&metric, &inputs.text_or(1, suffix)?, Data::Sum(sum));
     if !is_sum {
         extracted.unit = "1".to_owned();
     }
-    add(context, &extracted)
+    add_metric(context, &extracted)
 }

@@ -6,13 +6,13 @@ use protos::otlp::metrics::v1::{
     ExponentialHistogramDataPoint, Gauge, HistogramDataPoint, NumberDataPoint, metric::Data,
 };
 
-use super::add;
-use super::convert::sibling;
+use super::add_metric;
+use super::convert::derive_metric;
 use crate::context::EvalContext;
 use crate::error::CheckError;
 use crate::functions::editors::inputs;
 use crate::functions::{
-    CompiledArgument, OttlFunction, ParameterKind, editor, optional, required, written,
+    CompiledArgument, OttlFunction, ParameterKind, editor, literal_argument, optional, required,
 };
 use crate::{EvalError, Value, coerce};
 
@@ -22,10 +22,10 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
         required("percentile", ParameterKind::WrittenDouble),
         optional("suffix", ParameterKind::WrittenText),
     ],
-    extract,
+    extract_percentile,
 )
 .checked(|arguments, _| {
-    let percentile = written(arguments, 0).map(coerce::double_like);
+    let percentile = literal_argument(arguments, 0).map(coerce::double_like);
     match percentile {
         Some(Ok(Some(number))) if number > 0.0 && number < 100.0 => Ok(()),
         _ => Err(CheckError::invalid(
@@ -34,7 +34,10 @@ pub(super) const TABLE: &[OttlFunction] = &[editor(
     }
 })];
 
-fn extract(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
+fn extract_percentile(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let percentile = inputs.double_like(0)?.unwrap_or_default();
@@ -67,24 +70,24 @@ fn extract(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Res
         Value::Text(suffix) if !suffix.is_empty() => suffix.into_owned(),
         _ => format!("_p{percentile}"),
     };
-    let mut extracted = sibling(&metric, &suffix, Data::Gauge(Gauge { data_points }));
+    let mut extracted = derive_metric(&metric, &suffix, Data::Gauge(Gauge { data_points }));
     extracted.description = match &*metric.description {
         "" => format!("p{percentile}"),
         text => format!("{text} (p{percentile})"),
     };
-    add(context, &extracted)
+    add_metric(context, &extracted)
 }
 
 /// The rank of the percentile among all observations.
-fn rank(count: u64, percentile: f64) -> u64 {
+fn compute_rank(count: u64, percentile: f64) -> u64 {
     (count as f64 * (percentile / 100.0)).ceil() as u64
 }
 
-fn between(lower: f64, upper: f64, share: f64) -> f64 {
+fn interpolate_linear(lower: f64, upper: f64, share: f64) -> f64 {
     lower + share * (upper - lower)
 }
 
-fn malformed(rank: u64, count: u64) -> EvalError {
+fn malformed_histogram(rank: u64, count: u64) -> EvalError {
     EvalError::new(format!(
         "calculating histogram percentile: malformed data: cumulative count doesn't reach target count corresponding to percentile. targetCount={rank}, total count={count}"
     ))
@@ -102,7 +105,7 @@ fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f6
             bounds.len()
         )));
     }
-    let rank = rank(point.count, percentile);
+    let rank = compute_rank(point.count, percentile);
     let mut before = 0;
     for (index, count) in counts.iter().enumerate() {
         if before + count < rank {
@@ -127,9 +130,9 @@ fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f6
                 _ => return Ok(Some(lower)),
             },
         };
-        return Ok(Some(between(lower, upper, share)));
+        return Ok(Some(interpolate_linear(lower, upper, share)));
     }
-    Err(malformed(rank, before))
+    Err(malformed_histogram(rank, before))
 }
 
 fn of_exponential(
@@ -146,14 +149,14 @@ fn of_exponential(
     if point.count == 0 || is_empty {
         return Ok(None);
     }
-    let rank = rank(point.count, percentile);
+    let rank = compute_rank(point.count, percentile);
     let bound = |index: i64| {
         let exponent = 2f64.powi(-point.scale);
         (index as f64 * exponent).exp2()
     };
     // Interpolate exponentially within a bucket.
     let within = |index: i64, share: f64| {
-        between(bound(index).log2(), bound(index + 1).log2(), share).exp2()
+        interpolate_linear(bound(index).log2(), bound(index + 1).log2(), share).exp2()
     };
     let mut before = 0;
     // Visit values in ascending order, starting with the most negative.
@@ -172,7 +175,7 @@ fn of_exponential(
             (false, true) => (-point.zero_threshold, 0.0),
             _ => (-point.zero_threshold, point.zero_threshold),
         };
-        return Ok(Some(between(lower, upper, share)));
+        return Ok(Some(interpolate_linear(lower, upper, share)));
     }
     before += point.zero_count;
     for (index, count) in positive.iter().enumerate() {
@@ -183,5 +186,5 @@ fn of_exponential(
         }
         before += count;
     }
-    Err(malformed(rank, before))
+    Err(malformed_histogram(rank, before))
 }

@@ -33,7 +33,10 @@ pub(super) const CHECK: Check = |arguments, _| {
 const DELIMITER: &str = ",";
 
 /// The column names.
-fn names<'v>(inputs: FunctionInputs<'v>, delimiter: &str) -> Result<Vec<Cow<'v, str>>, EvalError> {
+fn read_column_names<'v>(
+    inputs: FunctionInputs<'v>,
+    delimiter: &str,
+) -> Result<Vec<Cow<'v, str>>, EvalError> {
     if let Ok(names) = inputs.ready::<Vec<String>>(1) {
         return Ok(names.iter().map(Cow::from).collect());
     }
@@ -54,7 +57,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     let text = inputs.text(0)?;
     let delimiter = inputs.text_or(2, DELIMITER)?;
     inputs.memory().charge_split(&text, &[&*delimiter])?;
-    let names = names(inputs, &delimiter)?;
+    let names = read_column_names(inputs, &delimiter)?;
     let mode = inputs.text_or(4, "strict")?;
     let fields = match &*mode {
         "ignoreQuotes" => text.split(&*delimiter).map(str::to_owned).collect(),
@@ -83,18 +86,18 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
         return Err(CsvError::Empty);
     }
     let mut fields = vec![String::new()];
-    let mut letters = text.chars().peekable();
+    let mut characters = text.chars().peekable();
     let mut is_quoted = false;
     let mut is_start = true;
-    while let Some(letter) = letters.next() {
+    while let Some(character) = characters.next() {
         // `fields` is never empty.
         let Some(field) = fields.last_mut() else {
             break;
         };
-        match letter {
-            '"' if is_quoted => match letters.peek() {
+        match character {
+            '"' if is_quoted => match characters.peek() {
                 Some('"') => {
-                    letters.next();
+                    characters.next();
                     field.push('"');
                 }
                 None | Some('\r' | '\n') => is_quoted = false,
@@ -104,15 +107,15 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
             },
             '"' if is_start => is_quoted = true,
             '"' if !is_lazy => return Err(CsvError::BareQuote),
-            letter if letter == delimiter && !is_quoted => {
+            character if character == delimiter && !is_quoted => {
                 fields.push(String::new());
                 is_start = true;
                 continue;
             }
-            '\r' if letters.peek() == Some(&'\n') => continue,
-            letter => field.push(letter),
+            '\r' if characters.peek() == Some(&'\n') => continue,
+            character => field.push(character),
         }
-        is_start = letter == '\n' && !is_quoted;
+        is_start = character == '\n' && !is_quoted;
     }
     if is_quoted && !is_lazy {
         Err(CsvError::UnbalancedQuote)

@@ -1,21 +1,21 @@
 //! `ParseSeverity`, which maps strings and numbers to severity levels.
 
 use crate::error::CheckError;
-use crate::functions::{Check, FunctionInputs, written};
+use crate::functions::{Check, FunctionInputs, literal_argument};
 use crate::value::OrderedMap;
 use crate::{EvalError, Value};
 
 /// Named ranges of HTTP status codes.
 const RANGES: [(&str, i64); 4] = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
 
-pub(super) const CHECK: Check = |arguments, _| match written(arguments, 1) {
-    Some(Value::Map(mapping)) => check(mapping),
+pub(super) const CHECK: Check = |arguments, _| match literal_argument(arguments, 1) {
+    Some(Value::Map(mapping)) => check_mapping(mapping),
     _ => Err(CheckError::invalid(
         "severity mapping must be a literal PMap",
     )),
 };
 
-fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), CheckError> {
+fn check_mapping(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), CheckError> {
     for (level, criteria) in mapping {
         let Value::List(criteria) = criteria else {
             return Err(CheckError::invalid(format!(
@@ -39,7 +39,7 @@ fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), CheckError> {
                 ));
             }
             if let Some(given) = criterion.get("range")
-                && range(given).is_none()
+                && parse_range(given).is_none()
             {
                 return Err(CheckError::invalid(
                     "the severity criterion range must have an int64 min and max, or be 2xx, 3xx, \
@@ -51,7 +51,7 @@ fn check(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), CheckError> {
     Ok(())
 }
 
-fn range(range: &Value<'_>) -> Option<(i64, i64)> {
+fn parse_range(range: &Value<'_>) -> Option<(i64, i64)> {
     match range {
         Value::Text(name) => {
             let (_, min) = RANGES.iter().find(|(known, _)| known == name)?;
@@ -87,7 +87,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
                 texts.iter().any(is_text)
             }
             (Value::Int(number), _, Some(given)) => {
-                range(given).is_some_and(|(min, max)| (min..=max).contains(number))
+                parse_range(given).is_some_and(|(min, max)| (min..=max).contains(number))
             }
             _ => false,
         }
@@ -99,7 +99,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     match mapping.iter().find(|(_, criteria)| has_level(criteria)) {
         Some((level, _)) => Ok((&**level).into()),
         None => {
-            let value = value.shown()?;
+            let value = value.stringify()?;
             let message =
                 format!("could not map log level: no matching log level found for value '{value}'");
             Err(EvalError::new(message))

@@ -9,9 +9,9 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     if text.is_empty() {
         return Err(EvalError::new("url cannot be empty"));
     }
-    let wrong = |why: &str| EvalError::new(format!("parse {text:?}: {why}"));
-    if text.contains(|letter: char| letter.is_ascii_control()) {
-        return Err(wrong("invalid control character in URL"));
+    let invalid = |error: &str| EvalError::new(format!("parse {text:?}: {error}"));
+    if text.contains(|character: char| character.is_ascii_control()) {
+        return Err(invalid("invalid control character in URL"));
     }
     let (before, fragment) = text.split_once('#').unwrap_or((&text, ""));
     let (before, query) = before.split_once('?').unwrap_or((before, ""));
@@ -22,13 +22,13 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
                 .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'))
     };
     let (scheme, rest) = match before.split_once(':') {
-        Some(("", _)) => return Err(wrong("missing protocol scheme")),
+        Some(("", _)) => return Err(invalid("missing protocol scheme")),
         Some((scheme, rest)) if is_scheme(&scheme) => (scheme, rest),
         _ => ("", before),
     };
     let first = rest.split('/').next().unwrap_or_default();
     if scheme.is_empty() && first.contains(':') {
-        return Err(wrong("first path segment in URL cannot contain colon"));
+        return Err(invalid("first path segment in URL cannot contain colon"));
     }
     let (authority, path) = match rest.strip_prefix("//") {
         Some(rest) => rest.split_at(rest.find('/').unwrap_or(rest.len())),
@@ -42,23 +42,26 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
         Some((domain, port)) if !port.contains(']') => (domain, port),
         _ => (host, ""),
     };
-    if let Some(letter) = domain.chars().find(|letter| r" \^`{|}".contains(*letter)) {
-        return Err(wrong(&format!(
+    if let Some(character) = domain
+        .chars()
+        .find(|character| r" \^`{|}".contains(*character))
+    {
+        return Err(invalid(&format!(
             "invalid character {:?} in host name",
-            letter.to_string()
+            character.to_string()
         )));
     }
     let domain = domain.trim_start_matches('[').trim_end_matches(']');
-    let decoded = |text: &str| unescape(text).ok_or_else(|| wrong("invalid URL escape"));
-    let path = decoded(path)?;
+    let decode = |text: &str| percent_decode(text).ok_or_else(|| invalid("invalid URL escape"));
+    let path = decode(path)?;
     let mut parts = OrderedMap::default();
     let mut set = |name: &'static str, value: String| parts.set(name, value.into());
     set("url.original", text.clone().into_owned());
-    set("url.domain", decoded(domain)?);
+    set("url.domain", decode(domain)?);
     set("url.scheme", scheme.to_ascii_lowercase());
     set("url.path", path.clone());
     if !fragment.is_empty() {
-        set("url.fragment", decoded(fragment)?);
+        set("url.fragment", decode(fragment)?);
     }
     if let Some(user) = user {
         set("url.user_info", user.to_owned());
@@ -67,10 +70,10 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
             None => (user, None),
         };
         if !name.is_empty() {
-            set("url.username", decoded(name)?);
+            set("url.username", decode(name)?);
         }
         if let Some(password) = password {
-            set("url.password", decoded(password)?);
+            set("url.password", decode(password)?);
         }
     }
     if !query.is_empty() {
@@ -83,14 +86,15 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     }
     if !port.is_empty() {
         let number = port.parse::<i64>();
-        let number = number.map_err(|_| wrong(&format!("invalid port \":{port}\" after host")))?;
+        let number =
+            number.map_err(|_| invalid(&format!("invalid port \":{port}\" after host")))?;
         parts.set("url.port", Value::Int(number));
     }
     Ok(parts.into())
 }
 
 /// Decodes percent-encoding.
-fn unescape(text: &str) -> Option<String> {
+fn percent_decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, behind @ ..] = rest {

@@ -139,8 +139,8 @@ const WINDOWS: &[(&str, &str)] = &[
 
 pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let agent = inputs.text(0)?;
-    let (name, version) = client_of(&agent);
-    let (system, system_version) = system_of(&agent);
+    let (name, version) = detect_client(&agent);
+    let (system, system_version) = detect_system(&agent);
     let mut parts = OrderedMap::default();
     parts.set("user_agent.name", name.to_owned().into());
     parts.set("user_agent.version", version.into());
@@ -153,7 +153,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
 }
 
 /// Parses up to `most` leading version components and joins them with dots.
-fn version(text: &str, most: usize) -> String {
+fn parse_version(text: &str, most: usize) -> String {
     let numbers = text.split(['.', '_']).take(most);
     let mut version = String::new();
     for number in numbers {
@@ -172,14 +172,14 @@ fn version(text: &str, most: usize) -> String {
     version
 }
 
-fn client_of(agent: &str) -> (&str, String) {
+fn detect_client(agent: &str) -> (&str, String) {
     // Apps on Apple platforms put their name before that of the HTTP library.
     if agent.contains(" CFNetwork/")
         && let Some((name, rest)) = agent.split_once('/')
     {
-        return (name, version(rest, 3));
+        return (name, parse_version(rest, 3));
     }
-    if let Some(found) = crawler(agent) {
+    if let Some(found) = find_crawler(agent) {
         return found;
     }
     for client in CLIENTS {
@@ -193,7 +193,7 @@ fn client_of(agent: &str) -> (&str, String) {
         let other = client.others.iter().find(|(word, _)| agent.contains(word));
         let name = other.map_or(client.name, |(_, name)| name);
         let most = if name == "Python Requests" { 2 } else { 3 };
-        return (name, version(rest, most));
+        return (name, parse_version(rest, most));
     }
     if agent.contains("like Mac OS X") {
         ("Mobile Safari UI/WKWebView", String::new())
@@ -203,21 +203,21 @@ fn client_of(agent: &str) -> (&str, String) {
 }
 
 /// Finds the first word that has a crawler suffix and is followed by a version or a semicolon.
-fn crawler(agent: &str) -> Option<(&str, String)> {
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
+fn find_crawler(agent: &str) -> Option<(&str, String)> {
+    let is_letter = |character: char| character.is_ascii_alphanumeric() || character == '-';
     for word in agent.split([' ', '(', ')', ',', '+']) {
         let name = word.split(['/', ';']).next().unwrap_or_default();
         let small = name.to_ascii_lowercase();
         let ends = CRAWLERS.iter().any(|end| small.ends_with(end));
         if ends && name.len() < word.len() && name.chars().all(is_letter) {
             let rest = word[name.len() + 1..].trim_start_matches('v');
-            return Some((name, version(rest, 3)));
+            return Some((name, parse_version(rest, 3)));
         }
     }
     None
 }
 
-fn system_of(agent: &str) -> (&'static str, String) {
+fn detect_system(agent: &str) -> (&'static str, String) {
     if let Some((_, kernel)) = agent.split_once(" Darwin/") {
         return ("iOS", of_kernel(kernel));
     }
@@ -228,7 +228,7 @@ fn system_of(agent: &str) -> (&'static str, String) {
     let Some((name, rest)) = found else {
         return (UNKNOWN, String::new());
     };
-    let number = version(rest, 3);
+    let number = parse_version(rest, 3);
     let sold = WINDOWS.iter().find(|(known, _)| *known == number);
     match sold.filter(|_| name == "Windows") {
         Some((_, sold)) => (name, (*sold).to_owned()),
@@ -239,7 +239,7 @@ fn system_of(agent: &str) -> (&'static str, String) {
 /// Maps a Darwin kernel version to an iOS version. Before iOS 17, only the major version is
 /// certain.
 fn of_kernel(kernel: &str) -> String {
-    let kernel = version(kernel, 2);
+    let kernel = parse_version(kernel, 2);
     let (major, minor) = kernel.split_once('.').unwrap_or((&kernel, "0"));
     match major.parse::<u32>() {
         Ok(major @ 13..=22) => (major - 6).to_string(),
@@ -257,16 +257,16 @@ mod tests {
 
     #[test]
     fn names_match_ua_parser() {
-        let mut wrong = Vec::new();
+        let mut mismatches = Vec::new();
         for line in KNOWN.lines() {
             let (expected, agent) = line.split_once(" # ").unwrap();
-            let (name, version) = client_of(agent);
-            let (system, system_version) = system_of(agent);
+            let (name, version) = detect_client(agent);
+            let (system, system_version) = detect_system(agent);
             let found = format!("{name} | {version} | {system} | {system_version}");
             if found.trim_end() != expected.trim_end() {
-                wrong.push(format!("{agent}\n  {found}\n  {expected}"));
+                mismatches.push(format!("{agent}\n  {found}\n  {expected}"));
             }
         }
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+        assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
     }
 }

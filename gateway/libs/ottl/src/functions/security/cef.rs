@@ -22,7 +22,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
         .split_once("CEF:")
         .ok_or("invalid CEF message: 'CEF:' not found")?;
     let mut result = OrderedMap::default();
-    let (version, mut rest) = field(message);
+    let (version, mut rest) = split_field(message);
     if version.is_empty() {
         return Err("invalid CEF message: missing version".into());
     }
@@ -34,29 +34,29 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
             )
             .into());
         };
-        let (value, behind) = field(behind);
+        let (value, behind) = split_field(behind);
         result.set(name, value.into());
         rest = behind;
     }
     result.set(
         "cef.extensions",
-        extensions(rest.unwrap_or_default()).into(),
+        parse_extensions(rest.unwrap_or_default()).into(),
     );
     Ok(result.into())
 }
 
 /// Splits at the next unescaped pipe.
-fn field(text: &str) -> (String, Option<&str>) {
+fn split_field(text: &str) -> (String, Option<&str>) {
     let mut value = String::new();
-    let mut letters = text.char_indices().peekable();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
+    let mut characters = text.char_indices().peekable();
+    while let Some((at, character)) = characters.next() {
+        match character {
             '|' => return (value, Some(&text[at + 1..])),
             '\\' => {
-                let escaped = letters.next_if(|(_, next)| matches!(next, '|' | '\\'));
-                value.push(escaped.map_or('\\', |(_, letter)| letter));
+                let escaped = characters.next_if(|(_, next)| matches!(next, '|' | '\\'));
+                value.push(escaped.map_or('\\', |(_, character)| character));
             }
-            letter => value.push(letter),
+            character => value.push(character),
         }
     }
     (value, None)
@@ -64,7 +64,7 @@ fn field(text: &str) -> (String, Option<&str>) {
 
 /// Parses the extension pairs. Values may contain spaces, so a value ends where the next key
 /// begins.
-fn extensions(text: &str) -> OrderedMap<'static> {
+fn parse_extensions(text: &str) -> OrderedMap<'static> {
     let is_key = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     let key_at = |at: usize| {
         let length = text[at..].bytes().take_while(|byte| is_key(*byte)).count();
@@ -78,26 +78,26 @@ fn extensions(text: &str) -> OrderedMap<'static> {
     for (index, (at, key)) in keys.iter().enumerate() {
         let end = keys.get(index + 1).map_or(text.len(), |(next, _)| *next);
         let value = text[at + key.len() + 1..end].trim_end_matches(' ');
-        result.set((*key).to_owned(), unescape(value).into());
+        result.set((*key).to_owned(), unescape_value(value).into());
     }
     result.finish()
 }
 
-fn unescape(text: &str) -> String {
+fn unescape_value(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        let meant = match (letter, letters.peek()) {
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
+        let meant = match (character, characters.peek()) {
             ('\\', Some('\\')) => '\\',
             ('\\', Some('=')) => '=',
             ('\\', Some('n')) => '\n',
             ('\\', Some('r')) => '\r',
             _ => {
-                out.push(letter);
+                out.push(character);
                 continue;
             }
         };
-        letters.next();
+        characters.next();
         out.push(meant);
     }
     out

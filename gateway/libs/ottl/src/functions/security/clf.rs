@@ -9,22 +9,22 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
         return Err("cannot parse empty CLF message".into());
     }
     let format = if is_combined { "combined" } else { "clf" };
-    let wrong = || format!("invalid CLF message: does not match expected {format:?} format");
+    let invalid = || format!("invalid CLF message: does not match expected {format:?} format");
     let mut rest = text.trim();
     let mut result = OrderedMap::default();
     for name in ["clf.remote_host", "clf.rfc931", "clf.auth_user"] {
-        let value = word(&mut rest).ok_or_else(wrong)?;
+        let value = take_word(&mut rest).ok_or_else(invalid)?;
         result.set(name, value.to_owned().into());
     }
     let time = rest
         .strip_prefix('[')
         .and_then(|rest| rest.split_once("] "));
-    let (time, behind) = time
+    let (time, after) = time
         .filter(|(time, _)| !time.is_empty())
-        .ok_or_else(wrong)?;
-    rest = behind;
+        .ok_or_else(invalid)?;
+    rest = after;
     result.set("clf.timestamp", time.to_owned().into());
-    let request = quoted(&mut rest).ok_or_else(wrong)?;
+    let request = take_quoted(&mut rest).ok_or_else(invalid)?;
     let parts: Vec<&str> = request.splitn(3, ' ').collect();
     let parts = match &*parts {
         [method, uri, protocol] => vec![
@@ -38,18 +38,18 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
     for (name, value) in parts {
         result.set(name, value.into());
     }
-    let status = word(&mut rest).ok_or_else(wrong)?;
+    let status = take_word(&mut rest).ok_or_else(invalid)?;
     let number = status
         .parse()
         .map_err(|_| format!("invalid status code {status:?}"))?;
     result.set("clf.status", Value::Int(number));
     let bytes = if is_combined {
-        word(&mut rest)
+        take_word(&mut rest)
     } else {
         Some(std::mem::take(&mut rest))
     };
     let bytes = bytes.filter(|bytes| !bytes.is_empty() && !bytes.contains(' '));
-    let bytes = bytes.ok_or_else(wrong)?;
+    let bytes = bytes.ok_or_else(invalid)?;
     if bytes != "-" {
         let number = bytes
             .parse()
@@ -58,35 +58,35 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
     }
     if is_combined {
         for name in ["clf.referer", "clf.user_agent"] {
-            result.set(name, quoted(&mut rest).ok_or_else(wrong)?.into());
+            result.set(name, take_quoted(&mut rest).ok_or_else(invalid)?.into());
         }
     }
     if rest.is_empty() {
         Ok(result.into())
     } else {
-        Err(wrong().into())
+        Err(invalid().into())
     }
 }
 
 /// Consumes the text up to the next space.
-fn word<'t>(rest: &mut &'t str) -> Option<&'t str> {
-    let (word, behind) = rest.split_once(' ')?;
-    *rest = behind;
+fn take_word<'t>(rest: &mut &'t str) -> Option<&'t str> {
+    let (word, after) = rest.split_once(' ')?;
+    *rest = after;
     (!word.is_empty()).then_some(word)
 }
 
 /// Consumes a quoted string and the space after it.
-fn quoted(rest: &mut &str) -> Option<String> {
+fn take_quoted(rest: &mut &str) -> Option<String> {
     let text = rest.strip_prefix('"')?;
     let mut out = Vec::new();
     let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'"' => {
-                let behind = &text[at + 1..];
-                *rest = match behind {
-                    "" => behind,
-                    behind => behind.strip_prefix(' ')?,
+                let after = &text[at + 1..];
+                *rest = match after {
+                    "" => after,
+                    after => after.strip_prefix(' ')?,
                 };
                 return Some(String::from_utf8_lossy(&out).into_owned());
             }

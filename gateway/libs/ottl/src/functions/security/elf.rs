@@ -41,7 +41,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
         if fields.is_empty() {
             return Err("invalid ELF: data entry found before #Fields directive".into());
         }
-        let values = split(line).ok_or_else(|| {
+        let values = split_values(line).ok_or_else(|| {
             format!("invalid ELF: unterminated quoted value in data line: {line:?}")
         })?;
         // Missing trailing values become `-`.
@@ -57,7 +57,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
 }
 
 /// Splits a line into values. Inside quotes, a doubled quote is a literal one.
-fn split(line: &str) -> Option<Vec<String>> {
+fn split_values(line: &str) -> Option<Vec<String>> {
     let mut values = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() {

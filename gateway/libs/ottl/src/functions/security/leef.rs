@@ -60,20 +60,20 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
 }
 
 fn read_delimiter(given: &str) -> Result<char, EvalError> {
-    let wrong = |why: &str| format!("invalid LEEF 2.0 delimiter: {why}, got {given:?}");
+    let invalid = |reason: &str| format!("invalid LEEF 2.0 delimiter: {reason}, got {given:?}");
     let digits = given
         .strip_prefix("0x")
         .or_else(|| given.strip_prefix("0X"));
     if let Some(digits) = digits {
         return match crate::lexer::unhex(digits.as_bytes()).as_deref() {
             Some([byte]) => Ok(char::from(*byte)),
-            _ => Err(wrong("hex delimiter must decode to a single byte").into()),
+            _ => Err(invalid("hex delimiter must decode to a single byte").into()),
         };
     }
-    let mut letters = given.chars();
-    match (letters.next(), letters.next()) {
+    let mut characters = given.chars();
+    match (characters.next(), characters.next()) {
         (None, _) => Ok('\t'),
-        (Some(letter), None) => Ok(letter),
-        _ => Err(wrong("it must be a single character or a 0x-prefixed hex value").into()),
+        (Some(character), None) => Ok(character),
+        _ => Err(invalid("it must be a single character or a 0x-prefixed hex value").into()),
     }
 }

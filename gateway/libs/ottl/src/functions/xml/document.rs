@@ -75,24 +75,24 @@ impl XmlDocument {
             let at = open[open.len() - 1];
             let event = reader.read_event().map_err(|error| error.to_string())?;
             match &event {
-                Event::Text(text) => escaped.push_str(&string(text)),
-                Event::GeneralRef(name) => escaped.extend(["&", &string(name), ";"]),
+                Event::Text(text) => escaped.push_str(&decode_lossy(text)),
+                Event::GeneralRef(name) => escaped.extend(["&", &decode_lossy(name), ";"]),
                 _ if escaped.is_empty() => {}
                 _ => {
-                    let content = unescape(&std::mem::take(&mut escaped))?;
+                    let content = unescape_entities(&std::mem::take(&mut escaped))?;
                     if at != ROOT || !content.trim().is_empty() {
                         document.add(at, NodeKind::Text(content));
                     }
                 }
             }
             let kind = match &event {
-                Event::Start(tag) | Event::Empty(tag) => element(tag)?,
-                Event::CData(content) => NodeKind::Data(string(content)),
-                Event::Comment(content) => NodeKind::Comment(string(content)),
-                Event::Decl(content) => NodeKind::Instruction(string(content)),
-                Event::PI(content) => NodeKind::Instruction(string(content)),
+                Event::Start(tag) | Event::Empty(tag) => parse_element(tag)?,
+                Event::CData(content) => NodeKind::Data(decode_lossy(content)),
+                Event::Comment(content) => NodeKind::Comment(decode_lossy(content)),
+                Event::Decl(content) => NodeKind::Instruction(decode_lossy(content)),
+                Event::PI(content) => NodeKind::Instruction(decode_lossy(content)),
                 Event::DocType(content) => {
-                    NodeKind::Notation(format!("DOCTYPE {}", string(content)))
+                    NodeKind::Notation(format!("DOCTYPE {}", decode_lossy(content)))
                 }
                 Event::Text(_) | Event::GeneralRef(_) => continue,
                 // The reader has checked that the end tag matches an open element.
@@ -243,12 +243,12 @@ impl XmlDocument {
     }
 }
 
-fn string(bytes: &[u8]) -> String {
+fn decode_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn element(tag: &BytesStart<'_>) -> Result<NodeKind, EvalError> {
-    let name = string(tag.name().as_ref());
+fn parse_element(tag: &BytesStart<'_>) -> Result<NodeKind, EvalError> {
+    let name = decode_lossy(tag.name().as_ref());
     // The reader accepts any name, so it would take `a < b > c` for a tag.
     let is_valid = |character: char| character.is_alphanumeric() || "_:.-".contains(character);
     if name.is_empty() || !name.chars().all(is_valid) {
@@ -260,14 +260,14 @@ fn element(tag: &BytesStart<'_>) -> Result<NodeKind, EvalError> {
         let attribute =
             attribute.map_err(|error| format!("invalid attribute in <{name}>: {error}"))?;
         attributes.push((
-            string(attribute.key.as_ref()),
-            unescape(&string(&attribute.value))?,
+            decode_lossy(attribute.key.as_ref()),
+            unescape_entities(&decode_lossy(&attribute.value))?,
         ));
     }
     Ok(NodeKind::Element { name, attributes })
 }
 
-fn unescape(text: &str) -> Result<String, EvalError> {
+fn unescape_entities(text: &str) -> Result<String, EvalError> {
     let unescaped = quick_xml::escape::unescape(text);
     Ok(unescaped
         .map_err(|error| format!("invalid character entity: {error}"))?
@@ -276,8 +276,8 @@ fn unescape(text: &str) -> Result<String, EvalError> {
 
 /// Appends `text`, escaped as by Go's XML encoder.
 pub(super) fn escape(out: &mut String, text: &str) {
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '"' => out.push_str("&#34;"),
             '\'' => out.push_str("&#39;"),
             '&' => out.push_str("&amp;"),
@@ -286,7 +286,7 @@ pub(super) fn escape(out: &mut String, text: &str) {
             '\t' => out.push_str("&#x9;"),
             '\n' => out.push_str("&#xA;"),
             '\r' => out.push_str("&#xD;"),
-            letter => out.push(letter),
+            character => out.push(character),
         }
     }
 }

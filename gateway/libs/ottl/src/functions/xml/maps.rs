@@ -8,7 +8,7 @@ use crate::error::EvalError;
 use crate::value::{MapBuilder, OrderedMap};
 
 /// Converts each element to a map of its tag, content, attributes and children.
-pub(super) fn whole(text: &str) -> Result<Value<'static>, EvalError> {
+pub(super) fn to_full_map(text: &str) -> Result<Value<'static>, EvalError> {
     let document = XmlDocument::new(text).map_err(|error| format!("unmarshal xml: {error}"))?;
     let children = &document.node(ROOT).children;
     let root = children.iter().find(|node| document.name(**node).is_some());
@@ -16,23 +16,23 @@ pub(super) fn whole(text: &str) -> Result<Value<'static>, EvalError> {
     if children.last() != Some(&root) || !text.ends_with('>') {
         return Err("trailing bytes after parsing xml".into());
     }
-    Ok(element(&document, root))
+    Ok(convert_element(&document, root))
 }
 
-fn local(name: &str) -> &str {
+fn local_name(name: &str) -> &str {
     name.rsplit_once(':').map_or(name, |(_, local)| local)
 }
 
-fn element(document: &XmlDocument, node: usize) -> Value<'static> {
+fn convert_element(document: &XmlDocument, node: usize) -> Value<'static> {
     let mut map = OrderedMap::default();
     let name = document.name(node).unwrap_or_default();
-    map.set("tag", local(name).to_owned().into());
+    map.set("tag", local_name(name).to_owned().into());
     let mut content = String::new();
     let mut children = Vec::new();
     for child in &document.node(node).children {
         match &document.node(*child).kind {
             NodeKind::Text(text) | NodeKind::Data(text) => content.push_str(text.trim()),
-            NodeKind::Element { .. } => children.push(element(document, *child)),
+            NodeKind::Element { .. } => children.push(convert_element(document, *child)),
             _ => {}
         }
     }
@@ -40,7 +40,7 @@ fn element(document: &XmlDocument, node: usize) -> Value<'static> {
         map.set("content", content.into());
     }
     let attributes = document.attributes(node).iter();
-    let attributes = attributes.map(|(name, value)| (local(name).to_owned(), value.clone()));
+    let attributes = attributes.map(|(name, value)| (local_name(name).to_owned(), value.clone()));
     let attributes = OrderedMap::from_iter(attributes);
     if !attributes.0.is_empty() {
         map.set("attributes", attributes.into());
@@ -52,11 +52,11 @@ fn element(document: &XmlDocument, node: usize) -> Value<'static> {
 }
 
 /// Converts elements to map entries by name, ignoring attributes. Repeated elements become a list.
-pub(super) fn simplified(document: &XmlDocument) -> Result<Value<'static>, EvalError> {
-    Ok(fields(document, ROOT).into())
+pub(super) fn to_simplified_map(document: &XmlDocument) -> Result<Value<'static>, EvalError> {
+    Ok(convert_children(document, ROOT).into())
 }
 
-fn fields(document: &XmlDocument, node: usize) -> OrderedMap<'static> {
+fn convert_children(document: &XmlDocument, node: usize) -> OrderedMap<'static> {
     let elements = document.node(node).children.iter();
     let elements: Vec<(&str, usize)> = elements
         .filter_map(|child| Some((document.name(*child)?, *child)))
@@ -70,11 +70,11 @@ fn fields(document: &XmlDocument, node: usize) -> OrderedMap<'static> {
         if document.node(*child).children.is_empty() {
             continue;
         }
-        let leaf = leaf(document, *child);
+        let leaf = leaf_text(document, *child);
         let value = if !leaf.is_empty() {
             leaf.into()
         } else {
-            fields(document, *child).into()
+            convert_children(document, *child).into()
         };
         let is_empty = matches!(&value, Value::Map(map) if map.0.is_empty());
         if counts[name] > 1 {
@@ -94,7 +94,7 @@ fn fields(document: &XmlDocument, node: usize) -> OrderedMap<'static> {
 }
 
 /// The text of an element that has no child elements.
-fn leaf(document: &XmlDocument, node: usize) -> String {
+fn leaf_text(document: &XmlDocument, node: usize) -> String {
     let children = &document.node(node).children;
     if children.iter().any(|child| document.name(*child).is_some()) {
         return String::new();

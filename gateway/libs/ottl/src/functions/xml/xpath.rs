@@ -262,8 +262,8 @@ impl<'p> XPathParser<'p> {
 
     fn name(&mut self) -> &'p str {
         self.rest = self.rest.trim_start();
-        let is_name = |letter: char| letter.is_alphanumeric() || "_-.:".contains(letter);
-        let end = self.rest.find(|letter| !is_name(letter));
+        let is_name = |character: char| character.is_alphanumeric() || "_-.:".contains(character);
+        let end = self.rest.find(|character| !is_name(character));
         let (name, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         self.rest = rest;
         name

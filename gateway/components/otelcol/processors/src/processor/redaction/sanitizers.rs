@@ -207,7 +207,7 @@ impl Sanitizers {
 impl DatabaseKind {
     fn has(self, system: &str) -> bool {
         match self {
-            Self::Sql => SqlDialect::of(system).is_some(),
+            Self::Sql => SqlDialect::for_system(system).is_some(),
             Self::Redis => system == "redis",
             Self::Valkey => system == "valkey",
             Self::Memcached => system == "memcached",
@@ -220,7 +220,7 @@ impl DatabaseKind {
     fn sanitize(self, text: &str, system: Option<&str>) -> String {
         match self {
             Self::Sql => {
-                let dialect = system.and_then(SqlDialect::of);
+                let dialect = system.and_then(SqlDialect::for_system);
                 sanitize::sql(text, dialect.unwrap_or_default())
             }
             Self::Redis | Self::Valkey => sanitize::redis(text),
