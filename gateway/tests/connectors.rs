@@ -85,7 +85,8 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let directory = tempfile::tempdir().unwrap();
     let start = || test_support::Gateway::start(directory.path(), &configuration, &[]);
     let json = [("content-type", "application/json")];
-    let (acknowledged, mut open) = (Cell::new(0_usize), 0);
+    let acknowledged = Cell::new(0_usize);
+    let mut open = 0;
     for kill in 0..KILLS {
         let mut gateway = start().await.unwrap();
         let sending = async {

@@ -159,10 +159,8 @@ fn fmt_prints_writes_and_tests() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.alloy");
     let name = path.to_str().unwrap();
-    let (loose, tight) = (
-        "a \"b\" {\nx=1\n  long_name = 2\n}",
-        "a \"b\" {\n\tx         = 1\n\tlong_name = 2\n}\n",
-    );
+    let loose = "a \"b\" {\nx=1\n  long_name = 2\n}";
+    let tight = "a \"b\" {\n\tx         = 1\n\tlong_name = 2\n}\n";
     std::fs::write(&path, loose).unwrap();
     assert_eq!(text(&corten(&["fmt", name], "").stdout), tight);
     assert_eq!(text(&corten(&["fmt", "-"], loose).stdout), tight);
@@ -735,7 +733,8 @@ async fn heap_profiling_is_enabled_by_environment_variable() {
         .windows(4)
         .position(|end| end == b"\r\n\r\n")
         .unwrap();
-    let (mut decoder, mut profile) = (GzDecoder::new(&response[head + 4..]), Vec::new());
+    let mut decoder = GzDecoder::new(&response[head + 4..]);
+    let mut profile = Vec::new();
     decoder.read_to_end(&mut profile).unwrap();
     let profile = String::from_utf8_lossy(&profile);
     for word in ["inuse_space", "alloc_objects", "wal::log::Wal"] {
@@ -745,7 +744,8 @@ async fn heap_profiling_is_enabled_by_environment_variable() {
 
 #[tokio::test]
 async fn down_targets_are_reported_but_not_unhealthy() {
-    let (directory, away) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let away = free_address();
     let configuration = format!(
         "prometheus.exporter.self \"s\" {{ }}
         prometheus.scrape \"s\" {{
@@ -789,7 +789,8 @@ async fn shutdown_does_not_wait_for_a_reload_fetch() {
 
 #[tokio::test]
 async fn url_tokens_are_absent_from_metrics_status_and_logs() {
-    let (directory, away) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let away = free_address();
     let configuration = format!(
         "prometheus.scrape \"s\" {{
             targets         = [{{ __address__ = \"{away}\" }}]
@@ -830,10 +831,12 @@ async fn url_tokens_are_absent_from_metrics_status_and_logs() {
 #[tokio::test]
 async fn a_reload_of_a_receiver_refuses_no_connection() {
     let gateway = Gateway::start().await;
-    let (address, stop) = (gateway.grpc, Arc::new(AtomicBool::new(false)));
+    let address = gateway.grpc;
+    let stop = Arc::new(AtomicBool::new(false));
     let connected = Arc::new(AtomicU64::new(0));
     let client = std::thread::spawn({
-        let (stop, connected) = (stop.clone(), connected.clone());
+        let stop = stop.clone();
+        let connected = connected.clone();
         move || {
             let mut refused = Vec::new();
             while !stop.load(Ordering::Relaxed) {

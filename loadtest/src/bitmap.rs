@@ -65,7 +65,8 @@ pub(crate) struct Bitmap {
 impl Bitmap {
     /// Adds `first..first + count`, and returns how many numbers are new.
     pub(crate) fn insert(&mut self, first: u64, count: u64) -> u64 {
-        let (mut at, end) = (first, first + count);
+        let mut at = first;
+        let end = first + count;
         let mut fresh = 0;
         while at < end {
             let block = (at / BLOCK_BITS) as usize;
@@ -123,16 +124,12 @@ mod tests {
     #[test]
     fn matches_btree_set() {
         let mut rng = StdRng::seed_from_u64(4);
-        let (mut sets, mut bitmaps) = (
-            [BTreeSet::new(), BTreeSet::new()],
-            [(); 2].map(|()| Bitmap::default()),
-        );
+        let mut sets = [BTreeSet::new(), BTreeSet::new()];
+        let mut bitmaps = [(); 2].map(|()| Bitmap::default());
         for _ in 0..400 {
             let which = rng.random_range(0..2);
-            let (first, count) = (
-                rng.random_range(0..300_000u64),
-                rng.random_range(0..2000u64),
-            );
+            let first = rng.random_range(0..300_000u64);
+            let count = rng.random_range(0..2000u64);
             let fresh = (first..first + count)
                 .filter(|n| sets[which].insert(*n))
                 .count();

@@ -36,7 +36,8 @@ impl ClusterLauncher {
         text: &str,
     ) -> Result<(ProcessCommand, ReadinessCheck), Error> {
         self.nodes += 1;
-        let (name, directory) = (self.nodes, wiring.directory());
+        let name = self.nodes;
+        let directory = wiring.directory();
         let file = directory.join(format!("config-{name}.alloy"));
         std::fs::write(&file, text).context(|| format!("write {}", file.display()))?;
         let key = directory.join("key");

@@ -179,7 +179,8 @@ pub struct LedgerImbalance {
 
 impl fmt::Display for LedgerImbalance {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, account) = (&self.key, &self.account);
+        let key = &self.key;
+        let account = &self.account;
         write!(
             out,
             "{} {} tenant {:?}: accepted {} is not delivered {} + queued {} + dropped {}",

@@ -170,10 +170,8 @@ impl DeliveryOracle {
         let strays = *self.destinations[index].lock();
         verdict.undecodable = strays.undecodable;
         for signal in Signal::ALL {
-            let (invented, corrupted) = (
-                strays.invented[signal as usize],
-                strays.corrupted[signal as usize],
-            );
+            let invented = strays.invented[signal as usize];
+            let corrupted = strays.corrupted[signal as usize];
             if invented + corrupted > 0 {
                 verdict.add(
                     signal,

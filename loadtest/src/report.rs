@@ -122,7 +122,9 @@ impl TestReport {
             let Some(account) = &row.account else {
                 continue;
             };
-            let (signal, destination, outcomes) = (row.signal, &row.destination, &row.outcomes);
+            let signal = row.signal;
+            let destination = &row.destination;
+            let outcomes = &row.outcomes;
             // Every acknowledged item was accepted. Items whose response was lost may have been
             // too.
             if account.accepted < outcomes.acked {
@@ -228,7 +230,8 @@ impl TestReport {
     }
 
     fn write_summary(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (done, counts) = (&self.done, &self.counts);
+        let done = &self.done;
+        let counts = &self.counts;
         writeln!(
             out,
             "\nkilled {} times, restarted {}, paused {}; backends were faulty for {:.0?}: they cut \
@@ -244,7 +247,8 @@ impl TestReport {
             counts.hung,
             counts.responses_lost
         )?;
-        let (mut refusals, mut lost) = (0, 0);
+        let mut refusals = 0;
+        let mut lost = 0;
         for row in self.rows_by_signal() {
             refusals += row.sent.refusals + row.sent.unreachable;
             lost += row.sent.responses_lost;

@@ -121,7 +121,8 @@ impl Status {
             .ok()?
             .retry_delay
             .unwrap_or_default();
-        let (seconds, nanos) = (u64::try_from(delay.seconds), u32::try_from(delay.nanos));
+        let seconds = u64::try_from(delay.seconds);
+        let nanos = u32::try_from(delay.nanos);
         Some(Duration::new(
             seconds.unwrap_or(0),
             nanos.unwrap_or(0).min(999_999_999),

@@ -111,7 +111,8 @@ fn item_by_ids(
     checksum_field: u32,
     context: u64,
 ) -> Result<ScannedItem, DecodeError> {
-    let (mut number, mut checksum) = (None, None);
+    let mut number = None;
+    let mut checksum = None;
     let mut fields = FieldCursor::new(body, record.clone());
     while let Some(field) = fields.next()? {
         if field.number == number_field && field.payload.len() == 16 {

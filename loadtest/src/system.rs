@@ -74,7 +74,8 @@ impl SystemUnderTest {
     ) -> Result<ProcessCommand, Error> {
         let file = directory.join("configuration");
         std::fs::write(&file, configuration).context(|| format!("write {}", file.display()))?;
-        let (file, storage) = (file.display(), directory.join("storage"));
+        let file = file.display();
+        let storage = directory.join("storage");
         let storage = storage.display();
         let mut arguments = match self.kind {
             SystemKind::Corten | SystemKind::Alloy => vec![

@@ -225,7 +225,8 @@ impl TestBed {
                     pace: Some(traffic.rate / traffic.senders.len() as f64),
                     ..LoadConfig::new(build_target(nodes[index % nodes.len()], sender))
                 };
-                let (generator, oracle) = (Arc::clone(&generator), Arc::clone(&self.oracle));
+                let generator = Arc::clone(&generator);
+                let oracle = Arc::clone(&self.oracle);
                 let gauge = Arc::clone(&self.gauges[*signal as usize]);
                 let stop = self.stop.subscribe();
                 self.loads

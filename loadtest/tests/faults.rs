@@ -51,8 +51,9 @@ async fn harness_loses_no_acknowledged_items() {
                     ..LoadConfig::new(target)
                 };
                 let generator = Arc::new(RequestGenerator::new(RequestProfile::new(signal, 20)));
-                let (oracle, gauge, stop) =
-                    (Arc::clone(&oracle), Arc::clone(&gauge), stop.subscribe());
+                let oracle = Arc::clone(&oracle);
+                let gauge = Arc::clone(&gauge);
+                let stop = stop.subscribe();
                 loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stop).await });
             }
         }

@@ -51,7 +51,8 @@ async fn start_proxy(backend: SocketAddr, fault: ProxyFault) -> SocketAddr {
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            let (client, count) = (client.clone(), Arc::clone(&count));
+            let client = client.clone();
+            let count = Arc::clone(&count);
             let service = service_fn(move |request| {
                 let struck = count.fetch_add(1, Ordering::Relaxed) % 10 == 3;
                 let fault = if struck { fault } else { ProxyFault::None };

@@ -89,7 +89,8 @@ async fn unsupported_otlp_protocol_is_rejected() {
 #[tokio::test]
 async fn spans_are_exported_over_grpc_with_headers() {
     let (backend, mut bodies) = backend().await;
-    let (endpoint, receiver) = (free_address().to_string(), free_address());
+    let endpoint = free_address().to_string();
+    let receiver = free_address();
     let relay = format!(
         r#"otelcol.auth.bearer "relay" {{ token = "sesame" }}
         otelcol.receiver.otlp "relay" {{

@@ -36,10 +36,8 @@ async fn authentication_is_enforced_across_reloads() {
         response.contains("www-authenticate: Basic realm=\"Restricted\""),
         "{response}"
     );
-    let (ann, bob) = (
-        basic_auth_header("ann:secret"),
-        basic_auth_header("bob:secret"),
-    );
+    let ann = basic_auth_header("ann:secret");
+    let bob = basic_auth_header("bob:secret");
     assert_eq!(gateway.get("/metrics", &[&ann]).await.0, 200);
     assert_eq!(gateway.get("/metrics", &[&bob]).await.0, 401);
 
@@ -133,7 +131,8 @@ async fn is_answered(gateway: &Gateway, client: &ClientTls) -> bool {
 
 #[tokio::test]
 async fn each_client_auth_type_admits_the_right_clients() {
-    let (ours, others) = (Arc::new(TestAuthority::new()), TestAuthority::new());
+    let ours = Arc::new(TestAuthority::new());
+    let others = TestAuthority::new();
     let (certificate, key) = ours.issue("localhost");
     let ca = ours.pem();
     let with = |kind: &str, ca: &str| {
@@ -168,9 +167,11 @@ async fn each_client_auth_type_admits_the_right_clients() {
 
 #[tokio::test]
 async fn renewed_certificate_is_served_without_reload() {
-    let (first, second) = (TestAuthority::new(), TestAuthority::new());
+    let first = TestAuthority::new();
+    let second = TestAuthority::new();
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (directory.path().join("cert"), directory.path().join("key"));
+    let certificate = directory.path().join("cert");
+    let key = directory.path().join("key");
     let write = |authority: &TestAuthority| {
         let (certificate_pem, key_pem) = authority.issue("localhost");
         fs::write(&certificate, certificate_pem).unwrap();

@@ -244,7 +244,8 @@ fn encode_push(
         PushProtocol::RemoteWrite => {
             let mut writer = SeriesWriter::new();
             for (team, pod) in items {
-                let (mut set, mut labels) = (LabelSet::new(), Vec::new());
+                let mut set = LabelSet::new();
+                let mut labels = Vec::new();
                 for (name, value) in [("__name__", "up"), ("pod", pod), ("team", team)] {
                     set.push(name, value);
                 }

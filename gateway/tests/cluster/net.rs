@@ -33,7 +33,8 @@ pub(crate) struct ProxyNetwork {
 impl ProxyNetwork {
     pub(crate) async fn between(nodes: Vec<SocketAddr>) -> Self {
         let links = LinkTable::default();
-        let (mut proxies, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut proxies = Vec::new();
+        let mut tasks = JoinSet::new();
         for node in &nodes {
             let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
             proxies.push(socket.local_addr().unwrap());

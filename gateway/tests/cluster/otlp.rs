@@ -114,11 +114,9 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
                 grpc[index].to_string(),
             ))
         };
-        let (oracle, gauge, stopped) = (
-            oracle.clone(),
-            Arc::new(LoadCounters::default()),
-            stopped.clone(),
-        );
+        let oracle = oracle.clone();
+        let gauge = Arc::new(LoadCounters::default());
+        let stopped = stopped.clone();
         gauges.push(gauge.clone());
         loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stopped).await });
     }

@@ -146,7 +146,8 @@ async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
     let mut writer = SeriesWriter::new();
     let mut streams: Vec<Value> = Vec::new();
     for pod in (0..SERIES).map(|pod| pod.to_string()) {
-        let (mut set, mut labels) = (LabelSet::new(), Vec::new());
+        let mut set = LabelSet::new();
+        let mut labels = Vec::new();
         set.push("__name__", "load");
         set.push("pod", &pod);
         set.encode(&mut labels).unwrap();
@@ -159,7 +160,8 @@ async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
         .unwrap();
     let entries = json!({ "streams": streams }).to_string().into_bytes();
     let post = async |address: SocketAddr, path: &str, kind: &str, body: Vec<u8>| {
-        let (address, headers) = (address.to_string(), [("content-type", kind)]);
+        let address = address.to_string();
+        let headers = [("content-type", kind)];
         let response =
             test_support::http_request(&address, Method::POST, path, &headers, body).await;
         response.unwrap().0

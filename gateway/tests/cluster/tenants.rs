@@ -32,7 +32,8 @@ loki.echo "out" { }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_limit_covers_all_nodes_and_usage_survives_a_decommission() {
-    let (ports, cluster) = (ports::free(2).unwrap(), TestCluster::new(2, CONFIGURATION));
+    let ports = ports::free(2).unwrap();
+    let cluster = TestCluster::new(2, CONFIGURATION);
     let mut nodes = [0, 1].map(|index| {
         let port = ("PORT".to_owned(), ports[index].port().to_string().into());
         cluster.launch_with(index, &format!("node-{index}"), &[], [port].into())

@@ -163,9 +163,11 @@ async fn load(
         OtlpClient::new(ClientTarget::new(OtlpProtocol::Grpc, address.to_string()))
     };
     let clients: Arc<Vec<OtlpClient>> = Arc::new(addresses.into_iter().map(client).collect());
-    let (mut sending, mut traces) = (JoinSet::new(), 0);
+    let mut sending = JoinSet::new();
+    let mut traces = 0;
     while !stop.is_cancelled() {
-        let (clients, trace) = (clients.clone(), traces);
+        let clients = clients.clone();
+        let trace = traces;
         sending.spawn(async move {
             for number in 0..SPANS {
                 send(&clients, trace, number).await;

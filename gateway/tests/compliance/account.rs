@@ -58,7 +58,8 @@ impl Consumer for MockSink {
 #[test]
 fn ledger_accounts_for_all_items_not_forwarded() {
     sandbox::run(async |directory| {
-        let (mut taken, mut dropped) = (0, 0);
+        let mut taken = 0;
+        let mut dropped = 0;
         let faults = check_each_example(directory, async |node, example| {
             let exports = &(example.definition.exports)().fields;
             let takes = |(handle, _): &(&str, _)| {
@@ -123,12 +124,15 @@ async fn submit(
         context: BatchContext::default(),
         payload,
     };
-    let (signal, family, items) = (batch.signal(), discriminant(&batch.payload), batch.items());
+    let signal = batch.signal();
+    let family = discriminant(&batch.payload);
+    let items = batch.items();
     let before = (accepted(), sink.items.load(Relaxed));
     let intake = Intake::new(&ComponentContext::alone("source", node.services.clone()));
     let port = node.engine.port(&example.id).await.unwrap();
     let result = intake.submit(&*port, batch).await;
-    let (counted, out) = (accepted() - before.0, sink.items.load(Relaxed) - before.1);
+    let counted = accepted() - before.0;
+    let out = sink.items.load(Relaxed) - before.1;
     let received = sink.family.lock().take();
     let is_balanced = match (&result, received) {
         (Err(_), _) => counted == 0,
@@ -176,7 +180,8 @@ pub(crate) fn samples() -> Vec<(&'static str, Payload)> {
     });
     let mut series = SeriesWriter::new();
     for name in ["go_threads", "up"] {
-        let (mut labels, mut encoded) = (LabelSet::new(), Vec::new());
+        let mut labels = LabelSet::new();
+        let mut encoded = Vec::new();
         labels.push("__name__", name);
         labels.encode(&mut encoded).unwrap();
         series.sample(&encoded, 1.0, clock::milliseconds(), None);

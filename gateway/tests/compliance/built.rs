@@ -80,7 +80,8 @@ fn build_has_no_side_effects() {
         for example in ReferenceExample::all(directory) {
             let before = effects();
             example.check().unwrap();
-            let (name, after) = (example.definition.name, effects());
+            let name = example.definition.name;
+            let after = effects();
             if after != before {
                 faults.push(format!(
                     "{name}: tasks, sockets, files and threads changed from {before:?} to \

@@ -110,7 +110,8 @@ fn set_argument(
     let field = schema.field(&path[0]).unwrap();
     let added = match field.kind {
         FieldKind::Block { schema, .. } => {
-            let (schema, mut blocks) = (schema(), content.blocks());
+            let schema = schema();
+            let mut blocks = content.blocks();
             if let Some(inner) = blocks.find(|inner| inner.name.dotted() == field.name) {
                 let inner = (&inner.body, inner.span.end);
                 return set_argument(source, inner, schema, &path[1..], text);

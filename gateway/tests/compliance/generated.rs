@@ -74,7 +74,8 @@ pub(crate) fn write_body(schema: &Schema, path: &[String], text: &str, out: &mut
         match &field.kind {
             FieldKind::Label => {}
             FieldKind::Block { schema, .. } => {
-                let (schema, rest) = (schema(), if is_on_way { &path[1..] } else { &[] });
+                let schema = schema();
+                let rest = if is_on_way { &path[1..] } else { &[] };
                 let label = if schema.has_label() { "\"x\" " } else { "" };
                 out.push_str(&format!("{} {label}", field.name));
                 write_body(schema, rest, text, out);

@@ -81,7 +81,8 @@ fn check_metrics(
     labels_by_name: &mut BTreeMap<String, Vec<String>>,
 ) -> Result<(), String> {
     let known: HashSet<&str> = before.lines().collect();
-    let (mut is_new, mut rows) = (false, HashSet::new());
+    let mut is_new = false;
+    let mut rows = HashSet::new();
     for line in page.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
             let (name, text) = help.split_once(' ').unwrap_or((help, ""));

@@ -253,7 +253,8 @@ async fn files_resume_at_the_offsets_in_the_registry() {
         format!("native::{}-{}", metadata.ino(), metadata.dev())
     };
     let renamed = create("a.txt", "a1\na2\na3\n");
-    let (removed, truncated) = (create("b.txt", "b1\nb2\n"), create("c.txt", "c-longer\n"));
+    let removed = create("b.txt", "b1\nb2\n");
+    let truncated = create("c.txt", "c-longer\n");
     create("d.txt", &format!("{}\nd2\n", "d".repeat(1024)));
     create("e.old", "e1\ne2\n");
     let set = |id: u32, input: &str, identity: &str, offset: u32| {

@@ -407,7 +407,8 @@ fn run_trial(before: &str, after: &str) -> serde_json::Value {
 fn try_a_change_compares_before_and_after() {
     let drop = "stage.drop {\n\t\texpression = \"two\"\n\t}";
     let trial = run_trial("", drop);
-    let (one, two) = (r#"{job="a"} one"#, r#"{job="a"} two"#);
+    let one = r#"{job="a"} one"#;
+    let two = r#"{job="a"} two"#;
     assert_eq!(
         trial["before"]["Ok"],
         serde_json::json!([one, two]),

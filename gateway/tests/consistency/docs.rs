@@ -254,7 +254,8 @@ fn configurations_in_guides_are_valid() {
         pages.insert(path, page);
     }
 
-    let (mut checked, mut errors) = (0, Vec::new());
+    let mut checked = 0;
+    let mut errors = Vec::new();
     for (path, page) in pages {
         for (line, config) in page.configs {
             fs::write(&file, with_implied_exporters(&config)).unwrap();

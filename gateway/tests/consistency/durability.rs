@@ -62,7 +62,8 @@ fn find_code_spans(text: &str) -> Vec<&str> {
 
 /// The first cell and the tests cell of each row, in all tables that have a tests column.
 fn parse_rows(text: &str) -> Vec<(String, String)> {
-    let (mut rows, mut column) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut column = None;
     for line in text.lines() {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
         if !line.starts_with('|') {

@@ -46,7 +46,8 @@ fn reference_is_up_to_date() {
 #[test]
 fn every_page_has_summary_usage_and_arguments() {
     for definition in TABLE.iter() {
-        let (name, page) = (definition.name, reference::component(definition));
+        let name = definition.name;
+        let page = reference::component(definition);
         let mut lines = page.lines();
         assert_eq!(lines.next(), Some(format!("# {name}").as_str()));
         let summary = reference::summary(definition);

@@ -188,7 +188,8 @@ impl MockServer {
         let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let log = requests.clone();
         let handler = move |request: Request| {
-            let (script, log) = (script.clone(), log.clone());
+            let script = script.clone();
+            let log = log.clone();
             async move {
                 let (head, body) = request.into_parts();
                 let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();

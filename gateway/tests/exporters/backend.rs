@@ -96,7 +96,8 @@ impl MockBackend {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 count.fetch_add(1, Ordering::SeqCst);
-                let (service, tls) = (TowerToHyperService::new(service.clone()), tls.clone());
+                let service = TowerToHyperService::new(service.clone());
+                let tls = tls.clone();
                 served.spawn(async move {
                     let builder = auto::Builder::new(TokioExecutor::new());
                     let _ = match tls {
@@ -147,12 +148,15 @@ type Service = tower::util::BoxCloneSyncService<Request<Incoming>, HttpResponse,
 
 fn service(script: Script, seen: Arc<Mutex<Vec<ReceivedRequest>>>, pause: Duration) -> Service {
     let service = tower::service_fn(move |request: Request<Incoming>| {
-        let (script, seen) = (script.clone(), Arc::clone(&seen));
+        let script = script.clone();
+        let seen = Arc::clone(&seen);
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
-            let (version, method, uri, headers) =
-                (head.version, head.method, head.uri, head.headers);
+            let version = head.version;
+            let method = head.method;
+            let uri = head.uri;
+            let headers = head.headers;
             let request = ReceivedRequest {
                 version,
                 method,

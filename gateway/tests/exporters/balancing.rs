@@ -94,10 +94,8 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     let directory = tempfile::tempdir().unwrap();
     let free = ports::free(2).unwrap();
     let [receiver, gone] = [0, 1].map(|number| free[number].to_string());
-    let (one, two) = (
-        MockBackend::start(grpc_ok).await,
-        MockBackend::start(grpc_ok).await,
-    );
+    let one = MockBackend::start(grpc_ok).await;
+    let two = MockBackend::start(grpc_ok).await;
     let [first, second] = [&one, &two].map(|backend| backend.address.to_string());
     let text = configuration(&receiver, &[first.clone(), second.clone(), gone]);
     let gateway = Gateway::start(directory.path(), &text, &[]).await.unwrap();
@@ -108,7 +106,8 @@ async fn traces_stay_together_and_move_from_removed_backend() {
     })
     .await;
     sleep(Duration::from_millis(500)).await;
-    let (ones, twos) = (spans(&one), spans(&two));
+    let ones = spans(&one);
+    let twos = spans(&two);
     assert!(ones.is_disjoint(&twos));
     for spans in [&ones, &twos] {
         assert!(
@@ -126,7 +125,8 @@ async fn traces_stay_together_and_move_from_removed_backend() {
         spans(&one).len() + spans(&two).len() == 2 * TRACES as usize
     })
     .await;
-    let (still, two) = (spans(&one), spans(&two));
+    let still = spans(&one);
+    let two = spans(&two);
     assert!(still.is_superset(&ones) && two.is_superset(&twos) && still.is_disjoint(&two));
     // Records are acknowledged in the queue shortly after they arrive.
     let mut queues: Vec<String> = Vec::new();

@@ -241,7 +241,8 @@ async fn truncated_response_is_retried() {
 #[tokio::test]
 async fn connection_error_names_the_address() {
     let backend = MockBackend::start(ok).await;
-    let (address, exporter) = (backend.address, exporter(&backend, "", ""));
+    let address = backend.address;
+    let exporter = exporter(&backend, "", "");
     drop(backend);
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(word(&verdict), "retry");

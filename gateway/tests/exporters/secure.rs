@@ -89,13 +89,12 @@ async fn send_http(endpoint: &str, client: &str, tls: &str) -> DeliveryVerdict {
 
 #[tokio::test]
 async fn only_trusted_servers_receive_data() {
-    let (server, other) = (
-        TlsIdentity::self_signed("127.0.0.1"),
-        TlsIdentity::self_signed("127.0.0.1"),
-    );
+    let server = TlsIdentity::self_signed("127.0.0.1");
+    let other = TlsIdentity::self_signed("127.0.0.1");
     let grpc = MockBackend::secure(server.serve(None), grpc_ok).await;
     let plain = MockBackend::secure(server.serve(None), ok).await;
-    let (grpc_at, plain_at) = (grpc.address.to_string(), plain.address.to_string());
+    let grpc_at = grpc.address.to_string();
+    let plain_at = plain.address.to_string();
     for (tls, is_trusted) in [
         (trusting(&server), true),
         (trusting(&other), false),
@@ -145,10 +144,8 @@ async fn server_name_defaults_to_endpoint_host() {
 
 #[tokio::test]
 async fn client_presents_its_certificate() {
-    let (server, client) = (
-        TlsIdentity::self_signed("127.0.0.1"),
-        TlsIdentity::self_signed("client"),
-    );
+    let server = TlsIdentity::self_signed("127.0.0.1");
+    let client = TlsIdentity::self_signed("client");
     let backend = MockBackend::secure(server.serve(Some(&client)), grpc_ok).await;
     let address = backend.address.to_string();
     let tls = trusting(&server);

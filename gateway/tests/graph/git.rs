@@ -148,7 +148,8 @@ async fn unreachable_repository_keeps_cached_module() {
     let propagation = ExportPropagation::start(&engine);
     let moved = directory.path().join("away");
     fs::rename(&path, &moved).unwrap();
-    let (import, unhealthy) = ("import.git.lib", HealthState::Unhealthy);
+    let import = "import.git.lib";
+    let unhealthy = HealthState::Unhealthy;
     becomes(
         &engine,
         import,

@@ -37,7 +37,8 @@ pub(crate) async fn becomes(engine: &Engine, id: &str, state: HealthState, words
 async fn http_module_is_polled() {
     let content = Arc::new(Mutex::new((200, module("one"))));
     let requests = Arc::new(AtomicU64::new(0));
-    let (given, count) = (content.clone(), requests.clone());
+    let given = content.clone();
+    let count = requests.clone();
     let address = serve(move |request: &ReceivedRequest| {
         count.fetch_add(1, Ordering::Relaxed);
         assert_eq!(request.method, "PUT");
@@ -65,7 +66,8 @@ async fn http_module_is_polled() {
     let engine = Arc::new(engine());
     load(&engine, &text).await;
     let _propagation = ExportPropagation::start(&engine);
-    let (id, import) = ("lib.pipe.h1/test.sink.s", "import.http.lib");
+    let id = "lib.pipe.h1/test.sink.s";
+    let import = "import.http.lib";
     assert_eq!(seen(id).notes, ["one"]);
     *content.lock() = (503, "away".to_owned());
     becomes(&engine, import, HealthState::Unhealthy, "returned 503").await;

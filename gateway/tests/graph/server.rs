@@ -33,10 +33,8 @@ pub(crate) fn serve(
     script: impl Fn(&ReceivedRequest) -> HttpResponse + Send + Sync + 'static,
 ) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let (address, script) = (
-        listener.local_addr().expect("it is bound"),
-        Arc::new(script),
-    );
+    let address = listener.local_addr().expect("it is bound");
+    let script = Arc::new(script);
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             let script = script.clone();
@@ -57,7 +55,8 @@ fn handle_request(
     };
     let first = line()?;
     let mut words = first.split(' ');
-    let (method, path) = (words.next()?.to_owned(), words.next()?.to_owned());
+    let method = words.next()?.to_owned();
+    let path = words.next()?.to_owned();
     let mut headers = Vec::new();
     loop {
         let next = line()?;

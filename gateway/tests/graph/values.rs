@@ -39,7 +39,8 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     let engine = Arc::new(engine());
     load(&engine, &text).await;
     let _propagation = ExportPropagation::start(&engine);
-    let (user, source) = ("test.sink.user1", "remote.http.v1");
+    let user = "test.sink.user1";
+    let source = "remote.http.v1";
     assert_eq!(seen(user).notes, ["one\n/a"]);
     *response.lock() = (503, "");
     becomes(&engine, source, HealthState::Unhealthy, "returned 503").await;
@@ -93,7 +94,8 @@ async fn s3_object_may_appear_after_startup() {
         _ => (200, Vec::new(), b"one".to_vec()),
     });
     let never = serve(|_| (404, Vec::new(), Vec::new()));
-    let (late, missing) = (file("late", address), file("missing", never));
+    let late = file("late", address);
+    let missing = file("missing", never);
     let engine = Arc::new(engine());
     let text = format!("{late}\n{missing}\ntest.sink \"s3\" {{ note = remote.s3.late.content }}");
     load(&engine, &text).await;
@@ -130,7 +132,8 @@ async fn kubernetes_object_data_is_exported_by_key() {
             }}"
         )
     };
-    let (secret, map) = (object("secret"), object("configmap"));
+    let secret = object("secret");
+    let map = object("configmap");
     let text = format!(
         "{secret}\n{map}
         test.sink \"user3\" {{
@@ -186,10 +189,8 @@ async fn vault_requests_use_the_login_token() {
             test.sink \"user4\" {{ note = convert.nonsensitive(remote.vault.s4.data.user) }}"
         )
     };
-    let (whole, parts) = (
-        "path = \"kv/loki/writer\"",
-        "path = \"kv\"\nkey = \"loki/writer\"",
-    );
+    let whole = "path = \"kv/loki/writer\"";
+    let parts = "path = \"kv\"\nkey = \"loki/writer\"";
     for (path, auth) in [
         (whole, "auth.token { token = \"t0\" }"),
         (

@@ -41,10 +41,8 @@ async fn sources_resume_from_alloy_positions() {
         });
         api.set("/api/v1/namespaces/shop/events", name, Some(event));
     }
-    let (old, late) = (
-        directory.path().join("old.log"),
-        directory.path().join("late.log"),
-    );
+    let old = directory.path().join("old.log");
+    let late = directory.path().join("late.log");
     fs::write(&old, "file old\nfile new\n").unwrap();
 
     let position = |path: &Path| {

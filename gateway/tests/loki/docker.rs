@@ -21,7 +21,8 @@ struct MockContainer {
 
 /// A timestamp in Docker's format, this many seconds into the day.
 fn format_time(seconds: u64) -> String {
-    let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+    let hours = seconds / 3600;
+    let minutes = seconds / 60 % 60;
     format!(
         "2026-01-02T{hours:02}:{minutes:02}:{:02}.000000001Z",
         seconds % 60
@@ -50,10 +51,8 @@ impl MockContainer {
     }
 
     fn respond(&self, request: &Request) -> Response<Body> {
-        let (path, query) = (
-            request.uri().path(),
-            request.uri().query().unwrap_or_default(),
-        );
+        let path = request.uri().path();
+        let query = request.uri().query().unwrap_or_default();
         let body = match path {
             path if path.ends_with("/containers/abc/json") => {
                 let running = r#""State": {"Running": true, "StartedAt": "a", "FinishedAt": "b"}"#;

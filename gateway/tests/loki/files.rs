@@ -279,9 +279,8 @@ async fn positions_follow_files_not_names_or_labels() {
     let (loki, address) = Loki::start().await;
     let logs = directory.path().join("logs");
     fs::create_dir(&logs).unwrap();
-    let (path, older) = (logs.join("app.log"), |ending| {
-        logs.join(format!("app.log.{ending}"))
-    });
+    let path = logs.join("app.log");
+    let older = |ending| logs.join(format!("app.log.{ending}"));
     let configuration = |labels: &str| {
         let targets = format!("[{{ __path__ = \"{}/*\", {labels} }}]", logs.display());
         let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";

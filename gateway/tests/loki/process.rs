@@ -230,10 +230,8 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
         firstline = \"^START\"
         max_wait_time = \"1s\"
     }";
-    let (configuration, flags) = (
-        render_config(&address, &source, stages),
-        ["--storage.budget=4MiB"],
-    );
+    let configuration = render_config(&address, &source, stages);
+    let flags = ["--storage.budget=4MiB"];
     let gateway = test_support::Gateway::start(directory.path(), &configuration, &flags);
     let _gateway = gateway.await.unwrap();
     // The first line is complete, so the second is written to the queue again. Both copies together

@@ -103,7 +103,8 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
     );
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     let path = |name: &str| format!("/alloy%2Fshop%2Fweb%2F{UID}/{name}");
-    let (a, b) = (path("a"), path("b"));
+    let a = path("a");
+    let b = path("b");
     wait_for_groups(&groups, &[&a, &b, "/by-hand/x"]).await;
     let rule = groups.lock()[&a]["rules"][0].clone();
     let expected = json!({ "alert": "Down", "expr": "up{c=\"k\"} == 0", "for": "1m" });

@@ -188,7 +188,8 @@ async fn tcp_messages_are_durable_and_survive_a_kill() {
         address = \"127.0.0.1:PORT\"
         labels = { way = \"tcp\" }
     }";
-    let (configuration, ports) = (render_config(&address, listeners), free_port());
+    let configuration = render_config(&address, listeners);
+    let ports = free_port();
     let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let mut tcp = TcpStream::connect(&gateway.api).await.unwrap();
     let messages = (0..COUNT).map(|number| format!("<13>1 - - - - - - line {number}\n"));

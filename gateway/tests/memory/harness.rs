@@ -38,7 +38,8 @@ pub(crate) async fn assert_bounded(
     count_max: usize,
     input: impl Fn(usize) -> Vec<u8>,
 ) {
-    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
     let pipeline = pipeline.replace("PORT", &address.port().to_string());
     let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
     let address = address.to_string();
@@ -53,7 +54,8 @@ pub(crate) async fn assert_bounded(
             .map(|tenant| transport.send(&gateway, &address, tenant, body.clone()));
         join_all(sends).await.into_iter().min().unwrap()
     };
-    let (mut count, mut refusal) = (1, None);
+    let mut count = 1;
+    let mut refusal = None;
     let load = async {
         assert_eq!(send(1).await, Ok(()), "{}", gateway.log());
         gateway

@@ -271,7 +271,8 @@ async fn long_attributes_do_not_accumulate_across_requests() {
         ("otelcol.processor.deltatocumulative", 1),
         ("otelcol.processor.interval", 2),
     ] {
-        let (directory, address) = (tempfile::tempdir().unwrap(), test_support::free_address());
+        let directory = tempfile::tempdir().unwrap();
+        let address = test_support::free_address();
         let pipeline =
             through("metrics", name, "", "metrics").replace("PORT", &address.port().to_string());
         let gateway = start_gateway(directory.path(), &pipeline, &[]).await;

@@ -23,10 +23,8 @@ const SCRAPE_STATUS: &str = "/api/v0/web/components/prometheus.scrape.test";
 /// Serves `body` at `SERVER` until the gateway's log, metrics or scrape status contain `outcome`.
 async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (server, body) = (
-        listener.local_addr().unwrap().to_string(),
-        Bytes::from(body),
-    );
+    let server = listener.local_addr().unwrap().to_string();
+    let body = Bytes::from(body);
     let routes = Router::new().fallback(move |uri: Uri| {
         let encoding = if uri.path() == "/gzip" {
             "gzip"
@@ -45,7 +43,8 @@ async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
         }
     });
     tokio::spawn(async { axum::serve(listener, routes).await });
-    let (directory, url) = (tempfile::tempdir().unwrap(), format!("http://{server}"));
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("http://{server}");
     let environment = [
         ("ALLOY_CLOUDFLARE_API_URL", url.as_str()),
         ("PUBSUB_EMULATOR_HOST", server.as_str()),

@@ -21,7 +21,8 @@ async fn has_refused_state(gateway: &Gateway) -> bool {
 /// Calls `send` with an address until state is refused. Every call must add at least 1 MiB, and the
 /// long form continues until that exceeds twice the budget.
 async fn assert_state_bounded(pipeline: &str, send: impl AsyncFn(&Gateway, &str, u64)) {
-    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
     let pipeline = pipeline.replace("PORT", &address.port().to_string());
     let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
     let rounds_min = if is_long_form() { 2 * budget_mib() } else { 0 };
@@ -122,7 +123,8 @@ async fn assert_refused_without_loss(
     flag: &str,
     accepts_known: bool,
 ) {
-    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
     let pipeline = pipeline.replace("PORT", &address.port().to_string());
     let gateway = start_with_flags(directory.path(), &pipeline, &[], &[flag]).await;
     let address = address.to_string();
@@ -244,7 +246,8 @@ async fn loki_metrics_stage() {
 #[tokio::test]
 async fn incomplete_gelf_messages() {
     let pipeline = forwarding("loki.source.gelf", LISTEN_ADDRESS, LOKI);
-    let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
     let pipeline = pipeline.replace("PORT", &address.port().to_string());
     let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -287,7 +290,8 @@ async fn statsd() {
 
 #[tokio::test]
 async fn decoded_filelog_records() {
-    let (directory, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let files = tempfile::tempdir().unwrap();
     // Each file has 32 KB, and takes more than 1 MiB when it is decoded.
     let line = [json(r#"{"a":[...]}"#, "0", 1000), b"\n".to_vec()].concat();
     for id in 0..16 {

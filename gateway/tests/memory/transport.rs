@@ -70,7 +70,8 @@ impl Transport<'_> {
                 .await
                 .map_err(|error| error.to_string()),
             Self::Kafka(producer) => {
-                let (before, value) = (items_read(gateway).await, long());
+                let before = items_read(gateway).await;
+                let value = long();
                 let headers = OwnedHeaders::new().insert(Header {
                     key: "long",
                     value: Some(&value),

@@ -208,7 +208,8 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
     let directory = tempfile::tempdir().unwrap();
     let (pyroscope, address) = Pyroscope::start().await;
     pyroscope.set(ResponseMode::Down);
-    let (configuration, ports) = (config(&endpoint(&address, "")), free_port());
+    let configuration = config(&endpoint(&address, ""));
+    let ports = free_port();
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     for round in 0..3 {
         for part in 0..10 {

@@ -88,7 +88,8 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
             env!("CARGO_PKG_VERSION")
         )
     };
-    let (memory, cpu) = (of("memory", "__delta__=false,"), of("process_cpu", ""));
+    let memory = of("memory", "__delta__=false,");
+    let cpu = of("process_cpu", "");
     pyroscope
         .until(|pyroscope| pyroscope.times(&memory).len() >= 3)
         .await;

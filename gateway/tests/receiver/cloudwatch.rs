@@ -66,10 +66,8 @@ async fn cloudwatch_resumes_within_a_millisecond_after_a_kill() {
         ("AWS_ENDPOINT_URL", url.as_str()),
         ("NO_PROXY", "*"),
     ];
-    let (directory, flags) = (
-        tempfile::tempdir().unwrap(),
-        ["--stability.level=experimental"],
-    );
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--stability.level=experimental"];
     for (health, events) in [("AccessDenied", 2), ("the last poll succeeded", 3)] {
         let gateway = Gateway::start_in(directory.path(), CONFIG, &flags, &environment)
             .await

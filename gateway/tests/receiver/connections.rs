@@ -214,7 +214,8 @@ async fn clients_that_ping_too_much_are_closed() {
 #[tokio::test]
 async fn reload_refuses_no_connections() {
     let gateway = Gateway::start("reload", GatewaySetup::default()).await;
-    let (http, body) = (gateway.http, request(Signal::Logs, 1));
+    let http = gateway.http;
+    let body = request(Signal::Logs, 1);
     let client = tokio::spawn(async move {
         let mut sent = 0;
         for _ in 0..200 {

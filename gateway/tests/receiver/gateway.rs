@@ -84,7 +84,9 @@ impl Gateway {
             outcome,
             to,
         } = setup;
-        let (name, grpc_endpoint, http_endpoint) = (self.name, self.grpc, self.http);
+        let name = self.name;
+        let grpc_endpoint = self.grpc;
+        let http_endpoint = self.http;
         let to = to.replace("{name}", name);
         let text = format!(
             "otelcol.receiver.otlp \"{name}\" {{\n\

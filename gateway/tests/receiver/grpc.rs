@@ -46,7 +46,8 @@ async fn compressed_frame_is_forwarded_unchanged() {
         let Some(encoding) = codec.grpc_encoding() else {
             continue;
         };
-        let (encoded, compressed) = (codec.compress(&body), codec != Codec::Identity);
+        let encoded = codec.compress(&body);
+        let compressed = codec != Codec::Identity;
         let headers = [("grpc-encoding", encoding)];
         let result = call(
             gateway.grpc,

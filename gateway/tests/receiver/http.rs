@@ -298,7 +298,8 @@ async fn paths_and_encodings_are_as_configured() {
 
 #[tokio::test]
 async fn write_timeout_returns_a_retryable_error() {
-    let (http, outcome) = ("write_timeout = \"30ms\"", "never");
+    let http = "write_timeout = \"30ms\"";
+    let outcome = "never";
     let gateway = Gateway::start(
         "http_late",
         GatewaySetup {

@@ -119,7 +119,8 @@ async fn idle_clients_stay_connected_only_if_they_answer_pings() {
     let gateway = Gateway::start("http2_pings", setup).await;
     let client = connect(&gateway).await;
     for _ in 0..2 {
-        let (mut stream, mut received) = (mute(&gateway).await, Vec::new());
+        let mut stream = mute(&gateway).await;
+        let mut received = Vec::new();
         let closed = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut received)).await;
         closed.unwrap().unwrap();
         let is_ping = |header: &&[u8]| *header == b"\0\0\x08\x06\0\0\0\0\0";

@@ -26,7 +26,8 @@ async fn requires_valid_credentials() {
         ("bearer", "bearer", BEARER, "Bearer sesame", "Bearer"),
     ] {
         let auth = format!("auth = otelcol.auth.{kind}.{name}.handler");
-        let (grpc, http) = (&*auth, &*auth);
+        let grpc = &*auth;
+        let http = &*auth;
         let gateway = Gateway::start(
             name,
             GatewaySetup {
@@ -147,7 +148,8 @@ async fn an_invalid_tenant_is_refused() {
 
 #[tokio::test]
 async fn login_determines_the_tenant() {
-    let (bob, edge) = ("Basic Ym9iOnNlc2FtZQ==", "Basic ZWRnZTpzZXNhbWU=");
+    let bob = "Basic Ym9iOnNlc2FtZQ==";
+    let edge = "Basic ZWRnZTpzZXNhbWU=";
     let listed = "delegates = [\"edge\"]";
     let auth = "auth = otelcol.auth.basic.logins.handler\ninclude_metadata = true";
     for (arguments, login, header, expected) in [
@@ -173,10 +175,8 @@ async fn login_determines_the_tenant() {
             ..GatewaySetup::default()
         };
         let gateway = Gateway::start("logins", setup).await;
-        let (headers, body) = (
-            [("authorization", login), ("x-scope-orgid", header)],
-            request(Signal::Logs, 1),
-        );
+        let headers = [("authorization", login), ("x-scope-orgid", header)];
+        let body = request(Signal::Logs, 1);
         let status = post(gateway.http, "/v1/logs", &headers, body.clone())
             .await
             .status;

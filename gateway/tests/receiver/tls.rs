@@ -80,7 +80,8 @@ async fn sends(address: SocketAddr, tls: &ClientTls) -> bool {
 
 #[tokio::test]
 async fn server_and_client_certificates_are_verified() {
-    let (ours, others) = (Arc::new(TestAuthority::new()), TestAuthority::new());
+    let ours = Arc::new(TestAuthority::new());
+    let others = TestAuthority::new();
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let (certificate, key) = ours.issue("localhost");
@@ -162,8 +163,10 @@ async fn invalid_tls_settings_are_rejected_with_a_reason() {
 
 #[tokio::test]
 async fn verified_certificate_names_the_tenant() {
-    let (authority, directory) = (TestAuthority::new(), tempfile::tempdir().unwrap());
-    let (ca, (certificate, key)) = (directory.path().join("ca"), authority.issue("localhost"));
+    let authority = TestAuthority::new();
+    let directory = tempfile::tempdir().unwrap();
+    let ca = directory.path().join("ca");
+    let (certificate, key) = authority.issue("localhost");
     fs::write(&ca, authority.pem()).unwrap();
     let setup = GatewaySetup {
         grpc: &format!(

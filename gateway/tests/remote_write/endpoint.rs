@@ -365,7 +365,8 @@ fn decode_v2(request: &v2::Request) -> Result<Read, String> {
         });
         pairs.collect()
     };
-    let (mut arrived, mut metadata) = (Vec::new(), BTreeMap::new());
+    let mut arrived = Vec::new();
+    let mut metadata = BTreeMap::new();
     for series in &request.timeseries {
         let own = pairs(&series.labels_refs)?;
         let labels = check_labels(
@@ -426,7 +427,8 @@ fn push_items(
         });
     };
     for sample in samples {
-        let (bits, start) = (sample.value.to_bits(), sample.start_timestamp);
+        let bits = sample.value.to_bits();
+        let start = sample.start_timestamp;
         one(sample.timestamp, ItemValue::Sample { bits, start });
     }
     for histogram in histograms {

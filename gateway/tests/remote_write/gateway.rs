@@ -118,7 +118,8 @@ impl Gateway {
     /// The queued items and the dropped items by reason, for all queues with this prefix.
     pub(crate) fn queue(&self, name: &str) -> (u64, BTreeMap<String, u64>) {
         let queues = self.services.wal().queues().into_iter();
-        let (mut items, mut dropped) = (0, BTreeMap::new());
+        let mut items = 0;
+        let mut dropped = BTreeMap::new();
         for queue in queues.filter(|queue| queue.name.starts_with(name)) {
             items += queue.items;
             for (reason, count) in queue.dropped {

@@ -64,7 +64,8 @@ async fn configuration_errors_keep_samples_queued() {
 #[tokio::test]
 async fn component_health_follows_worst_endpoint() {
     let directory = tempfile::tempdir().unwrap();
-    let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    let one = MockEndpoint::start().await;
+    let other = MockEndpoint::start().await;
     one.respond_with(|_| ScriptedResponse::status(401));
     let text = endpoint(&one.url(), "") + "\n" + &endpoint(&other.url(), "");
     let gateway = Gateway::start(directory.path(), &text).await;

@@ -49,7 +49,8 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         };
         let is_v2 = knows_v2 && message.contains("v2");
         // Only 2.0 carries start timestamps.
-        let (bits, start) = (7.0_f64.to_bits(), if is_v2 { THEN } else { 0 });
+        let bits = 7.0_f64.to_bits();
+        let start = if is_v2 { THEN } else { 0 };
         assert_eq!(counter.value, ItemValue::Sample { bits, start });
         assert_eq!(
             (counter.timestamp, exemplar.timestamp),
@@ -59,7 +60,8 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         let labels = [("trace_id".to_owned(), "4bf92f3577b34da6".to_owned())].into();
         let bits = 0.7_f64.to_bits();
         assert_eq!(exemplar.value, ItemValue::Exemplar { bits, labels });
-        let (bits, start) = (protos::prometheus::STALE_NAN, 0);
+        let bits = protos::prometheus::STALE_NAN;
+        let start = 0;
         assert_eq!(ended.value, ItemValue::Sample { bits, start });
         use protos::otlp::Message;
         let expected = sent.timeseries[2].histograms[0].encode_to_vec();
@@ -213,7 +215,8 @@ async fn max_keepalive_time_drops_old_samples() {
 #[tokio::test]
 async fn each_endpoint_has_its_own_queue() {
     let directory = tempfile::tempdir().unwrap();
-    let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    let one = MockEndpoint::start().await;
+    let other = MockEndpoint::start().await;
     other.respond_with(|_| ScriptedResponse::status(503));
     let text = |names: &[(&str, &MockEndpoint)]| -> String {
         let blocks = names
@@ -243,9 +246,11 @@ async fn each_endpoint_has_its_own_queue() {
 #[tokio::test]
 async fn backlog_survives_endpoint_changes() {
     let directory = tempfile::tempdir().unwrap();
-    let (first, second) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    let first = MockEndpoint::start().await;
+    let second = MockEndpoint::start().await;
     first.respond_with(|_| ScriptedResponse::status(503));
-    let (one, two) = (endpoint(&first.url(), ""), endpoint(&second.url(), ""));
+    let one = endpoint(&first.url(), "");
+    let two = endpoint(&second.url(), "");
     let gateway = Gateway::start(directory.path(), &one).await;
     gateway.send(&scrape(10, 1)).await;
     gateway.stop().await;
@@ -279,7 +284,8 @@ async fn backlog_survives_endpoint_changes() {
 #[tokio::test]
 async fn unnamed_endpoint_is_identified_by_url() {
     let directory = tempfile::tempdir().unwrap();
-    let (one, other) = (MockEndpoint::start().await, MockEndpoint::start().await);
+    let one = MockEndpoint::start().await;
+    let other = MockEndpoint::start().await;
     let text = endpoint(&one.url(), "") + &endpoint(&other.url(), "");
     let gateway = Gateway::start(directory.path(), &text).await;
     gateway.send(&scrape(3, 1)).await;

@@ -235,7 +235,8 @@ impl MockTarget {
         let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let log = requests.clone();
         let handler = move |request: Request| {
-            let (script, log) = (script.clone(), log.clone());
+            let script = script.clone();
+            let log = log.clone();
             async move {
                 let received = ReceivedRequest {
                     path: request.uri().to_string(),

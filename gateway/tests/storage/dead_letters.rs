@@ -229,7 +229,8 @@ async fn replay_for_a_removed_destination_warns() {
     gateway.end().await;
 
     let program = test_support::Gateway::start(directory.path(), "logging { }", &[]).await;
-    let (program, http) = (program.unwrap(), String::new());
+    let program = program.unwrap();
+    let http = String::new();
     let gateway = Gateway { program, http };
     let path = "/api/v0/dead-letters/replay?all=true";
     let (status, moved) = gateway.admin("POST", path).await;

@@ -66,7 +66,8 @@ fn configuration(server: &str, listen: SocketAddr, exporter: &str, to: SocketAdd
 async fn retry_is_stored_once_and_identical_new_data_is_kept() {
     for (server, exporter) in [("grpc", "otlp"), ("http", "otlphttp")] {
         let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let (input, target) = (free_address(), free_address());
+        let input = free_address();
+        let target = free_address();
         let text = configuration(server, target, exporter, free_address());
         let gateway = Gateway::start(directories[0].path(), &text, &[])
             .await
@@ -81,7 +82,8 @@ async fn retry_is_stored_once_and_identical_new_data_is_kept() {
 
         let record = json!({ "body": { "stringValue": "the same line" } });
         let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [record] }] }] });
-        let (input, json) = (input.to_string(), [("content-type", "application/json")]);
+        let input = input.to_string();
+        let json = [("content-type", "application/json")];
         // The first response is lost before the negotiation, and the second after it.
         for sent in 1..=2 {
             mute.send_replace(true);

@@ -101,7 +101,8 @@ impl Gateway {
             { "body": { "stringValue": line } }
         ] }] }] });
         let json = [("content-type", "application/json")];
-        let (address, body) = (self.receiver.to_string(), body.to_string());
+        let address = self.receiver.to_string();
+        let body = body.to_string();
         let response =
             test_support::http_request(&address, Method::POST, "/v1/logs", &json, body).await;
         response.unwrap().0

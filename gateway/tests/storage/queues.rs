@@ -109,7 +109,8 @@ impl QueueFixture {
 async fn backlog_causes_backpressure_only_for_its_tenant_and_destination() {
     let directory = tempfile::tempdir().unwrap();
     let rig = QueueFixture::start(directory.path(), UP, "", &["--storage.budget=1MiB"]).await;
-    let (line, mut accepted) = ("x".repeat(20_000), 0);
+    let line = "x".repeat(20_000);
+    let mut accepted = 0;
     while rig.send_log("noisy", &line).await == 200 {
         accepted += 1;
         assert!(accepted < 60, "the budget was exceeded");

@@ -77,7 +77,8 @@ async fn send(address: &str, numbers: impl Iterator<Item = u64>) {
 
 #[tokio::test]
 async fn bulk_errors_store_each_valid_document_once() {
-    let (directory, address) = (tempfile::tempdir().unwrap(), free_address().to_string());
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address().to_string();
     let (index, exporter) = start_index().await;
     let config = receiver(&address, "otelcol.exporter.opensearch.primary") + &exporter;
     let gateway = Gateway::start(directory.path(), &config, &[])
@@ -96,7 +97,8 @@ async fn bulk_errors_store_each_valid_document_once() {
 #[tokio::test]
 async fn failover_backlog_waits_or_moves_after_a_kill() {
     for backlog in ["wait", "move"] {
-        let (directory, address) = (tempfile::tempdir().unwrap(), free_address().to_string());
+        let directory = tempfile::tempdir().unwrap();
+        let address = free_address().to_string();
         let (index, exporter) = start_index().await;
         let path = directory.path().join("secondary.json");
         let config = |timeout: &str| {

@@ -37,7 +37,8 @@ impl Gateway {
 
     async fn start_with(directory: &Path, flags: &[&str]) -> Self {
         let free = ports::free(2).unwrap();
-        let (http, away) = (free[0].to_string(), free[1]);
+        let http = free[0].to_string();
+        let away = free[1];
         let configuration = format!(
             "otelcol.receiver.otlp \"in\" {{
                 http {{ endpoint = \"{http}\" }}
@@ -63,7 +64,8 @@ impl Gateway {
         let record = json!({ "body": { "stringValue": line } });
         let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [record] }] }] });
         let json = [("content-type", "application/json")];
-        let (method, body) = (Method::POST, body.to_string());
+        let method = Method::POST;
+        let body = body.to_string();
         let response =
             test_support::http_request(&self.http, method, "/v1/logs", &json, body).await;
         assert_eq!(response.unwrap().0, 200);

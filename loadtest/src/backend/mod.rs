@@ -286,7 +286,8 @@ async fn serve_connection(shared: Arc<BackendState>, stream: TcpStream) {
     let abort = Arc::new(Notify::new());
     let mut reset = shared.reset.subscribe();
     let service = {
-        let (shared, abort) = (Arc::clone(&shared), Arc::clone(&abort));
+        let shared = Arc::clone(&shared);
+        let abort = Arc::clone(&abort);
         service_fn(move |request| {
             let response = serve::handle_request(Arc::clone(&shared), Arc::clone(&abort), request);
             async { Ok::<_, Infallible>(response.await) }

@@ -58,7 +58,8 @@ impl Storage {
             Signal::Metrics | Signal::Traces => u64::MAX,
         };
         let committed = self.newest.entry(tenant.map(Into::into)).or_default();
-        let (mut uncommitted, mut appended) = (HashMap::new(), Appended::default());
+        let mut uncommitted = HashMap::new();
+        let mut appended = Appended::default();
         for entry in entries {
             let newest = uncommitted.get(&entry.series);
             let newest = newest.or_else(|| committed.get(&entry.series)).copied();

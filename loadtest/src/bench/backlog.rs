@@ -114,7 +114,8 @@ pub async fn backlog(
         .await?;
     test_bed.system().restart()?;
     results.ready = test_bed.wait_ready(READY_LIMIT).await?;
-    let (start, gigabytes) = (Instant::now(), bytes.div_ceil(1_000_000_000));
+    let start = Instant::now();
+    let gigabytes = bytes.div_ceil(1_000_000_000);
     let limit = DRAIN_LIMIT * u32::try_from(gigabytes).unwrap_or(u32::MAX);
     while test_bed.outstanding() > 0 && start.elapsed() < limit {
         test_bed.check_alive()?;
@@ -138,7 +139,8 @@ async fn fill_queue(
         Signal::Logs,
         ITEMS,
     )));
-    let (gauge, stop) = (Arc::new(LoadCounters::default()), watch::Sender::new(false));
+    let gauge = Arc::new(LoadCounters::default());
+    let stop = watch::Sender::new(false);
     let load = LoadConfig {
         connections: CONNECTIONS,
         in_flight: IN_FLIGHT,
@@ -147,7 +149,8 @@ async fn fill_queue(
             test_bed.wiring().grpc.to_string(),
         ))
     };
-    let (oracle, stopping) = (Arc::clone(test_bed.oracle()), stop.subscribe());
+    let oracle = Arc::clone(test_bed.oracle());
+    let stopping = stop.subscribe();
     let start = Instant::now();
     let enough = async {
         while gauge.sent().bytes < bytes {

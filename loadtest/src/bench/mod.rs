@@ -232,14 +232,17 @@ async fn sample_under_load(
     let idle = test_bed.usage();
     let warm_up = send_load(test_bed, load, generator, options.duration / 5).await?;
     wait_for_delivery(test_bed, &[warm_up.sent()]).await?;
-    let (before, own_before) = (test_bed.usage(), own_usage());
+    let before = test_bed.usage();
+    let own_before = own_usage();
     let start = Instant::now();
     let gauge = send_load(test_bed, load, generator, options.duration).await?;
     let wall = start.elapsed();
     wait_for_delivery(test_bed, &[warm_up.sent(), gauge.sent()]).await?;
-    let (after, own_after) = (test_bed.usage(), own_usage());
+    let after = test_bed.usage();
+    let own_after = own_usage();
 
-    let (sent, latency) = (gauge.sent(), gauge.latency());
+    let sent = gauge.sent();
+    let latency = gauge.latency();
     let arrived = test_bed.counts().items;
     let pending = if system.delivers() {
         sent.acked + warm_up.sent().acked

@@ -48,8 +48,10 @@ pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<
         write_group(&file, slot, &mut body).context(operation)?;
     }
     file.sync_all().context(operation)?;
-    let (latency, cpu) = (LatencyHistogram::default(), own_usage().cpu);
-    let (start, mut groups) = (Instant::now(), 0);
+    let latency = LatencyHistogram::default();
+    let cpu = own_usage().cpu;
+    let start = Instant::now();
+    let mut groups = 0;
     while start.elapsed() < duration {
         let started_at = Instant::now();
         write_group(&file, groups % slots, &mut body).context(operation)?;

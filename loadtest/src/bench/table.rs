@@ -184,7 +184,8 @@ mod tests {
     }
 
     fn build_sample(items: u64) -> BenchSample {
-        let (wall, cpu) = (Duration::from_secs(2), Duration::from_secs(1));
+        let wall = Duration::from_secs(2);
+        let cpu = Duration::from_secs(1);
         BenchSample {
             items,
             wall,

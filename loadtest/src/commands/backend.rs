@@ -109,8 +109,8 @@ async fn apply_command(
     let (protocol, fault) = command
         .split_once(' ')
         .ok_or_else(|| Error::new(format!("{command:?} is not a protocol and a fault")))?;
-    let (protocol, fault): (OtlpProtocol, BackendFault) =
-        (protocol.parse()?, fault.trim().parse()?);
+    let protocol: OtlpProtocol = protocol.parse()?;
+    let fault: BackendFault = fault.trim().parse()?;
     match backends.iter().find(|(known, _)| *known == protocol) {
         Some((_, backend)) => backend.inject(fault).await,
         None => Err(Error::new(format!("there is no {protocol} backend"))),

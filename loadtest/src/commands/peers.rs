@@ -37,7 +37,8 @@ impl Arguments {
             .into_iter()
             .filter(|program| program.find(&self.folder).is_none());
         let missing: Vec<&str> = missing.map(PeerProgram::file).collect();
-        let (directory, names) = (self.folder.display(), missing.join(", "));
+        let directory = self.folder.display();
+        let names = missing.join(", ");
         if missing.len() == PeerProgram::ALL.len() {
             return Err(Error::new(format!("{directory} has none of {names}")));
         }

@@ -127,7 +127,9 @@ impl Arguments {
         let mut senders = Vec::new();
         for protocol in &self.protocols {
             for encoding in &self.encodings {
-                let (protocol, encoding, tenant) = (*protocol, *encoding, self.tenant.clone());
+                let protocol = *protocol;
+                let encoding = *encoding;
+                let tenant = self.tenant.clone();
                 senders.push(ClientProfile {
                     protocol,
                     tenant,

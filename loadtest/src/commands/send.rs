@@ -98,8 +98,10 @@ impl Arguments {
                 let target =
                     ClientTarget::new(*protocol, *address).as_tenant(self.tenant.as_deref());
                 let load = self.load(target);
-                let (generator, oracle) = (Arc::clone(&generator), Arc::clone(&oracle));
-                let (gauge, stop) = (Arc::clone(&gauge), stop.subscribe());
+                let generator = Arc::clone(&generator);
+                let oracle = Arc::clone(&oracle);
+                let gauge = Arc::clone(&gauge);
+                let stop = stop.subscribe();
                 loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stop).await });
             }
         }

@@ -12,7 +12,8 @@ pub(crate) const HTTP_EXPORTER: &str = "otelcol.exporter.otlphttp.http";
 /// that a reload replaces the receiver and both exporters. Retries are unlimited, and only one
 /// exporter compresses.
 pub(crate) fn render_config(wiring: &SutAddresses, variant: u32) -> String {
-    let (queue_size, request_mebibytes) = (1_000_000 + variant, 8 + variant);
+    let queue_size = 1_000_000 + variant;
+    let request_mebibytes = 8 + variant;
     let SutAddresses {
         grpc,
         http,

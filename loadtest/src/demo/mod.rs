@@ -122,7 +122,8 @@ pub async fn run(
     }
     // Clients are assigned to the running nodes in order, so the last one uses the edge node.
     let wiring = test_bed.wiring().another("data-edge")?;
-    let (edge, gateway) = (wiring.admin, test_bed.wiring().grpc);
+    let edge = wiring.admin;
+    let gateway = test_bed.wiring().grpc;
     let command = edge::prepare_node(&options.gateway, &wiring, gateway)?;
     test_bed.add_peer(wiring, command, true).await?;
     let addresses = format!(

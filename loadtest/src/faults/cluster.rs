@@ -254,14 +254,17 @@ impl TestCluster {
         progress: &mut (dyn Write + Send),
     ) -> Result<u64, Error> {
         let mut rng = StdRng::seed_from_u64(options.seed);
-        let (mut left, mut disturbed, mut slowest) = (Vec::new(), 0, Duration::ZERO);
+        let mut left = Vec::new();
+        let mut disturbed = 0;
+        let mut slowest = Duration::ZERO;
         for _ in 0..options.count {
             if left.is_empty() {
                 left = faults.to_vec();
                 left.shuffle(&mut rng);
             }
             let Some(fault) = left.pop() else { break };
-            let (sent, duplicates) = (self.test_bed.sent().items, self.duplicates());
+            let sent = self.test_bed.sent().items;
+            let duplicates = self.duplicates();
             let summary = self
                 .perform(fault, options.duration, &mut rng, outcome)
                 .await?;
@@ -270,10 +273,8 @@ impl TestCluster {
             outcome.require(agreed <= AGREE_MAX, || {
                 format!("membership took {agreed:.1?} to converge after: {fault}")
             });
-            let (sent, duplicates) = (
-                self.test_bed.sent().items - sent,
-                self.duplicates() - duplicates,
-            );
+            let sent = self.test_bed.sent().items - sent;
+            let duplicates = self.duplicates() - duplicates;
             disturbed += sent;
             let line = format!(
                 "{fault}: {summary}; converged after {agreed:.1?}; {duplicates} duplicates in \
@@ -307,7 +308,8 @@ impl TestCluster {
                 let noticed = self.agree(few).await?.max(self.agree(many).await?);
                 sleep(time).await;
                 self.lan.heal().await?;
-                let (few, many) = (few.len(), many.len());
+                let few = few.len();
+                let many = many.len();
                 Ok(format!(
                     "partitions of {few} and {many} nodes detected it after {noticed:.1?}"
                 ))
@@ -360,7 +362,8 @@ impl TestCluster {
     }
 
     async fn roll(&mut self, outcome: &mut ScenarioOutcome) -> Result<String, Error> {
-        let (started_at, ends) = (Instant::now(), self.sink.ends());
+        let started_at = Instant::now();
+        let ends = self.sink.ends();
         for host in self.hosts() {
             self.end(&[host]).await?;
             self.start(&[host]).await?;
@@ -536,7 +539,8 @@ impl TestCluster {
             Ok(report) => report,
             Err(error) => return Err(self.keep(&error)),
         };
-        let (samples, ends) = (self.sink.items(), self.sink.ends());
+        let samples = self.sink.items();
+        let ends = self.sink.ends();
         outcome.require(samples > 0, || "vacuous: no sample arrived".into());
         outcome.require(ends == 0, || {
             format!("live series were marked stale {ends} times")

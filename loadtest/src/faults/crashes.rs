@@ -486,7 +486,8 @@ async fn kill_gateway(harness: &mut FaultHarness, phase: CrashPhase) -> Result<b
         // It may exit by itself before the signal arrives.
         None => system.kill().await?,
     };
-    let (killed, is_requested) = (status.signal() == Some(9), phase == CrashPhase::Shutdown);
+    let killed = status.signal() == Some(9);
+    let is_requested = phase == CrashPhase::Shutdown;
     if killed || (is_requested && status.success()) {
         return Ok(!killed);
     }
@@ -544,7 +545,8 @@ fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut Sce
         "an SST file was partly written in {} of them",
         stats.half_files
     ));
-    let (replay_checks, replayed) = (stats.replay_checks, stats.replayed);
+    let replay_checks = stats.replay_checks;
+    let replayed = stats.replayed;
     outcome.figure(format!(
         "the gateway reported {replayed} redelivered items in the {replay_checks} runs that were \
          checked"
@@ -554,7 +556,8 @@ fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut Sce
     });
     let mut ready = stats.ready.clone();
     ready.sort();
-    let (middle, most) = (ready.get(ready.len() / 2), ready.last());
+    let middle = ready.get(ready.len() / 2);
+    let most = ready.last();
     outcome.figure(format!(
         "time to ready: median {:.2?}, maximum {:.2?}",
         middle.copied().unwrap_or_default(),

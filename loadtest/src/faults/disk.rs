@@ -288,7 +288,8 @@ mod tests {
             return test_skip::skip(error.to_string());
         }
         let disk = TestDisk::make(16 << 20).await.unwrap();
-        let (old, new) = (disk.path().join("old"), disk.path().join("new"));
+        let old = disk.path().join("old");
+        let new = disk.path().join("new");
         let sync_and_cut = async || {
             File::open(disk.path()).unwrap().sync_all().unwrap();
             disk.cut().await.unwrap();

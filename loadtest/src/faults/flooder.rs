@@ -56,7 +56,8 @@ impl GossipFlooder {
         rng: &mut StdRng,
     ) -> (u64, u64) {
         let received = self.received.lock().clone();
-        let (mut sent, mut replayed) = (0, 0);
+        let mut sent = 0;
+        let mut replayed = 0;
         let mut ticks = interval(Duration::from_secs(1) * BURST / DATAGRAMS_PER_SECOND);
         let end = Instant::now() + time;
         let mut rng = StdRng::seed_from_u64(rng.random());

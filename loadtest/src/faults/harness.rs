@@ -92,7 +92,8 @@ impl FaultHarness {
         options: &FaultOptions,
         parts: HarnessOptions,
     ) -> Result<Self, Error> {
-        let (mut config, mut storage) = (PathBuf::new(), PathBuf::new());
+        let mut config = PathBuf::new();
+        let mut storage = PathBuf::new();
         let prepare = |wiring: &SutAddresses| {
             let directory = wiring.storage.parent().unwrap_or(&wiring.storage);
             config = directory.join("config.alloy");

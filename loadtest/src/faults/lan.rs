@@ -52,7 +52,8 @@ impl VirtualNetwork {
         run_ip(&format!("addr add {}/24 dev {bridge}", lan.here())).await?;
         run_ip(&format!("link set {bridge} up")).await?;
         for host in 1..=hosts {
-            let (space, cable) = (lan.space(host), lan.cable(host));
+            let space = lan.space(host);
+            let cable = lan.cable(host);
             run_ip(&format!("netns add {space}")).await?;
             run_ip(&format!(
                 "link add {cable} type veth peer name eth0 netns {space}"
@@ -97,7 +98,8 @@ impl VirtualNetwork {
     pub(super) async fn cut(&self, from: &[u8], to: &[u8]) -> Result<(), Error> {
         for from in from {
             for to in to {
-                let (space, to) = (self.space(*from), self.address(*to));
+                let space = self.space(*from);
+                let to = self.address(*to);
                 run_ip(&format!(
                     "-n {space} neigh replace {to} lladdr {UNUSED_MAC} dev eth0 nud permanent"
                 ))
@@ -118,7 +120,8 @@ impl VirtualNetwork {
 
     /// Limits a host's bandwidth in both directions.
     pub(super) async fn slow_down(&self, host: u8) -> Result<(), Error> {
-        let (space, cable) = (self.space(host), self.cable(host));
+        let space = self.space(host);
+        let cable = self.cable(host);
         let slow = |before: &[&str], device| {
             let queue = ["qdisc", "replace", "dev", device, "root"];
             let words = [before, &queue[..], &SLOW[..]].concat();
@@ -132,7 +135,8 @@ impl VirtualNetwork {
 
     /// Removes that limit.
     pub(super) async fn speed_up(&self, host: u8) -> Result<(), Error> {
-        let (space, cable) = (self.space(host), self.cable(host));
+        let space = self.space(host);
+        let cable = self.cable(host);
         run_program("tc", ["qdisc", "del", "dev", &cable, "root"]).await?;
         let within = ["-n", &space, "qdisc", "del", "dev", "eth0", "root"];
         run_program("tc", within).await.map(drop)

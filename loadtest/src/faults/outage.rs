@@ -75,11 +75,9 @@ async fn run_outage(
 ) -> Result<(), Error> {
     harness.wait(BEFORE).await?;
     let resident = harness.test_bed.usage().resident;
-    let (acked, sent, disk_before) = (
-        harness.acked(),
-        harness.test_bed.sent(),
-        disk::allocated_bytes(harness.storage()),
-    );
+    let acked = harness.acked();
+    let sent = harness.test_bed.sent();
+    let disk_before = disk::allocated_bytes(harness.storage());
     harness
         .inject(OtlpProtocol::Http, BackendFault::Down)
         .await?;
@@ -110,7 +108,8 @@ async fn run_outage(
         };
     }
     let now = harness.test_bed.sent();
-    let (queued, bytes) = (harness.acked() - acked, now.bytes - sent.bytes);
+    let queued = harness.acked() - acked;
+    let bytes = now.bytes - sent.bytes;
     if bytes >= BACKLOG_MIN {
         for _ in 0..DISK_SAMPLES {
             seen.disk = seen.disk.min(sample_peaks(harness, SAMPLE).await?.disk);
@@ -155,7 +154,8 @@ async fn check_isolation(
 /// Samples memory, lag and disk usage for part of the outage.
 async fn sample_peaks(harness: &mut FaultHarness, time: Duration) -> Result<OutagePeaks, Error> {
     let end = Instant::now() + time;
-    let (mut resident, mut lag) = (0, 0);
+    let mut resident = 0;
+    let mut lag = 0;
     while Instant::now() < end {
         harness.wait(SAMPLE).await?;
         resident = harness.test_bed.usage().resident.max(resident);
@@ -220,7 +220,8 @@ async fn catch_up(
     let name = OtlpProtocol::Http.as_str();
     let backlog = harness.test_bed.oracle().outstanding(name);
     let before = harness.test_bed.backend(OtlpProtocol::Http)?.counts().items;
-    let (start, acked) = (Instant::now(), harness.acked());
+    let start = Instant::now();
+    let acked = harness.acked();
     harness
         .inject(OtlpProtocol::Http, BackendFault::Healthy)
         .await?;

@@ -73,7 +73,9 @@ async fn run_stalls(
 ) -> Result<(), Error> {
     harness.wait(BEFORE).await?;
     let before = harness.test_bed.usage();
-    let (mut stalls, mut stalled, mut longest) = (0u64, Duration::ZERO, Duration::ZERO);
+    let mut stalls = 0u64;
+    let mut stalled = Duration::ZERO;
+    let mut longest = Duration::ZERO;
     for number in 1..=options.count {
         let end = Instant::now() + options.duration;
         while Instant::now() < end {
@@ -126,7 +128,8 @@ async fn run_stalls(
 /// admin server stops responding.
 async fn long_stall(harness: &FaultHarness) -> Result<(Duration, u64), Error> {
     let meanwhile = async {
-        let (start, refusals) = (Instant::now(), harness.test_bed.sent().refusals);
+        let start = Instant::now();
+        let refusals = harness.test_bed.sent().refusals;
         // Data that was synced before the stall can still be acknowledged.
         sleep(SETTLED).await;
         let acked = harness.acked();

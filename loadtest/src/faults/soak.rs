@@ -76,8 +76,11 @@ async fn run_faults(
     let mut rng = StdRng::seed_from_u64(options.seed);
     harness.wait(SETTLE_TIME).await?;
     let before = HandleCounts::read(harness.test_bed.system().id());
-    let (start, mut samples) = (Instant::now(), Vec::new());
-    let (mut periods, mut reloads, mut reported_minute) = (0u64, 0u64, 0);
+    let start = Instant::now();
+    let mut samples = Vec::new();
+    let mut periods = 0u64;
+    let mut reloads = 0u64;
+    let mut reported_minute = 0;
     while start.elapsed() < options.duration {
         for protocol in DESTINATIONS {
             let fault = draw_fault(&mut rng);
@@ -102,7 +105,8 @@ async fn run_faults(
         let minute = start.elapsed().as_secs() / 60;
         if minute > reported_minute {
             reported_minute = minute;
-            let (acked, queued) = (harness.acked(), harness.test_bed.outstanding());
+            let acked = harness.acked();
+            let queued = harness.test_bed.outstanding();
             print_progress(
                 progress,
                 &format!("{minute:>4} min  {acked} acknowledged, {queued} queued"),
@@ -186,7 +190,8 @@ fn evaluate_memory(
         resident.sort_unstable();
         resident[resident.len() / 2]
     };
-    let (second, last) = (middle(quarter), middle(samples.len() - quarter));
+    let second = middle(quarter);
+    let last = middle(samples.len() - quarter);
     let slope = fit_slope(&samples[samples.len() / 2..]) * 3600.0;
     outcome.figure(format!(
         "memory {} MiB in the second quarter, {} MiB in the last; slope {:.1} MiB/h in the second \
@@ -213,7 +218,8 @@ fn fit_slope(samples: &[MemorySample]) -> f64 {
     let resident = |sample: &MemorySample| sample.resident as f64;
     let mean_time = samples.iter().map(time).sum::<f64>() / count;
     let mean_resident = samples.iter().map(resident).sum::<f64>() / count;
-    let (mut above, mut below) = (0.0, 0.0);
+    let mut above = 0.0;
+    let mut below = 0.0;
     for sample in samples {
         above += (time(sample) - mean_time) * (resident(sample) - mean_resident);
         below += (time(sample) - mean_time).powi(2);

@@ -171,7 +171,8 @@ impl BodyTemplate {
             Signal::Metrics => points::encode_request(profile, rng, &mut bytes),
         }
         let body = &bytes[HEADROOM..];
-        let (mut slots, mut times) = (Vec::new(), Vec::new());
+        let mut slots = Vec::new();
+        let mut times = Vec::new();
         let found = skim::skim(profile.signal, body, |item| {
             let offsets = item
                 .offsets

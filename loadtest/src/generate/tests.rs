@@ -37,7 +37,8 @@ fn items_have_realistic_size_and_entropy() {
     for signal in Signal::ALL {
         let profile = RequestProfile::new(signal, 512);
         let generator = RequestGenerator::new(profile);
-        let (mut bytes, mut compressed) = (0, 0);
+        let mut bytes = 0;
+        let mut compressed = 0;
         for turn in 0..8 {
             let first = ItemNumber {
                 sequence: turn * 512,
@@ -65,10 +66,8 @@ fn items_have_realistic_size_and_entropy() {
 fn bodies_are_deterministic_distinct_and_canonical() {
     for signal in Signal::ALL {
         let profile = RequestProfile::new(signal, 10);
-        let (one, other) = (
-            RequestGenerator::new(profile),
-            RequestGenerator::new(profile),
-        );
+        let one = RequestGenerator::new(profile);
+        let other = RequestGenerator::new(profile);
         let mut seen = std::collections::HashSet::new();
         for turn in 0..BODIES as u64 {
             let first = ItemNumber {

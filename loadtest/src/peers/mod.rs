@@ -149,7 +149,8 @@ async fn compare_profiles(
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..options.repeats {
         for (system, rates) in systems.iter().zip(&mut rates) {
-            let (work, directory) = (throughput::Workload::Profiles, create_directory()?);
+            let work = throughput::Workload::Profiles;
+            let directory = create_directory()?;
             let measurements =
                 throughput::measure(work, PROFILE_BYTES, system, directory.path()).await?;
             check_complete(system, measurements.given, measurements.arrived)?;
@@ -183,7 +184,8 @@ async fn compare_scraping(
         outage: Duration::ZERO,
     };
     let work = format!("scraping {targets} × 1,000 series");
-    let (mut peaks, mut rates) = (Vec::new(), Vec::new());
+    let mut peaks = Vec::new();
+    let mut rates = Vec::new();
     for system in &systems {
         let measurements = scrape::measure(&load, system, create_directory()?.path()).await?;
         check_complete(system, measurements.served, measurements.arrived)?;

@@ -78,10 +78,8 @@ pub(super) async fn compare_forwarding(
     options: &ComparisonOptions,
     progress: &mut (dyn Write + Send),
 ) -> Result<Vec<ComparisonRow>, Error> {
-    let (passing, durable) = (
-        gateway_system(options, FORWARDING, false, false),
-        gateway_system(options, DURABLE, true, false),
-    );
+    let passing = gateway_system(options, FORWARDING, false, false);
+    let durable = gateway_system(options, DURABLE, true, false);
     let mut rows = Vec::new();
     let systems = [vec![passing.clone()], find_peers(options, false)].concat();
     for (work, requests) in [
@@ -137,7 +135,8 @@ pub(super) async fn compare_cluster(
     let systems = [nodes("apart", false), nodes("clustered", true)];
     let measured = measure_systems(options, &systems, SPANS, Some(CLUSTER_RATE), progress).await?;
     let costs = |system| measured.values(system, |sample| 1e6 / sample.rate_per_core());
-    let (own, mixed) = (costs("apart"), costs("clustered"));
+    let own = costs("apart");
+    let mixed = costs("clustered");
     let foreign: Vec<f64> = mixed
         .iter()
         .zip(&own)

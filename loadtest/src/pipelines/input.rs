@@ -68,10 +68,8 @@ impl PreparedInput {
             ..LoadConfig::new(ClientTarget::new(OtlpProtocol::Grpc, receiver.to_string()))
         });
         let loads: Vec<_> = loads.collect();
-        let (oracle, counters) = (
-            DeliveryOracle::new(1, &[]),
-            Arc::new(LoadCounters::default()),
-        );
+        let oracle = DeliveryOracle::new(1, &[]);
+        let counters = Arc::new(LoadCounters::default());
         let (_running, stop) = watch::channel(false);
         try_join_all(
             loads

@@ -137,7 +137,8 @@ async fn measure_pipeline(
 
 /// Waits until the sink has at least `expected` items, and has received none for `idle`.
 async fn wait_for_items(sink: &CountingSink, expected: u64, idle: Duration) -> Result<(), Error> {
-    let (mut received, mut since) = (sink.items(), Instant::now());
+    let mut received = sink.items();
+    let mut since = Instant::now();
     while received < expected || since.elapsed() < idle {
         if since.elapsed() > TIMEOUT {
             return Err(Error::new(format!(

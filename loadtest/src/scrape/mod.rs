@@ -92,10 +92,8 @@ pub async fn measure(
         return Err(Error::new("cannot find three free ports"));
     };
     let storage = samples::SeriesStorage::default();
-    let (targets, sink) = (
-        MockTargets::start(targets, options.targets, options.series).await?,
-        CountingSink::start(sink, move |body| storage.append(body)).await?,
-    );
+    let targets = MockTargets::start(targets, options.targets, options.series).await?;
+    let sink = CountingSink::start(sink, move |body| storage.append(body)).await?;
     let command = configuration::prepare_command(
         system,
         options,
@@ -156,7 +154,8 @@ async fn simulate_outage(
 /// Waits until all served samples have arrived or arrivals stop.
 async fn wait_for_samples(targets: &MockTargets, sink: &CountingSink) {
     let deadline = Instant::now() + DRAIN_LIMIT;
-    let (mut before, mut still) = (0, 0);
+    let mut before = 0;
+    let mut still = 0;
     // Remote write waits a few seconds for a batch to fill, and backs off for half a minute.
     const STILL_MAX: u32 = 40;
     while Instant::now() < deadline && sink.items() < targets.served() && still < STILL_MAX {

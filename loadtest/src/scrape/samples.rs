@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn only_target_samples_are_counted() {
-        let (storage, ended) = (SeriesStorage::default(), f64::from_bits(ENDED));
+        let storage = SeriesStorage::default();
+        let ended = f64::from_bits(ENDED);
         let counts = append_series(
             &storage,
             &[

@@ -116,7 +116,8 @@ impl MockTargets {
 fn render_page(series: usize, round: u64) -> String {
     let mut text = String::with_capacity(series * 110);
     for number in 0..series {
-        let (family, member) = (number / FAMILY, number % FAMILY);
+        let family = number / FAMILY;
+        let member = number % FAMILY;
         // Writing to a String cannot fail.
         if member == 0 {
             let _ = writeln!(

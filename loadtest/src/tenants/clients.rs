@@ -110,8 +110,10 @@ impl ClientGroup {
     }
 
     fn start(&mut self, test_bed: &TestBed, requests: &Arc<RequestGenerator>, load: LoadConfig) {
-        let (requests, oracle) = (requests.clone(), test_bed.oracle().clone());
-        let (counters, stop) = (self.counters.clone(), self.stop.subscribe());
+        let requests = requests.clone();
+        let oracle = test_bed.oracle().clone();
+        let counters = self.counters.clone();
+        let stop = self.stop.subscribe();
         self.tasks
             .spawn(async move { load.run(&requests, &oracle, &counters, &stop).await });
     }
@@ -170,7 +172,8 @@ impl ManyTenants {
         let items = requests.profile().items as u64;
         let send = |turn: usize| async move {
             let (tenant, stream) = &self.streams[turn % self.streams.len()];
-            let (first, sending) = (stream.claim(items), stream.sending());
+            let first = stream.claim(items);
+            let sending = stream.sending();
             let body = requests.request(first, now());
             let request = PreparedBody::new(Signal::Logs, BodyEncoding::Identity, body)?;
             let outcome = client.send_as(tenant, &request).await;

@@ -47,7 +47,8 @@ pub(super) async fn run(options: &TenantOptions) -> Result<TargetRow, Error> {
     let mut client = ClientGroup::default();
     client.start_noisy(&test_bed, &log_requests(ITEMS, 1), OFFERED);
     sleep(PERIOD).await;
-    let (start, before) = (Instant::now(), client.sent().acked);
+    let start = Instant::now();
+    let before = client.sent().acked;
     sleep(PERIOD).await;
     let rate = (client.sent().acked - before) as f64 / start.elapsed().as_secs_f64();
     client.stop().await?;

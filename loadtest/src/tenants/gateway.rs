@@ -68,7 +68,8 @@ impl TenantConfig {
                 environment: Vec::new(),
                 log: wiring.directory().join("gateway.log"),
             };
-            let (address, path) = (wiring.admin.to_string(), "/-/ready".into());
+            let address = wiring.admin.to_string();
+            let path = "/-/ready".into();
             Ok((command, ReadinessCheck::Http { address, path }))
         })
         .await
@@ -87,7 +88,9 @@ impl TenantConfig {
     }
 
     pub(super) fn text(self, wiring: &SutAddresses) -> String {
-        let (grpc, http, backend) = (wiring.grpc, wiring.http, wiring.backend_grpc);
+        let grpc = wiring.grpc;
+        let http = wiring.http;
+        let backend = wiring.backend_grpc;
         let users = QUIET.iter().chain(&[NOISY, DELEGATE]);
         let users: Vec<_> = users
             .map(|user| format!("{user}:{PASSWORD_HASH}"))

@@ -41,7 +41,8 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
     let test_bed = &config
         .start(&options.gateway, &[], CheckLevel::Skim)
         .await?;
-    let (backend, rate) = (test_bed.backend(BACKEND)?, f64::from(SHARE));
+    let backend = test_bed.backend(BACKEND)?;
+    let rate = f64::from(SHARE);
     let [small, large] = [SMALL_REQUEST, LARGE_REQUEST].map(|items| log_requests(items, 1));
     let [mut baseline, mut noisy, mut before, mut during] = <[ClientGroup; 4]>::default();
     baseline.start_quiet(test_bed, &small, rate);
@@ -84,8 +85,10 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
             "no request of the tenant {scenario} failed"
         )));
     }
-    let (refused, requests) = (during.failed_attempts(), during.sent().requests);
-    let (before, during) = (before.p99(), during.p99());
+    let refused = during.failed_attempts();
+    let requests = during.sent().requests;
+    let before = before.p99();
+    let during = during.p99();
     let increase = percent_above(before.as_secs_f64(), during.as_secs_f64());
     Ok(TargetRow {
         scenario: format!("One tenant {scenario}"),

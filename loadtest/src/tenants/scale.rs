@@ -102,7 +102,8 @@ pub(super) async fn run(options: &TenantOptions) -> Result<Vec<TargetRow>, Error
         .await?,
     );
 
-    let (before, more) = (many.series().await?, count + count / 10);
+    let before = many.series().await?;
+    let more = count + count / 10;
     let newcomers = ManyTenants::new(&many.test_bed, more);
     newcomers.send(&single_records, count..more).await?;
     let after = many.series().await?;
@@ -122,7 +123,8 @@ async fn compare_cpu(
     scenario: String,
 ) -> Result<TargetRow, Error> {
     let generator = log_requests(LARGE_REQUEST, 1);
-    let (mut base, mut seconds) = (0.0, 0.0);
+    let mut base = 0.0;
+    let mut seconds = 0.0;
     for round in 0..ROUNDS {
         let turns = round * requests / ROUNDS..(round + 1) * requests / ROUNDS;
         base += one.deliver(&generator, turns.clone()).await?;

@@ -70,14 +70,16 @@ pub async fn measure(
     };
     process.wait_ready(&ready, START_LIMIT).await?;
     // Tailing has already begun, which shortens the measured time by less than 1%.
-    let (start, before) = (Instant::now(), process.usage());
+    let start = Instant::now();
+    let before = process.usage();
     let before = if work.is_pushed() {
         before.cpu
     } else {
         Duration::ZERO
     };
     let given = work.push(given, input).await?;
-    let (mut seen, mut since) = (0, Instant::now());
+    let mut seen = 0;
+    let mut since = Instant::now();
     while seen < given.items && since.elapsed() < STILL_LIMIT {
         sleep(POLL_INTERVAL).await;
         let now = sink.items();

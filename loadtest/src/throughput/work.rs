@@ -97,7 +97,8 @@ impl Workload {
         let path = directory.join("load.log");
         let operation = || format!("write {}", path.display());
         let mut file = BufWriter::new(File::create(&path).context(operation)?);
-        let (mut lines, mut line) = (LogLineGenerator::new(0), String::new());
+        let mut lines = LogLineGenerator::new(0);
+        let mut line = String::new();
         let mut amount = WorkloadSize::default();
         while amount.bytes < bytes {
             line.clear();
@@ -118,7 +119,8 @@ impl Workload {
         input: SocketAddr,
         sink: SocketAddr,
     ) -> String {
-        let (file, port) = (directory.join("load.log"), input.port());
+        let file = directory.join("load.log");
+        let port = input.port();
         let file = file.display();
         let source = |to: &str| {
             format!(
@@ -170,7 +172,8 @@ impl Workload {
         let next = Arc::new(AtomicU64::new(0));
         let mut senders = JoinSet::new();
         for _ in 0..SENDERS {
-            let (requests, next) = (Arc::clone(&requests), Arc::clone(&next));
+            let requests = Arc::clone(&requests);
+            let next = Arc::clone(&next);
             senders.spawn(async move {
                 let mut sender = PushSender::connect(to, path).await?;
                 loop {

@@ -230,7 +230,9 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
 fn parse_version(version: &str) -> Option<f64> {
     let version = version.split('/').nth(1)?.split(' ').next()?;
     let mut parts = version.split('.');
-    let (major, minor, patch) = (parts.next()?, parts.next()?, parts.next()?);
+    let major = parts.next()?;
+    let minor = parts.next()?;
+    let patch = parts.next()?;
     format!("{major}.{minor:0>2}{patch:0>3}").parse().ok()
 }
 
@@ -252,7 +254,8 @@ fn write_scoreboard(scoreboard: &str, page: &mut ExpositionWriter) {
 
 /// Writes lines such as `ProxyBalancer[0]Worker[1]Elected: 5808`.
 fn write_balancers(lines: &[(&str, &str)], page: &mut ExpositionWriter) {
-    let (mut balancer, mut worker) = ("UNKNOWN", "UNKNOWN");
+    let mut balancer = "UNKNOWN";
+    let mut worker = "UNKNOWN";
     for (name, value) in lines
         .iter()
         .filter(|(name, _)| name.starts_with("ProxyBalancer["))

@@ -197,7 +197,8 @@ impl ConsulCollector {
         let mut unique = UniqueSeries::default();
         let help = "Member status: 1 alive, 2 leaving, 3 left, 4 failed.";
         for member in members.into_iter().flatten() {
-            let (name, labels) = ("consul_serf_lan_member_status", [("member", &*member.name)]);
+            let name = "consul_serf_lan_member_status";
+            let labels = [("member", &*member.name)];
             unique.gauge(page, name, help, &labels, member.status);
         }
         for member in wan.into_iter().flatten() {
@@ -352,7 +353,8 @@ impl CatalogServices {
             to_sample_value(self.count),
         );
         for instance in &self.instances {
-            let (service, node) = (&instance.service, &*instance.node.node);
+            let service = &instance.service;
+            let node = &*instance.node.node;
             let mut checks = instance.checks.iter();
             let is_healthy = f64::from(u8::from(checks.all(|check| check.status == "passing")));
             let labels = [

@@ -74,7 +74,8 @@ impl DnsmasqCollector {
         for (part, result) in [("statistics", statistics), ("leases", leases)] {
             let error = result.err();
             if self.error_log.should_log(part, error.as_deref()) {
-                let (address, error) = (&self.address, error.unwrap_or_default());
+                let address = &self.address;
+                let error = error.unwrap_or_default();
                 tracing::warn!("failed to collect {part} from dnsmasq at {address}: {error}");
             }
         }

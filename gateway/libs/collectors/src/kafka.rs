@@ -227,10 +227,8 @@ impl MetricGroup<'_> {
             if !is_wanted(topic) {
                 continue;
             }
-            let (count, help) = (
-                partitions.len() as f64,
-                "Number of partitions of the topic.",
-            );
+            let count = partitions.len() as f64;
+            let help = "Number of partitions of the topic.";
             self.gauge("topic_partitions", help, &[("topic", topic)], count);
             for replicas in partitions {
                 let partition = PartitionId {
@@ -309,7 +307,8 @@ impl MetricGroup<'_> {
         let topics: BTreeSet<&Arc<str>> =
             offsets.keys().map(|partition| &partition.topic).collect();
         for topic in topics {
-            let (mut offset_sum, mut lag_sum) = (0, 0);
+            let mut offset_sum = 0;
+            let mut lag_sum = 0;
             // A partition without a committed offset is reported as -1.
             let mut partitions: Vec<&PartitionId> = ends.latest.keys().collect();
             partitions.retain(|partition| {
@@ -385,7 +384,8 @@ fn record_end_offset(history: &mut History, now: f64, end: i64, ends_max: usize)
 
 /// Estimates when the record at `offset` was written, and returns the method used.
 fn time_of(history: &History, offset: i64) -> Option<(f64, &'static str)> {
-    let (first, last) = (history.front()?, history.back()?);
+    let first = history.front()?;
+    let last = history.back()?;
     let on_line = |(at, from): (f64, i64), (until, to): (f64, i64)| {
         until - (to - offset) as f64 * (until - at) / (to - from) as f64
     };

@@ -182,7 +182,8 @@ impl MemcachedCollector {
         let result = self.fetch_stats().await;
         let error = result.as_ref().err().map(ToString::to_string);
         if self.error_log.should_log("server", error.as_deref()) {
-            let (address, error) = (&self.address, error.unwrap_or_default());
+            let address = &self.address;
+            let error = error.unwrap_or_default();
             tracing::warn!("failed to collect metrics from memcached at {address}: {error}");
         }
         let is_up = f64::from(u8::from(result.is_ok()));

@@ -145,7 +145,8 @@ fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
     let (major, minor) = fields.next()?.split_once(':')?;
     let options = fields.nth(2)?;
     let mut source = source.split(' ');
-    let (kind, device) = (source.next()?, source.next()?);
+    let kind = source.next()?;
+    let device = source.next()?;
     let superblock_options = source.next().unwrap_or_default();
     let has_option = |option: &str| {
         options
@@ -176,7 +177,8 @@ fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
 
 /// Decodes the octal escapes used for whitespace, backslashes and some other characters.
 fn unescape_octal(text: &[u8]) -> Vec<u8> {
-    let (mut plain, mut rest) = (Vec::with_capacity(text.len()), text);
+    let mut plain = Vec::with_capacity(text.len());
+    let mut rest = text;
     while let Some((first, behind)) = rest.split_first() {
         let digits = behind.get(..3).filter(|_| *first == b'\\');
         let number = digits.and_then(|digits| {

@@ -156,7 +156,8 @@ impl SpanAggregator for ServiceGraph {
             ("request_client", &mut self.client),
         ] {
             if table.len() > 0 {
-                let (buckets, series) = (&self.settings.buckets, table.iter_mut());
+                let buckets = &self.settings.buckets;
+                let series = table.iter_mut();
                 let data = histogram::build_data(buckets, temporality, series, interval);
                 metrics.push(metric(name, "s", data));
             }
@@ -259,7 +260,8 @@ impl ServiceGraph {
             || !self.budget.charge.grow(edge.memory_size())
         {
             let instance = self.settings.instance.as_deref();
-            let (labels, budget) = (edge.labels(instance), &mut self.budget);
+            let labels = edge.labels(instance);
+            let budget = &mut self.budget;
             let dropped =
                 self.dropped
                     .series(&labels, labels.key(&mut Vec::new()), budget, now, || 0);
@@ -302,7 +304,8 @@ impl ServiceGraph {
     /// Counts an unpaired edge and, if configured, completes it with a virtual node.
     fn complete_with_virtual_node(&mut self, mut edge: ServiceEdge, now: u64) {
         let instance = self.settings.instance.as_deref();
-        let (labels, budget) = (edge.labels(instance), &mut self.budget);
+        let labels = edge.labels(instance);
+        let budget = &mut self.budget;
         let unpaired =
             self.unpaired
                 .series(&labels, labels.key(&mut Vec::new()), budget, now, || 0);
@@ -330,7 +333,8 @@ impl ServiceGraph {
     }
 
     fn count(&mut self, edge: &ServiceEdge, without_span: &'static str, now: u64) {
-        let (settings, budget) = (&self.settings, &mut self.budget);
+        let settings = &self.settings;
+        let budget = &mut self.budget;
         let mut labels: UniqueLabels<'_> = edge.labels(settings.instance.as_deref());
         labels.add("failed", AttributeValue::Bool(edge.has_failed));
         for side in [&edge.client, &edge.server].into_iter().flatten() {

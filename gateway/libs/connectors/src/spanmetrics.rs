@@ -187,7 +187,8 @@ impl SpanMetrics {
         if surplus > 0 {
             let mut seen: Vec<u64> = self.resources.values().map(|it| it.seen).collect();
             let (_, last, _) = seen.select_nth_unstable(surplus - 1);
-            let (last, mut surplus) = (*last, surplus);
+            let last = *last;
+            let mut surplus = surplus;
             self.resources.retain(|_, resource| {
                 let stays = surplus == 0 || resource.seen > last;
                 surplus -= usize::from(!stays);

@@ -197,7 +197,8 @@ impl RecordHandler for RecordingHandler {
 
 #[tokio::test]
 async fn records_of_every_codec_are_consumed_once_and_committed() {
-    let (cluster, handler) = (TestCluster::start(), RecordingHandler::default());
+    let cluster = TestCluster::start();
+    let handler = RecordingHandler::default();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let level = (codec == "zstd").then_some(22);
         let producer = cluster.producer(|options| {
@@ -222,7 +223,8 @@ async fn records_of_every_codec_are_consumed_once_and_committed() {
 
 #[tokio::test]
 async fn initial_offsets_are_committed_but_unprocessed_records_are_not() {
-    let (cluster, handler) = (TestCluster::start(), RecordingHandler::default());
+    let cluster = TestCluster::start();
+    let handler = RecordingHandler::default();
     cluster.write(&["a"]).await;
     let scenario = async {
         wait_until(async || cluster.committed().await == [1, 0]).await;
@@ -237,7 +239,8 @@ async fn initial_offsets_are_committed_but_unprocessed_records_are_not() {
 
 #[tokio::test]
 async fn offset_out_of_range_resumes_at_the_oldest_record() {
-    let (cluster, handler) = (TestCluster::start(), RecordingHandler::default());
+    let cluster = TestCluster::start();
+    let handler = RecordingHandler::default();
     cluster.write(&["a", "a"]).await;
     let mut config = rdkafka::ClientConfig::new();
     config
@@ -260,7 +263,8 @@ async fn offset_out_of_range_resumes_at_the_oldest_record() {
 
 #[tokio::test]
 async fn token_provider_errors_are_reported() {
-    let (mut cluster, handler) = (TestCluster::start(), RecordingHandler::default());
+    let mut cluster = TestCluster::start();
+    let handler = RecordingHandler::default();
     let tokens = TokenProvider::new(|| Box::pin(async { Err("identity is disabled".into()) }));
     cluster.settings.sasl = Some(SaslMechanism::Token(tokens));
     let reported = wait_until(async || handler.errors.lock().contains("identity is disabled"));

@@ -81,7 +81,8 @@ fn body() -> Vec<u8> {
 }
 
 fn statements(criterion: &mut Criterion) {
-    let (body, client) = (body(), ClientInfo::default());
+    let body = body();
+    let client = ClientInfo::default();
     let mut group = criterion.benchmark_group("log records");
     group.throughput(Throughput::Elements(RECORDS));
 

@@ -245,7 +245,8 @@ impl Compiler {
                 });
             }
             SyntaxNode::Math(operator, left, right) => {
-                let (left, right) = (self.number(left)?, self.number(right)?);
+                let left = self.number(left)?;
+                let right = self.number(right)?;
                 let known = match (&left, &right) {
                     (Expr::Literal(left), Expr::Literal(right)) => {
                         math::calculate(left.borrowed(), *operator, right.borrowed()).ok()

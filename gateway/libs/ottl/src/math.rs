@@ -38,7 +38,8 @@ pub(crate) fn calculate<'v>(
             Value::Duration(left.wrapping_sub(right))
         }
         (left, _, right) => {
-            let (one, other) = (as_double(&left), as_double(&right));
+            let one = as_double(&left);
+            let other = as_double(&right);
             let (Some(one), Some(other)) = (one, other) else {
                 return Err(unsupported_operands(&left, operator, &right));
             };
@@ -79,7 +80,8 @@ fn unsupported_operands(
         ArithmeticOperator::Multiply => "multiply",
         ArithmeticOperator::Divide => "divide",
     };
-    let (left, right) = (left.type_name(), right.type_name());
+    let left = left.type_name();
+    let right = right.type_name();
     EvalError::new(format!("cannot {verb} {left} and {right}"))
 }
 

@@ -348,7 +348,8 @@ mod tests {
         let measure =
             NumericExpressions::new(Signal::Logs, ContextLevel::Log, conditions, values, compile)
                 .unwrap();
-        let (mut found, mut failures) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut failures = 0;
         let measured = super::measure(
             Signal::Logs,
             &request.encode_to_vec(),

@@ -513,7 +513,8 @@ impl<'a> EncodedRecord<'a> {
         let Some(source) = self.position(attributes, from.as_bytes()) else {
             return false;
         };
-        let (is_new, value) = (self.parts[source].is_new, self.parts[source].value);
+        let is_new = self.parts[source].is_new;
+        let value = self.parts[source].value;
         if value.len() == 0 {
             return false;
         }
@@ -810,7 +811,8 @@ fn attribute(message: &[u8]) -> (&[u8], &[u8]) {
 }
 
 fn long_attribute(message: &[u8]) -> (&[u8], &[u8]) {
-    let (mut key, mut value) = (&[][..], &[][..]);
+    let mut key = &[][..];
+    let mut value = &[][..];
     for field in Fields::new(message) {
         match (field.number, field.value) {
             (1, Wire::Bytes(bytes)) => key = bytes,

@@ -621,7 +621,9 @@ mod tests {
     #[test]
     fn time_without_date_is_today() {
         let today = || crate::clock::now().to_zoned(TimeZone::UTC).date();
-        let (before, read, after) = (today(), parse_time("12:34:56", "%T").unwrap(), today());
+        let before = today();
+        let read = parse_time("12:34:56", "%T").unwrap();
+        let after = today();
         let expected = [before, after].map(|day| format!("{day}T12:34:56Z"));
         assert!(expected.contains(&read), "{read}");
     }

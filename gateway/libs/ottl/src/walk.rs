@@ -158,7 +158,8 @@ impl<'a> RequestWalker<'a, '_> {
                 .add(|out| write::bytes(out, IDENTITY, &inner.encoded())),
         }
         self.output.end_first();
-        let (mut is_changed, mut left) = (false, 0);
+        let mut is_changed = false;
+        let mut left = 0;
         for field in Fields::new(content).filter(|field| field.number == INNER) {
             let Some(part) = field.value.bytes() else {
                 continue;
@@ -182,7 +183,8 @@ impl<'a> RequestWalker<'a, '_> {
             self.output.abandon();
             return Ok(VisitOutcome::Gone);
         }
-        let (entry, inner) = (self.context.frame(entry), self.context.frame(inner));
+        let entry = self.context.frame(entry);
+        let inner = self.context.frame(inner);
         if !is_changed && !entry.is_changed() && !inner.is_changed() {
             self.output.abandon();
             self.output.keep(raw);

@@ -321,7 +321,8 @@ impl SampleAggregator {
     /// Symbolizes all locations.
     fn name(&mut self) -> Vec<StackFrame> {
         let locations = std::mem::take(&mut self.locations).list;
-        let (mut in_binaries, mut generated) = (Vec::new(), HashMap::<u32, Vec<u64>>::new());
+        let mut in_binaries = Vec::new();
+        let mut generated = HashMap::<u32, Vec<u64>>::new();
         let mut is_kernel = false;
         for location in &locations {
             match *location {

@@ -99,7 +99,8 @@ impl BinaryCache {
         let key = match image {
             _ if mapping.code == MappingSource::Vdso => BinaryKey::Path(path.clone()),
             Ok(image) if build_id.is_empty() => {
-                let (time, rest) = (image.mtime(), image.mtime_nsec());
+                let time = image.mtime();
+                let rest = image.mtime_nsec();
                 BinaryKey::File(image.dev(), image.ino(), time, rest)
             }
             Ok(image) => BinaryKey::Build(build_id.clone(), image.len()),

@@ -126,14 +126,16 @@ impl ElfFile {
             return None;
         }
         let table = |offset: u64, size: u16, count: u16, least: usize| {
-            let (size, count) = (usize::from(size), usize::from(count));
+            let size = usize::from(size);
+            let count = usize::from(count);
             if size < least || count > TABLE_MAX {
                 return None;
             }
             let bytes = source.read(offset, size * count).ok()?;
             Some(bytes.chunks(size).map(<[u8]>::to_vec).collect::<Vec<_>>())
         };
-        let (segments, sections) = (u64_at(&head, 32)?, u64_at(&head, 40)?);
+        let segments = u64_at(&head, 32)?;
+        let sections = u64_at(&head, 40)?;
         let number = |at| u16_at(&head, at);
         let segments = table(segments, number(54)?, number(56)?, 56).unwrap_or_default();
         // An in-memory image may have no section headers.

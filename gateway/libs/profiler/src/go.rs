@@ -94,7 +94,8 @@ fn find_in(
     let start = |index: usize| number(index * entry).map_or(u64::MAX, |at| at + head.base);
     let mut functions: Vec<FunctionSymbol> = Vec::new();
     for address in addresses {
-        let (mut first, mut behind) = (0, head.count as usize);
+        let mut first = 0;
+        let mut behind = head.count as usize;
         while first < behind {
             let middle = first.midpoint(behind);
             if start(middle) <= *address {
@@ -106,7 +107,8 @@ fn find_in(
         let Some(index) = first.checked_sub(1) else {
             continue;
         };
-        let (begin, end) = (start(index), start(index + 1));
+        let begin = start(index);
+        let end = start(index + 1);
         if *address >= end || functions.last().is_some_and(|last| last.start == begin) {
             continue;
         }

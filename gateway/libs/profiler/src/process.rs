@@ -103,7 +103,8 @@ fn parse_mapping(line: &str) -> Option<MemoryMapping> {
 
 /// Opens the mapped file itself or, without permission for that, the file now at its path.
 pub(crate) fn open_code(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<File> {
-    let (start, end) = (mapping.start, mapping.end);
+    let start = mapping.start;
+    let end = mapping.end;
     let link = format!("/proc/{pid}/map_files/{start:x}-{end:x}");
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     match rustix::fs::open(link, flags, Mode::empty()) {

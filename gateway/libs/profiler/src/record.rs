@@ -73,7 +73,9 @@ pub(crate) fn parse_record(kind: u32, flags: u16, bytes: &[u8]) -> Option<PerfRe
             by_exec: flags & BY_EXEC != 0,
         }),
         EXITED => {
-            let (pid, _parent, tid) = (bytes.u32()?, bytes.u32()?, bytes.u32()?);
+            let pid = bytes.u32()?;
+            let _parent = bytes.u32()?;
+            let tid = bytes.u32()?;
             Some(PerfRecord::Exited { pid, tid })
         }
         LOST => {
@@ -85,8 +87,10 @@ pub(crate) fn parse_record(kind: u32, flags: u16, bytes: &[u8]) -> Option<PerfRe
 }
 
 fn parse_sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
-    let (pid, tid) = (bytes.u32()?, bytes.u32()?);
-    let (mut kernel, mut chain) = (Vec::new(), Vec::new());
+    let pid = bytes.u32()?;
+    let tid = bytes.u32()?;
+    let mut kernel = Vec::new();
+    let mut chain = Vec::new();
     let mut is_kernel = None;
     for _ in 0..bytes.u64()? {
         match (bytes.u64()?, is_kernel) {

@@ -86,7 +86,8 @@ fn look_up(
     // For each address, the last function that starts after the previous address and at or before
     // this one.
     let mut nearest: Vec<Option<SymbolCandidate>> = vec![None; addresses.len()];
-    let (mut offset, end) = (table.offset, table.offset.saturating_add(table.bytes));
+    let mut offset = table.offset;
+    let end = table.offset.saturating_add(table.bytes);
     while offset < end {
         let length = (end - offset).min((SYMBOL_BYTES * SYMBOLS_AT_ONCE) as u64);
         let bytes = source.read(offset, length as usize)?;
@@ -147,7 +148,8 @@ mod tests {
         symbols: &[(&str, u64, u64, bool)],
         addresses: &[u64],
     ) -> Vec<(String, u64, u64)> {
-        let (mut table, mut names) = (Vec::new(), vec![0_u8]);
+        let mut table = Vec::new();
+        let mut names = vec![0_u8];
         for (name, start, bytes, is_local) in symbols {
             table.extend((names.len() as u32).to_le_bytes());
             table.extend([FUNCTION | u8::from(!is_local) << 4, 0, 1, 0]);

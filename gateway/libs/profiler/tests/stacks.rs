@@ -183,7 +183,8 @@ fn self_profile_includes_threads_started_later() {
             return test_skip::skip("perf events are not permitted");
         }
     };
-    let (is_over, own) = (AtomicBool::new(false), process::id());
+    let is_over = AtomicBool::new(false);
+    let own = process::id();
     let snapshot = thread::scope(|scope| {
         let named = thread::Builder::new().name("worker".to_owned());
         named.spawn_scoped(scope, || busy(&is_over)).unwrap();

@@ -33,8 +33,10 @@ pub fn memcached(command: &str) -> String {
 
 /// Splits each line into words. Whitespace and newlines inside quotes belong to the word.
 fn split_words(text: &str) -> Vec<Vec<String>> {
-    let (mut lines, mut word) = (vec![Vec::new()], String::new());
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut lines = vec![Vec::new()];
+    let mut word = String::new();
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for char in text.chars().chain(['\n']) {
         let ends = char == '\n' || char == ' ' || char == '\t' || char == '\r';
         if ends && !is_quoted {

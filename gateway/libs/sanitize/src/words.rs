@@ -42,7 +42,9 @@ pub(crate) fn is_word(text: &str) -> bool {
         byte if byte.is_ascii_alphabetic() => Some(usize::from(byte.to_ascii_lowercase() - b'a')),
         _ => None,
     });
-    let (mut before, mut pairs, mut sum) = (None, 0, 0);
+    let mut before = None;
+    let mut pairs = 0;
+    let mut sum = 0;
     for letter in letters {
         if let Some(before) = before.replace(letter) {
             pairs += 1;

@@ -31,7 +31,8 @@ struct UnlinkedOperator {
 }
 
 pub(crate) fn pipeline(all: &[Value], compile: Compile) -> Result<OperatorPipeline, ConfigError> {
-    let (mut unlinked, mut unknown) = (Vec::new(), Vec::new());
+    let mut unlinked = Vec::new();
+    let mut unknown = Vec::new();
     for (config_index, value) in all.iter().enumerate() {
         let added = add_operator(value, config_index, compile, &mut unlinked, &mut unknown);
         added.map_err(|error| ConfigError::new(config_index, error))?;

@@ -41,7 +41,8 @@ fn split_quantity(text: &str) -> Option<(f64, &str, &str)> {
 
 /// Unlike `syntax::parse_duration`, accepts days and spaces, which existing configurations may use.
 pub(crate) fn duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut seconds) = (text.trim(), 0.0);
+    let mut rest = text.trim();
+    let mut seconds = 0.0;
     if rest == "0" {
         return Some(Duration::ZERO);
     }

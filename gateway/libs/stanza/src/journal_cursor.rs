@@ -27,8 +27,12 @@ impl JournalCursor {
             let value = parts.next()?.strip_prefix(name)?.strip_prefix('=')?;
             u128::from_str_radix(value, 16).ok()
         };
-        let (sequence, number, boot) = (next('s')?, next('i')?, next('b')?);
-        let (monotonic, realtime, hash) = (next('m')?, next('t')?, next('x')?);
+        let sequence = next('s')?;
+        let number = next('i')?;
+        let boot = next('b')?;
+        let monotonic = next('m')?;
+        let realtime = next('t')?;
+        let hash = next('x')?;
         let low = |number: u128| number as u64;
         let high = |number: u128| (number >> 64) as u64;
         Some(Self([

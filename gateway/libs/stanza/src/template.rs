@@ -20,7 +20,8 @@ impl StringTemplate {
     /// # Errors
     /// Fails if an expression is invalid.
     pub(crate) fn new(source: &str, compile: Compile) -> Result<Self, ExpressionError> {
-        let (mut parts, mut rest) = (Vec::new(), source);
+        let mut parts = Vec::new();
+        let mut rest = source;
         while let Some((before, behind)) = rest.split_once(BEGIN) {
             // An expression may contain parentheses, so it ends at the last one before the next
             // expression.

@@ -737,7 +737,8 @@ fn invalid_operators_report_the_cause() {
     ] {
         let description = operators.to_string();
         let error = pipeline(operators).unwrap_err();
-        let (at, reason) = (error.index, error.source.to_string());
+        let at = error.index;
+        let reason = error.source.to_string();
         assert!(
             at == index && reason.contains(expected),
             "{description}: {at} {reason}"

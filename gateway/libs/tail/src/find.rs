@@ -171,7 +171,8 @@ impl<D: FileSystem> Tailer<D> {
             return true;
         }
         if position.offset > 0 && !is_older {
-            let (path, offset) = (self.path.to_path_buf(), position.offset);
+            let path = self.path.to_path_buf();
+            let offset = position.offset;
             self.notices.push(TailNotice::Gone { path, offset });
         }
         // Files rotated since then have not been read.
@@ -491,7 +492,8 @@ impl<D: FileSystem> Tailer<D> {
         let Some(part) = &self.part else {
             return EofAction::Nothing;
         };
-        let (end, position) = (part.end(), part.position());
+        let end = part.end();
+        let position = part.position();
         let is_removed = part.stat.links == 0;
         let older = self.older();
         let itself = older.iter().find(|older| older.stat.id == end.file);
@@ -683,7 +685,8 @@ fn decompressed_offset<D: FileSystem>(text: &mut DecompressingReader<D>, number:
     if before.is_none_or(|byte| byte.is_ok_and(|byte| byte == b"\n")) {
         return number;
     }
-    let (mut offset, mut lines) = (0, number);
+    let mut offset = 0;
+    let mut lines = number;
     while let Ok(bytes) = text.read(offset, COUNTED_BYTES)
         && !bytes.is_empty()
     {

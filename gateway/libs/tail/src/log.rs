@@ -170,7 +170,8 @@ impl<D: FileSystem> Tailer<D> {
     /// Resolves the path's symlinks again.
     pub(crate) fn resolve(&mut self) {
         let real = self.disk.resolve(&self.path).or_else(|_| {
-            let (directory, name) = (self.path.parent(), self.path.file_name());
+            let directory = self.path.parent();
+            let name = self.path.file_name();
             let (directory, name) = directory.zip(name).ok_or(ErrorKind::NotFound)?;
             Ok::<_, io::Error>(self.disk.resolve(directory)?.join(name))
         });
@@ -450,7 +451,8 @@ impl<D: FileSystem> Tailer<D> {
 
     fn leave_part(&mut self) -> Option<LogFile<D>> {
         let part = self.part.take()?;
-        let (position, exists) = (part.position(), part.stat.links > 0);
+        let position = part.position();
+        let exists = part.stat.links > 0;
         if self.known.leave(position, &self.path, exists) {
             self.left.push(position);
         }
@@ -579,7 +581,8 @@ impl<D: FileSystem> Tailer<D> {
             return Vec::new();
         }
         if part.has_lost() {
-            let (path, offset) = (self.path.to_path_buf(), part.end().offset);
+            let path = self.path.to_path_buf();
+            let offset = part.end().offset;
             self.notices.push(TailNotice::CutOff { path, offset });
         }
         let rest = part.rest();
@@ -591,7 +594,8 @@ impl<D: FileSystem> Tailer<D> {
     /// Reports an error, unless it repeats the previous one.
     pub(crate) fn report_error(&mut self, error: &io::Error) {
         if self.last_error.replace(error.kind()) != Some(error.kind()) {
-            let (path, reason) = (self.path.to_path_buf(), error.to_string());
+            let path = self.path.to_path_buf();
+            let reason = error.to_string();
             self.notices
                 .push(TailNotice::Unreadable { path, why: reason });
         }

@@ -221,7 +221,8 @@ impl<D: FileSystem> LogFile<D> {
         let last = lines.len().saturating_sub(MARKS_AT_ONCE);
         self.marks.extend(lines[last..].iter().map(|line| line.end));
         if self.marks.len() > MARKS_MAX {
-            let (mut index, young) = (0, self.marks.len() - MARKS_MAX / 2);
+            let mut index = 0;
+            let young = self.marks.len() - MARKS_MAX / 2;
             self.marks.retain(|_| {
                 index += 1;
                 index > young || index % 2 == 0
@@ -237,7 +238,9 @@ impl<D: FileSystem> LogFile<D> {
         &mut self,
         other: Option<(&mut DecompressingReader<D>, &FileStat)>,
     ) -> Option<(u64, FileFingerprint)> {
-        let (end, position, is_cut) = (self.end(), self.position(), self.is_cut);
+        let end = self.end();
+        let position = self.position();
+        let is_cut = self.is_cut;
         let (text, stat) = other.unwrap_or((&mut self.text, &self.stat));
         let positions = self
             .marks

@@ -24,8 +24,10 @@ async fn token_outranks_header_and_data_unless_it_may_delegate() {
     ))
     .await;
     let bearer = |token| ("authorization", token);
-    let (a, edge) = (bearer("Bearer secret-a"), bearer("bearer secret-edge"));
-    let (as_b, items) = (("x-scope-orgid", "b"), [("c", "1"), ("d", "1")]);
+    let a = bearer("Bearer secret-a");
+    let edge = bearer("bearer secret-edge");
+    let as_b = ("x-scope-orgid", "b");
+    let items = [("c", "1"), ("d", "1")];
     for protocol in PROTOCOLS {
         let send = async |headers: &[_]| gateway.send(protocol, headers, &items).await;
         assert_response(send(&[as_b]).await, 401, "no credentials");
@@ -191,7 +193,8 @@ async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
     .await;
     let generate =
         |()| EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
-    let ([old, new], now) = ([(); 2].map(generate), get_current_timestamp());
+    let [old, new] = [(); 2].map(generate);
+    let now = get_current_timestamp();
     let sign = |key: &EncodingKey, claim: &str, value: Value| {
         let mut claims = json!({"iss": issuer.url, "aud": ["telemetry"], "exp": now + 3600, "org": {"team": "a"}});
         claims[claim] = value;

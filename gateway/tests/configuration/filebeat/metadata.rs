@@ -156,7 +156,8 @@ processors: [add_docker_metadata: {match_source: false, match_fields: [container
 
 #[tokio::test]
 async fn pods_are_described_by_the_processor_and_by_autodiscover() {
-    let (directory, id) = (tempfile::tempdir().unwrap(), "a".repeat(64));
+    let directory = tempfile::tempdir().unwrap();
+    let id = "a".repeat(64);
     let file = format!("var/log/containers/web-1_shop_app-{id}.log");
     write_log(&directory.path().join(file), &["debug", "info"]);
     let status =
@@ -222,7 +223,8 @@ cloud: {id: '${CLOUD}', auth: '${CLOUD}'}
 
 #[tokio::test]
 async fn hints_cannot_read_variables_or_other_files() {
-    let (directory, id) = (tempfile::tempdir().unwrap(), "a".repeat(64));
+    let directory = tempfile::tempdir().unwrap();
+    let id = "a".repeat(64);
     let other = directory.path().join("0.txt");
     write_log(&other, &["private"]);
     write_log(&directory.path().join(format!("{id}/json.log")), &["own"]);
@@ -249,10 +251,8 @@ filebeat.autodiscover.providers:
 fn validate_and_convert_open_no_connections() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    let (address, file) = (
-        listener.local_addr().unwrap(),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let address = listener.local_addr().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let kubeconfig = json!({
         "current-context": "test",
         "contexts": [{ "name": "test", "context": { "cluster": "test" } }],

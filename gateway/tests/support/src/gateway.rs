@@ -75,7 +75,8 @@ impl Gateway {
 
     /// Waits until the gateway is ready.
     pub async fn ready(&mut self) -> Result<(), Error> {
-        let (address, path) = (self.admin.clone(), "/-/ready".to_owned());
+        let address = self.admin.clone();
+        let path = "/-/ready".to_owned();
         let ready = ReadinessCheck::Http { address, path };
         Ok(self.process.wait_ready(&ready, TIMEOUT).await?)
     }

@@ -45,7 +45,8 @@ impl BareRepository {
     /// Commits exactly these files to a branch. A path can have one directory.
     pub fn commit(&self, branch: &str, files: &[(&str, &str)]) -> ObjectId {
         let blob = |text: &str| self.store.write_blob(text).unwrap().detach();
-        let (mut top, mut below) = (Vec::new(), std::collections::BTreeMap::new());
+        let mut top = Vec::new();
+        let mut below = std::collections::BTreeMap::new();
         for (path, text) in files {
             match path.split_once('/') {
                 None => top.push(entry(path, EntryKind::Blob, blob(text))),

@@ -65,14 +65,17 @@ impl MockApiServer {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, behind) = (front.local_addr().unwrap(), listener.local_addr().unwrap());
+        let address = front.local_addr().unwrap();
+        let behind = listener.local_addr().unwrap();
         let state: Arc<Mutex<ApiState>> = Arc::default();
         let changed = watch::channel(0).0;
-        let (shared, notifier) = (state.clone(), changed.clone());
+        let shared = state.clone();
+        let notifier = changed.clone();
         let router = Router::new().fallback(async move |request: Request| {
             handle_request(&shared, notifier.subscribe(), &request)
         });
-        let (mut server, mut relay) = (JoinSet::new(), JoinSet::new());
+        let mut server = JoinSet::new();
+        let mut relay = JoinSet::new();
         server.spawn(async move { axum::serve(listener, router).await.unwrap() });
         relay.spawn(pass_on(front, behind));
         Self {
@@ -337,10 +340,12 @@ fn stream_log(
         let instance = instances.len() - 1 - before;
         (instance, instances[instance].readers.clone())
     };
-    let (state, pod) = (state.clone(), pod.to_owned());
+    let state = state.clone();
+    let pod = pod.to_owned();
     let lines = futures::stream::unfold((changed, 0), move |(mut changed, seen)| {
         let _reader = &reader;
-        let (state, pod) = (state.clone(), pod.clone());
+        let state = state.clone();
+        let pod = pod.clone();
         async move {
             loop {
                 {

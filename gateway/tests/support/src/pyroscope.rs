@@ -94,7 +94,9 @@ impl Pyroscope {
         headers: HeaderMap,
         body: Bytes,
     ) -> Response {
-        let (mut name, mut rest, mut times) = (String::new(), Vec::new(), 0);
+        let mut name = String::new();
+        let mut rest = Vec::new();
+        let mut times = 0;
         let query = query.unwrap();
         for part in query.split('&') {
             match part.split_once('=').unwrap() {

@@ -59,7 +59,8 @@ fn build_record(time: u64, rng: &mut StdRng) -> LogRecord {
 
 /// Returns a severity number, its name and a body.
 fn draw_message(rng: &mut StdRng) -> (i32, &'static str, String) {
-    let (id, peer) = (text::random_hex(rng, 12), ip_address(rng));
+    let id = text::random_hex(rng, 12);
+    let peer = ip_address(rng);
     let path = pick(rng, &text::ROUTES).replace("{id}", &id);
     let service = pick(rng, &text::SERVICES);
     let number: u32 = rng.random_range(1..20_000);

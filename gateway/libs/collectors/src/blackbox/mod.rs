@@ -99,7 +99,8 @@ impl ProbeModules {
         }
         let module = module.with_hostname(request.hostname)?;
         let time = choose_timeout(request.scrape_timeout, module.timeout, offset);
-        let (started_at, mut report) = (Instant::now(), ProbeReport::default());
+        let started_at = Instant::now();
+        let mut report = ProbeReport::default();
         report.set(&SUCCESS, 0.0);
         // Boxed because the future is large.
         let probing: Pin<Box<dyn Future<Output = _> + Send + '_>> =

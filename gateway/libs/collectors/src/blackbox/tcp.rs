@@ -107,7 +107,8 @@ impl TcpSettings {
         let (mut address, _) = address::resolve_target(host, &protocol, report).await?;
         address.set_port(port);
         let stream = connect_tcp(address, &self.source_ip_address).await?;
-        let (steps, tls) = (&self.query_response, &self.tls_config);
+        let steps = &self.query_response;
+        let tls = &self.tls_config;
         Ok(run_steps(stream, self.tls, steps, tls, host, report).await?)
     }
 }
@@ -133,7 +134,8 @@ impl UnixSettings {
             path: target.to_owned(),
             source,
         })?;
-        let (steps, tls) = (&self.query_response, &self.tls_config);
+        let steps = &self.query_response;
+        let tls = &self.tls_config;
         Ok(run_steps(stream, self.tls, steps, tls, "", report).await?)
     }
 }

@@ -49,7 +49,8 @@ fn is_separator(character: char) -> bool {
 
 /// Converts to snake case.
 fn to_snake_case(text: &str) -> String {
-    let (mut name, mut before) = (String::new(), ' ');
+    let mut name = String::new();
+    let mut before = ' ';
     for character in text.chars() {
         match character {
             '%' => name.push_str("_percent"),

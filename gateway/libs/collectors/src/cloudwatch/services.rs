@@ -155,7 +155,9 @@ impl SupportedService {
     pub fn named(name: &str) -> Option<Self> {
         SERVICES.lines().find_map(|line| {
             let mut words = line.split(' ');
-            let (namespace, alias, resources) = (words.next()?, words.next()?, words.next()?);
+            let namespace = words.next()?;
+            let alias = words.next()?;
+            let resources = words.next()?;
             (namespace == name || alias == name).then(|| Self {
                 namespace,
                 resources: match resources {
@@ -170,7 +172,8 @@ impl SupportedService {
 
 impl ArnPattern {
     fn read(text: &'static str) -> Self {
-        let (mut dimensions, mut parts) = (Vec::new(), Vec::new());
+        let mut dimensions = Vec::new();
+        let mut parts = Vec::new();
         let mut name = |name: &str| dimensions.push(name.replace('_', " "));
         if let Some((dimension, within)) = text.split_once('~') {
             name(dimension);

@@ -190,7 +190,8 @@ impl Cgroup<'_> {
         samples.counter("container_cpu_system_seconds_total", USAGE_HELP, system);
         if quota.is_some() {
             let help = "Number of CFS periods that elapsed, or that were throttled.";
-            let (all, waited) = (stat.get("nr_periods"), stat.get("nr_throttled"));
+            let all = stat.get("nr_periods");
+            let waited = stat.get("nr_throttled");
             samples.counter("container_cpu_cfs_periods_total", help, all);
             samples.counter("container_cpu_cfs_throttled_periods_total", help, waited);
             let throttled = stat.get("throttled_usec").map(|value| value / 1e6);

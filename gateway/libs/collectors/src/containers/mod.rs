@@ -359,7 +359,9 @@ fn read_device_names(paths: &HostPaths) -> BTreeMap<String, String> {
     let text = paths.proc("diskstats").unwrap_or_default();
     let lines = text.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
-        let (major, minor, name) = (fields.next()?, fields.next()?, fields.next()?);
+        let major = fields.next()?;
+        let minor = fields.next()?;
+        let name = fields.next()?;
         Some((format!("{major}:{minor}"), format!("/dev/{name}")))
     });
     lines.collect()

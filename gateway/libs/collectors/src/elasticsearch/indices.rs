@@ -103,7 +103,8 @@ pub(super) type Aliases = BTreeMap<String, Value>;
 impl IndexStats {
     /// Writes the metrics of each index, and of its shards if they were requested.
     pub(super) fn write(&self, cluster: &str, page: &mut ExpositionWriter) {
-        let (index_rows, shard_rows) = (parse_mappings(INDEX), parse_mappings(SHARD));
+        let index_rows = parse_mappings(INDEX);
+        let shard_rows = parse_mappings(SHARD);
         for (index, found) in &self.indices {
             // This cannot fail: the whole response was valid JSON.
             let Ok(found) = serde_json::from_str::<Value>(found.get()) else {

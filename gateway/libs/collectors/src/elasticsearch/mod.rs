@@ -87,7 +87,8 @@ impl ElasticsearchCollector {
 
     /// Sends all requests concurrently, and writes the results of those that succeed.
     pub async fn collect(&self, exposition: &mut Exposition) {
-        let (options, web) = (&self.options, &self.web);
+        let options = &self.options;
+        let web = &self.web;
         let nodes_path = match &options.node {
             None => "/_nodes/stats".to_owned(),
             Some(node) => format!("/_nodes/{}/stats", utf8_percent_encode(node, PATH)),

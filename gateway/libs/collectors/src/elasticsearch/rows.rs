@@ -25,8 +25,11 @@ pub(super) fn parse_mappings(table: &'static str) -> Vec<MetricMapping> {
 
 fn parse_mapping(line: &'static str) -> Option<MetricMapping> {
     let mut words = line.splitn(5, ' ');
-    let (path, metric, kind) = (words.next()?, words.next()?, words.next()?);
-    let (label, help) = (words.next()?, words.next()?);
+    let path = words.next()?;
+    let metric = words.next()?;
+    let kind = words.next()?;
+    let label = words.next()?;
+    let help = words.next()?;
     let is_time = path.ends_with("_in_millis") || path.ends_with("_time_millis");
     Some(MetricMapping {
         path: path.split('.').collect(),

@@ -218,7 +218,8 @@ impl GitHub {
         let path = format!("/repos/{name}");
         let response = self.get(&path, token).await?;
         let repository: Repository = decode_json(&path, &response.body)?;
-        let (releases, pulls) = (format!("{path}/releases"), format!("{path}/pulls"));
+        let releases = format!("{path}/releases");
+        let pulls = format!("{path}/pulls");
         let (releases, pulls) = tokio::try_join!(
             self.list::<Release>(&releases, token),
             self.list::<serde::de::IgnoredAny>(&pulls, token)

@@ -67,7 +67,8 @@ impl ConnectedServer {
         end: Instant,
     ) -> Result<Self, MongoError> {
         let (hosts, credential) = address.servers().await?;
-        let (mut fallback, mut last_error) = (None, MongoError::NoServers);
+        let mut fallback = None;
+        let mut last_error = MongoError::NoServers;
         for host in &hosts {
             let server = match Self::connect_to_host(credential.clone(), dialer, host, end).await {
                 Ok(server) if is_direct || server.is_first() => return Ok(server),

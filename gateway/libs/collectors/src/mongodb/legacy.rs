@@ -135,7 +135,8 @@ fn apply_joins(
     table.lines().filter_map(move |row| {
         let mut words = row.split(' ');
         let end = name.strip_prefix(words.next()?)?.strip_prefix('_')?;
-        let (old, label) = (words.next()?, words.next()?);
+        let old = words.next()?;
+        let label = words.next()?;
         let mut ends = words.filter_map(|word| word.split_once('='));
         let (_, value) = ends.find(|(known, _)| *known == end)?;
         Some(FlattenedSample {

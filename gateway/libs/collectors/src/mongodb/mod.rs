@@ -164,7 +164,8 @@ impl ScrapeContext<'_, '_> {
         self.labels = replicas::fetch_topology_labels(self.server).await;
         let options = self.options;
         let role = self.server.role();
-        let (is_router, is_arbiter) = (role == ServerRole::Mongos, role == ServerRole::Arbiter);
+        let is_router = role == ServerRole::Mongos;
+        let is_arbiter = role == ServerRole::Arbiter;
         // Arbiters and routers store no data.
         let has_data = !is_router && !is_arbiter;
         macro_rules! part {

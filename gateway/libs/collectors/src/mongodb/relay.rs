@@ -56,7 +56,9 @@ impl DriverRelay {
                 if !is_own_process(&driver) {
                     continue;
                 }
-                let (dialer, server, failures) = (dialer.clone(), server.clone(), failures.clone());
+                let dialer = dialer.clone();
+                let server = server.clone();
+                let failures = failures.clone();
                 connections.spawn(async move {
                     if let Err(error) = dial_and_relay(&mut driver, &dialer, &server).await {
                         let _ = failures.try_send(error);

@@ -130,7 +130,8 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
             .collect();
         let series = (sample.name.clone(), sample.labels.clone());
         if self.seen.insert(series) {
-            let (name, help) = (&sample.name, &sample.help);
+            let name = &sample.name;
+            let help = &sample.help;
             self.page
                 .sample(name, help, sample.kind, &labels, sample.value);
         }

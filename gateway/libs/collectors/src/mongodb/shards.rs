@@ -147,10 +147,8 @@ async fn collect_changes(context: &mut ScrapeContext<'_, '_>) {
             note => format!("{}.{note}", change.text(&["_id", "event"])),
         };
         let help = "Number of changelog events in the last ten minutes.";
-        let (name, count) = (
-            "mongos_sharding_changelog_10min_total",
-            change.number(&["count"]),
-        );
+        let name = "mongos_sharding_changelog_10min_total";
+        let count = change.number(&["count"]);
         context
             .samples
             .gauge(name, help, vec![("event", event)], count);

@@ -319,7 +319,8 @@ fn encode_login(source: &DataSource, host: &str) -> Vec<u8> {
     // Flags: fail if the database is unavailable, ODBC defaults, and read-only intent.
     packet.extend([0xe0, 0x03, if source.is_read_only { 0x20 } else { 0 }, 0]);
     packet.extend([0; 8]);
-    let (mut offset, mut data) = (HEAD, Vec::new());
+    let mut offset = HEAD;
+    let mut data = Vec::new();
     for text in texts {
         let characters = u16::try_from(text.len() / 2).unwrap_or_default();
         packet.extend(offset.to_le_bytes());

@@ -106,10 +106,8 @@ impl SqlServer {
             let is_up = f64::from(u8::from(outcome.is_ok()));
             let mut page = ExpositionWriter::new(exposition);
             page.gauge("up", "Whether the login succeeded.", &labels, is_up);
-            let (name, help) = (
-                "scrape_duration_seconds",
-                "Duration of all queries, in seconds.",
-            );
+            let name = "scrape_duration_seconds";
+            let help = "Duration of all queries, in seconds.";
             page.gauge(name, help, &labels, started_at.elapsed().as_secs_f64());
         }
         let server = &self.server;

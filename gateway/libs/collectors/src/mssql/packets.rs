@@ -190,7 +190,8 @@ impl AsyncWrite for TdsTlsStream {
             self.out[..HEAD].copy_from_slice(&head);
         }
         while self.sent < self.out.len() {
-            let (out, sent) = (std::mem::take(&mut self.out), self.sent);
+            let out = std::mem::take(&mut self.out);
+            let sent = self.sent;
             let written = self.inner().poll_write(context, &out[sent..]);
             self.out = out;
             match ready!(written)? {

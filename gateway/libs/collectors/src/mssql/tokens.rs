@@ -19,7 +19,8 @@ impl TdsResponse {
     /// Parses a response, or returns `None` if it is malformed.
     pub(super) fn read(message: &[u8]) -> Option<Self> {
         let mut response = Self::default();
-        let (mut reader, mut columns) = (TokenReader::new(message), Vec::new());
+        let mut reader = TokenReader::new(message);
+        let mut columns = Vec::new();
         // Later result sets are parsed and discarded.
         let mut is_first = true;
         while let Some(token) = reader.byte() {

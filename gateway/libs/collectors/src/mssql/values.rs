@@ -215,7 +215,8 @@ impl ColumnType {
             let parts = 10_i64.checked_pow(9_u32.checked_sub(self.scale.into())?)?;
             Some(SignedDuration::from_nanos(number(bytes) * parts))
         };
-        let (old, new) = (date(1900, 1, 1), date(1, 1, 1));
+        let old = date(1900, 1, 1);
+        let new = date(1, 1, 1);
         let at = |date: Date, time: SignedDuration| -> Option<DateTime> {
             date.to_datetime(jiff::civil::Time::midnight())
                 .checked_add(time)
@@ -263,7 +264,8 @@ const COLLATION: usize = 5;
 /// Decodes a `sql_variant`, which carries its own type.
 fn decode_variant(bytes: &[u8]) -> Option<String> {
     let mut reader = TokenReader::new(bytes);
-    let (kind, count) = (reader.byte()?, reader.byte()?);
+    let kind = reader.byte()?;
+    let count = reader.byte()?;
     let properties = reader.take(count.into())?;
     let scale = match kind {
         0x6a | 0x6c => *properties.get(1)?,

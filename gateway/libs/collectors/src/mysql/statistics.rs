@@ -148,7 +148,8 @@ pub(super) fn response_times(rows: &ResultSet, name: &str, page: &mut Exposition
     if rows.rows.is_empty() {
         return;
     }
-    let (mut count, mut sum) = (0.0, 0.0);
+    let mut count = 0.0;
+    let mut sum = 0.0;
     let name = format!("mysql_info_schema_{name}query_response_time_seconds");
     let mut family = page.family(
         &name,
@@ -178,7 +179,8 @@ pub(super) fn write_processes(
     page: &mut Exposition,
 ) {
     let mut states: BTreeMap<[String; 2], (f64, f64)> = BTreeMap::new();
-    let (mut users, mut hosts) = (BTreeMap::new(), BTreeMap::new());
+    let mut users = BTreeMap::new();
+    let mut hosts = BTreeMap::new();
     for row in &rows.rows {
         let text = |at: usize| row.get(at).and_then(Option::as_deref).unwrap_or_default();
         let number = |at| text(at).parse().unwrap_or(0.0);

@@ -303,7 +303,8 @@ async fn send_checks<const N: usize>(
     checks: [(&'static str, CheckResult); N],
     events: &EventSender,
 ) -> Result<(), ObserveError> {
-    let (mut lines, mut failed) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut failed = Vec::new();
     for (check, result) in checks {
         match result {
             Ok((is_good, value)) => lines.push(LogLine {

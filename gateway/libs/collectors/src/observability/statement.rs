@@ -173,7 +173,8 @@ pub(super) fn normalize_condition(text: &str) -> String {
 /// Whether the text is a single read-only statement, and so is safe to explain.
 pub(super) fn is_reading(statement: &str, dialect: SqlDialect) -> bool {
     let parts = significant_tokens(statement, dialect);
-    let (mut locks, mut is_over) = (0, false);
+    let mut locks = 0;
+    let mut is_over = false;
     for (at, part) in parts.iter().enumerate() {
         if is_over || part.kind == TokenKind::Rest {
             return false;
@@ -218,8 +219,10 @@ pub(super) fn find_tables(statement: &str, dialect: SqlDialect) -> BTreeSet<Tabl
     let parts = significant_tokens(statement.trim_end_matches(CUT), dialect);
     let common = find_cte_names(&parts, dialect);
     let mut tables = BTreeSet::new();
-    let (mut here, mut above) = (NestingLevel::default(), Vec::new());
-    let (mut is_next, mut at) = (false, 0);
+    let mut here = NestingLevel::default();
+    let mut above = Vec::new();
+    let mut is_next = false;
+    let mut at = 0;
     while let Some(part) = parts.get(at) {
         let before = at.checked_sub(1).map(|before| &parts[before]);
         let is_table = is_next

@@ -64,7 +64,8 @@ pub(super) fn format_duration(nanoseconds: i64) -> String {
         1_000..1_000_000 => format!("{sign}{}µs", decimal(1_000)),
         1_000_000..1_000_000_000 => format!("{sign}{}ms", decimal(1_000_000)),
         _ => {
-            let (minutes, rest) = (size / 60_000_000_000, size % 60_000_000_000);
+            let minutes = size / 60_000_000_000;
+            let rest = size % 60_000_000_000;
             let seconds = format!("{}.{:09}", rest / 1_000_000_000, rest % 1_000_000_000);
             let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
             match minutes {

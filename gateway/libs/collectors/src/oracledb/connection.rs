@@ -83,7 +83,8 @@ impl SessionDialer {
     /// Fails if logins are currently backed off or too many are pending.
     fn admit(&self) -> Result<(), String> {
         let mut pause = self.pause.lock();
-        let (now, threads) = (Instant::now(), Arc::strong_count(&self.pause) - 1);
+        let now = Instant::now();
+        let threads = Arc::strong_count(&self.pause) - 1;
         if let Some(pause) = pause.as_ref().filter(|pause| pause.until > now) {
             return Err(pause.reason.clone());
         }
@@ -117,7 +118,8 @@ impl sql::SqlConnection for OracleConnection {
         dialer.admit().map_err(ConnectError::failed)?;
         let (calls, inbox) = mpsc::channel();
         let (opened, is_open) = oneshot::channel();
-        let (source, pause) = (dialer.source.clone(), dialer.pause.clone());
+        let source = dialer.source.clone();
+        let pause = dialer.pause.clone();
         let session = move || {
             // Set the backoff on this thread: the server delays repeated failed logins, possibly
             // beyond the scrape.

@@ -178,7 +178,8 @@ impl OracleCollector {
         let Ok(results) = results else {
             return 1;
         };
-        let (mut errors, mut written) = (0, SeenSeries::default());
+        let mut errors = 0;
+        let mut written = SeenSeries::default();
         written.is_first(UP, &labels);
         for QueryResult {
             part, name, result, ..

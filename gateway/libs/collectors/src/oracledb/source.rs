@@ -309,7 +309,8 @@ fn build_descriptor(
         return Err(SourceError::SeveralServices);
     }
     // A host without a port uses the port of the next host that has one.
-    let (mut addresses, mut port) = (String::new(), PORT);
+    let mut addresses = String::new();
+    let mut port = PORT;
     for host in hosts.rsplit([',', ';']) {
         let host = match host.rsplit_once(':') {
             Some((host, number)) if !number.ends_with(']') => {

@@ -72,10 +72,8 @@ fn histogram_buckets_are_sorted() {
 
 #[test]
 fn invalid_definitions_are_reported() {
-    let (none, one) = (
-        ResultSet::from_table(&["N"], &[]),
-        ResultSet::from_table(&["M"], &[&["1"]]),
-    );
+    let none = ResultSet::from_table(&["N"], &[]);
+    let one = ResultSet::from_table(&["M"], &[&["1"]]);
     for (toml, rows, words) in [
         (
             "",

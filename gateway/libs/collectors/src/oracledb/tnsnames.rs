@@ -47,7 +47,8 @@ fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, Alia
     let source = SourceFile::from_bytes("", &bytes);
     let lines = source.text().trim_start_matches('\u{feff}').lines();
     let text = lines.map(without_comment).collect::<Vec<_>>().join("\n");
-    let (mut rest, mut found) = (&*text, None);
+    let mut rest = &*text;
+    let mut found = None;
     while let Some((names, after)) = rest.split_once('=') {
         let value;
         (value, rest) = split_value(after.trim_start()).ok_or_else(|| AliasError::Unclosed {
@@ -87,7 +88,8 @@ fn split_value(text: &str) -> Option<(&str, &str)> {
         let (line, rest) = text.split_once('\n').unwrap_or((text, ""));
         return Some((line.trim(), rest));
     }
-    let (mut open, mut is_quoted) = (0_usize, false);
+    let mut open = 0_usize;
+    let mut is_quoted = false;
     let end = text.bytes().position(|byte| {
         match byte {
             b'"' => is_quoted = !is_quoted,

@@ -186,7 +186,9 @@ impl PostgresCollector {
         });
         let scrapes = join_all(scrapes).await;
 
-        let (mut is_up, mut has_error, mut seen) = (false, false, HashSet::new());
+        let mut is_up = false;
+        let mut has_error = false;
+        let mut seen = HashSet::new();
         for (server, outcome) in self.servers.iter().zip(&scrapes) {
             self.error_log
                 .failed(&format!("{server:?}"), outcome.as_ref().err());
@@ -347,10 +349,8 @@ impl PostgresCollector {
         else {
             return Vec::new();
         };
-        let (included, excluded) = (
-            &self.options.included_databases,
-            &self.options.excluded_databases,
-        );
+        let included = &self.options.included_databases;
+        let excluded = &self.options.excluded_databases;
         let names = databases.rows.iter().flatten().flatten();
         let names = names.filter(|name| {
             (included.is_empty() || included.contains(name)) && !excluded.contains(name)

@@ -378,7 +378,8 @@ fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, SourceError> {
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (login, addresses) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
-    let (mut hosts, mut ports) = (Vec::new(), Vec::new());
+    let mut hosts = Vec::new();
+    let mut ports = Vec::new();
     for address in addresses.split(',') {
         // An IPv6 address is in brackets.
         match address
@@ -422,7 +423,9 @@ fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, SourceError>
             Some(after) => (true, after),
             None => (false, after),
         };
-        let (mut value, mut characters, mut is_open) = (String::new(), after.chars(), is_quoted);
+        let mut value = String::new();
+        let mut characters = after.chars();
+        let mut is_open = is_quoted;
         while let Some(character) = characters.next() {
             match character {
                 '\\' => value.extend(characters.next()),
@@ -446,7 +449,8 @@ fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, SourceError>
 
 /// Splits a line of a password file. A backslash escapes the next character.
 fn split_passfile_line(line: &str) -> Vec<String> {
-    let (mut fields, mut characters) = (vec![String::new()], line.chars());
+    let mut fields = vec![String::new()];
+    let mut characters = line.chars();
     while let Some(character) = characters.next() {
         let character = match character {
             ':' => {

@@ -180,13 +180,11 @@ fn counters_survive_process_exit() {
         matchers: vec![build_matcher(&["job"], by_comm())],
         ..ProcessOptions::default()
     };
-    let (keeping, forgetting) = (
-        kernel.processes(options.clone()),
-        kernel.processes(ProcessOptions {
-            forget_empty: true,
-            ..options
-        }),
-    );
+    let keeping = kernel.processes(options.clone());
+    let forgetting = kernel.processes(ProcessOptions {
+        forget_empty: true,
+        ..options
+    });
     let used =
         |ticks| format!(r#"namegroup_cpu_seconds_total{{groupname="job",mode="user"}} {ticks}"#);
     for processes in [&keeping, &forgetting] {

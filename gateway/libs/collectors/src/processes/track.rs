@@ -171,7 +171,8 @@ impl ProcessTracker {
             let users = users.get_or_insert_with(|| fs::read_to_string("/etc/passwd"));
             let users = users.as_deref().unwrap_or_default();
             let started = booted + stat.started as f64 / TICKS;
-            let (parent, comm) = (stat.parent, stat.comm.clone());
+            let parent = stat.parent;
+            let comm = stat.comm.clone();
             match read_attributes(&directory, pid, stat, started, users) {
                 Ok(attributes) => candidates.push(CandidateProcess {
                     id,

@@ -278,14 +278,13 @@ mod tests {
     #[test]
     fn address_credentials_take_precedence() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, map) = (directory.path().join("one"), directory.path().join("map"));
+        let file = directory.path().join("one");
+        let map = directory.path().join("map");
         std::fs::write(&file, "from file\n").unwrap();
         let passwords = r#"{"redis://cache:1": "a", "redis://me@cache:1": "b"}"#;
         std::fs::write(&map, passwords).unwrap();
-        let (file, map) = (
-            PasswordSource::File(file),
-            PasswordSource::Map(map, "else".to_owned()),
-        );
+        let file = PasswordSource::File(file);
+        let map = PasswordSource::Map(map, "else".to_owned());
         let text = PasswordSource::Text("given".to_owned());
         let none = PasswordSource::None;
         for (address, user, password, expected) in [

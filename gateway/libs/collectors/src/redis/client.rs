@@ -143,7 +143,8 @@ impl RedisClient {
                 return Ok(());
             };
             let mut words = reason.split(' ');
-            let (kind, endpoint) = (words.next(), words.nth(1));
+            let kind = words.next();
+            let endpoint = words.nth(1);
             let (Some(kind @ ("MOVED" | "ASK")), Some(endpoint)) = (kind, endpoint) else {
                 return Ok(());
             };
@@ -165,7 +166,8 @@ impl RedisClient {
         let slots = self.own.execute(&[b"CLUSTER", b"SLOTS"]).await?;
         let masters = slots.list().iter().filter_map(|range| {
             let master = range.list().get(2)?.list();
-            let (host, port) = (master.first()?.text()?, master.get(1)?.text()?);
+            let host = master.first()?.text()?;
+            let port = master.get(1)?.text()?;
             // An empty host means this server.
             Some(if host.is_empty() {
                 host

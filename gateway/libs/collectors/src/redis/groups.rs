@@ -118,7 +118,8 @@ async fn collect_from(
     for holder in client.key_nodes().await? {
         let mut cursor = "0".to_owned();
         loop {
-            let (script, cursor_bytes) = (SCRIPT.as_bytes(), cursor.as_bytes());
+            let script = SCRIPT.as_bytes();
+            let cursor_bytes = cursor.as_bytes();
             let words: [&[u8]; 5] = [b"EVAL", script, b"0", cursor_bytes, page.as_bytes()];
             let words = words
                 .into_iter()

@@ -314,7 +314,8 @@ fn write_command<'a>(
 ) -> Option<(&'a str, Calls)> {
     let command = name.strip_prefix("cmdstat_")?;
     let numbers = parse_numbers(value);
-    let (calls, spent) = (*numbers.get("calls")?, *numbers.get("usec")?);
+    let calls = *numbers.get("calls")?;
+    let spent = *numbers.get("usec")?;
     let labels = [("cmd", command)];
     let mut write =
         |name: &str, help: &str, value: f64| metrics.counter(name, help, &labels, value);

@@ -154,7 +154,8 @@ impl RedisCollector {
         };
         let error = result.err().map(|error| error.to_string());
         if self.error_log.should_log("server", error.as_deref()) {
-            let (address, reason) = (&self.options.address, error.as_deref().unwrap_or_default());
+            let address = &self.options.address;
+            let reason = error.as_deref().unwrap_or_default();
             tracing::warn!("failed to collect metrics from Redis at {address}: {reason}");
         }
         let labels = [("err", error.as_deref().unwrap_or_default())];
@@ -269,7 +270,8 @@ impl RedisCollector {
         self.log_refusal("latencies", latencies)?;
         self.log_refusal("keys", self.keys(client, metrics).await)?;
         self.log_refusal("slow log", server::slow_log(client, metrics).await)?;
-        let (groups, max) = (&self.key_groups, options.key_groups_max);
+        let groups = &self.key_groups;
+        let max = options.key_groups_max;
         let groups =
             groups::collect_groups(client, groups, databases, options.page, max, metrics).await;
         self.log_refusal("key groups", groups)?;
@@ -292,11 +294,13 @@ impl RedisCollector {
         metrics: &mut RedisMetrics<'_>,
     ) -> Result<(), RespError> {
         let options = &self.options;
-        let (patterns, single) = (&options.check_keys, &options.check_single_keys);
+        let patterns = &options.check_keys;
+        let single = &options.check_single_keys;
         let keys = keys::expand_patterns(client, patterns, single, options.page).await?;
         keys::collect_keys(client, &keys, options.key_values, metrics).await?;
         keys::count_keys(client, &options.count_keys, options.page, metrics).await?;
-        let (patterns, single) = (&options.check_streams, &options.check_single_streams);
+        let patterns = &options.check_streams;
+        let single = &options.check_single_streams;
         let streams = keys::expand_patterns(client, patterns, single, options.page).await?;
         streams::collect_streams(client, &streams, metrics).await
     }
@@ -354,7 +358,8 @@ impl RedisCollector {
             Err(broken) => return Err(broken),
         };
         if self.error_log.should_log(name, reason.as_deref()) {
-            let (address, reason) = (&self.options.address, reason.unwrap_or_default());
+            let address = &self.options.address;
+            let reason = reason.unwrap_or_default();
             tracing::warn!("failed to collect {name} from Redis at {address}: {reason}");
         }
         Ok(result)

@@ -126,7 +126,8 @@ pub(super) async fn collect_latencies(
         };
         let buckets = about.get("histogram_usec").map_or(&[][..], RespReply::list);
         let buckets = buckets.chunks_exact(2).filter_map(|pair| {
-            let (bound, count) = (pair[0].number()?, pair[1].number()?);
+            let bound = pair[0].number()?;
+            let count = pair[1].number()?;
             Some((bound, count))
         });
         metrics.histogram(

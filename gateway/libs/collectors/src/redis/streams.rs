@@ -19,7 +19,8 @@ pub(super) async fn collect_streams(
         let Some(info) = run_xinfo(client, &[b"STREAM", stream]).await? else {
             continue;
         };
-        let (database, scrape) = (format!("db{database}"), String::from_utf8_lossy(stream));
+        let database = format!("db{database}");
+        let scrape = String::from_utf8_lossy(stream);
         let labels = [("db", &*database), ("stream", &*scrape)];
         let entry =
             |name: &str| parse_id_time(info.get(name).and_then(|entry| entry.list().first()));

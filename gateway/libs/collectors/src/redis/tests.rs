@@ -344,9 +344,12 @@ async fn cluster_keys_are_read_from_their_node() {
         command => respond_as_master(command),
     });
     let mut options = script.options();
-    let (member, first) = (ReplyScript::new(respond_as_master), options.dialer.clone());
+    let member = ReplyScript::new(respond_as_master);
+    let first = options.dialer.clone();
     options.dialer = Dialer::new(move |endpoint| -> DialFuture {
-        let (member, first, endpoint) = (member.dialer(), first.clone(), endpoint.to_owned());
+        let member = member.dialer();
+        let first = first.clone();
+        let endpoint = endpoint.to_owned();
         Box::pin(async move {
             let dialer = if endpoint.ends_with("7002") {
                 member

@@ -123,7 +123,8 @@ impl SnmpCollector {
         let modules = modules.collect::<Result<Vec<_>, ScrapeError>>()?;
         let scrapes = modules.iter().map(|(name, module)| {
             let requests = module.requests.with(&request.settings);
-            let (address, context) = (&address, request.context.as_deref());
+            let address = &address;
+            let context = request.context.as_deref();
             let engines = self.engines.clone();
             async move {
                 let started_at = Instant::now();
@@ -136,7 +137,8 @@ impl SnmpCollector {
         let mut scrapes = stream::iter(scrapes.collect::<Vec<_>>()).buffered(self.concurrency);
         let mut page = ExpositionWriter::new(exposition);
         let mut written = SeenSeries::default();
-        let (mut errors, mut any_succeeded) = (Vec::new(), false);
+        let mut errors = Vec::new();
+        let mut any_succeeded = false;
         while let Some((name, module, started_at, scraped)) = scrapes.next().await {
             let labels = [("module", name.as_str())];
             let help = "Whether the module was scraped successfully.";

@@ -295,7 +295,8 @@ impl MappingEntry {
             .observer_type
             .or(self.timer_type)
             .or(defaults.observer_type);
-        let (histogram, summary) = (&self.histogram_options, &self.summary_options);
+        let histogram = &self.histogram_options;
+        let summary = &self.summary_options;
         match observer {
             Some(ObserverType::Histogram) if summary.is_some() => {
                 return Err(RuleError::HistogramWithSummaryOptions);

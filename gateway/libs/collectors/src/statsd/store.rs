@@ -142,7 +142,8 @@ impl MetricStore {
         let fresh = || SeriesValue::new(kind, &mapped.shape, now);
         let series = family.series.entry(labels).or_insert_with(|| {
             self.series += 1;
-            let (value, until) = (fresh(), None);
+            let value = fresh();
+            let until = None;
             StoredSeries {
                 bytes,
                 value,

@@ -103,7 +103,8 @@ fn write_counters(page: &mut ExpositionWriter, system: &SysfsDirectory) {
 fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: &SysfsDirectory) {
     let [uuid, index] = labels;
     let get = |file| device.text(file).unwrap_or_default();
-    let (label, state) = (get("label"), get("state"));
+    let label = get("label");
+    let state = get("state");
     let info = [uuid, index, ("label", &label), ("state", &state)];
     page.info(
         "node_bcachefs_device_info",

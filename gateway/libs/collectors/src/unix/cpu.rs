@@ -179,7 +179,8 @@ fn parse_cpu_list(list: &str) -> Vec<u32> {
 }
 
 fn collect_throttles(unix: &UnixCollector, page: &mut ExpositionWriter) {
-    let (mut packages, mut cores) = (BTreeMap::new(), BTreeMap::new());
+    let mut packages = BTreeMap::new();
+    let mut cores = BTreeMap::new();
     for (_, cpu) in list_cpus(unix) {
         let Some(package) = cpu.text("topology/physical_package_id") else {
             continue;

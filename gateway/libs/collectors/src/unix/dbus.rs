@@ -115,7 +115,8 @@ pub(super) mod testing {
             let mut bytes = vec![0; 16];
             reader.read_exact(&mut bytes)?;
             let length = |at: usize| u32::from_ne_bytes(bytes[at..at + 4].try_into().unwrap());
-            let (body, fields) = (length(4), length(12).next_multiple_of(8));
+            let body = length(4);
+            let fields = length(12).next_multiple_of(8);
             reader
                 .by_ref()
                 .take((body + fields).into())

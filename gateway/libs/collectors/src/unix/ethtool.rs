@@ -117,7 +117,8 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
     // The kernel lists the supported modes and flags the advertised ones.
     let bits =
         find_attribute(message, LINKMODES_OURS).and_then(|ours| find_attribute(ours, BITSET_BITS));
-    let (mut supported, mut advertised) = (Vec::new(), Vec::new());
+    let mut supported = Vec::new();
+    let mut advertised = Vec::new();
     for bit in split_records(bits.unwrap_or_default()).map(record_payload) {
         let mode = decode_string(find_attribute(bit, BITSET_BIT_NAME).unwrap_or_default());
         if find_attribute(bit, BITSET_BIT_VALUE).is_some() {

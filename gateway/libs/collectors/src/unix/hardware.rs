@@ -184,7 +184,8 @@ pub(super) fn collect_rapl(
             .chars()
             .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' });
         let metric = format!("node_rapl_{}_joules_total", characters.collect::<String>());
-        let (index, path) = (index.to_string(), zone.path.to_string_lossy());
+        let index = index.to_string();
+        let path = zone.path.to_string_lossy();
         let labels = [("index", &*index), ("path", &*path)];
         page.counter(
             &metric,

@@ -45,7 +45,8 @@ pub(super) fn collect_hwmon(
         .into_iter()
         .filter_map(|chip| Some((chip_id(&chip)?, chip.text("name").unwrap_or_default(), chip)))
         .collect();
-    let (mut chip_ids, mut names) = (HashMap::new(), HashMap::new());
+    let mut chip_ids = HashMap::new();
+    let mut names = HashMap::new();
     for (chip_id, name, _) in &chips {
         *chip_ids.entry(chip_id.clone()).or_insert(0) += 1;
         *names.entry((chip_id.clone(), name.clone())).or_insert(0) += 1;

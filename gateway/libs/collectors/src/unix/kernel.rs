@@ -239,10 +239,8 @@ pub(super) fn collect_time(
         now.as_secs_f64(),
     );
     let local = jiff::Zoned::now();
-    let (zone, offset) = (
-        local.strftime("%Z").to_string(),
-        f64::from(local.offset().seconds()),
-    );
+    let zone = local.strftime("%Z").to_string();
+    let offset = f64::from(local.offset().seconds());
     let help = "Offset of the system time zone from UTC in seconds.";
     page.gauge(
         "node_time_zone_offset_seconds",
@@ -389,7 +387,8 @@ pub(super) fn collect_interrupts(
                 Err(_) => words.len(),
             };
             let (info, devices) = words.split_at(info);
-            let (info, devices) = (info.join(" "), devices.join(" "));
+            let info = info.join(" ");
+            let devices = devices.join(" ");
             let labels = [
                 ("cpu", cpu),
                 ("type", kind),

@@ -88,7 +88,8 @@ pub(super) fn collect_mountstats(
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let read = |file| unix.options.paths.proc(file).map_err(CollectError::failed);
-    let (statistics, mounts) = (read("self/mountstats")?, read("self/mountinfo")?);
+    let statistics = read("self/mountstats")?;
+    let mounts = read("self/mountinfo")?;
     let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect();
     let mut seen = BTreeSet::new();
     for block in statistics.split("\ndevice ") {
@@ -129,7 +130,8 @@ pub(super) fn collect_mountstats(
 fn server_address(line: &str) -> Option<((&str, &str), &str)> {
     let (mount, system) = line.split_once(" - ")?;
     let mut fields = system.split(' ').skip(1);
-    let (export, options) = (fields.next()?, fields.next()?);
+    let export = fields.next()?;
+    let options = fields.next()?;
     let address = options
         .split(',')
         .find_map(|option| option.strip_prefix("addr="))?;

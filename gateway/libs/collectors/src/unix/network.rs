@@ -136,10 +136,8 @@ pub(super) fn collect_netstat(
         let lines: Vec<&str> = text.lines().collect();
         // Each line of names is followed by a line of values.
         for pair in lines.chunks_exact(2) {
-            let (names, values) = (
-                pair[0].split_ascii_whitespace(),
-                pair[1].split_ascii_whitespace(),
-            );
+            let names = pair[0].split_ascii_whitespace();
+            let values = pair[1].split_ascii_whitespace();
             let protocol = pair[0].split(':').next().unwrap_or_default();
             for (name, value) in names.zip(values).skip(1) {
                 write_metrics(protocol, name, value);
@@ -280,7 +278,8 @@ pub(super) fn collect_udp_queues(
             continue;
         };
         has_data = true;
-        let (mut sent, mut received) = (0, 0);
+        let mut sent = 0;
+        let mut received = 0;
         for (_, send, receive) in parse_sockets(&text) {
             sent += send;
             received += receive;

@@ -157,9 +157,12 @@ fn write_metrics(
     exchange: &NtpExchange,
     leap_midnight: &mut f64,
 ) {
-    let (leap, stratum) = (exchange.packet[0] >> 6, exchange.packet[1]);
-    let (delay, dispersion) = (exchange.short(4), exchange.short(8));
-    let (reference, transmitted) = (exchange.timestamp(16), exchange.timestamp(40));
+    let leap = exchange.packet[0] >> 6;
+    let stratum = exchange.packet[1];
+    let delay = exchange.short(4);
+    let dispersion = exchange.short(8);
+    let reference = exchange.timestamp(16);
+    let transmitted = exchange.timestamp(40);
     let there = seconds_between(exchange.sent, exchange.timestamp(32));
     let back = seconds_between(transmitted, exchange.received);
     let round_trip = (there + back).max(0.0);

@@ -43,7 +43,8 @@ fn write_metrics(page: &mut ExpositionWriter, subsystem: &SysfsDirectory) {
         &info,
     );
     let is_index = |text: &str| text.parse::<u32>().is_ok();
-    let (mut paths, mut live) = (0, 0);
+    let mut paths = 0;
+    let mut live = 0;
     for part in subsystem.subdirectories("") {
         // A controller is `nvme0`, and a namespace `nvme0n1`.
         let index = part.strip_name_prefix("nvme").unwrap_or_default();

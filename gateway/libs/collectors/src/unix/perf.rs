@@ -187,7 +187,8 @@ impl PerfCounters {
         })?;
         let mut counters = Self::default();
         for (group, events) in select_events(options, &sys, &mut counters.errors) {
-            let (before, mut refusal) = (counters.open.len(), None);
+            let before = counters.open.len();
+            let mut refusal = None;
             for (name, event) in &events {
                 for cpu in &cpus {
                     match open(*event, *cpu) {

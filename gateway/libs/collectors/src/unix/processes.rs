@@ -13,8 +13,10 @@ pub(super) fn collect_processes(
     page: &mut ExpositionWriter,
 ) -> Result<(), CollectError> {
     let proc = &unix.options.paths.proc;
-    let (mut processes, mut threads) = (BTreeMap::new(), BTreeMap::new());
-    let (mut pids, mut all_threads) = (0, 0.0);
+    let mut processes = BTreeMap::new();
+    let mut threads = BTreeMap::new();
+    let mut pids = 0;
+    let mut all_threads = 0.0;
     for pid in list_ids(proc)? {
         // The process has exited in the meantime.
         let Some((state, of_process)) = read_stat(&proc.join(&pid)) else {

@@ -670,7 +670,9 @@ pub(super) fn collect_infiniband(
     for device in unix.options.paths.sys("class/infiniband")? {
         let id_label = ("device", &*device.name);
         let get = |file: &str| device.text(file).unwrap_or_default();
-        let (board, firmware, kind) = (get("board_id"), get("fw_ver"), get("hca_type"));
+        let board = get("board_id");
+        let firmware = get("fw_ver");
+        let kind = get("hca_type");
         let labels = [
             id_label,
             ("board_id", &*board),

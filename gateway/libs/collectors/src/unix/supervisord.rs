@@ -294,7 +294,8 @@ mod tests {
     /// body it hangs.
     fn mock_supervisor(url: &str, body: Option<String>) -> SupervisorClient {
         let dialer = Dialer::new(move |_| {
-            let ((client, mut server), body) = (duplex(1 << 16), body.clone());
+            let (client, mut server) = duplex(1 << 16);
+            let body = body.clone();
             tokio::spawn(async move {
                 let mut request = Vec::new();
                 while !request.ends_with(b"</methodCall>") {

@@ -64,7 +64,8 @@ fn write_metrics(
         ) else {
             continue;
         };
-        let (name, index) = (decode_string(name), encode_attribute(ATTR_IFINDEX, index));
+        let name = decode_string(name);
+        let index = encode_attribute(ATTR_IFINDEX, index);
         let device = ("device", &*name);
         let megahertz = count(find_unsigned(&interface, ATTR_WIPHY_FREQ).unwrap_or_default());
         let help = "Operating frequency of the device in hertz.";

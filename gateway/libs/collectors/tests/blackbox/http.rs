@@ -256,7 +256,8 @@ async fn fetches_and_sends_oauth2_token() {
         };
         let _ = stream.write_all(&bytes).await;
     });
-    let (tokens, port) = (tokens.await, start_server(serve_site).await);
+    let tokens = tokens.await;
+    let port = start_server(serve_site).await;
     let client = format!(
         "oauth2: {{ client_id: a, client_secret: b, token_url: 'http://127.0.0.1:{tokens}' }}"
     );

@@ -95,7 +95,8 @@ async fn start_server<F: Future<Output = ()> + Send + 'static>(
 
 /// Reads a request head. Empty if the client sends none.
 async fn read_head(stream: impl AsyncRead + Unpin) -> String {
-    let (mut stream, mut text) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut text = String::new();
     while !text.ends_with("\r\n\r\n") {
         if stream.read_line(&mut text).await.unwrap_or_default() == 0 {
             break;

@@ -102,7 +102,8 @@ async fn serve_secure<F: Future<Output = ()> + Send + 'static>(
     handler: impl Fn(TlsStream<TcpStream>) -> F + Clone + Send + 'static,
 ) -> u16 {
     start_server(move |stream| {
-        let (acceptor, handler) = (acceptor.clone(), handler.clone());
+        let acceptor = acceptor.clone();
+        let handler = handler.clone();
         async move {
             if let Ok(stream) = acceptor.accept(stream).await {
                 handler(stream).await;

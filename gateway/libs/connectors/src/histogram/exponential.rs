@@ -63,10 +63,8 @@ impl ExponentialBuckets {
 
     /// Number of buckets needed to include `index`.
     fn length_with(&self, index: i32) -> i64 {
-        let (first, end) = (
-            i64::from(self.offset),
-            i64::from(self.offset) + self.counts.len() as i64,
-        );
+        let first = i64::from(self.offset);
+        let end = i64::from(self.offset) + self.counts.len() as i64;
         let index = i64::from(index);
         end.max(index + 1) - first.min(index)
     }

@@ -46,7 +46,8 @@ pub(super) struct SpanObservation<'a> {
 
 impl SpanObservation<'_> {
     fn duration(&self) -> f64 {
-        let (start, end) = (self.head.start_time_unix_nano, self.head.end_time_unix_nano);
+        let start = self.head.start_time_unix_nano;
+        let end = self.head.end_time_unix_nano;
         self.settings
             .unit
             .convert(Duration::from_nanos(end.saturating_sub(start)))
@@ -73,7 +74,8 @@ impl ResourceState {
         let Some(calls) = self.calls.get_mut(key) else {
             return false;
         };
-        let (times, duration) = (adjusted_count(counted.head), counted.duration());
+        let times = adjusted_count(counted.head);
+        let duration = counted.duration();
         let exemplars_max = counted.settings.exemplars_max;
         if let Some(buckets) = &counted.settings.buckets {
             let Some(durations) = self.durations.get_mut(key) else {
@@ -109,7 +111,8 @@ impl ResourceState {
         } else {
             Vec::new()
         };
-        let (sources, exemplars_max) = ([&attributes[..], resource], settings.exemplars_max);
+        let sources = [&attributes[..], resource];
+        let exemplars_max = settings.exemplars_max;
         let times = adjusted_count(head);
         let duration = counted.duration();
         let own = labels.len();

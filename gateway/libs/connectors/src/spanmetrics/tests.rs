@@ -206,7 +206,8 @@ fn new_counter_starts_at_zero() {
         points.map(point).collect::<Vec<_>>()
     };
     let count = |count| Some(number_data_point::Value::AsInt(count));
-    let (start, now) = (2 * SECOND, 3 * SECOND);
+    let start = 2 * SECOND;
+    let now = 3 * SECOND;
     assert_eq!(
         calls(now),
         [(start, start, count(0)), (start, now, count(1))]

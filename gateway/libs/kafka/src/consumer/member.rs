@@ -175,7 +175,8 @@ impl GroupMember {
     }
 
     fn consume(&mut self) -> Result<(), KafkaError> {
-        let (mut last_commit, mut next_lookup) = (Instant::now(), Instant::now());
+        let mut last_commit = Instant::now();
+        let mut next_lookup = Instant::now();
         while !self.stop.is_cancelled()
             && !self.events.is_closed()
             && self.settings.current_tls()? == self.tls
@@ -329,7 +330,8 @@ impl GroupMember {
     /// Subscribes to the selected topics if they have changed. Patterns are matched here, because
     /// librdkafka's regular expressions have another syntax than Go's.
     fn subscribe(&mut self) -> Result<(), KafkaError> {
-        let (wanted, context) = (&self.options.wanted, self.consumer.context());
+        let wanted = &self.options.wanted;
+        let context = self.consumer.context();
         let mut topics = match &wanted.names {
             Some(names) => names.clone(),
             None => match self.consumer.fetch_metadata(None, self.settings.timeout) {

@@ -124,7 +124,9 @@ pub async fn run(
         let (sender, events) = mpsc::unbounded_channel();
         let member = detached::run({
             let context = CallbackContext::new(settings, RebalanceSlot::default());
-            let (settings, options, stop) = (settings.clone(), options.clone(), stop.clone());
+            let settings = settings.clone();
+            let options = options.clone();
+            let stop = stop.clone();
             let window = handler.window();
             move || GroupMember::new(settings, options, window, context, sender, stop)?.run()
         });

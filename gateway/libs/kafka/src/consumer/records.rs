@@ -51,7 +51,8 @@ pub(super) fn poll_batch<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
 ) -> (BTreeMap<PartitionId, FetchedRecords>, Option<KafkaError>) {
     let mut batch = BTreeMap::<PartitionId, FetchedRecords>::new();
-    let (mut bytes, mut topic) = (0, Arc::<str>::from(""));
+    let mut bytes = 0;
+    let mut topic = Arc::<str>::from("");
     while bytes < BATCH_BYTES {
         let timeout = if batch.is_empty() {
             POLL_TIMEOUT

@@ -107,7 +107,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_are_claimed_once_and_expire() {
-        let (mut records, message) = (UnfinishedRecords::new(), ProducerMessage::default());
+        let mut records = UnfinishedRecords::new();
+        let message = ProducerMessage::default();
         for topic in ["a", "a", "b", "b"] {
             records.insert(topic, &message, RecordDelivery::Done(Ok(())));
         }

@@ -42,7 +42,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("item", ParameterKind::Any),
         ],
         |inputs| {
-            let (values, item) = (inputs.list(0)?, inputs.any(1)?);
+            let values = inputs.list(0)?;
+            let item = inputs.any(1)?;
             Ok(find_index(&values, &item).is_some().into())
         },
     ),
@@ -111,8 +112,10 @@ fn find_index(values: &[Value<'_>], wanted: &Value<'_>) -> Option<usize> {
 }
 
 fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let (keys, values) = (inputs.strings(1)?, inputs.strings(2)?);
-    let (has_keys, has_values) = (inputs.has(1), inputs.has(2));
+    let keys = inputs.strings(1)?;
+    let values = inputs.strings(2)?;
+    let has_keys = inputs.has(1);
+    let has_values = inputs.has(2);
     let mut result = MapBuilder::default();
     for (index, part) in inputs.list(0)?.into_iter().enumerate() {
         let with_context = |error: EvalError, subject: &str| {
@@ -192,7 +195,8 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
                 .unwrap_or(f64::NAN)
         };
         // NaN sorts first.
-        let (one, other) = (number(one), number(other));
+        let one = number(one);
+        let other = number(other);
         one.partial_cmp(&other)
             .unwrap_or_else(|| other.is_nan().cmp(&one.is_nan()))
     };

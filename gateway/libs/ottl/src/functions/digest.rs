@@ -38,7 +38,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
     }),
     converter("Murmur3Hash128", TARGET, |inputs| {
         let [one, other] = murmur3_128(inputs.text(0)?.as_bytes());
-        let (one, other) = (hex(&one.to_le_bytes()), hex(&other.to_le_bytes()));
+        let one = hex(&one.to_le_bytes());
+        let other = hex(&other.to_le_bytes());
         Ok((one + &other).into())
     }),
     converter("Hex", super::kinds::BYTES, |inputs| {

@@ -30,7 +30,9 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Each directive is formatted separately, because the verb decides whether a duration or a byte
 /// slice is a string.
 fn sprintf(format: &str, values: &[Value<'_>]) -> Result<String, String> {
-    let (mut out, mut rest, mut values) = (String::new(), format, values.iter());
+    let mut out = String::new();
+    let mut rest = format;
+    let mut values = values.iter();
     while let Some(start) = rest.find('%') {
         let mut characters = rest[start + 1..].chars();
         let Some(verb) = characters.find(|character| !"+-# .0123456789".contains(*character))

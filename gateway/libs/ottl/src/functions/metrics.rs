@@ -47,7 +47,8 @@ pub(super) const CONDITIONS: &[OttlFunction] = &[
             required("expected_val", ParameterKind::WrittenText),
         ],
         |inputs| {
-            let (key, expected) = (inputs.text(0)?, inputs.text(1)?);
+            let key = inputs.text(0)?;
+            let expected = inputs.text(1)?;
             let metric = inputs.scope.context.metric()?;
             // Only the first data point that has the key is compared.
             let value = attributes(&metric)

@@ -123,7 +123,8 @@ fn parse_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     if text.is_empty() {
         return Err(EvalError::new("cannot parse from empty target"));
     }
-    let (delimiter, pair) = (inputs.text_or(1, "=")?, inputs.text_or(2, " ")?);
+    let delimiter = inputs.text_or(1, "=")?;
+    let pair = inputs.text_or(2, " ")?;
     inputs.memory().charge_split(&text, &[&*pair])?;
     let pairs = split_pairs(&text, &pair).ok_or_else(|| {
         EvalError::new(format!(
@@ -182,7 +183,8 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
 
 fn to_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let OrderedMap(mut entries) = inputs.map(0)?;
-    let (delimiter, pair) = (inputs.text_or(1, "=")?, inputs.text_or(2, " ")?);
+    let delimiter = inputs.text_or(1, "=")?;
+    let pair = inputs.text_or(2, " ")?;
     if inputs.bool_or(3, false)? {
         entries.sort_by(|(one, _), (other, _)| one.cmp(other));
     }

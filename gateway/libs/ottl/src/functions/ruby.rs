@@ -77,7 +77,8 @@ pub fn ruby_time_format(mut rest: &str) -> Option<String> {
 
 fn format_time(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let (format, zone) = inputs.ready::<(String, TimeZone)>(1)?;
-    let (mut at, period) = (inputs.time(0)?.at, inputs.int_or(3, 0)?);
+    let mut at = inputs.time(0)?.at;
+    let period = inputs.int_or(3, 0)?;
     let invalid = |error: jiff::Error| EvalError::new(error.to_string());
     if period > 0 {
         // The offset stays that of the event, so that a day starts at midnight on a change to DST.

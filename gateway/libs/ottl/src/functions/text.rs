@@ -140,7 +140,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("prefix", ParameterKind::Text),
         ],
         |inputs| {
-            let (text, prefix) = (inputs.text(0)?, inputs.text(1)?);
+            let text = inputs.text(0)?;
+            let prefix = inputs.text(1)?;
             let text = text.strip_prefix(&*prefix).unwrap_or(&text);
             Ok(text.to_owned().into())
         },
@@ -152,7 +153,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
             required("suffix", ParameterKind::Text),
         ],
         |inputs| {
-            let (text, suffix) = (inputs.text(0)?, inputs.text(1)?);
+            let text = inputs.text(0)?;
+            let suffix = inputs.text(1)?;
             let text = text.strip_suffix(&*suffix).unwrap_or(&text);
             Ok(text.to_owned().into())
         },
@@ -201,7 +203,8 @@ fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
 }
 
 fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let (text, delimiter) = (inputs.text(0)?, inputs.text(1)?);
+    let text = inputs.text(0)?;
+    let delimiter = inputs.text(1)?;
     inputs.memory().charge_split(&text, &[&*delimiter])?;
     let owned = |part: &str| Value::from(part.to_owned());
     Ok(Value::List(match &*delimiter {
@@ -215,7 +218,8 @@ fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let (start, length) = (inputs.int(1)?, inputs.int(2)?);
+    let start = inputs.int(1)?;
+    let length = inputs.int(2)?;
     if start < 0 {
         return Err(EvalError::new(format!(
             "invalid start for substring function, {start} cannot be negative"
@@ -316,7 +320,8 @@ fn to_snake_case(text: &str) -> String {
 /// removed.
 fn to_camel_case(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    let (mut begins, mut after_capital) = (true, false);
+    let mut begins = true;
+    let mut after_capital = false;
     for byte in text.trim().bytes() {
         let character = char::from(byte);
         match byte {

@@ -222,7 +222,8 @@ fn find_zone(name: &str, format: &str) -> Result<TimeZone, CheckError> {
 fn truncate_time(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     /// Nanoseconds from year 1 to the Unix epoch.
     const BEFORE: i128 = 62_135_596_800 * 1_000_000_000;
-    let (time, step) = (inputs.time(0)?, inputs.duration(1)?);
+    let time = inputs.time(0)?;
+    let step = inputs.duration(1)?;
     if step <= 0 {
         return Ok(Value::Time(time));
     }

@@ -57,7 +57,8 @@ pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
 impl Tokenizer {
     fn new(pattern: &str) -> Option<Self> {
         let mut parts = pattern.split("%{");
-        let (prefix, mut keys) = (parts.next()?.to_owned(), Vec::<DissectKey>::new());
+        let prefix = parts.next()?.to_owned();
+        let mut keys = Vec::<DissectKey>::new();
         for part in parts {
             let (key, delimiter) = part.split_once('}')?;
             let (key, kind) = key.split_once('|').unwrap_or((key, ""));
@@ -86,7 +87,8 @@ impl Tokenizer {
         let mut rest = text
             .strip_prefix(&self.prefix)
             .filter(|_| !text.is_empty())?;
-        let (mut values, mut previous) = (Event::new(), self.prefix.as_str());
+        let mut values = Event::new();
+        let mut previous = self.prefix.as_str();
         for key in &self.keys {
             let delimiter = key.delimiter.as_str();
             let (value, after) = if delimiter.is_empty() {

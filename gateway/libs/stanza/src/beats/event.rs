@@ -50,7 +50,8 @@ pub(crate) fn build(
             .map(compile)
             .collect::<Result<_, _>>()?)
     };
-    let (included, excluded) = (patterns("include_lines")?, patterns("exclude_lines")?);
+    let included = patterns("include_lines")?;
+    let excluded = patterns("exclude_lines")?;
     let json = settings
         .inside("json")?
         .as_ref()
@@ -140,7 +141,8 @@ impl JsonLines {
 
     /// Adds the fields of a line, and returns the text that line filters apply to.
     fn decode(&self, line: String, event: &mut Event) -> String {
-        let (key, mut object) = (&self.message_key, Event::new());
+        let key = &self.message_key;
+        let mut object = Event::new();
         let text = match crate::parse_json(&line) {
             Ok(Value::Object(decoded)) => {
                 object = decoded;

@@ -65,7 +65,8 @@ pub(super) fn expand(fields: &Event, expanded: &mut Event, depth: usize) -> Opti
         if depth > DEPTH_MAX {
             return None;
         }
-        let (mut parent, mut names) = (&mut *expanded, key.split('.'));
+        let mut parent = &mut *expanded;
+        let mut names = key.split('.');
         let leaf = if value.is_object() {
             None
         } else {

@@ -93,7 +93,8 @@ impl MultilineOperator {
                 .as_ref()
                 .is_some_and(|last| last.is_match(&line));
         let previous = partial.take_if(|_| !(self.is_before || continues || is_last));
-        let (observed, number) = (entry.observed, entry.lines.1);
+        let observed = entry.observed;
+        let number = entry.lines.1;
         let event = partial.get_or_insert_with(|| PartialEvent {
             entry,
             text: String::new(),

@@ -199,7 +199,8 @@ fn drop_fields(
     settings: &OperatorSettings<'_>,
     compile: Compile,
 ) -> Result<Processor, SettingError> {
-    let (mut paths, mut patterns) = (Vec::new(), Vec::new());
+    let mut paths = Vec::new();
+    let mut patterns = Vec::new();
     for path in settings.strings("fields")? {
         match path
             .strip_prefix('/')
@@ -287,7 +288,8 @@ fn all_or_none(
 }
 
 fn build_transfer(step: &OperatorSettings<'_>, removes: bool) -> Result<FieldStep, SettingError> {
-    let (from, to) = (required_text(step, "from")?, required_text(step, "to")?);
+    let from = required_text(step, "from")?;
+    let to = required_text(step, "to")?;
     Ok(Box::new(move |event| {
         if fields::get(event, &to).is_some() {
             return Err("the target field already exists");
@@ -305,10 +307,8 @@ fn build_transfer(step: &OperatorSettings<'_>, removes: bool) -> Result<FieldSte
 }
 
 fn build_replace(step: &OperatorSettings<'_>, compile: Compile) -> Result<FieldStep, SettingError> {
-    let (path, replacement) = (
-        required_text(step, "field")?,
-        required_text(step, "replacement")?,
-    );
+    let path = required_text(step, "field")?;
+    let replacement = required_text(step, "replacement")?;
     let pattern = compile(&required_text(step, "pattern")?)?;
     Ok(Box::new(move |event| {
         let text = fields::get(event, &path).and_then(Value::as_str);
@@ -320,7 +320,8 @@ fn build_replace(step: &OperatorSettings<'_>, compile: Compile) -> Result<FieldS
 }
 
 fn decode_json_fields(settings: &OperatorSettings<'_>) -> Result<Processor, SettingError> {
-    let (paths, merge) = (string_list(settings, "fields")?, JsonMerge::new(settings)?);
+    let paths = string_list(settings, "fields")?;
+    let merge = JsonMerge::new(settings)?;
     let target = settings.text("target")?.map(str::to_owned);
     let depth = settings.count("max_depth", 1)?.min(DEPTH_MAX);
     let decodes_lists = settings.flag("process_array", false)?;

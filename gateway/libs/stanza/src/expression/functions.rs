@@ -143,7 +143,8 @@ static FUNCTIONS: &[BuiltinFunction] = &[
     function("max", (1, 64), |values| find_extreme(values, false)),
     function("min", (1, 64), |values| find_extreme(values, true)),
     function("repeat", (2, 2), |values| {
-        let (text, count) = (text(&values[0])?, int(&values[1])?);
+        let text = text(&values[0])?;
+        let count = int(&values[1])?;
         let count = usize::try_from(count).map_err(|_| "the count must not be negative")?;
         if text.len().saturating_mul(count) <= REPEATED_BYTES_MAX {
             Ok(text.repeat(count).into())
@@ -152,7 +153,8 @@ static FUNCTIONS: &[BuiltinFunction] = &[
         }
     }),
     function("replace", (3, 4), |values| {
-        let (from, to) = (text(&values[1])?, text(&values[2])?);
+        let from = text(&values[1])?;
+        let to = text(&values[2])?;
         Ok(text(&values[0])?
             .replacen(from, to, parse_limit(values.get(3))?)
             .into())
@@ -281,11 +283,9 @@ fn parse_limit(value: Option<&Cow<'_, Value>>) -> Result<usize, EvalError> {
 
 /// Splits like Go's `strings.SplitN` and `strings.SplitAfterN`.
 fn split_text(values: &[Cow<'_, Value>], keeps_separator: bool) -> Result<Value, EvalError> {
-    let (all, separator, limit) = (
-        text(&values[0])?,
-        text(&values[1])?,
-        parse_limit(values.get(2))?,
-    );
+    let all = text(&values[0])?;
+    let separator = text(&values[1])?;
+    let limit = parse_limit(values.get(2))?;
     let mut parts = Vec::new();
     if limit == 0 || all.is_empty() && separator.is_empty() {
         return Ok(parts.into());

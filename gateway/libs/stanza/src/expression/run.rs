@@ -201,7 +201,8 @@ fn evaluate_binary<'e>(
         _ => {}
     }
     let right = other.value(scope)?;
-    let (left, right) = (&*left, &*right);
+    let left = &*left;
+    let right = &*right;
     let texts = || Ok::<_, EvalError>((text(left)?, text(right)?));
     let has_nothing = left.is_null() || right.is_null();
     match operator {
@@ -224,7 +225,8 @@ fn evaluate_binary<'e>(
         BinaryOperator::StartsWith => texts().and_then(|(one, other)| new(one.starts_with(other))),
         BinaryOperator::EndsWith => texts().and_then(|(one, other)| new(one.ends_with(other))),
         BinaryOperator::Range => {
-            let (from, to) = (int(left)?, int(right)?);
+            let from = int(left)?;
+            let to = int(right)?;
             if to.saturating_sub(from) > RANGE_MAX {
                 return Err(format!("a range has more than {RANGE_MAX} numbers").into());
             }
@@ -256,7 +258,8 @@ fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evalu
             return new(whole);
         }
     }
-    let (one, other) = (number(left)?, number(right)?);
+    let one = number(left)?;
+    let other = number(right)?;
     new(match operator {
         BinaryOperator::Plus => one + other,
         BinaryOperator::Minus => one - other,
@@ -309,7 +312,8 @@ fn resolve_index(index: i64, length: usize) -> Option<usize> {
 fn get_slice<'e>(container: &Value, from: Option<i64>, to: Option<i64>) -> Evaluated<'e> {
     let bounds = |length: usize| {
         let bound = |index: i64| resolve_index(index, length).unwrap_or_default().min(length);
-        let (from, to) = (from.map_or(0, bound), to.map_or(length, bound));
+        let from = from.map_or(0, bound);
+        let to = to.map_or(length, bound);
         (from, to.max(from) - from)
     };
     match container {

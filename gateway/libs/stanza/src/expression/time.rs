@@ -235,7 +235,8 @@ pub(super) fn display(value: &Value) -> Option<String> {
         return Some(TimeLayout::new("2006-01-02T15:04:05.999999999Z07:00").format(&time));
     }
     let duration = as_duration(value)?;
-    let (sign, nanoseconds) = (if duration < 0 { "-" } else { "" }, duration.unsigned_abs());
+    let sign = if duration < 0 { "-" } else { "" };
+    let nanoseconds = duration.unsigned_abs();
     let seconds = (nanoseconds % 60_000_000_000) as f64 / 1e9;
     let minutes = nanoseconds / 60_000_000_000;
     Some(match nanoseconds {

@@ -238,7 +238,9 @@ fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
             "the Docker log line has no string field {name}"
         ))),
     };
-    let (text, stream, time) = (field("log")?, field("stream")?, field("time")?);
+    let text = field("log")?;
+    let stream = field("stream")?;
+    let time = field("time")?;
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
     Ok(ContainerLine {
         goes_on: None,
@@ -252,7 +254,9 @@ fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
 
 fn parse_path_metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
     let mut parts = path.rsplit(['/', '\\']);
-    let (file, container, pod) = (parts.next()?, parts.next()?, parts.next()?);
+    let file = parts.next()?;
+    let container = parts.next()?;
+    let pod = parts.next()?;
     parts.next()?;
     // A rotated file has a date suffix.
     let (restarts, rest) = file.split_once(".log")?;
@@ -264,7 +268,9 @@ fn parse_path_metadata(path: &str) -> Option<[(&'static str, &str); 5]> {
         && restarts.bytes().all(|digit| digit.is_ascii_digit())
         && (rest.is_empty() || rest.strip_prefix('.').is_some_and(is_date));
     let mut names = pod.split('_');
-    let (namespace, name, uid) = (names.next()?, names.next()?, names.next()?);
+    let namespace = names.next()?;
+    let name = names.next()?;
+    let uid = names.next()?;
     let is_uid = uid
         .bytes()
         .all(|byte| byte.is_ascii_hexdigit() || byte == b'-');

@@ -288,7 +288,8 @@ pub(crate) fn key_value(settings: &OperatorSettings<'_>) -> Result<Change, Setti
         let text = settings.text(name)?.filter(|text| !text.is_empty());
         Ok(text.unwrap_or(default).to_owned())
     };
-    let (delimiter, between) = (text("delimiter", "=")?, text("pair_delimiter", " ")?);
+    let delimiter = text("delimiter", "=")?;
+    let between = text("pair_delimiter", " ")?;
     if delimiter == between {
         return Err(SettingError::invalid(
             "delimiter and pair_delimiter cannot be the same value",

@@ -216,7 +216,9 @@ impl<'t> SyslogMessage<'t> {
     /// Parses a timestamp that follows Cisco's counters, host name or unsynchronized-clock marker.
     fn counted(&mut self, text: &'t str) -> Option<(SyslogTime, &'t str)> {
         const PARTS_MAX: usize = 4;
-        let (mut rest, mut numbers, mut name) = (text, Vec::new(), "");
+        let mut rest = text;
+        let mut numbers = Vec::new();
+        let mut name = "";
         for _ in 0..PARTS_MAX {
             let time = rest.strip_prefix(['*', '.']).unwrap_or(rest);
             if let Some(found) = time::read(time) {
@@ -262,7 +264,8 @@ impl<'t> SyslogMessage<'t> {
                 .all(|byte| byte.is_ascii_digit())
                 .then_some(part)
         };
-        let (mut counter, mut sequence) = ("", "");
+        let mut counter = "";
+        let mut sequence = "";
         if cisco.message_counter {
             counter = next()?;
             // With its counter disabled, a device sends only the colon.

@@ -186,7 +186,8 @@ impl MemoryFileSystem {
     pub(crate) fn describe(&self) -> String {
         let paths = self.paths().into_iter().map(|path| {
             let about = self.about(&self.get(&path).unwrap());
-            let (time, name) = (about.modified / 1_000_000, path.rsplit('/').next().unwrap());
+            let time = about.modified / 1_000_000;
+            let name = path.rsplit('/').next().unwrap();
             format!("{name}#{} {}b {time}ms", about.id, about.size)
         });
         format!(

@@ -167,7 +167,8 @@ impl ValidateSettings for DnsSettings {
                 "query name must be set for DNS module",
             ));
         }
-        let (class, kind) = (&self.query_class, &self.query_type);
+        let class = &self.query_class;
+        let kind = &self.query_type;
         if !class.is_empty() && names::class_number(class).is_none() {
             return Err(SettingsError::QueryClass(class.to_owned()));
         }

@@ -32,7 +32,8 @@ fn format_data(data: &RData) -> String {
         }
         RData::NAPTR(rule) => {
             let strings = quote_strings([&rule.flags, &rule.services, &rule.regexp]);
-            let (order, preference) = (rule.order, rule.preference);
+            let order = rule.order;
+            let preference = rule.preference;
             format!("{order} {preference} {strings} {}", rule.replacement)
         }
         RData::Unknown { code, rdata } => {

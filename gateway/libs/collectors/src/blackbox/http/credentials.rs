@@ -102,7 +102,8 @@ struct TokenResponse {
 /// Fetches a token. Client credentials are sent in a header first, and in the form if that fails.
 async fn fetch_token(client: &OAuth2, agent: &HeaderValue) -> Result<String, CredentialsError> {
     let secret = secret_or_file(&client.client_secret, &client.client_secret_file)?;
-    let (id, secret) = (&*client.client_id, secret.expose());
+    let id = &*client.client_id;
+    let secret = secret.expose();
     let encoded =
         |text: &str| -> String { form_urlencoded::byte_serialize(text.as_bytes()).collect() };
     let authorization = build_basic_auth(&encoded(id), &encoded(secret))?;

@@ -241,7 +241,8 @@ impl HttpSettings {
 
     /// Returns the module's headers, and its `Host` override if any.
     fn headers(&self) -> Result<(HeaderMap, Option<String>), HttpError> {
-        let (mut headers, mut host) = (HeaderMap::new(), None);
+        let mut headers = HeaderMap::new();
+        let mut host = None;
         for (name, value) in &self.headers {
             let invalid_header = || HttpError::Header(name.to_owned());
             if name.eq_ignore_ascii_case("host") {
@@ -294,8 +295,10 @@ impl HttpSettings {
         mut next: NextRequest,
         report: &mut ProbeReport,
     ) -> Result<FinalResponse, HttpError> {
-        let (first_host, jar) = (bare_host(&next.url), CookieJar::default());
-        let (mut tls, mut redirects) = (self.tls_config.clone(), 0);
+        let first_host = bare_host(&next.url);
+        let jar = CookieJar::default();
+        let mut tls = self.tls_config.clone();
+        let mut redirects = 0;
         loop {
             let dialer = ProbeDialer {
                 tls: &tls,

@@ -164,7 +164,8 @@ impl DatabaseObserver for ObservedServer {
     }
 
     async fn run(&self, identity: &ServerIdentity, events: EventSender) {
-        let (options, server) = (&self.options, &self.server);
+        let options = &self.options;
+        let server = &self.server;
         let own = OWN.into_iter();
         let excluded = own.chain(options.excluded_schemas.iter().map(String::as_str));
         let excluded = &*format_list(excluded, quote_string);
@@ -236,7 +237,8 @@ impl DatabaseObserver for ObservedServer {
 
     async fn write(&self, identity: Option<&ServerIdentity>, page: &mut Exposition) {
         if let Some(identity) = identity {
-            let (version, provider) = (&identity.version, self.provider());
+            let version = &identity.version;
+            let provider = self.provider();
             self.presence.write(
                 "mysql",
                 version,

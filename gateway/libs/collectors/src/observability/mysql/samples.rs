@@ -122,7 +122,8 @@ impl<'o> QuerySampleCollector<'o> {
     }
 
     fn send_lines(&self, clock: ServerClock, rows: &ResultSet) -> Vec<LogLine> {
-        let (mut lines, mut last) = (Vec::new(), None);
+        let mut lines = Vec::new();
+        let mut last = None;
         for row in &rows.rows {
             let mut fields = SqlRowReader::new(row);
             let statement = SampledStatement::read(&mut fields);

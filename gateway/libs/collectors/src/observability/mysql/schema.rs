@@ -63,7 +63,8 @@ impl DatabaseCollector for SchemaCollector<'_> {
                 .or_default()
                 .push(fields.text());
         }
-        let (mut lines, mut keys) = (Vec::new(), BTreeSet::new());
+        let mut lines = Vec::new();
+        let mut keys = BTreeSet::new();
         for (schema, tables) in &schemas {
             for table in tables {
                 keys.insert(qualify_table(schema, table));
@@ -204,7 +205,8 @@ async fn describe_tables(
 fn read_column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
     let [name, kind, nullable] = std::array::from_fn(|_| fields.text());
     let default = fields.next();
-    let (key, extra) = (fields.text(), fields.text().to_uppercase());
+    let key = fields.text();
+    let extra = fields.text().to_uppercase();
     let updated = "ON UPDATE CURRENT_TIMESTAMP";
     ColumnDefinition {
         name,
@@ -221,9 +223,12 @@ fn read_column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
 
 /// Adds a column to the last index, or starts a new index.
 fn add_index_column(indexes: &mut Vec<IndexDefinition>, mut fields: SqlRowReader<'_>) {
-    let (name, kind, is_repeatable) = (fields.text(), fields.text(), fields.flag());
+    let name = fields.text();
+    let kind = fields.text();
+    let is_repeatable = fields.flag();
     let nullable = fields.flag();
-    let (column, expression) = (fields.next(), fields.next());
+    let column = fields.next();
+    let expression = fields.next();
     if indexes.last().is_none_or(|last| last.name != name) {
         indexes.push(IndexDefinition {
             name,

@@ -65,7 +65,8 @@ fn write_statement(
         .chain(sample)
         .find(|text| !is_cut(text));
     let mut add = |op, text: LogfmtBuilder| {
-        let (time, text) = (None, text.finish());
+        let time = None;
+        let text = text.finish();
         lines.push(LogLine { op, time, text });
     };
     let text = LogfmtBuilder::new()

@@ -147,7 +147,8 @@ impl ErrorCounts {
         match label {
             "ERROR" | "FATAL" | "PANIC" => {}
             "STATEMENT" if self.emits_entries => {
-                let (process, text) = (process.to_owned(), text.to_owned());
+                let process = process.to_owned();
+                let text = text.to_owned();
                 return Some(ParsedLogLine::Statement { process, text });
             }
             _ => return other,
@@ -240,7 +241,8 @@ impl ErrorCounts {
 fn split_label(text: &str) -> Option<(&str, &str)> {
     let mut found = LABEL.captures(text)?;
     loop {
-        let (label, end) = (found.get(1)?.as_str(), found.get(0)?.end());
+        let label = found.get(1)?.as_str();
+        let end = found.get(0)?.end();
         match LABEL.captures_at(text, end) {
             Some(next) if next.get(0).is_some_and(|next| next.start() == end) => found = next,
             _ => return Some((label, &text[end..])),

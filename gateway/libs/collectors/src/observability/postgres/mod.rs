@@ -131,7 +131,8 @@ impl ObservedServer {
                 .first()
                 .ok_or(ObserveError::NoRows("current_user"))?,
         );
-        let (own, zone) = (fields.text(), fields.text());
+        let own = fields.text();
+        let zone = fields.text();
         let mut users = self.options.excluded_users.clone();
         if self.options.excludes_self && !users.contains(&own) {
             users.push(own);
@@ -164,7 +165,8 @@ impl DatabaseObserver for ObservedServer {
             // The server is down, and the caller reconnects.
             Err(_) => return,
         };
-        let (options, server) = (&self.options, &self.server);
+        let options = &self.options;
+        let server = &self.server;
         let excluded = Exclusions {
             databases: &options.excluded_databases,
             users: &users,

@@ -106,7 +106,8 @@ impl<'o> QuerySampleCollector<'o> {
 
     /// Processes a sample of sessions, and returns lines for the statements that have finished.
     fn observe(&mut self, sessions: impl Iterator<Item = SessionRow>) -> Vec<LogLine> {
-        let (mut active, mut ended) = (HashSet::new(), HashSet::new());
+        let mut active = HashSet::new();
+        let mut ended = HashSet::new();
         for session in sessions {
             let key = (session.pid, session.query_id, session.query_start);
             if matches!(&*session.state, "idle" | "idle in transaction (aborted)") {
@@ -145,7 +146,8 @@ impl<'o> QuerySampleCollector<'o> {
             blockers: session.blockers.clone(),
             state: session.state.clone(),
         });
-        let (now, since) = (session.now, session.state_change);
+        let now = session.now;
+        let since = session.state_change;
         let last = self.running.get(&key).map(|statement| statement.last.now);
         let statement = self.running.entry(key).or_insert_with(|| TrackedStatement {
             last: SessionRow::default(),

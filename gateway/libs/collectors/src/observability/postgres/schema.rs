@@ -249,7 +249,9 @@ async fn describe_tables(
 }
 
 fn read_column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
-    let (name, kind, not_null) = (fields.text(), fields.text(), fields.flag());
+    let name = fields.text();
+    let kind = fields.text();
+    let not_null = fields.flag();
     let default_value = fields.text();
     let is_identity = matches!(fields.next(), Some("a" | "d"));
     ColumnDefinition {
@@ -263,13 +265,16 @@ fn read_column(mut fields: SqlRowReader<'_>) -> ColumnDefinition {
 }
 
 fn read_index(mut fields: SqlRowReader<'_>) -> IndexDefinition {
-    let (name, kind, unique) = (fields.text(), fields.text(), fields.flag());
+    let name = fields.text();
+    let kind = fields.text();
+    let unique = fields.flag();
     let mut names = || -> Option<Vec<String>> {
         let names: Value = serde_json::from_str(fields.next()?).ok()?;
         let names = names.as_array()?.iter().filter_map(Value::as_str);
         Some(names.map(str::to_owned).collect())
     };
-    let (columns, expressions) = (names(), names().unwrap_or_default());
+    let columns = names();
+    let expressions = names().unwrap_or_default();
     IndexDefinition {
         name,
         kind,

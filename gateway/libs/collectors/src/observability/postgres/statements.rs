@@ -47,7 +47,8 @@ impl DatabaseCollector for QueryDetailsCollector<'_> {
         );
         let rows = self.server.run_query(|_| query).await?;
         let tables = self.tables.as_ref().map(|tables| tables.lock().clone());
-        let (tables, none) = (tables.unwrap_or_default(), BTreeSet::new());
+        let tables = tables.unwrap_or_default();
+        let none = BTreeSet::new();
         let mut lines = Vec::new();
         for row in &rows.rows {
             let mut fields = SqlRowReader::new(row);
@@ -72,7 +73,8 @@ fn write_statement(
     lines: &mut Vec<LogLine>,
 ) {
     let mut add = |op, text: LogfmtBuilder| {
-        let (time, text) = (None, text.finish());
+        let time = None;
+        let text = text.finish();
         lines.push(LogLine { op, time, text });
     };
     let text = LogfmtBuilder::new()

@@ -69,7 +69,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |arguments, context| {
             let mut metric = context.metric()?;
             let inputs = inputs(arguments, context);
-            let (key, values) = (inputs.text(1)?, inputs.strings(2)?);
+            let key = inputs.text(1)?;
+            let values = inputs.strings(2)?;
             let new = text_attribute(&key, Any::StringValue(inputs.text(3)?.into_owned()));
             let is_old = |attribute: &KeyValue| match attribute.value.as_ref().map(|v| &v.value) {
                 Some(Some(Any::StringValue(text))) => {
@@ -288,7 +289,8 @@ fn merge_exponential(
     if group.len() == 1 {
         return group.pop();
     }
-    let (mut positive, mut negative) = (BucketMerger::default(), BucketMerger::default());
+    let mut positive = BucketMerger::default();
+    let mut negative = BucketMerger::default();
     for point in &mut group {
         positive.push(point.scale, point.positive.take());
         negative.push(point.scale, point.negative.take());
@@ -351,7 +353,8 @@ impl BucketMerger {
 
     fn scale(&self) -> Option<i32> {
         let scale = self.0.iter().map(|(scale, _)| *scale).min()?;
-        let ((first, last), limit) = (self.range(scale)?, self.limit() as i64);
+        let (first, last) = self.range(scale)?;
+        let limit = self.limit() as i64;
         let shift = (0..63_i32).find(|&shift| (last >> shift) - (first >> shift) < limit)?;
         Some(scale.saturating_sub(shift))
     }

@@ -94,7 +94,8 @@ fn malformed_histogram(rank: u64, count: u64) -> EvalError {
 }
 
 fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f64>, EvalError> {
-    let (counts, bounds) = (&point.bucket_counts, &point.explicit_bounds);
+    let counts = &point.bucket_counts;
+    let bounds = &point.explicit_bounds;
     if point.count == 0 || counts.is_empty() {
         return Ok(None);
     }

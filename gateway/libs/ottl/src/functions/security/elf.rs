@@ -30,7 +30,8 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
                 }
                 continue;
             };
-            let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
+            let name = name.trim().to_ascii_lowercase();
+            let value = value.trim();
             if name == "fields" {
                 fields = value.split_whitespace().map(str::to_owned).collect();
             } else if let Some((_, key)) = DIRECTIVES.iter().find(|(known, _)| *known == name) {
