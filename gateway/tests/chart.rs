@@ -221,6 +221,7 @@ fn optional_features_render() {
     if !has_helm() {
         return;
     }
+
     let release = HelmRelease::render(&json!({
         "admin": {"auth": {"existingSecret": "mine"}},
         "autoscaling": {"enabled": true},
@@ -242,6 +243,7 @@ fn optional_features_render() {
         "storage": {"className": "fast", "budget": "40GiB"},
         "waitForSize": 3,
     }));
+
     for kind in [
         "HorizontalPodAutoscaler",
         "NetworkPolicy",

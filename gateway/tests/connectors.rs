@@ -61,6 +61,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     let router = Router::new().route("/v1/metrics", post(receive_metrics));
     let router = router.with_state(counts.clone());
     tokio::spawn(async move { axum::serve(listener, router).await });
+
     let receiver = free_address().to_string();
     let configuration = format!(
         "otelcol.receiver.otlp \"in\" {{
@@ -84,6 +85,7 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
     );
     let directory = tempfile::tempdir().unwrap();
     let start = || test_support::Gateway::start(directory.path(), &configuration, &[]);
+
     let json = [("content-type", "application/json")];
     let acknowledged = Cell::new(0_usize);
     let mut open = 0;
@@ -115,11 +117,13 @@ async fn acknowledged_spans_are_counted_once_across_kills() {
         };
         tokio::join!(sending, killing);
     }
+
     let gateway = start().await.unwrap();
     let total = || counts.lock().values().sum::<i64>();
     let acknowledged = i64::try_from(acknowledged.get()).unwrap();
     wait_until(async || total() >= acknowledged).await;
     gateway.end().await.unwrap();
+
     let most = acknowledged + i64::try_from(open).unwrap();
     assert!(
         acknowledged > 100,

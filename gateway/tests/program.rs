@@ -231,17 +231,20 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
         .kill_on_drop(true)
         .spawn()
         .unwrap();
+
     let mut input = child.stdin.take().unwrap();
     let text = b"otelcol.exporter.debug \"d\" { }";
     tokio::io::AsyncWriteExt::write_all(&mut input, text)
         .await
         .unwrap();
     drop(input);
+
     // systemd is notified when startup has succeeded.
     let mut state = [0; 16];
     let notification = tokio::time::timeout(TIMEOUT, systemd.recv(&mut state));
     let length = notification.await.unwrap().unwrap();
     assert_eq!(&state[..length], b"READY=1");
+
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !fetch::get(&admin, "/-/ready")
         .await
@@ -252,6 +255,7 @@ async fn a_configuration_from_standard_input_survives_a_reload() {
     }
     let reloaded = fetch::get(&admin, "/-/reload").await.unwrap();
     assert_eq!(reloaded, (200, "config reloaded\n".to_owned()));
+
     let path = "/x/api/v0/web/components";
     let (_, components) = fetch::get(&admin, path).await.unwrap();
     assert!(
@@ -397,6 +401,7 @@ impl Gateway {
         let admin = SocketAddr::from(([127, 0, 0, 1], port));
         let path = directory.path().join("config.alloy");
         std::fs::write(&path, configuration(grpc, "basic")).unwrap();
+
         let arguments = [
             "run".to_owned(),
             path.display().to_string(),
@@ -409,6 +414,7 @@ impl Gateway {
             environment: Vec::new(),
             log: directory.path().join("log"),
         };
+
         let mut process = ChildProcess::start(command).unwrap();
         let ready = ReadinessCheck::Http {
             address: admin.to_string(),
@@ -580,6 +586,7 @@ async fn all_pages_render_without_secrets() {
     let gateway = Gateway::start().await;
     gateway.configure(&(configuration(gateway.grpc, "basic") + HOSTILE));
     assert_eq!(gateway.get("/-/reload").await.0, 200);
+
     for (path, expected) in [
         ("/", "7 components are running"),
         ("/graph", "/component/otelcol.receiver.otlp.r"),
@@ -621,6 +628,7 @@ async fn all_pages_render_without_secrets() {
         assert!(!(is_page && page.contains("<script>")), "{path}: {page}");
         assert!(!page.contains("CANARY"), "{path}: {page}");
     }
+
     for path in [
         "/component/absent",
         "/graph/absent",
@@ -629,6 +637,7 @@ async fn all_pages_render_without_secrets() {
     ] {
         assert_eq!(gateway.get(path).await.0, 404, "{path}");
     }
+
     let address = gateway.admin.to_string();
     let host = format!("Host: {address}");
     let page = send_request(&address, &["GET / HTTP/1.1", &host]);
@@ -637,6 +646,7 @@ async fn all_pages_render_without_secrets() {
         head.contains("content-security-policy: default-src 'none'"),
         "{head}"
     );
+
     // State-changing requests are accepted only from the UI's own origin.
     let post = "POST /queues/remove?all=true HTTP/1.1";
     for (origin, expected) in [
@@ -807,6 +817,7 @@ async fn url_tokens_are_absent_from_metrics_status_and_logs() {
     let gateway = test_support::Gateway::start(directory.path(), &configuration, &[])
         .await
         .unwrap();
+
     gateway
         .until("/api/v0/status", "retryInSeconds")
         .await
@@ -821,6 +832,7 @@ async fn url_tokens_are_absent_from_metrics_status_and_logs() {
     ] {
         exposed += &gateway.get(page).await.unwrap().1;
     }
+
     let leaks: Vec<&str> = exposed
         .lines()
         .filter(|line| line.contains("CANARY"))
@@ -834,6 +846,7 @@ async fn a_reload_of_a_receiver_refuses_no_connection() {
     let address = gateway.grpc;
     let stop = Arc::new(AtomicBool::new(false));
     let connected = Arc::new(AtomicU64::new(0));
+
     let client = std::thread::spawn({
         let stop = stop.clone();
         let connected = connected.clone();
@@ -851,6 +864,7 @@ async fn a_reload_of_a_receiver_refuses_no_connection() {
             refused
         }
     });
+
     for reload in 1..=3 {
         let size = format!("grpc {{\nmax_recv_msg_size = \"{reload}MiB\"");
         let text = configuration(address, "basic").replace("grpc {", &size);
@@ -868,6 +882,7 @@ async fn a_reload_of_a_receiver_refuses_no_connection() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
+
     stop.store(true, Ordering::Relaxed);
     let refused = client.join().unwrap();
     assert!(refused.is_empty(), "{refused:?}");

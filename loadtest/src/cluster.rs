@@ -40,6 +40,7 @@ impl ClusterLauncher {
         let directory = wiring.directory();
         let file = directory.join(format!("config-{name}.alloy"));
         std::fs::write(&file, text).context(|| format!("write {}", file.display()))?;
+
         let key = directory.join("key");
         let ports = ports::free(2)?;
         let first = match self.first {
@@ -49,6 +50,7 @@ impl ClusterLauncher {
                 *self.first.insert(ports[0])
             }
         };
+
         let command = ProcessCommand {
             program: program.to_owned(),
             arguments: vec![

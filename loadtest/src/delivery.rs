@@ -235,6 +235,7 @@ mod tests {
             items: 8,
             ..DeliveredItems::default()
         };
+
         let cases = [
             (0, 8, 0),
             (2, 6, 2),
@@ -251,6 +252,7 @@ mod tests {
             assert_eq!((remaining.items, sum(&remaining)), (left, left), "{count}");
             assert_eq!((rejected.items, sum(&rejected)), (off, off), "{count}");
         }
+
         let mut whole = whole;
         let rejected = whole.split_off(4);
         assert_eq!(rejected.runs, [run(number(2, 0), 3), run(number(1, 14), 1)]);

@@ -103,6 +103,7 @@ impl LedgerSnapshot {
             if name != ITEMS && name != QUEUED {
                 continue;
             }
+
             let broken = || Error::new(format!("cannot read the metric {line:?}"));
             let (labels, value) = parse_sample(&line[name.len()..]).ok_or_else(broken)?;
             let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
@@ -112,6 +113,7 @@ impl LedgerSnapshot {
                 tenant: label("tenant"),
             };
             let outcome = label("outcome");
+
             if name == QUEUED || outcome == "delivered" {
                 ledger.destinations.insert(key.component.clone());
             }

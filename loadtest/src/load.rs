@@ -154,12 +154,14 @@ impl LoadConfig {
                 "a load needs at least one connection and one request in flight",
             ));
         }
+
         let per_request = generator.profile().items as f64;
         let interval = |pace: f64| {
             let interval = Duration::try_from_secs_f64(per_request * workers as f64 / pace);
             interval.context(|| format!("send {pace} items per second"))
         };
         let interval = self.pace.map(interval).transpose()?;
+
         let mut tasks = JoinSet::new();
         let mut client = Arc::new(OtlpClient::new(self.target.clone()));
         for index in 0..workers {
@@ -192,6 +194,7 @@ impl LoadConfig {
             let delay = interval.unwrap_or_default().mul_f64(share);
             tasks.spawn(worker.run(delay, stop.clone()));
         }
+
         while let Some(outcome) = tasks.join_next().await {
             outcome.context(|| "join a load worker".into())??;
         }
@@ -268,6 +271,7 @@ impl LoadWorker {
         meter.requests.add(1);
         meter.items.add(items);
         meter.bytes.add(request.len() as u64);
+
         let deadline = Instant::now() + self.retry.give_up;
         let mut backoff = self.retry.initial;
         loop {

@@ -378,6 +378,7 @@ mod tests {
             ..OutcomeCounts::default()
         };
         type Act = fn(&DestinationHandle, ItemNumber, &dyn Fn(ItemNumber, u64) -> ItemNumber);
+
         let cases: [(&str, Act, OutcomeCounts); 9] = [
             (
                 "nothing",
@@ -483,6 +484,7 @@ mod tests {
                 },
             ),
         ];
+
         for (name, act, expected) in cases {
             let (oracle, first, destination) = build_fixture();
             act(&destination, first, &at);

@@ -112,6 +112,7 @@ impl ChildProcess {
                     last_log_line(&self.command.log)
                 )));
             }
+
             let is_ready = match ready {
                 ReadinessCheck::Http { address, path } => fetch::get(address, path)
                     .await
@@ -121,6 +122,7 @@ impl ChildProcess {
             if is_ready {
                 return Ok(());
             }
+
             if Instant::now() > deadline {
                 return Err(Error::new(format!(
                     "{} was not ready within {limit:?}, its output is in {}",

@@ -90,6 +90,7 @@ impl TestReport {
                 verdict.undecodable
             ));
         }
+
         for row in self
             .rows_by_signal()
             .filter(|row| unsent_items(&row.sent) > 0)
@@ -102,6 +103,7 @@ impl TestReport {
                 row.refusal.as_deref().unwrap_or("none")
             ));
         }
+
         if !self.alive {
             broken.push("a fresh request was not delivered at the end".into());
         }
@@ -125,6 +127,7 @@ impl TestReport {
             let signal = row.signal;
             let destination = &row.destination;
             let outcomes = &row.outcomes;
+
             // Every acknowledged item was accepted. Items whose response was lost may have been
             // too.
             if account.accepted < outcomes.acked {
@@ -140,6 +143,7 @@ impl TestReport {
                     "the ledger has {queued} {signal} queued for {destination} in the end"
                 ));
             }
+
             // After a crash, the backend rejects resent samples that it has stored already. Any that
             // it has not stored are reported as missing.
             let was_rejected = signal == Signal::Metrics && self.counts.out_of_order > 0;
@@ -247,6 +251,7 @@ impl TestReport {
             counts.hung,
             counts.responses_lost
         )?;
+
         let mut refusals = 0;
         let mut lost = 0;
         for row in self.rows_by_signal() {
@@ -265,6 +270,7 @@ impl TestReport {
                 "backends rejected {rejected} items as out of order, resent ones included"
             )?;
         }
+
         let duplicates: u64 = self.verdicts.iter().map(|one| one.total().duplicates).sum();
         match duplicates {
             0 => writeln!(out, "no duplicates")?,
@@ -273,6 +279,7 @@ impl TestReport {
                 "{count} duplicates from retries of interrupted requests"
             )?,
         }
+
         writeln!(
             out,
             "{:.1?} of CPU time, {} MiB of memory at most, {} of {} requests to backends \
@@ -342,6 +349,7 @@ mod tests {
         };
         let mut verdict = DeliveryVerdict::new("grpc");
         verdict.add(Signal::Logs, Some("red"), &outcomes);
+
         TestReport {
             rows: vec![ReportRow {
                 signal: Signal::Logs,
@@ -377,6 +385,7 @@ mod tests {
     #[test]
     fn each_defect_fails_the_report() {
         assert_eq!(passing_report().failures(), Vec::<String>::new());
+
         type Spoil = fn(&mut TestReport);
         let cases: [(Spoil, &str); 12] = [
             (
@@ -425,6 +434,7 @@ mod tests {
             (|report| report.rows[0].outcomes.acked = 99, "only 99 logs"),
             (|report| report.rows.clear(), "nothing was sent"),
         ];
+
         for (spoil, expected) in cases {
             let mut report = passing_report();
             spoil(&mut report);

@@ -66,6 +66,7 @@ impl Scenario {
     ) -> Result<TestReport, Error> {
         let mut clock = ScenarioClock::start();
         test_bed.start_load(&self.traffic);
+
         for due in &self.script {
             let requests_before = requests_to_break(&due.act, test_bed);
             clock
@@ -89,6 +90,7 @@ impl Scenario {
                 |test_bed: &TestBed| due.act.happened(&test_bed.done(), &test_bed.counts());
             clock.delay_until(test_bed, progress, had_effect).await?;
         }
+
         let end = clock.scheduled(self.duration);
         clock.run_until(end, test_bed, progress, |_| false).await?;
         let has_enough_load = |test_bed: &TestBed| {
@@ -172,6 +174,7 @@ impl Scenario {
                 });
             }
         }
+
         TestReport {
             rows,
             verdicts,

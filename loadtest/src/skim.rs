@@ -165,6 +165,7 @@ fn skim_metric(
             None => hash = xxh3_64_with_seed(&body[field.payload], hash ^ u64::from(field.number)),
         }
     }
+
     let Some((data, layout)) = data else {
         return Ok(());
     };

@@ -77,6 +77,7 @@ impl SystemUnderTest {
         let file = file.display();
         let storage = directory.join("storage");
         let storage = storage.display();
+
         let mut arguments = match self.kind {
             SystemKind::Corten | SystemKind::Alloy => vec![
                 "run".to_owned(),
@@ -106,6 +107,7 @@ impl SystemUnderTest {
             arguments.push("--disable-reporting".to_owned());
         }
         arguments.extend_from_slice(more);
+
         Ok(ProcessCommand {
             program: self.program.clone(),
             arguments: arguments.into_iter().map(Into::into).collect(),

@@ -116,6 +116,7 @@ impl TestBed {
             .tempdir()
             .context(|| "create a temporary directory".into())?;
         let wiring = assign_addresses(directory.path().join("data"))?;
+
         let names: Vec<_> = destinations
             .iter()
             .map(|protocol| protocol.as_str())
@@ -128,6 +129,7 @@ impl TestBed {
                 start_backend(&oracle, *protocol, check, &wiring).await?,
             ));
         }
+
         let (command, ready) = prepare(&wiring)?;
         let system = ChildProcess::start(command)?;
         Ok(Self {

@@ -103,6 +103,7 @@ impl fmt::Display for DeliveryVerdict {
             "invented",
             "lost"
         )?;
+
         for ((signal, tenant), row) in &self.rows {
             writeln!(
                 out,
@@ -120,6 +121,7 @@ impl fmt::Display for DeliveryVerdict {
                 row.missing
             )?;
         }
+
         let misdelivered = self.total().misdelivered;
         if misdelivered > 0 {
             writeln!(out, "{misdelivered} items arrived under another tenant")?;

@@ -73,6 +73,7 @@ async fn pass_on(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (mut head, body) = request.into_parts();
     let mut body = body.collect().await.unwrap().to_bytes().to_vec();
+
     let mut times = 1;
     match fault {
         ProxyFault::None => {}
@@ -88,6 +89,7 @@ async fn pass_on(
         }
         ProxyFault::CutInHalf => body.truncate(body.len() / 2),
     }
+
     head.uri = format!("http://{backend}{}", head.uri.path())
         .parse()
         .unwrap();
@@ -112,6 +114,7 @@ async fn verdict_on(fault: ProxyFault) -> DeliveryVerdict {
         destination: oracle.destination("backend"),
     };
     let backend = MockBackend::start(options).await.unwrap();
+
     let target = ClientTarget::new(
         OtlpProtocol::Http,
         start_proxy(backend.address(), fault).await.to_string(),
@@ -126,6 +129,7 @@ async fn verdict_on(fault: ProxyFault) -> DeliveryVerdict {
     )));
     let gauge = Arc::new(LoadCounters::default());
     let stop = watch::Sender::new(false);
+
     load.run(&generator, &oracle, &gauge, &stop.subscribe())
         .await
         .unwrap();
@@ -152,6 +156,7 @@ async fn oracle_detects_every_proxy_fault() {
         let total = verdict.total();
         assert_eq!(verdict.clean(), clean, "{fault:?}\n{verdict}");
         assert_eq!(total.acked, 2000);
+
         // Every tenth request of twenty items.
         let (missing, duplicates, misdelivered) = match fault {
             ProxyFault::None => (0, 0, 0),

@@ -103,6 +103,7 @@ async fn spans_are_exported_over_grpc_with_headers() {
         {}"#,
         exporter(&backend)
     );
+
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let _relay = Gateway::start(directories[0].path(), &relay, &[])
         .await
@@ -121,6 +122,7 @@ async fn spans_are_exported_over_grpc_with_headers() {
     let _gateway = Gateway::start_in(directories[1].path(), &text, &[], &environment)
         .await
         .unwrap();
+
     // Tracing may start after the receiver.
     let sends = async {
         loop {

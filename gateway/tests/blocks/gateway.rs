@@ -43,10 +43,12 @@ impl Gateway {
         let log = wal::Options::new(directory.path().join("log"));
         services.open(wal::Wal::open(log).unwrap());
         services.set_storage(directory.path().to_owned());
+
         let text = Arc::new(Mutex::new(String::new()));
         let sources = text.clone();
         let read = move || Ok(vec![SourceFile::new("test.alloy", &*sources.lock())]);
         let app = Arc::new(App::new(services, Stability::Experimental, Box::new(read)));
+
         let anywhere = ListenAddress::new("tcp", "127.0.0.1:0").unwrap();
         let listener = app.services().listeners().open(&anywhere).await.unwrap();
         let admin = listener.local_address().unwrap();
@@ -69,6 +71,7 @@ impl Gateway {
             let app = app.clone();
             async move { app.engine().follow().await }
         });
+
         Self {
             app,
             admin,

@@ -145,12 +145,14 @@ async fn each_client_auth_type_admits_the_right_clients() {
     let nobody = ours.client(None);
     let friend = ours.client(Some(ours.issue("friend")));
     let untrusted = ours.client(Some(others.issue("stranger")));
+
     let gateway = Gateway::start(&with("NoClientCert", "")).await;
     assert!(is_answered(&gateway, &nobody).await);
     assert!(
         !is_answered(&gateway, &others.client(None)).await,
         "the client trusts a different CA"
     );
+
     for (kind, ca, answered) in [
         ("RequestClientCert", "", [true, true, true]),
         ("RequireAnyClientCert", &*ca, [false, true, true]),

@@ -118,6 +118,7 @@ async fn handle_request(
     }
     assert_eq!(headers[header::CONTENT_TYPE], "application/proto");
     assert_eq!(headers["connect-protocol-version"], "1");
+
     let mode = state.lock().mode;
     let proto = [(header::CONTENT_TYPE, "application/proto")];
     match mode {
@@ -127,6 +128,7 @@ async fn handle_request(
         ResponseMode::Garbled => return (proto, vec![0xff; 100]).into_response(),
         ResponseMode::Page => return "<html>".into_response(),
     }
+
     let mut state = state.lock();
     let response = match method.as_str() {
         "RegisterCollector" => {

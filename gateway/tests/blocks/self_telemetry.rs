@@ -169,6 +169,7 @@ async fn own_spans_are_forwarded_without_creating_more() {
         exporter(&backend)
     );
     let gateway = Gateway::start(&text).await;
+
     send_log(receiver, "hello").await;
     // Other tests in this process also create spans.
     let spans = until(&mut bodies, |body| {
@@ -187,6 +188,7 @@ async fn own_spans_are_forwarded_without_creating_more() {
         (!ours.is_empty()).then_some(ours)
     })
     .await;
+
     let [exporter, receiver] = spans.as_slice() else {
         panic!("{spans:?}")
     };
@@ -199,6 +201,7 @@ async fn own_spans_are_forwarded_without_creating_more() {
         exporter.name
     );
     assert_eq!(find_attribute(&exporter.attributes, "signal"), "logs");
+
     // Forwarding the spans is not traced.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     while let Ok(body) = bodies.try_recv() {

@@ -204,6 +204,7 @@ async fn store_items(
             .map(|stream| stream.entries().count() as u64)
             .sum(),
     };
+
     let tenant = headers
         .get("x-scope-orgid")
         .map_or("", |name| name.to_str().unwrap());
@@ -228,6 +229,7 @@ fn encode_push(
     let time =
         jiff::Timestamp::now().as_millisecond() + REQUESTS.fetch_add(1, Ordering::Relaxed) as i64;
     let nanoseconds = format!("{time}000000");
+
     match protocol {
         PushProtocol::Otlp => {
             let attribute = |key, value| json!([{"key": key, "value": {"stringValue": value}}]);

@@ -71,6 +71,7 @@ impl TestCluster {
         let proxies = self.proxies.as_ref().unwrap_or(&self.addresses);
         let join: Vec<String> = proxies.iter().map(ToString::to_string).collect();
         let at = |file: String| directory.join(file).display().to_string();
+
         let mut arguments = vec![
             "run".to_owned(),
             at("config.alloy".to_owned()),
@@ -86,6 +87,7 @@ impl TestCluster {
         ];
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         environment.push(("NODE".to_owned(), name.into()));
+
         let log = directory.join(format!("log-{index}"));
         let process = ChildProcess::start(ProcessCommand {
             program: program().into(),

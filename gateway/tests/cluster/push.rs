@@ -155,10 +155,12 @@ async fn send(ports: &[SocketAddr], milliseconds: i64) -> [u16; 2] {
         let values = [[format!("{milliseconds}000000"), "line".to_owned()]];
         streams.push(json!({ "stream": { "app": pod }, "values": values }));
     }
+
     let samples = snap::raw::Encoder::new()
         .compress_vec(&writer.take().0)
         .unwrap();
     let entries = json!({ "streams": streams }).to_string().into_bytes();
+
     let post = async |address: SocketAddr, path: &str, kind: &str, body: Vec<u8>| {
         let address = address.to_string();
         let headers = [("content-type", kind)];

@@ -307,6 +307,7 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     const HEAVY: usize = 6;
     let targets = MockTargets::start(TARGETS).await;
     let cluster = TestCluster::new(3, &configuration(&targets));
+
     let ring = Ring::new((0..3).map(|number| format!("node-{number}")));
     let owner = |number: &usize| {
         let url = format!("http://{}/{number}", targets.address);
@@ -328,8 +329,10 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     let heavy: Vec<usize> = owned_by(loaded).into_iter().take(HEAVY).collect();
     assert_eq!(heavy.len(), HEAVY);
     heavy.iter().for_each(|number| targets.grow(*number, 500));
+
     let nodes = cluster.start(&["--cluster.balance-interval=2s"]).await;
     until_sharded(&nodes).await;
+
     until(
         "heavy targets have moved and the load is even",
         async || {
@@ -347,6 +350,7 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     })
     .await;
     until_sharded(&nodes).await;
+
     let shares_after = count_targets(&nodes).await;
     assert!(
         shares_after[loaded] < share_before && share_before - shares_after[loaded] < HEAVY as f64,

@@ -69,6 +69,7 @@ fn ledger_accounts_for_all_items_not_forwarded() {
             if own.is_empty() {
                 return Ok(());
             }
+
             node.load(example).await?;
             let sink = Arc::new(MockSink::default());
             for other in node.engine.view().await {
@@ -76,6 +77,7 @@ fn ledger_accounts_for_all_items_not_forwarded() {
                     node.engine.stand_in(&other.id, sink.clone()).await;
                 }
             }
+
             let mut takes_any = false;
             for (_, payload) in own {
                 sink.refuses.store(true, Relaxed);
@@ -92,6 +94,7 @@ fn ledger_accounts_for_all_items_not_forwarded() {
             for payload in empty_payloads() {
                 submit(node, example, &sink, payload).await?;
             }
+
             taken += 1;
             let accounts = node.services.ledger().accounts();
             dropped += u32::from(accounts.iter().any(|account| account.lost() > 0));
@@ -127,13 +130,16 @@ async fn submit(
     let signal = batch.signal();
     let family = discriminant(&batch.payload);
     let items = batch.items();
+
     let before = (accepted(), sink.items.load(Relaxed));
     let intake = Intake::new(&ComponentContext::alone("source", node.services.clone()));
     let port = node.engine.port(&example.id).await.unwrap();
+
     let result = intake.submit(&*port, batch).await;
     let counted = accepted() - before.0;
     let out = sink.items.load(Relaxed) - before.1;
     let received = sink.family.lock().take();
+
     let is_balanced = match (&result, received) {
         (Err(_), _) => counted == 0,
         // A connector can produce any number of items.

@@ -108,6 +108,7 @@ fn set_argument(
 ) {
     let (content, end) = block;
     let field = schema.field(&path[0]).unwrap();
+
     let added = match field.kind {
         FieldKind::Block { schema, .. } => {
             let schema = schema();

@@ -95,6 +95,7 @@ fn check_metrics(
                 format!("docs/reference/topics/metrics.md lacks {name}: {text}")
             })?;
         }
+
         let Some((row, _)) = line.rsplit_once(' ').filter(|_| !line.starts_with('#')) else {
             continue;
         };
@@ -102,6 +103,7 @@ fn check_metrics(
         let (name, labels) = row.split_once('{').unwrap_or((row, ""));
         let labels = labels.split("\",").filter_map(|pair| pair.split_once('='));
         let labels: Vec<String> = labels.map(|(name, _)| name.to_owned()).collect();
+
         // Listeners belong to the node and outlive reloads, so their address identifies them.
         let is_owned = labels.iter().any(|name| {
             name.starts_with("component") || name == "controller_id" || name == "listener"
@@ -246,6 +248,7 @@ fn running_components_expose_no_secrets() {
             Ok(())
         })
         .await;
+
         assert!(tried > 280, "{tried}");
         faults
     });

@@ -42,6 +42,7 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
         runtime.shutdown_background();
         return assert!(faults.is_empty(), "\n{}", faults.join("\n"));
     }
+
     let name = std::thread::current().name().unwrap().to_owned();
     let unshare = || {
         let mut command = Command::new("unshare");
@@ -52,6 +53,7 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
     if !tried.as_ref().is_ok_and(|tried| tried.status.success()) {
         return test_skip::skip(format!("cannot create namespaces: {tried:?}"));
     }
+
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
     fs::write(directory.join("kubeconfig"), KUBECONFIG).unwrap();
@@ -72,6 +74,7 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Path) -> Vec<String>) {
         .envs(["AWS_SECRET_ACCESS_KEY", "PASSWORD", "TOKEN"].map(|name| (name, SECRET)))
         .output()
         .unwrap();
+
     let printed = [output.stdout, output.stderr].concat();
     let printed = String::from_utf8_lossy(&printed);
     let (_, faults) = printed.split_once("panicked at").unwrap_or(("", &printed));

@@ -176,10 +176,12 @@ service:
     metrics/copies: {receivers: [routing], exporters: [prometheus/a]}
     metrics/rest: {receivers: [routing], exporters: [forward]}
     metrics/b: {receivers: [forward], exporters: [prometheus/b]}"#;
+
     let collector = TestCollector::with_pipelines(yaml).await;
     collector
         .send(&[gauge("moved", 1), gauge("copied", 2), gauge("rest", 3)])
         .await;
+
     assert_eq!(
         collector
             .post("b", bare_resource(&[gauge("header", 4)]))
@@ -326,6 +328,7 @@ service:
     let output = tempfile::tempdir().unwrap();
     let yaml = yaml.replace("$DIR", output.path().to_str().unwrap());
     let collector = TestCollector::start("otelcol", &yaml).await;
+
     let span = json!({
         "traceId": "1".repeat(32), "spanId": "2".repeat(16), "parentSpanId": "3".repeat(16),
         "name": "GET", "kind": 3, "status": { "code": 2, "message": "failed" },
@@ -342,11 +345,13 @@ service:
         let response = http_request(&collector.a, Method::POST, "/collect", &[], body);
         assert_eq!(response.await.unwrap().0, status);
     }
+
     let logs = first_request(&output.path().join("logs")).await;
     assert_eq!(
         logs["resourceLogs"][0]["scopeLogs"][0]["logRecords"][0]["body"]["stringValue"],
         "timestamp=2024-01-02T03:04:05.68Z kind=log message=\"a b\" level=info app_name=shop browser_mobile=false"
     );
+
     let spans = first_request(&output.path().join("spans")).await;
     let resource = &spans["resourceSpans"][0];
     assert_eq!(

@@ -33,6 +33,7 @@ async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async { axum::serve(listener, routes).await });
+
     let source = format!("{source}\npath.data: DIR\noutput.elasticsearch.hosts: ['{address}']");
     let source = source.replace("DIR", directory.to_str().unwrap());
     let variables = [("FILEBEAT_VERSION", "8.17.2"), ("CLOUD", "")];
@@ -43,9 +44,11 @@ async fn run(directory: &Path, source: &str, count: usize) -> Vec<Value> {
     let gateway = Gateway::start_in(directory, &source, &flags, &variables)
         .await
         .unwrap();
+
     let arrived = wait_until(async || documents.lock().len() >= count).await;
     assert!(arrived, "{documents:?}\n{}", gateway.log());
     gateway.end().await.unwrap();
+
     let mut sorted = documents.lock().clone();
     sorted.sort_by_key(|it| {
         (
@@ -123,7 +126,9 @@ filebeat.inputs:
         ("b.txt", "\none \\\ntwo\n  \nunterminated"),
         ("c.txt", container),
     ];
+
     let mut found = run_on(&files, source, 5).await;
+
     let first = "[2] failed \n\n  at main";
     assert_eq!(
         column(&found, "/message"),
@@ -174,6 +179,7 @@ output.elasticsearch:
 {"@timestamp":"2026-01-02T01:00:00+02:00","app":"Shop","http.status":503,"msg":"b"}
 not JSON
 "#;
+
     let found = run_on(
         &[("a.txt", lines), ("b.txt", "{\"a.b\":1,\"c\":null}\n")],
         source,
@@ -210,9 +216,11 @@ processors:
     let lines = r#"[Jan 2] ERROR   17 {"card":"123456","api_token":"t","inner":"{\"a\":1}"}
 plain
 "#;
+
     let found = run_on(&[("a.txt", lines)], source, 2).await;
     let data = json!({ "card": "*56", "inner": { "a": 1 } });
     let app = json!({ "day": "Jan 2", "copy": "Jan 2", "severity": "ERROR", "data": data });
+
     assert_eq!(column(&found, "/app"), json!([app, null]));
     assert_eq!(
         column(&found, "/labels"),

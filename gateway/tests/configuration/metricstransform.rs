@@ -53,6 +53,7 @@ fn gauge(name: &str, values: &[u64]) -> Value {
 #[tokio::test]
 async fn every_action_and_operation() {
     let collector = TestCollector::start("otelcol", CONFIG).await;
+
     let latency = json!({ "name": "latency", "histogram": {
         "aggregationTemporality": 2,
         "dataPoints": [{
@@ -68,6 +69,7 @@ async fn every_action_and_operation() {
         latency,
     ];
     collector.send(&metrics).await;
+
     let mut scraped = samples(&collector.a).await;
     scraped.retain(|line| !line.starts_with("target_info"));
     scraped.sort();

@@ -76,6 +76,7 @@ async fn names_follow_the_strategy_and_the_scrapers_escaping() {
         json!({ "asInt": 1, "timeUnixNano": 1, "attributes": labels }),
     );
     metric["unit"] = "By".into();
+
     for (strategy, utf8, escaped) in [
         (
             "UnderscoreEscapingWithSuffixes",

@@ -386,6 +386,7 @@ fn unread_arguments_and_keywords_are_detected() {
         mod tests { fn read(block: Block) -> u8 { block.forgotten } }
     "#;
     let sibling = "fn read(other: Other) -> u8 { other.forgotten }";
+
     let files = [
         ("src/a.rs".into(), index_source(source)),
         ("src/b.rs".into(), index_source(sibling)),

@@ -61,6 +61,7 @@ impl MarkdownPage {
         };
         let mut text = String::new();
         let mut code_language = String::new();
+
         for (event, range) in Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter() {
             match event {
                 Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {

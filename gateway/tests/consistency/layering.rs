@@ -239,6 +239,7 @@ fn find_used_modules(text: &str) -> BTreeSet<String> {
             names.insert(rest[..end].to_owned());
         }
     }
+
     names.remove("");
     names
 }

@@ -22,6 +22,7 @@ fn reference_is_up_to_date() {
             (name, fs::read_to_string(&path).unwrap())
         })
         .collect();
+
     for (name, page) in reference::pages() {
         let there = found.get(&name);
         assert!(
@@ -33,6 +34,7 @@ fn reference_is_up_to_date() {
             "docs/reference/{name} is stale: run `make docs`"
         );
     }
+
     let pages = reference::pages();
     for name in found.keys() {
         let known = pages.iter().any(|(page, _)| page == name);
@@ -55,6 +57,7 @@ fn every_page_has_summary_usage_and_arguments() {
             summary.ends_with('.') && summary.len() > 20,
             "{name}: {summary:?}"
         );
+
         let usage = page
             .split("## Usage\n\n```alloy\n")
             .nth(1)
@@ -65,6 +68,7 @@ fn every_page_has_summary_usage_and_arguments() {
         let (file, diagnostics) = syntax::parse(&SourceFile::new(name, usage));
         assert!(diagnostics.is_empty(), "{}", diagnostics.render());
         assert_eq!(syntax::print(&file), usage, "{name}");
+
         for field in &(definition.arguments)().fields {
             assert!(
                 !field.doc.is_empty(),
@@ -77,6 +81,7 @@ fn every_page_has_summary_usage_and_arguments() {
                 field.name
             );
         }
+
         let count_cells = |row: &str| row.replace("\\|", "").matches('|').count();
         for (previous, row) in page.lines().zip(page.lines().skip(1)) {
             if previous.starts_with('|') && row.starts_with('|') {
@@ -193,6 +198,7 @@ fn monitoring_page_and_mixin_match_the_metrics() {
     for directory in ["src", "engine/src", "kafka_log/src", "components"] {
         collect_literals(&root.join(directory), &mut named);
     }
+
     let page = read("docs/reference/topics/metrics.md");
     let (_, tables) = page.split_once("## Node metrics").unwrap();
     let rows = tables
@@ -210,12 +216,14 @@ fn monitoring_page_and_mixin_match_the_metrics() {
         gone.is_empty(),
         "docs/reference/topics/metrics.md lists unknown metrics: {gone:?}"
     );
+
     let own = named.iter().filter(|name| name.starts_with("corten_"));
     let missing: Vec<_> = own.filter(|name| !listed.contains(*name)).collect();
     assert!(
         missing.is_empty(),
         "docs/reference/topics/metrics.md lacks {missing:?}"
     );
+
     for file in [
         "alerts.yaml",
         "dashboards/delivery.json",

@@ -25,6 +25,7 @@ async fn sends_configured_credentials() {
     std::fs::write(&secret, "s3cret\n").unwrap();
     let file = secret.display();
     let basic = format!("Basic {}", STANDARD.encode("me:s3cret"));
+
     let table = [
         (
             "token",
@@ -57,6 +58,7 @@ async fn sends_configured_credentials() {
             "",
         ),
     ];
+
     for (label, arguments, expected) in table {
         let server = MockServer::start(|_| json(TARGETS)).await;
         let _graph = discover_over_http(label, &server.url, &arguments).await;
@@ -151,12 +153,14 @@ async fn oauth_token_is_cached_and_renewed_when_rejected() {
         _ => status(401),
     })
     .await;
+
     let arguments = format!(
         "oauth2 {{\n client_id = \"me\"\n client_secret = \"s 3\"\n token_url = \"{}/token\"\n \
          scopes = [\"a\", \"b\"]\n endpoint_params = {{\"audience\" = \"x&y\"}}\n}}",
         tokens.url
     );
     let _graph = discover_over_http("oauth", &server.url, &arguments).await;
+
     let enough = server.requests().len() + 3;
     eventually(async || server.requests().len() >= enough).await;
     let requests = tokens.requests();
@@ -176,6 +180,7 @@ async fn empty_secrets_count_as_unset() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "s3cret\n").unwrap();
     let path = file.path().display();
+
     for (label, arguments, expected) in [
         ("no_token", "bearer_token = \"\"".to_owned(), ""),
         (

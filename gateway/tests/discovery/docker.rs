@@ -118,6 +118,7 @@ async fn http_engine_gets_credentials_and_filters() {
         _ => status(401),
     })
     .await;
+
     let _graph = TestGraph::run(&format!(
         r#"
         discovery.docker "http" {{
@@ -144,10 +145,12 @@ async fn http_engine_gets_credentials_and_filters() {
     ))
     .await;
     until_given("docker_http", "__address__", &["[fd00::1]:9100"]).await;
+
     let requests = server.requests();
     let path = percent_encoding::percent_decode_str(&requests[0].path);
     let path = path.decode_utf8_lossy();
     assert!(path.contains(r#"{"label":["x=y","z"]}"#), "{path}");
+
     // Without credentials in its own block, a TCP engine receives none.
     let graph = TestGraph::run(&format!(
         "discovery.docker \"tcp\" {{\n host = \"{}\"\n refresh_interval = \"20ms\"\n}}",

@@ -187,6 +187,7 @@ impl MockServer {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let log = requests.clone();
+
         let handler = move |request: Request| {
             let script = script.clone();
             let log = log.clone();
@@ -202,6 +203,7 @@ impl MockServer {
                 script(&received)
             }
         };
+
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             axum::serve(listener, Router::new().fallback(handler))

@@ -117,6 +117,7 @@ async fn expired_resource_version_triggers_relist() {
     api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
     let graph = TestGraph::run(&config("k8s_gone", &api, "")).await;
     until_given("k8s_gone", "__address__", &["10.0.0.1:80", "10.0.0.2:80"]).await;
+
     // Changes expire while the watch is down. The server reports this with an error event.
     api.stop().await;
     api.set(PODS, "a", None);
@@ -126,6 +127,7 @@ async fn expired_resource_version_triggers_relist() {
     until_given("k8s_gone", "__address__", &["10.0.0.2:80", "10.0.0.3:80"]).await;
     let is_healthy = async || graph.health("discovery.kubernetes.k8s_gone").await.0;
     eventually(async || is_healthy().await).await;
+
     // The same, reported with an HTTP status.
     api.stop().await;
     api.set(PODS, "b", None);
@@ -136,9 +138,11 @@ async fn expired_resource_version_triggers_relist() {
     }));
     api.restart().await;
     until_given("k8s_gone", "__address__", &["10.0.0.3:80"]).await;
+
     api.instead(None);
     api.set(PODS, "d", Some(build_pod("d", "10.0.0.4")));
     until_given("k8s_gone", "__address__", &["10.0.0.3:80", "10.0.0.4:80"]).await;
+
     let deleted = graph.metrics("prometheus_sd_kubernetes_events_total");
     assert!(deleted.contains("event=\"delete\"} 2"), "{deleted}");
 }
@@ -178,11 +182,14 @@ async fn invalid_and_error_responses_keep_targets() {
     let graph = TestGraph::run(&config("k8s_rubbish", &api, "")).await;
     let id = "discovery.kubernetes.k8s_rubbish";
     eventually(async || graph.health(id).await.1.contains("forbidden")).await;
+
     api.instead(Some(|_| Some(crate::graph::json("{\"items\": 7}"))));
     eventually(async || graph.health(id).await.1.contains("failed to watch /api/v1")).await;
     assert!(given("k8s_rubbish").is_empty());
+
     api.instead(None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.1:80"]).await;
+
     // An invalid event does not affect the events around it.
     api.send_event(PODS, |_| json!("rubbish"));
     api.set(PODS, "b", Some(build_pod("b", "10.0.0.2")));
@@ -193,6 +200,7 @@ async fn invalid_and_error_responses_keep_targets() {
     )
     .await;
     eventually(async || graph.health(id).await.0).await;
+
     api.instead(Some(|_| Some(status(500))));
     api.set(PODS, "a", None);
     until_given("k8s_rubbish", "__address__", &["10.0.0.2:80"]).await;
@@ -215,6 +223,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
     api.set(&slices("one"), "s", Some(slice("one", "10.0.0.1")));
     api.set(&slices("two"), "s", Some(slice("two", "10.0.0.2")));
     api.set(&slices("three"), "s", Some(slice("three", "10.0.0.3")));
+
     let object = |kind: &str, name: &str| {
         json!({ "apiVersion": "v1", "kind": kind,
             "metadata": { "name": name, "labels": { "zone": "a" } } })
@@ -225,6 +234,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
         "two",
         Some(object("Namespace", "two")),
     );
+
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("kubeconfig");
     let file = format!(
@@ -235,6 +245,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
         api.address
     );
     std::fs::write(&path, file).unwrap();
+
     let _graph = TestGraph::run(&format!(
         r#"
         discovery.kubernetes "k8s_slices" {{
@@ -269,6 +280,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
     assert_eq!(found[0]["__meta_kubernetes_node_label_zone"], "a");
     assert_eq!(found[1]["__meta_kubernetes_namespace_label_zone"], "a");
     assert!(!found[0].contains_key("__meta_kubernetes_namespace_label_zone"));
+
     let requests = api.requests(false);
     assert!(
         requests
@@ -293,6 +305,7 @@ async fn requests_use_namespaces_selectors_and_metadata() {
     }
     assert!(query("/api/v1/nodes").contains("labelSelector=pool=b"));
     assert!(!query("/api/v1/namespaces/one/pods").contains("labelSelector"));
+
     // A change to a node updates all its targets.
     let mut moved = object("Node", "n1");
     moved["metadata"]["labels"]["zone"] = "b".into();

@@ -52,6 +52,7 @@ async fn scaleway_reads_every_page_and_retries_throttled_requests() {
         json(body.to_string())
     })
     .await;
+
     let arguments = format!(
         "api_url = {:?}\nrole = \"instance\"\nproject_id = \"p\"\naccess_key = \"a\"\n\
          secret_key = \"key\"\nrefresh_interval = \"1h\"",
@@ -122,9 +123,11 @@ async fn uyuni_joins_endpoints_to_systems_and_reports_faults() {
         json(format!("<methodResponse>{content}</methodResponse>"))
     })
     .await;
+
     let login = format!("server = {:?}\nusername = \"u\"\npassword", server.url);
     let found = find("uyuni", &format!("{login} = \"p&w\""), &["a:9100"]).await;
     assert_eq!(found[0]["__meta_uyuni_scheme"], "https");
+
     let message = "auth.login failed: wrong password";
     fails_with("uyuni", &format!("{login} = \"other\""), message).await;
 }

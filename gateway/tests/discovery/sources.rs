@@ -42,6 +42,7 @@ async fn consul_targets_have_tags_and_health() {
         instance("1", "", "passing"),
         instance("2", "10.0.0.2", "critical")
     ]);
+
     let server = MockServer::start(move |request: &ReceivedRequest| {
         if request.header("x-consul-token") != "t0ken" {
             return status(403);
@@ -61,6 +62,7 @@ async fn consul_targets_have_tags_and_health() {
         }
     })
     .await;
+
     let arguments = format!(
         "server = \"{}\"\n token = \"t0ken\"\n tags = [\"blue\"]\n node_meta = {{a = \"b\"}}",
         server.url.strip_prefix("http://").unwrap()
@@ -287,6 +289,7 @@ async fn ec2_discovery_follows_pagination() {
     const SECOND: &str = "<item><instancesSet><item><instanceId>i-3</instanceId><vpcId>v-1</vpcId><networkInterfaceSet>
         <item><subnetId>s-1</subnetId><ipv6AddressesSet><item><ipv6Address>fd00::3</ipv6Address></item></ipv6AddressesSet>
         </item></networkInterfaceSet></item></instancesSet></item>";
+
     let server = MockServer::start(|request: &ReceivedRequest| {
         let credential = "AWS4-HMAC-SHA256 Credential=ME/";
         let authorization = request.header("authorization");
@@ -312,6 +315,7 @@ async fn ec2_discovery_follows_pagination() {
         }
     })
     .await;
+
     let arguments = format!(
         "endpoint = \"{}\"\n region = \"eu-west-1\"\n port = 9100\n {KEYS}\n \
          filter {{\n name = \"tag:team\"\n values = [\"a\", \"b\"]\n}}",
@@ -350,6 +354,7 @@ async fn lightsail_discovery_follows_pagination() {
         json(response.to_string())
     })
     .await;
+
     let arguments = format!(
         "endpoint = \"{}\"\n region = \"eu-west-1\"\n {KEYS}",
         server.url

@@ -120,6 +120,7 @@ async fn target_files_are_added_changed_corrupted_and_removed() {
         "a_1.json",
         r#"[{"targets": ["a:1"], "labels": {"job": "x"}}]"#,
     );
+
     // The refresh interval is long, so updates can only come from watching the directory.
     let graph = TestGraph::run(&format!(
         r#"
@@ -141,10 +142,12 @@ async fn target_files_are_added_changed_corrupted_and_removed() {
         first["__meta_filepath"],
         path("a_1.json").display().to_string()
     );
+
     write("other.json", r#"[{"targets": ["o:1"]}]"#);
     until_given("file", "__address__", &["a:1", "o:1"]).await;
     std::fs::write(path("a_1.json"), r#"[{"targets": ["a:2"]}]"#).unwrap();
     until_given("file", "__address__", &["a:2", "o:1"]).await;
+
     // An invalid file keeps its targets and does not affect other files.
     write("a_1.json", "[{");
     eventually(async || !graph.health("discovery.file.story").await.0).await;
@@ -155,6 +158,7 @@ async fn target_files_are_added_changed_corrupted_and_removed() {
             .metrics("prometheus_sd_file_read_errors_total")
             .ends_with(" 0")
     );
+
     std::fs::remove_file(path("a_1.json")).unwrap();
     until_given("file", "__address__", &["o:2"]).await;
     eventually(async || graph.health("discovery.file.story").await.0).await;

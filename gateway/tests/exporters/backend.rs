@@ -89,6 +89,7 @@ impl MockBackend {
         let seen = Arc::default();
         let connections = Arc::new(AtomicUsize::new(0));
         let service = service(Arc::new(script), Arc::clone(&seen), pause);
+
         let mut tasks = JoinSet::new();
         let count = connections.clone();
         tasks.spawn(async move {
@@ -118,6 +119,7 @@ impl MockBackend {
                 });
             }
         });
+
         Self {
             address,
             seen,

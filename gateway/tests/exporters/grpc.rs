@@ -50,10 +50,12 @@ async fn frame_is_sent_unchanged() {
         let backend = MockBackend::start(grpc_ok).await;
         let exporter = exporter(&backend, "headers = { \"X-Scope-OrgID\" = \"team\" }");
         let request = request(Signal::Traces, codec);
+
         assert_eq!(
             exporter.send(request.clone()).await,
             DeliveryVerdict::Delivered
         );
+
         let seen = backend.only();
         let compressed = codec != Codec::Identity;
         assert_eq!(
@@ -303,6 +305,7 @@ fn unsupported_grpc_arguments_are_rejected() {
     ] {
         assert!(client(text).contains(expected), "{text}: {}", client(text));
     }
+
     let block = |text: &str| {
         let text = format!("client {{ endpoint = \"a:1\"\n tls {{ insecure = true }} }}\n{text}");
         arguments(&text).err().unwrap_or_default()
@@ -438,12 +441,14 @@ fn accepts_all_alloy_grpc_arguments() {
                 sizer         = "items"
             }
         }"#;
+
     let arguments = decode::<otlp::Arguments>(text).unwrap();
     let retry = arguments.retry_on_failure.settings();
     assert_eq!(
         (retry.enabled, retry.max_elapsed),
         (false, Some(Duration::from_secs(300)))
     );
+
     let queue = arguments.sending_queue.settings().unwrap();
     assert_eq!(queue.size, corten::delivery::QueueSize::Items(5000));
     assert!(queue.block_on_overflow && queue.consumers == 3);

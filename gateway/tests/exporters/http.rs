@@ -49,11 +49,13 @@ async fn frame_is_sent_unchanged() {
         let backend = MockBackend::start(ok).await;
         let client = format!("compression = \"{compression}\"\n headers = {{ a = \"b\" }}");
         let exporter = exporter(&backend, &client, "");
+
         let request = request(Signal::Metrics, codec);
         assert_eq!(
             exporter.send(request.clone()).await,
             DeliveryVerdict::Delivered
         );
+
         let seen = backend.only();
         assert_eq!(seen.body, request.frame.bytes, "{compression}");
         assert_eq!(
@@ -284,6 +286,7 @@ fn log_request(body: &str) -> ExportRequest {
         scope_logs: vec![scope],
         ..ResourceLogs::default()
     };
+
     let bytes: Bytes = ExportLogsServiceRequest {
         resource_logs: vec![logs],
     }
@@ -522,6 +525,7 @@ fn accepts_all_alloy_http_arguments() {
         sending_queue {
             batch { }
         }"#;
+
     let arguments = decode::<otlphttp::Arguments>(text).unwrap();
     let merging = arguments.sending_queue.settings().unwrap().merging.unwrap();
     assert_eq!(

@@ -95,6 +95,7 @@ async fn only_trusted_servers_receive_data() {
     let plain = MockBackend::secure(server.serve(None), ok).await;
     let grpc_at = grpc.address.to_string();
     let plain_at = plain.address.to_string();
+
     for (tls, is_trusted) in [
         (trusting(&server), true),
         (trusting(&other), false),
@@ -120,6 +121,7 @@ async fn only_trusted_servers_receive_data() {
             }
         }
     }
+
     assert!(
         grpc.seen()
             .iter()
@@ -253,6 +255,7 @@ async fn credentials_come_from_the_handler_for_each_request() {
     );
     let arguments = decode_in(&text, &scope(false)).unwrap();
     let to_grpc = otlp::GrpcBackend::new(&arguments).unwrap();
+
     let plain = MockBackend::start(ok).await;
     let text = format!(
         "client {{ endpoint = \"http://{}\"\n auth = creds }}",
@@ -260,6 +263,7 @@ async fn credentials_come_from_the_handler_for_each_request() {
     );
     let to_plain =
         otlphttp::OtlpHttpBackend::new(&decode_in(&text, &scope(true)).unwrap()).unwrap();
+
     for who in ["a", "b"] {
         assert_eq!(to_grpc.send(from(who)).await, DeliveryVerdict::Delivered);
         assert_eq!(to_plain.send(from(who)).await, DeliveryVerdict::Delivered);
@@ -274,6 +278,7 @@ async fn credentials_come_from_the_handler_for_each_request() {
             ["a", "b"]
         );
     }
+
     let unknown = to_grpc.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(
         (word(&unknown), message(&unknown)),

@@ -67,6 +67,7 @@ async fn invalid_collection_keeps_current_items() {
         let value = value.to_owned();
         ctx.publish(&TextExports { value });
     };
+
     publish("true");
     let ill = async || health(&engine, "foreach.f2").await;
     let mut found = ill().await;
@@ -79,6 +80,7 @@ async fn invalid_collection_keeps_current_items() {
     }
     assert!(found.1.contains("it is broken"), "{found:?}");
     assert_eq!(seen("foreach.f2/foreach_false_1/test.sink.s").stopped, 0);
+
     publish("false");
     for _ in 0..12_000 {
         if ill().await.0 == HealthState::Healthy {
@@ -118,6 +120,7 @@ async fn nested_templates_see_enclosing_scopes() {
         }
         pair \"f3\" { x = \"x\" }
     ";
+
     load(&engine, text).await;
     for (item, inner, note) in [("1", "p", "x1p"), ("1", "q", "x1q"), ("2", "q", "x2q")] {
         let id = format!(
@@ -151,8 +154,10 @@ async fn item_metrics_are_exposed_only_if_enabled() {
             .unwrap()
             .contains("foreach.f4/foreach_1_1/test.sink.s")
     };
+
     load(&engine, &text(false)).await;
     assert!(!enabled());
+
     let loaded = load(&engine, &text(true)).await;
     assert_eq!(
         names(&loaded.replaced),
@@ -171,6 +176,7 @@ fn foreach_errors_are_reported() {
         found.render()
     };
     let list = "collection = [1]\n var = \"each\"";
+
     for (text, expected) in [
         (format!("foreach \"x\" {{ {list}\n template {{ }} }}"), ""),
         (
@@ -227,6 +233,7 @@ fn foreach_errors_are_reported() {
         assert!(found.contains(expected), "{text}\n{found}");
         assert_eq!(found.is_empty(), expected.is_empty(), "{text}\n{found}");
     }
+
     let found = crate::parts::check(&format!("foreach \"x\" {{ {list}\n template {{ }} }}"));
     assert!(
         found.contains("use --stability.level=experimental"),

@@ -43,22 +43,27 @@ async fn follows_local_repository() {
     let first = repository.commit("main", &[(FILE, &module("one"))]);
     repository.tag("v1", first);
     let text = |revision: &str, path: &str| text(&location, revision, path, "g1", "");
+
     let engine = engine_with_storage(directory.path());
     load(&engine, &text("main", FILE)).await;
     let id = "lib.pipe.g1/test.sink.s";
     assert_eq!(seen(id).notes, ["one"]);
+
     let _propagation = ExportPropagation::start(&engine);
     repository.commit("main", &[(FILE, &module("two"))]);
     eventually(async || seen(id).running == 2).await;
+
     repository.commit("main", &[(FILE, "declare \"pipe\" {")]);
     let import = "import.git.lib";
     let unhealthy = HealthState::Unhealthy;
     becomes(&engine, import, unhealthy, "@main:modules/lib.alloy:1").await;
+
     // A deleted file does not stop the running module either.
     repository.commit("main", &[("other", "")]);
     becomes(&engine, import, unhealthy, "cannot read").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen(id).stopped, 1);
+
     // Tags and commits are fixed revisions, and a directory is a module.
     let number = first.to_string();
     for revision in ["v1", "refs/tags/v1", &number, &number[..7]] {
@@ -66,6 +71,7 @@ async fn follows_local_repository() {
         assert_eq!(seen(id).notes.last().unwrap(), "one", "{revision}");
         load(&engine, "").await;
     }
+
     for (revision, path, expected) in [
         ("absent", "modules", "no tag, branch or commit \"absent\""),
         ("1234567", "modules", "no tag, branch or commit \"1234567\""),
@@ -92,6 +98,7 @@ async fn fetches_http_repository_with_credentials() {
     let first = commit("main", "deep");
     repository.tag("v1", first);
     commit("release/1", "released");
+
     let address = serve_git(repository.path.clone(), "Basic dTpw");
     let with = |path: &str, revision: &str, password: &str| {
         let auth = format!("basic_auth {{\nusername = \"u\"\npassword = \"{password}\"\n}}");
@@ -100,6 +107,7 @@ async fn fetches_http_repository_with_credentials() {
     };
     let text = |revision: &str, password: &str| with("repo.git", revision, password);
     let engine = engine_with_storage(directory.path());
+
     let errors = refused(&engine, &text("main", "wrong")).await;
     assert!(errors.contains("check basic_auth"), "{errors}");
     let cause = errors.lines().next().unwrap();
@@ -107,15 +115,18 @@ async fn fetches_http_repository_with_credentials() {
         !cause.contains("wrong"),
         "the error contains the password: {cause}"
     );
+
     load(&engine, &text("main", "p")).await;
     let propagation = ExportPropagation::start(&engine);
     let id = "lib.pipe.g2/deep.pipe.d/test.sink.s";
     assert_eq!(seen(id).notes, ["deep"]);
+
     // Nested imports are read from the same commit, and are updated with it.
     commit("main", "deeper");
     eventually(async || seen(id).running == 2).await;
     assert_eq!(seen(id).notes, ["deep", "deeper"]);
     drop(propagation);
+
     let number = first.to_string();
     for (path, revision, expected) in [
         ("repo.git", "release/1", "released"),
@@ -143,9 +154,11 @@ async fn unreachable_repository_keeps_cached_module() {
     repository.commit("main", &[(FILE, &module("one"))]);
     let location = path.display().to_string();
     let text = text(&location, "main", "modules", "g3", "");
+
     let engine = engine_with_storage(directory.path());
     load(&engine, &text).await;
     let propagation = ExportPropagation::start(&engine);
+
     let moved = directory.path().join("away");
     fs::rename(&path, &moved).unwrap();
     let import = "import.git.lib";
@@ -158,8 +171,10 @@ async fn unreachable_repository_keeps_cached_module() {
     )
     .await;
     assert_eq!(seen("lib.pipe.g3/test.sink.s").stopped, 0);
+
     drop(propagation);
     engine.stop().await;
+
     // The last pulled files are available after a restart.
     let services = services();
     services.set_storage(directory.path().join("data"));
@@ -175,6 +190,7 @@ async fn unreachable_repository_keeps_cached_module() {
     .await;
     let id = "lib.pipe.g3/test.sink.s";
     assert_eq!(seen(id).notes, ["one", "one"]);
+
     fs::rename(&moved, &path).unwrap();
     repository.commit("main", &[(FILE, &module("two"))]);
     eventually(async || seen(id).notes.last().is_some_and(|note| note == "two")).await;

@@ -56,6 +56,7 @@ async fn file_change_updates_module_under_traffic() {
     let _propagation = ExportPropagation::start(&engine);
     let id = "lib.pipe.i1/test.sink.s";
     assert_eq!(seen(id).notes, ["one"]);
+
     let port = engine.port(id).await.unwrap();
     let traffic = tokio::spawn(async move {
         let mut taken = 0;
@@ -68,8 +69,10 @@ async fn file_change_updates_module_under_traffic() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     });
+
     fs::write(&path, module("two")).unwrap();
     let taken = traffic.await.unwrap();
+
     assert_eq!(seen(id).items, taken, "no batch may be refused or lost");
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen("lib.pipe.i1/test.sink.t").built, 1);
@@ -88,6 +91,7 @@ async fn invalid_module_is_reported_and_not_applied() {
     let _propagation = ExportPropagation::start(&engine);
     let import = "import.file.lib";
     wait_for_health(&engine, import, HealthState::Healthy).await;
+
     for (bad, reason) in [
         ("declare \"pipe\" {", "lib.alloy:1"),
         ("declare \"other\" { }", "component name \"lib.pipe\""),
@@ -114,12 +118,15 @@ async fn invalid_module_is_reported_and_not_applied() {
         let sink = seen("lib.pipe.i2/test.sink.s");
         assert_eq!((sink.notes.len(), sink.stopped), (1, 0), "{bad}");
     }
+
     // A reload in the meantime uses the last valid module.
     let loaded = load(&engine, &text).await;
     assert_eq!(loaded.unchanged, 3);
+
     fs::remove_file(&path).unwrap();
     let gone = wait_for_health(&engine, import, HealthState::Unhealthy).await;
     assert!(!gone.is_empty());
+
     fs::write(&path, module("three")).unwrap();
     eventually(async || seen("lib.pipe.i2/test.sink.s").running == 2).await;
     wait_for_health(&engine, import, HealthState::Healthy).await;
@@ -141,6 +148,7 @@ async fn modules_import_sibling_modules() {
     fs::write(inside.join("b.alloy"), b).unwrap();
     fs::create_dir(inside.join("deep")).unwrap();
     fs::write(inside.join("deep").join("x.alloy"), c).unwrap();
+
     let engine = Arc::new(engine());
     load(
         &engine,
@@ -156,6 +164,7 @@ async fn modules_import_sibling_modules() {
             .iter()
             .any(|view| &*view.id == "import.file.lib/import.file.deep")
     );
+
     let _propagation = ExportPropagation::start(&engine);
     fs::write(
         inside.join("deep").join("x.alloy"),
@@ -270,6 +279,7 @@ fn validation_checks_readable_imports() {
     )
     .unwrap();
     let import = import(&path);
+
     for (text, expected, is_error) in [
         (
             "lib.good \"x\" { x = 1 }",

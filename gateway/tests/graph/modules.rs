@@ -108,6 +108,7 @@ async fn values_propagate_through_arguments_and_exports() {
     ";
     load(&engine, text).await;
     assert_eq!(seen("test.sink.m3").notes, ["old?!."]);
+
     let _propagation = ExportPropagation::start(&engine);
     let value = "new".to_owned();
     seen("test.text.m3")

@@ -49,6 +49,7 @@ async fn http_module_is_polled() {
         let (status, text) = given.lock().clone();
         (status, Vec::new(), text.into_bytes())
     });
+
     let text = format!(
         "import.http \"lib\" {{
             url            = \"http://{address}/modules/lib.alloy\"
@@ -69,8 +70,10 @@ async fn http_module_is_polled() {
     let id = "lib.pipe.h1/test.sink.s";
     let import = "import.http.lib";
     assert_eq!(seen(id).notes, ["one"]);
+
     *content.lock() = (503, "away".to_owned());
     becomes(&engine, import, HealthState::Unhealthy, "returned 503").await;
+
     *content.lock() = (200, "declare \"pipe\" {".to_owned());
     becomes(
         &engine,
@@ -80,6 +83,7 @@ async fn http_module_is_polled() {
     )
     .await;
     assert_eq!(seen(id).stopped, 0);
+
     *content.lock() = (200, format!("\n{}\n\n", module("two")));
     eventually(async || seen(id).running == 2).await;
     becomes(&engine, import, HealthState::Healthy, "").await;
@@ -99,6 +103,7 @@ async fn unavailable_http_module_fails_the_load() {
         found.contains("failed to import import.http.lib") && found.contains("404"),
         "{found}"
     );
+
     // A remote module must not read local files.
     let content = "import.file \"f\" { filename = \"/etc/hostname\" }";
     let address = serve(move |_| (200, Vec::new(), content.into()));
@@ -110,6 +115,7 @@ async fn unavailable_http_module_fails_the_load() {
     );
     // Validation fetches nothing, and does not check uses of the module.
     assert_eq!(check(&format!("{text}\nlib.pipe \"x\" {{ a = 1 }}")), "");
+
     for (text, expected) in [
         ("url = \"ftp://x\"", "must start with http"),
         (

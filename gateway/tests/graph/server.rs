@@ -57,6 +57,7 @@ fn handle_request(
     let mut words = first.split(' ');
     let method = words.next()?.to_owned();
     let path = words.next()?.to_owned();
+
     let mut headers = Vec::new();
     loop {
         let next = line()?;
@@ -66,6 +67,7 @@ fn handle_request(
         let (name, value) = next.split_once(':')?;
         headers.push(format!("{}:{value}", name.to_ascii_lowercase()));
     }
+
     let mut request = ReceivedRequest {
         method,
         path,
@@ -75,6 +77,7 @@ fn handle_request(
     let length = request.header("content-length").parse().unwrap_or(0);
     request.body = vec![0; length];
     reader.read_exact(&mut request.body).ok()?;
+
     let (status, headers, body) = script(&request);
     let mut head = format!(
         "HTTP/1.1 {status} Answer\r\nContent-Length: {}\r\n",

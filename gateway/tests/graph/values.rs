@@ -27,6 +27,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
             format!("{text}{}", request.path).into_bytes(),
         )
     });
+
     let text = format!(
         "remote.http \"v1\" {{
             url            = \"http://{address}\" + test.text.path1.value
@@ -42,11 +43,14 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     let user = "test.sink.user1";
     let source = "remote.http.v1";
     assert_eq!(seen(user).notes, ["one\n/a"]);
+
     *response.lock() = (503, "");
     becomes(&engine, source, HealthState::Unhealthy, "returned 503").await;
     assert_eq!(seen(user).built, 1);
+
     *response.lock() = (200, "two");
     eventually(async || seen(user).notes.len() == 2).await;
+
     // A new URL is fetched before dependents are rebuilt.
     let path = TextExports {
         value: "/b".to_owned(),
@@ -89,6 +93,7 @@ async fn s3_object_may_appear_after_startup() {
         )
     };
     let requests = AtomicU64::new(0);
+
     let address = serve(move |_| match requests.fetch_add(1, Ordering::Relaxed) {
         0 => (404, Vec::new(), Vec::new()),
         _ => (200, Vec::new(), b"one".to_vec()),
@@ -96,10 +101,12 @@ async fn s3_object_may_appear_after_startup() {
     let never = serve(|_| (404, Vec::new(), Vec::new()));
     let late = file("late", address);
     let missing = file("missing", never);
+
     let engine = Arc::new(engine());
     let text = format!("{late}\n{missing}\ntest.sink \"s3\" {{ note = remote.s3.late.content }}");
     load(&engine, &text).await;
     let _propagation = ExportPropagation::start(&engine);
+
     eventually(async || seen("test.sink.s3").notes == ["", "one"]).await;
     let missing = "remote.s3.missing";
     becomes(&engine, missing, HealthState::Unhealthy, "404").await;
@@ -121,6 +128,7 @@ async fn kubernetes_object_data_is_exported_by_key() {
         let headers = vec![("content-type", "application/json".to_owned())];
         (200, headers, object.into())
     });
+
     let object = |kind: &str| {
         format!(
             "remote.kubernetes.{kind} \"k3\" {{
@@ -141,9 +149,11 @@ async fn kubernetes_object_data_is_exported_by_key() {
                 remote.kubernetes.configmap.k3.data[\"url\"]
         }}"
     );
+
     let engine = engine();
     load(&engine, &text).await;
     assert_eq!(seen("test.sink.user3").notes, ["adam@http://loki"]);
+
     let leaking =
         format!("{secret}\ntest.sink \"u\" {{ note = remote.kubernetes.secret.k3.data.key }}");
     assert!(refused(&engine, &leaking).await.contains("secret"));
@@ -179,6 +189,7 @@ async fn vault_requests_use_the_login_token() {
         };
         (status, Vec::new(), text.into())
     });
+
     let vault = |path: &str, auth: &str| {
         format!(
             "remote.vault \"s4\" {{
@@ -191,6 +202,7 @@ async fn vault_requests_use_the_login_token() {
     };
     let whole = "path = \"kv/loki/writer\"";
     let parts = "path = \"kv\"\nkey = \"loki/writer\"";
+
     for (path, auth) in [
         (whole, "auth.token { token = \"t0\" }"),
         (
@@ -207,6 +219,7 @@ async fn vault_requests_use_the_login_token() {
         engine.stop().await;
     }
     assert_eq!(seen("test.sink.user4").notes, ["me"; 3]);
+
     let errors = refused(&engine(), &vault(whole, "auth.token { token = \"x\" }")).await;
     assert!(
         errors.contains("403 Forbidden permission denied"),
@@ -302,6 +315,7 @@ async fn vault_token_is_renewed_and_replaced_only_when_denied() {
         };
         (status, Vec::new(), body.into())
     });
+
     let configuration = format!(
         "remote.vault \"renewed\" {{
             server           = \"http://{address}\"
@@ -315,6 +329,7 @@ async fn vault_token_is_renewed_and_replaced_only_when_denied() {
     );
     let engine = engine();
     load(&engine, &configuration).await;
+
     let counts = || {
         counters
             .each_ref()

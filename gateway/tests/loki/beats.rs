@@ -200,6 +200,7 @@ async fn only_keep_alives_are_sent_until_the_pipeline_accepts() {
     );
     let config = receiver("exporter.logstash.out") + &exporter;
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+
     let sent = encode_event(
         1,
         r#"{"@timestamp":"2026-01-02T03:04:05.500Z","a":[1.5],"@metadata":{"beat":"b"}}"#,

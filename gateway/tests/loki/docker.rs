@@ -104,6 +104,7 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     let container = MockContainer::default();
     let mut tasks = JoinSet::new();
     container.listen(&socket, &mut tasks);
+
     let mut configuration = String::new();
     write!(
         configuration,
@@ -150,9 +151,11 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
     ] {
         container.print(stream, seconds, line);
     }
+
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     until_taken(&gateway, 5).await;
+
     for round in 0..2 {
         gateway.kill().await;
         container.print(1, 40_000, &format!("same time {round}"));
@@ -161,6 +164,7 @@ async fn each_line_of_a_container_is_read_once_across_kills() {
         until_taken(&gateway, 7 + 2 * round).await;
     }
     loki.until_lines(8).await;
+
     let lines = |stream: &str| {
         let labels = format!("{{app=\"shop\", env=\"test\", stream=\"{stream}\"}}");
         let lines = loki.stream("", &labels).into_iter();

@@ -106,10 +106,12 @@ async fn container_lines_arrive_once_across_kills_and_rotations() {
     let operators = "operators = [{ type = \"container\" }]";
     let configuration = config(&address, &include, operators, "log.iostream");
     let ports = free_port();
+
     let line =
         |tag: &str, text: &str| format!("2026-01-07T10:00:00.000000001Z stdout {tag} {text}\n");
     let mut number = 0;
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
+
     for round in 0..3 {
         let mut text = String::new();
         for _ in 0..200 {
@@ -130,6 +132,7 @@ async fn container_lines_arrive_once_across_kills_and_rotations() {
         number += 1;
         gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     }
+
     let bodies = arrived(&loki, number).await;
     for number in 0..number {
         assert!(
@@ -156,13 +159,16 @@ async fn multiline_entries_keep_header_and_record_number() {
         }";
     let configuration = config(&address, &path, more, "env,n");
     let ports = free_port();
+
     append(&path, "# env=prod\nSTART 1\n  at a\nSTART 2\n");
     let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     // The last entry is flushed after a period without new lines.
     arrived(&loki, 2).await;
+
     gateway.kill().await;
     append(&path, "START 3\n  at b\n  at c");
     let _gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
+
     let bodies = arrived(&loki, 3).await;
     for (body, number) in [
         ("START 1\n  at a", "1"),

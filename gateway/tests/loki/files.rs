@@ -96,6 +96,7 @@ async fn renamed_file_is_read_once_across_kills() {
     let configuration = render_config(&address, &targets, "", "loki.write.out.receiver");
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
+
     let mut number = 0;
     let mut write = |count: usize| {
         for _ in 0..count {
@@ -106,6 +107,7 @@ async fn renamed_file_is_read_once_across_kills() {
     };
     // A file can be found under a new name only if it was opened before.
     until_taken(&gateway, write(100)).await;
+
     for round in 0..4 {
         // An arbitrary part of these lines is read before the kill.
         write(700);
@@ -122,6 +124,7 @@ async fn renamed_file_is_read_once_across_kills() {
         until_taken(&gateway, write(100)).await;
         loki.set(ResponseMode::Well);
     }
+
     until_each_once(&loki, 4100).await;
     let labels = format!("{{filename=\"{}\", job=\"a\"}}", path.display());
     assert_eq!(loki.names(), [(String::new(), labels)]);
@@ -145,8 +148,10 @@ async fn truncated_or_recreated_file_is_read_from_start() {
     );
     let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
     let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
+
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     loki.until_lines(3).await;
+
     fs::File::options()
         .write(true)
         .truncate(true)
@@ -155,13 +160,16 @@ async fn truncated_or_recreated_file_is_read_from_start() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     append_text(&path, "line 2\n");
     loki.until_lines(4).await;
+
     fs::remove_file(&path).unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
     append_text(&path, "line 3\nhalf");
     append_text(&directory.path().join("logs/other.log"), "line 4\n");
     loki.until_lines(6).await;
+
     append_text(&path, " a line\n");
     loki.until_lines(7).await;
+
     let found: Vec<String> = received_lines(&loki).into_keys().collect();
     let expected = [
         "half a line",
@@ -245,10 +253,12 @@ async fn archives_and_encodings_are_read() {
     second.write_all(b"line 2").unwrap();
     bytes.extend(second.finish().unwrap());
     fs::write(&path, bytes).unwrap();
+
     let targets = format!("[{{ __path__ = \"{}\" }}]", path.display());
     let more = "decompression {\n enabled = true\n format = \"gz\"\n}";
     let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
     let ports = free_port();
+
     // `tail_from_end` skips the content that existed when the component first ran.
     let text = directory.path().join("latin.log");
     fs::write(&text, b"old\ngr\xfc\xdfe").unwrap();
@@ -257,6 +267,7 @@ async fn archives_and_encodings_are_read() {
         until_each_once(&loki, 3).await;
         gateway.kill().await;
     }
+
     let targets = format!("[{{ __path__ = \"{}\" }}]", text.display());
     let more = "encoding = \"windows-1252\"\ntail_from_end = true";
     let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
@@ -286,6 +297,7 @@ async fn positions_follow_files_not_names_or_labels() {
         let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
         render_config(&address, &targets, more, "loki.write.out.receiver")
     };
+
     let mut number = 0;
     let mut write = |path: &Path| {
         (0..50).for_each(|_| {
@@ -294,11 +306,13 @@ async fn positions_follow_files_not_names_or_labels() {
         });
         number
     };
+
     let ports = free_port();
     let lines = write(&path);
     let gateway =
         ReceiverGateway::start(directory.path(), &configuration("job = \"a\""), ports).await;
     until_taken(&gateway, lines).await;
+
     gateway.kill().await;
     write(&path);
     fs::rename(&path, older("2")).unwrap();
@@ -307,6 +321,7 @@ async fn positions_follow_files_not_names_or_labels() {
     let gateway =
         ReceiverGateway::start(directory.path(), &configuration("job = \"b\""), ports).await;
     until_taken(&gateway, lines).await;
+
     fs::rename(&path, older("0")).unwrap();
     let lines = write(&path);
     until_each_once(&loki, lines).await;

@@ -53,6 +53,7 @@ async fn first_log_record_already_has_pod_metadata() {
     );
     let configuration = format!("{CONFIGURATION}{write}");
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
+
     let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{
         "timeUnixNano": "1767312000000000000", "body": { "stringValue": "hello" },
     }] }] }] });
@@ -73,12 +74,14 @@ async fn first_log_record_already_has_pod_metadata() {
     };
     let ((status, response), ()) = tokio::join!(sent, known);
     assert_eq!(status, 200, "{response}");
+
     loki.until_lines(1).await;
     let (_, line, _) = loki.stream("", "{exporter=\"OTLP\"}").remove(0);
     let line: serde_json::Value = serde_json::from_str(&line).unwrap();
     let expected = json!({ "k8s.namespace.name": "shop", "k8s.node.name": "n1", "k8s.pod.name": "web",
         "k8s.pod.uid": "u1" });
     assert_eq!(line["resources"], expected);
+
     // A component that starts after the initial list needs its own list, but shares the watch.
     assert!(
         gateway

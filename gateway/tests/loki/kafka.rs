@@ -102,6 +102,7 @@ async fn record_header_names_the_tenant_under_the_tenancy_policy() {
     let mock = MockCluster::new(1).unwrap();
     mock.create_topic("events", 1, 1).unwrap();
     let brokers = mock.bootstrap_servers();
+
     let producer: FutureProducer = ClientConfig::new()
         .set("bootstrap.servers", &brokers)
         .create()
@@ -120,6 +121,7 @@ async fn record_header_names_the_tenant_under_the_tenancy_policy() {
             .payload(value);
         producer.send(record, Duration::ZERO).await.unwrap();
     }
+
     let policy = r#"
         tenancy {
             allowed_tenants = ["a", "rest"]
@@ -127,6 +129,7 @@ async fn record_header_names_the_tenant_under_the_tenancy_policy() {
         }"#;
     let config = render_config(&address, &brokers) + policy;
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+
     loki.until_lines(2).await;
     for (tenant, line) in [("a", "a"), ("rest", "b")] {
         assert_eq!(

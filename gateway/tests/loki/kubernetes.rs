@@ -246,6 +246,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
         api.begin(pod);
         api.write(pod, time_at(1), "a line");
     }
+
     api.instead(Some(|url| {
         let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 403,
             "reason": "Forbidden", "message": "forbidden here" });
@@ -253,6 +254,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
         let response = response.body(Body::from(status.to_string())).unwrap();
         url.contains("/namespaces/theirs/").then_some(response)
     }));
+
     let pods = pod_source(&api);
     let target = &pods[pods.find("[{").unwrap() + 1..=pods.find("}]").unwrap()];
     let both = format!("{target}, {}", target.replace("\"shop\",", "\"theirs\","));
@@ -270,6 +272,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     );
     let configuration = configuration(&source, &address);
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
+
     for (id, kind, _) in SOURCES {
         until_taken(&gateway, id, 1).await;
         let page = format!("/api/v0/web/components/{id}");
@@ -280,6 +283,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
             gateway.page(&page).await
         );
     }
+
     // Its data arrives once access is granted.
     api.instead(None);
     for (id, _, healthy_message) in SOURCES {
@@ -310,6 +314,7 @@ async fn podlogs_resources_select_pods() {
     }
     let namespace = json!({ "metadata": { "name": "shop" } });
     api.set("/api/v1/namespaces", "shop", Some(namespace));
+
     let resource = |app: &str| {
         json!({
             "apiVersion": "monitoring.grafana.com/v1alpha2", "kind": "PodLogs",
@@ -322,6 +327,7 @@ async fn podlogs_resources_select_pods() {
     };
     let resources = "/apis/monitoring.grafana.com/v1alpha2/podlogs";
     api.set(resources, "some", Some(resource("web")));
+
     let source = format!(
         r#"loki.source.podlogs "in" {{
             client {{
@@ -334,13 +340,16 @@ async fn podlogs_resources_select_pods() {
     let configuration = configuration(&source, &address);
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     until_taken(&gateway, IN, 1).await;
+
     // The resource now selects another pod.
     api.set(resources, "some", Some(resource("db")));
     until_taken(&gateway, IN, 2).await;
+
     // The deselected pod keeps writing, but is no longer read.
     api.write("/api/v1/namespaces/shop/pods/web", time_at(2), "unheard");
     api.write("/api/v1/namespaces/shop/pods/db", time_at(2), "heard");
     until_taken(&gateway, IN, 3).await;
+
     loki.until_lines(3).await;
     let labels =
         |app| format!("{{app=\"{app}\", instance=\"shop/{app}:main\", job=\"shop/some\"}}");

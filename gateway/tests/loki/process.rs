@@ -121,6 +121,7 @@ async fn block_spans_pushes_reloads_and_kills() {
     let configuration = render_config(&address, source, stages);
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
+
     let mut time = 1_767_780_000_000_000_000_u64;
     let mut body = |stream: &str, line: &str| {
         time += 1;
@@ -149,6 +150,7 @@ async fn block_spans_pushes_reloads_and_kills() {
             }
         }
     }
+
     loki.set(ResponseMode::Well);
     let block = |round| format!("START {round}\n  at a\n  at b");
     let blocks: BTreeSet<String> = (0..3).map(block).collect();
@@ -188,6 +190,7 @@ async fn dropped_lines_are_counted_once() {
     }";
     let configuration = render_config(&address, source, stages);
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
+
     for (app, line) in [("noise", "a"), ("shop", "debug"), ("shop", "kept")] {
         let body = format!(
             r#"{{"streams": [{{"stream": {{"app": "{app}"}}, "values": [["1", "{line}"]]}}]}}"#
@@ -195,6 +198,7 @@ async fn dropped_lines_are_counted_once() {
         assert_eq!(push(&gateway, body).await, 204);
     }
     loki.until_lines(1).await;
+
     for (component, reason) in [
         ("loki.relabel.rules", "relabel"),
         ("loki.process.blocks", "too_loud"),
@@ -230,10 +234,12 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
         firstline = \"^START\"
         max_wait_time = \"1s\"
     }";
+
     let configuration = render_config(&address, &source, stages);
     let flags = ["--storage.budget=4MiB"];
     let gateway = test_support::Gateway::start(directory.path(), &configuration, &flags);
     let _gateway = gateway.await.unwrap();
+
     // The first line is complete, so the second is written to the queue again. Both copies together
     // exceed half of the budget.
     let wanted = [
@@ -253,6 +259,7 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
         );
         response.await.is_ok_and(|(status, _)| status == 204)
     };
+
     test_support::eventually(push).await;
     loki.until_lines(2).await;
     assert!(received_lines(&loki) == wanted.into());

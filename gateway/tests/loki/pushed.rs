@@ -88,6 +88,7 @@ async fn fluent_forward_chunks_are_acknowledged() {
         way(&address, "fluent.tag")
     );
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+
     // ["t", [[1700000000, {"log": "line"}]], {"chunk": "c"}]
     let mut event = b"\x93\xa1t\x91\x92\xce".to_vec();
     event.extend(1_700_000_000_u32.to_be_bytes());
@@ -101,8 +102,10 @@ async fn fluent_forward_chunks_are_acknowledged() {
         send_request(&gateway.api, b"\xc1GET / HTTP/1.1\r\n").await,
         b""
     );
+
     let found = arrived(&loki, 1).await;
     assert_eq!(found["line"].1, r#"{exporter="OTLP", fluent_tag="t"}"#);
+
     let heartbeat = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     heartbeat.send_to(&[0], &gateway.api).await.unwrap();
     assert_eq!(heartbeat.recv(&mut [0; 4]).await.unwrap(), 1);
@@ -121,6 +124,7 @@ async fn splunk_hec_responses_match_splunk() {
         way(&address, "field")
     );
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
+
     let post = async |path: &str, body: &'static str| {
         let path = format!("/services/collector{path}");
         let (status, response) = gateway.post(&path, &[], body).await;
@@ -128,6 +132,7 @@ async fn splunk_hec_responses_match_splunk() {
             serde_json::from_str(&response).unwrap();
         format!("{} {}", status.as_u16(), serde_json::json!(response))
     };
+
     let event =
         r#"{"time": 1700000000.5, "event": "one", "fields": {"field": "x"}}{"event": "two"}"#;
     let success = r#"200 {"code":0,"text":"Success"}"#;
@@ -149,6 +154,7 @@ async fn splunk_hec_responses_match_splunk() {
         post("/health", "").await,
         r#"200 {"code":17,"text":"HEC is healthy"}"#
     );
+
     let found = arrived(&loki, 4).await;
     let (times, labels) = &found["one"];
     assert!(times.contains(&1_700_000_000_500_000_000), "{times:?}");

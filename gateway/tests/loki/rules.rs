@@ -18,6 +18,7 @@ type Groups = Arc<Mutex<BTreeMap<String, Value>>>;
 async fn start_ruler(groups: Groups) -> (String, JoinSet<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
+
     let handler = move |request: Request| {
         let groups = groups.clone();
         async move {
@@ -47,6 +48,7 @@ async fn start_ruler(groups: Groups) -> (String, JoinSet<()>) {
             Response::new(Body::empty())
         }
     };
+
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         let router = Router::new().fallback(handler);

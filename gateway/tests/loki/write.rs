@@ -119,6 +119,7 @@ async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
     let (loki, address) = Loki::start().await;
     let gateway =
         ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
+
     let push = "/loki/api/v1/push";
     let mut deflate = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::fast());
     deflate
@@ -129,11 +130,13 @@ async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
         .post(push, &headers, deflate.finish().unwrap())
         .await;
     assert_eq!(response, (StatusCode::NO_CONTENT, String::new()));
+
     let both = r#"{"streams":[{"stream":{"app.name":"a"},"values":[["1","bad"]]},
         {"stream":{"app":"a"},"values":[["2","good"]]}]}"#;
     let (status, text) = gateway.post(push, &[JSON], both).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(text.contains("app.name"), "{text}");
+
     loki.until_lines(2).await;
     for labels in [
         r#"{cluster="eu", level="30", ok="true", via="corten"}"#,
@@ -157,6 +160,7 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
     let configuration = config(&write(&address, "batch_size = \"4KiB\""));
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
+
     for round in 0..3 {
         for part in 0..10 {
             let start = (round * 10 + part) * 20;
@@ -167,9 +171,11 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
         gateway.kill().await;
         gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     }
+
     loki.until(|loki| loki.answered(503) > 0).await;
     loki.set(ResponseMode::Well);
     loki.until_lines(600).await;
+
     let arrived = loki.stream("", r#"{cluster="eu", job="a", via="corten"}"#);
     let mut seen = Vec::new();
     for (time, line, _) in arrived {
@@ -246,6 +252,7 @@ async fn invalid_push_is_refused_with_reason() {
     let (loki, address) = Loki::start().await;
     let gateway =
         ReceiverGateway::start(directory.path(), &config(&write(&address, "")), free_port()).await;
+
     let push = "/loki/api/v1/push";
     let snappy = |plain: &[u8]| snap::raw::Encoder::new().compress_vec(plain).unwrap();
     for (path, headers, body, status, message) in [
@@ -278,6 +285,7 @@ async fn invalid_push_is_refused_with_reason() {
         assert_eq!(found.as_u16(), status, "{text}");
         assert!(text.contains(message), "{text}");
     }
+
     // Valid streams in the same request are accepted.
     let body = r#"{"streams":[{"labels":"{oops","entries":[]},
         {"stream":{"job":"a"},"values":[["1","good"]]}]}"#;

@@ -47,6 +47,7 @@ pub(crate) async fn assert_bounded(
         Transport::File(_) | Transport::Kafka(_) => &TENANTS[..1],
         _ => &TENANTS[..],
     };
+
     let send = async |count| {
         let body = Bytes::from(input(count));
         let sends = tenants
@@ -54,6 +55,7 @@ pub(crate) async fn assert_bounded(
             .map(|tenant| transport.send(&gateway, &address, tenant, body.clone()));
         join_all(sends).await.into_iter().min().unwrap()
     };
+
     let mut count = 1;
     let mut refusal = None;
     let load = async {
@@ -76,6 +78,7 @@ pub(crate) async fn assert_bounded(
             }
         }
     };
+
     let is_bounded = || peak_mib(&gateway) <= 2 * budget_mib();
     let cap = async {
         while is_bounded() {
@@ -86,6 +89,7 @@ pub(crate) async fn assert_bounded(
         ended = timeout(TIME_LIMIT, load) => ended.unwrap(),
         () = cap => {}
     }
+
     let summary = format!(
         "{} MiB at {count} elements; first refusal: {refusal:?}",
         peak_mib(&gateway)

@@ -43,6 +43,7 @@ async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
         }
     });
     tokio::spawn(async { axum::serve(listener, routes).await });
+
     let directory = tempfile::tempdir().unwrap();
     let url = format!("http://{server}");
     let environment = [
@@ -54,6 +55,7 @@ async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
     ];
     let pipeline = pipeline.replace("SERVER", &server) + "logging { level = \"debug\" }";
     let gateway = start_gateway(directory.path(), &pipeline, &environment).await;
+
     let is_bounded = || peak_mib(&gateway) <= 2 * budget_mib();
     let has_ended = wait_until(async || {
         !is_bounded()

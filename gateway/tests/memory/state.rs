@@ -128,6 +128,7 @@ async fn assert_refused_without_loss(
     let pipeline = pipeline.replace("PORT", &address.port().to_string());
     let gateway = start_with_flags(directory.path(), &pipeline, &[], &[flag]).await;
     let address = address.to_string();
+
     let send = async |tenant: &str, id: u64| {
         let body = wide_histogram(temporality, id).into();
         METRICS.send(&gateway, &address, tenant, body).await
@@ -140,11 +141,13 @@ async fn assert_refused_without_loss(
             Err(refusal) => break refusal,
         }
     };
+
     let name = flag.split_once('=').unwrap().0;
     assert!(
         refusal.starts_with("429") && refusal.contains(name),
         "{refusal}"
     );
+
     let is_complete = |line: &str| {
         ["otlphttp.out", "\"noisy\"", "\"delivered\""]
             .iter()

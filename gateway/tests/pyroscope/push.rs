@@ -211,6 +211,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
     let configuration = config(&endpoint(&address, ""));
     let ports = free_port();
     let mut gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
+
     for round in 0..3 {
         for part in 0..10 {
             let start = (round * 10 + part) * 10;
@@ -224,6 +225,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
         gateway.kill().await;
         gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     }
+
     pyroscope
         .until(|pyroscope| pyroscope.answered(503) > 0)
         .await;
@@ -232,6 +234,7 @@ async fn acknowledged_profiles_survive_kills_and_outages() {
         .until(|pyroscope| pyroscope.times(SHOP).len() == 300 && pyroscope.names().len() == 4)
         .await;
     assert_eq!(pyroscope.times(SHOP), (0..300).collect::<Vec<_>>());
+
     for round in 0..3 {
         let name = format!("app.{round}{{cluster=eu,service_name=app.{round}}}");
         let expected = format!("jfr {round}").into_bytes();
@@ -410,6 +413,7 @@ async fn invalid_profiles_are_refused_and_counted() {
         free_port(),
     )
     .await;
+
     let push = |profile: &[u8], labels: &[(&str, &str)]| {
         let profile = protos::pyroscope::Profile {
             id: "",
@@ -421,6 +425,7 @@ async fn invalid_profiles_are_refused_and_counted() {
     let names: Vec<String> = (0..300).map(|number| format!("l{number}")).collect();
     let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "x")).collect();
     let bomb = gzip(&vec![0; 100 << 20]);
+
     for (path, headers, body, status, words) in [
         (
             PUSH,
@@ -515,6 +520,7 @@ async fn invalid_profiles_are_refused_and_counted() {
         assert_eq!(found.as_u16(), status, "{words}: {text}");
         assert!(text.contains(words), "{words}: {text}");
     }
+
     for counted in [
         "outcome=\"refused\",reason=\"malformed\"} 3",
         "outcome=\"refused\",reason=\"too_large\"} 1",
@@ -526,6 +532,7 @@ async fn invalid_profiles_are_refused_and_counted() {
             gateway.page("/metrics").await
         );
     }
+
     // Valid profiles in the same request are accepted.
     let body = [push(b"bad", &CPU), push(&good, &CPU)].concat();
     let (status, _) = gateway.post(PUSH, &[PROTO], body).await;

@@ -25,12 +25,14 @@ async fn malicious_bodies_are_refused_permanently() {
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("hostile", setup).await;
+
     let valid = request(Signal::Traces, 10);
     let zeros = vec![0; 80 << 20];
     let truncated = Codec::Gzip.compress(&valid);
     let truncated = truncated.slice(..truncated.len() - 9);
     let bomb = |codec: Codec| (codec, codec.compress(&zeros), Code::ResourceExhausted, 413);
     let bad = |codec: Codec, body: Vec<u8>| (codec, body.into(), Code::InvalidArgument, 400);
+
     let mut cases = vec![
         bad(Codec::Identity, b"\x0a\xff".to_vec()),
         bad(Codec::Identity, valid[..valid.len() - 1].to_vec()),
@@ -55,6 +57,7 @@ async fn malicious_bodies_are_refused_permanently() {
         ),
     ];
     cases.extend([Codec::Gzip, Codec::Zstd, Codec::Deflate, Codec::Lz4].map(bomb));
+
     for (at, (codec, body, expected, status)) in cases.into_iter().enumerate() {
         let headers = [("content-encoding", codec.as_str())];
         let response = post(gateway.http, "/v1/traces", &headers, body.clone()).await;
@@ -156,6 +159,7 @@ async fn refusals_before_decoding_are_counted() {
     };
     let gateway = Gateway::start("counted", setup).await;
     let _log = gateway.open_log();
+
     let tenant = ("x-scope-orgid", "t");
     let bob = ("authorization", "Basic Ym9iOnNlc2FtZQ==");
     let known = [bob, tenant];
@@ -165,6 +169,7 @@ async fn refusals_before_decoding_are_counted() {
         let outcome = format!("refused/{reason}");
         gateway.count("otelcol.receiver.otlp", signal, tenant, &outcome)
     };
+
     post(gateway.http, "/v1/logs", &[tenant], broken.clone()).await;
     post(gateway.http, "/v1/logs", &known, broken.clone()).await;
     call(gateway.grpc, signal, &[tenant], false, broken)
@@ -175,10 +180,12 @@ async fn refusals_before_decoding_are_counted() {
         .await
         .unwrap_err();
     post(gateway.http, "/v1/logs", &known, vec![0; 2 << 20]).await;
+
     let free = gateway.memory.limit() - gateway.memory.used();
     let held = gateway.memory.reserve(free).unwrap();
     post(gateway.http, "/v1/logs", &known, vec![0; 100]).await;
     drop(held);
+
     for (tenant, reason, count) in [
         // The tenant header of an unauthenticated request is not trusted.
         ("", "unauthenticated", 1),
@@ -189,6 +196,7 @@ async fn refusals_before_decoding_are_counted() {
     ] {
         assert_eq!(refused(tenant, reason), count, "{tenant:?} {reason}");
     }
+
     // A client that stalls in the middle of its body.
     let mut stream = TcpStream::connect(gateway.http).await.unwrap();
     let head = "POST /v1/logs HTTP/1.1\r\nhost: x\r\ncontent-type: application/x-protobuf\r\n\
@@ -217,6 +225,7 @@ async fn debug_exporter_failure_does_not_fail_the_request() {
     };
     let gateway = Gateway::start("console", setup).await;
     let _log = gateway.open_log();
+
     let count = |component, outcome| gateway.count(component, Signal::Logs, "", outcome);
     let send = async || {
         let response = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 3)).await;
@@ -225,11 +234,13 @@ async fn debug_exporter_failure_does_not_fail_the_request() {
             (200, Bytes::new())
         );
     };
+
     send().await;
     let debug = "otelcol.exporter.debug";
     let counts =
         || ["accepted", "dropped/not_written", "delivered"].map(|outcome| count(debug, outcome));
     assert_eq!(counts(), [3, 3, 0]);
+
     std::fs::create_dir(directory.path().join("absent")).unwrap();
     send().await;
     assert_eq!(counts(), [6, 3, 3]);
@@ -284,6 +295,7 @@ async fn batch_and_memory_limiter_apply_to_requests() {
         ..GatewaySetup::default()
     };
     let gateway = Gateway::start("processors", setup).await;
+
     let body = request(Signal::Logs, 1);
     assert_eq!(
         post(gateway.http, "/v1/logs", &[], body.clone())
@@ -296,6 +308,7 @@ async fn batch_and_memory_limiter_apply_to_requests() {
         (merging.items, merging.items_max, merging.wait_milliseconds),
         (2000, 3000, 50)
     );
+
     let held = gateway.memory.reserve(9 << 20).unwrap();
     let response = post(gateway.http, "/v1/logs", &[], body.clone()).await;
     assert_eq!(

@@ -20,6 +20,7 @@ async fn accepts_all_documented_arguments() {
     let receiver = "tenant { header = \"X-Tenant\" }\ndebug_metrics { level = \"detailed\" }";
     let levels =
         ["none", "basic", "normal"].map(|level| format!("debug_metrics {{ level = \"{level}\" }}"));
+
     let gateway = Gateway::start(
         "arguments",
         GatewaySetup {
@@ -30,6 +31,7 @@ async fn accepts_all_documented_arguments() {
         },
     )
     .await;
+
     for receiver in &levels {
         let loaded = gateway.load(GatewaySetup {
             receiver,
@@ -46,6 +48,7 @@ async fn rejects_invalid_arguments_with_a_reason() {
     let components =
         "otelcol.auth.headers \"{name}\" {\nheader {\nkey = \"a\"\nvalue = \"b\"\n}\n}";
     let auth = "auth = otelcol.auth.headers.refused_arguments.handler";
+
     let cases = [
         ("transport = \"udp\"", "", "", "\"udp\" is not supported"),
         ("max_recv_msg_size = \"much\"", "", "", "byte size"),
@@ -78,6 +81,7 @@ async fn rejects_invalid_arguments_with_a_reason() {
         ("", "", "debug_metrics { level = \"some\" }", "\"detailed\""),
         ("", "endpiont = \"x\"", "", "unknown attribute"),
     ];
+
     for (grpc, http, receiver, expected) in cases {
         let setup = GatewaySetup {
             grpc,

@@ -52,6 +52,7 @@ pub(crate) fn request(signal: Signal, items: u64) -> Vec<u8> {
                 data: Some(Data::Gauge(data)),
                 ..Metric::default()
             };
+
             let scope = ScopeMetrics {
                 metrics: vec![metric],
                 ..ScopeMetrics::default()

@@ -59,6 +59,7 @@ async fn cloudwatch_resumes_within_a_millisecond_after_a_kill() {
         .route("/", axum::routing::post(api))
         .fallback(|| async { StatusCode::SERVICE_UNAVAILABLE });
     tokio::spawn(async { axum::serve(listener, routes).await });
+
     let environment = [
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "test"),
@@ -68,6 +69,7 @@ async fn cloudwatch_resumes_within_a_millisecond_after_a_kill() {
     ];
     let directory = tempfile::tempdir().unwrap();
     let flags = ["--stability.level=experimental"];
+
     for (health, events) in [("AccessDenied", 2), ("the last poll succeeded", 3)] {
         let gateway = Gateway::start_in(directory.path(), CONFIG, &flags, &environment)
             .await

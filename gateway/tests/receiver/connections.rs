@@ -131,6 +131,7 @@ async fn old_grpc_connections_get_goaway() {
         },
     )
     .await;
+
     let result = call(
         gateway.grpc,
         Signal::Logs,
@@ -140,6 +141,7 @@ async fn old_grpc_connections_get_goaway() {
     )
     .await;
     assert_eq!(code(&result), tonic::Code::Ok);
+
     let mut stream = TcpStream::connect(gateway.grpc).await.unwrap();
     // The preface, empty settings, and the headers of a call that stays open.
     stream
@@ -200,6 +202,7 @@ async fn clients_that_ping_too_much_are_closed() {
                 .await
                 .unwrap();
         }
+
         let mut bytes = Vec::new();
         // The server sends GOAWAY first, and keeps reading for another second.
         let limit = Duration::from_millis(if closed { 10_000 } else { 300 });
@@ -216,6 +219,7 @@ async fn reload_refuses_no_connections() {
     let gateway = Gateway::start("reload", GatewaySetup::default()).await;
     let http = gateway.http;
     let body = request(Signal::Logs, 1);
+
     let client = tokio::spawn(async move {
         let mut sent = 0;
         for _ in 0..200 {
@@ -223,6 +227,7 @@ async fn reload_refuses_no_connections() {
         }
         sent
     });
+
     for n in 0..20 {
         let changed = format!("max_request_body_size = \"{}MiB\"", 10 + n);
         gateway
@@ -236,6 +241,7 @@ async fn reload_refuses_no_connections() {
     }
     assert_eq!(client.await.unwrap(), 200);
     assert_eq!(gateway.arrived().len(), 200);
+
     // An invalid configuration changes nothing.
     let invalid = GatewaySetup {
         http: "max_request_body_size = \"lots\"",

@@ -30,6 +30,7 @@ async fn preflight_lists_allowed_methods_and_headers() {
         let arguments =
             format!("allowed_origins = [\"*\"]\nallowed_headers = [{configured}]\nmax_age = 600");
         let gateway = start("cors_preflight", &arguments).await;
+
         let headers = [
             ("origin", "https://a.example"),
             ("access-control-request-method", "POST"),
@@ -48,6 +49,7 @@ async fn preflight_lists_allowed_methods_and_headers() {
                 Some(value)
             );
         }
+
         let ordinary = send(gateway.http, Method::OPTIONS, "/v1/logs", &[], "").await;
         assert_eq!(ordinary.status, 405);
     }

@@ -273,6 +273,7 @@ impl Consumer for TestSink {
                 "never" => std::future::pending().await,
                 other => panic!("unknown outcome {other}"),
             };
+
             if let Some(kind) = kind {
                 let message = format!("the sink is {}", self.outcome).into();
                 return Err(Refusal {
@@ -281,6 +282,7 @@ impl Consumer for TestSink {
                     message,
                 });
             }
+
             let name = self
                 .ctx
                 .id()

@@ -87,6 +87,7 @@ async fn refusals_use_the_otlp_status_codes() {
             },
         )
         .await;
+
         let result = call(
             gateway.grpc,
             Signal::Logs,
@@ -95,6 +96,7 @@ async fn refusals_use_the_otlp_status_codes() {
             request(Signal::Logs, 1),
         )
         .await;
+
         let status = result.unwrap_err();
         assert_eq!(
             (status.code(), status.message()),
@@ -216,6 +218,7 @@ async fn malformed_calls_get_specific_errors() {
             "larger than",
         ),
     ];
+
     for (path, headers, body, expected, words) in cases {
         let status = call_raw(gateway.grpc, path, headers, body)
             .await
@@ -228,6 +231,7 @@ async fn malformed_calls_get_specific_errors() {
         );
         assert!(status.get_details_retry_info().is_none());
     }
+
     let stream = tokio::net::TcpStream::connect(gateway.grpc).await.unwrap();
     let headers = [("content-type", "application/json")];
     let response = exchange(stream, logs, &headers, "{}").await.unwrap();

@@ -30,12 +30,14 @@ async fn routes_each_signal_and_keeps_its_compression() {
                 codec.as_str()
             };
             let headers = [("content-encoding", name)];
+
             let response = post(gateway.http, path, &headers, encoded.clone()).await;
             assert_eq!(
                 (response.status, response.body),
                 (StatusCode::OK, Bytes::new()),
                 "{codec}"
             );
+
             let [batch] = &gateway.arrived()[..] else {
                 panic!("not one batch")
             };
@@ -51,6 +53,7 @@ async fn routes_each_signal_and_keeps_its_compression() {
 async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
     let gateway = Gateway::start("http_json", GatewaySetup::default()).await;
     let encoded = Codec::Gzip.compress(JSON_LOGS.as_bytes());
+
     for (headers, body) in [
         (&[JSON][..], Bytes::from_static(JSON_LOGS.as_bytes())),
         (
@@ -79,6 +82,7 @@ async fn json_is_forwarded_as_protobuf_and_answered_in_json() {
             .is_ok()
         );
     }
+
     let response = post(gateway.http, "/v1/logs", &[JSON], "{\"resourceLogs\":7}").await;
     assert_eq!(response.status, StatusCode::BAD_REQUEST);
     assert_eq!(Status::decode_json(&response.body).unwrap().code, 3);
@@ -97,6 +101,7 @@ fn with_a_valid_span(span: &[u8]) -> Bytes {
 async fn invalid_spans_are_rejected_as_partial_success() {
     let gateway = Gateway::start("http_invalid", GatewaySetup::default()).await;
     let trace = [&[0x0a, 16][..], &[7; 16]].concat();
+
     for (span, expected) in [
         (&b""[..], "no trace id"),
         (
@@ -117,6 +122,7 @@ async fn invalid_spans_are_rejected_as_partial_success() {
         assert_eq!((otlp.items(), otlp.frame().codec), (1, Codec::Identity));
         assert_eq!(otlp.bytes().unwrap(), request(Signal::Traces, 1));
     }
+
     // A request with only an invalid span.
     let response = post(
         gateway.http,
@@ -170,6 +176,7 @@ async fn refusals_use_the_otlp_status_codes() {
             },
         )
         .await;
+
         let protobuf = post(gateway.http, "/v1/logs", &[], request(Signal::Logs, 1)).await;
         let json = post(gateway.http, "/v1/logs", &[JSON], JSON_LOGS).await;
         for (response, content_type) in [
@@ -181,6 +188,7 @@ async fn refusals_use_the_otlp_status_codes() {
             // 2.5 s, rounded up.
             assert_eq!(response.header("retry-after"), delay.then_some("3"));
         }
+
         let decoded = [
             Status::decode(&protobuf.body).unwrap(),
             Status::decode_json(&json.body).unwrap(),
@@ -252,6 +260,7 @@ async fn malformed_requests_get_specific_errors() {
             415,
         ),
     ];
+
     for (method, path, headers, status) in cases {
         let response = send(gateway.http, method.clone(), path, headers, "").await;
         assert_eq!(response.status, status, "{method} {path} {headers:?}");
@@ -260,6 +269,7 @@ async fn malformed_requests_get_specific_errors() {
         assert_eq!(response.header("accept-encoding").is_some(), encodings);
         assert!(!response.body.is_empty());
     }
+
     let empty = post(gateway.http, logs, &[], "").await;
     assert_eq!(empty.status, StatusCode::OK);
     assert!(gateway.arrived().is_empty());
@@ -336,6 +346,7 @@ async fn cors_allows_only_configured_origins() {
         assert_eq!(response.status, StatusCode::NO_CONTENT);
         let expected = allowed.then_some(origin);
         assert_eq!(response.header("access-control-allow-origin"), expected);
+
         let headers = [("origin", origin)];
         let response = post(
             gateway.http,

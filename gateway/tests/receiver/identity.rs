@@ -38,6 +38,7 @@ async fn requires_valid_credentials() {
             },
         )
         .await;
+
         let body = request(Signal::Logs, 1);
         for (authorization, known) in [(good, true), ("Bearer no", false), ("", false)] {
             let headers = [("authorization", authorization)];
@@ -59,6 +60,7 @@ async fn requires_valid_credentials() {
             };
             assert_eq!(code(&result), expected, "{authorization}");
         }
+
         let arrived = gateway.arrived();
         assert_eq!(arrived.len(), 2);
         let users = metadata(&arrived[0], ":auth.username");
@@ -97,6 +99,7 @@ async fn tenant_header_is_used_only_where_configured() {
             ..GatewaySetup::default()
         };
         let gateway = Gateway::start("tenants", setup).await;
+
         let body = request(Signal::Logs, 1);
         assert_eq!(
             post(gateway.http, "/v1/logs", &headers, body.clone())
@@ -108,6 +111,7 @@ async fn tenant_header_is_used_only_where_configured() {
             code(&call(gateway.grpc, Signal::Logs, &headers, false, body).await),
             Code::Ok
         );
+
         let arrived = gateway.arrived();
         assert_eq!(arrived.len(), 2);
         for batch in arrived {
@@ -175,12 +179,14 @@ async fn login_determines_the_tenant() {
             ..GatewaySetup::default()
         };
         let gateway = Gateway::start("logins", setup).await;
+
         let headers = [("authorization", login), ("x-scope-orgid", header)];
         let body = request(Signal::Logs, 1);
         let status = post(gateway.http, "/v1/logs", &headers, body.clone())
             .await
             .status;
         let result = call(gateway.grpc, Signal::Logs, &headers, false, body).await;
+
         let outcome = expected.map_or((403, Code::PermissionDenied), |_| (200, Code::Ok));
         assert_eq!(
             (status.as_u16(), code(&result)),

@@ -45,9 +45,11 @@ async fn post_spans_enforces_authentication_and_limits() {
         },
     )
     .await;
+
     while tokio::net::TcpStream::connect(address).await.is_err() {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
+
     let request = |name_length: usize| {
         let span = [
             field(1, &[1; 16]),
@@ -85,6 +87,7 @@ async fn post_spans_enforces_authentication_and_limits() {
         assert_eq!(gateway.arrived().len(), usize::from(expected == Code::Ok));
         assert_eq!(gateway.memory.used(), 0);
     }
+
     let health = call_raw(address, "/grpc.health.v1.Health/Check", &[], grpc::EMPTY).await;
     assert_eq!(health.unwrap(), b"\x08\x01"[..]);
 }

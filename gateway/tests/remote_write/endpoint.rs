@@ -196,6 +196,7 @@ async fn handle_write(
     if content_type.contains("v2.Request") && !knows_v2 {
         return StatusCode::UNSUPPORTED_MEDIA_TYPE.into_response();
     }
+
     let request = match decode_request(&headers, &content_type, &body) {
         Ok(request) => request,
         Err(fault) => {
@@ -204,6 +205,7 @@ async fn handle_write(
         }
     };
     shared.seen.lock().push(request.clone());
+
     {
         let mut in_flight = shared.in_flight.lock();
         in_flight.0 += 1;
@@ -212,6 +214,7 @@ async fn handle_write(
     let delay = *shared.delay.lock();
     tokio::time::sleep(delay).await;
     shared.in_flight.lock().0 -= 1;
+
     let scripted = shared.script.lock().pop_front();
     let judged = || {
         shared
@@ -226,6 +229,7 @@ async fn handle_write(
             keeps: true,
             ..ScriptedResponse::status(204)
         });
+
     let mut response = (StatusCode::from_u16(reply.status).unwrap(), reply.body).into_response();
     if reply.keeps {
         let counts = |predicate: fn(&ItemValue) -> bool| {
@@ -288,6 +292,7 @@ fn decode_request(
     if !is_v2 && content_type != "application/x-protobuf" {
         return Err(format!("content type {content_type}"));
     }
+
     let version = header("x-prometheus-remote-write-version");
     let expected = if is_v2 { "2.0.0" } else { "0.1.0" };
     if version != Some(expected) || header("content-encoding") != Some("snappy") {
@@ -296,6 +301,7 @@ fn decode_request(
     if !header("user-agent").is_some_and(|agent| agent.starts_with("Corten/")) {
         return Err("no user agent".to_owned());
     }
+
     let plain = snap::raw::Decoder::new()
         .decompress_vec(body)
         .map_err(|error| error.to_string())?;
@@ -352,6 +358,7 @@ fn decode_v2(request: &v2::Request) -> Result<Read, String> {
     if symbols.first().map(String::as_str) != Some("") || sorted.len() != symbols.len() {
         return Err(format!("symbols {symbols:?}"));
     }
+
     let text = |index: u32| {
         symbols
             .get(index as usize)
@@ -365,6 +372,7 @@ fn decode_v2(request: &v2::Request) -> Result<Read, String> {
         });
         pairs.collect()
     };
+
     let mut arrived = Vec::new();
     let mut metadata = BTreeMap::new();
     for series in &request.timeseries {

@@ -59,6 +59,7 @@ impl Gateway {
         let services = Services::new(MemoryBudget::new(256 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(directory)).unwrap());
         let address = free_address();
+
         let text = format!(
             "prometheus.receive_http \"in\" {{
                 http {{
@@ -73,6 +74,7 @@ impl Gateway {
         );
         let sources = Arc::new(Mutex::new(text));
         let read = move || Ok(vec![SourceFile::new("t", &*sources.lock())]);
+
         let stability = Stability::GenerallyAvailable;
         let app = Arc::new(App::new(services.clone(), stability, Box::new(read)));
         if let Err(error) = app.load().await {
@@ -180,12 +182,15 @@ pub(crate) async fn post(
         head.push_str(&format!("{name}: {value}\r\n"));
     }
     head.push_str("\r\n");
+
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body).await?;
+
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await?;
     let response = String::from_utf8(response).unwrap();
+
     let cut = || std::io::Error::other("incomplete response");
     let (head, body) = response.split_once("\r\n\r\n").ok_or_else(cut)?;
     let mut lines = head.split("\r\n");
@@ -275,6 +280,7 @@ pub(crate) fn everything() -> WriteRequest {
         &[("__name__", "requests_total"), ("path", "/gone")],
         &[(f64::from_bits(protos::prometheus::STALE_NAN), THEN + 3)],
     );
+
     let histogram = v1::TimeSeries {
         histograms: vec![Histogram {
             count: Some(Count::Int(6)),
@@ -292,6 +298,7 @@ pub(crate) fn everything() -> WriteRequest {
         }],
         ..series(&[("__name__", "latency_seconds")], &[])
     };
+
     WriteRequest {
         timeseries: vec![counter, ended, histogram],
         metadata: vec![MetricMetadata {

@@ -107,6 +107,7 @@ async fn acknowledged_samples_survive_kills() {
     enforce_order(&endpoint);
     let receiver = free_address().to_string();
     let mut process = GatewayProcess::start(directory.path(), &receiver, &endpoint.url()).await;
+
     let mut moment = 0;
     for kill in 0..=KILLS {
         for _ in 0..MOMENTS {
@@ -120,6 +121,7 @@ async fn acknowledged_samples_survive_kills() {
             process = GatewayProcess::start(directory.path(), &receiver, &endpoint.url()).await;
         }
     }
+
     let samples = || {
         arrived(&endpoint)
             .values()
@@ -132,6 +134,7 @@ async fn acknowledged_samples_survive_kills() {
         assert!(samples.into_iter().eq(expected), "{instance}");
     }
     assert_eq!(arrived(&endpoint).len(), SERIES);
+
     process.gateway.kill().await.unwrap();
     let log = wal::Wal::open(wal::Options::new(directory.path().join("data"))).unwrap();
     let queues = log.queues().into_iter();

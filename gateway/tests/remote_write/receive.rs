@@ -62,6 +62,7 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
     let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     let gateway = start(directory.path(), &backend, "").await;
+
     let good = |moment| series(&[("__name__", "up"), ("n", "1")], &[(1.0, THEN + moment)]);
     let mut arrived = 0;
     for (moment, bad, expected) in [
@@ -98,6 +99,7 @@ async fn valid_series_are_accepted_and_invalid_ones_reported() {
             assert!(response.body.contains(expected), "{response:?}");
         }
     }
+
     // Unsorted and empty labels are normalised.
     let mut careless = series(
         &[("z", "1"), ("empty", ""), ("__name__", "up")],
@@ -115,6 +117,7 @@ async fn invalid_v2_series_are_refused_individually() {
     let directory = tempfile::tempdir().unwrap();
     let backend = MockEndpoint::start().await;
     let gateway = start(directory.path(), &backend, "").await;
+
     let sample = v1::Sample {
         value: 1.0,
         timestamp: THEN,
@@ -130,6 +133,7 @@ async fn invalid_v2_series_are_refused_individually() {
         symbols,
         timeseries: vec![one(&[1, 2]), one(&[1, 9]), one(&[1]), one(&[2, 1])],
     };
+
     let response = gateway.post(&request.encode_to_vec(), &[V2]).await;
     assert_eq!(
         (response.status, written_counts(&response)),
@@ -154,6 +158,7 @@ async fn invalid_requests_are_refused_with_reason() {
         &format!("{only}\n tenant {{ }}"),
     )
     .await;
+
     let good = snap::raw::Encoder::new()
         .compress_vec(&scrape(1, 1).encode_to_vec())
         .unwrap();
@@ -161,6 +166,7 @@ async fn invalid_requests_are_refused_with_reason() {
     let bomb = [0xff, 0xff, 0xff, 0xff, 0x0f, 0x00];
     let cut = &scrape(3, 1).encode_to_vec()[..50];
     let truncated = snap::raw::Encoder::new().compress_vec(cut).unwrap();
+
     for (method, path, body, header, status, expected) in [
         ("POST", "/api/v1/push", &good[..], ("x", "x"), 404, PATH),
         ("PUT", PATH, &good, ("x", "x"), 405, "POST"),
@@ -194,6 +200,7 @@ async fn invalid_requests_are_refused_with_reason() {
         assert!(response.body.contains(expected), "{response:?}");
     }
     assert!(backend.seen().is_empty());
+
     let empty = gateway.post(&[], &[]).await;
     assert_eq!(
         (empty.status, written_counts(&empty)),

@@ -108,9 +108,11 @@ async fn rejected_series_does_not_affect_others() {
                 }
             }
         });
+
         let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
         gateway.send(&scrape(40, 1)).await;
         backend.until(39).await;
+
         let dropped = gateway.drained().await;
         assert_eq!(dropped, [(reason.to_owned(), 1)].into(), "{status} {body}");
         assert_eq!(gateway.queue(LETTERS).0, 1);
@@ -137,6 +139,7 @@ async fn exemplar_error_does_not_hide_rejected_series() {
                 ..ScriptedResponse::status(status)
             }
         });
+
         let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
         let mut samples = scrape(series, 1);
         samples.timeseries[0].exemplars = vec![Exemplar {
@@ -145,6 +148,7 @@ async fn exemplar_error_does_not_hide_rejected_series() {
             timestamp: THEN + 1,
         }];
         gateway.send(&samples).await;
+
         let dropped = gateway.drained().await;
         assert_eq!(dropped.values().sum::<u64>(), dead_letters, "{dropped:?}");
         assert_eq!(gateway.queue(LETTERS).0, dead_letters);
@@ -175,12 +179,14 @@ async fn duplicate_rejected_after_retry_counts_as_replayed() {
             }
         }
     });
+
     let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), "")).await;
     gateway.send(&scrape(3, 1)).await;
     assert_eq!(
         gateway.drained().await,
         [("dead_lettered:replayed".to_owned(), 3)].into()
     );
+
     gateway.send(&scrape(3, 2)).await;
     backend.until(6).await;
     assert_eq!(gateway.queue(LETTERS).0, 3);

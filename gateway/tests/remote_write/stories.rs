@@ -40,10 +40,12 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         };
         let more = format!("protobuf_message = \"{message}\"\n send_native_histograms = true");
         let gateway = Gateway::start(directory.path(), &endpoint(&backend.url(), &more)).await;
+
         let sent = everything();
         gateway.send(&sent).await;
         let arrived = backend.until(4).await;
         assert_eq!(gateway.drained().await.len(), 0);
+
         let [counter, exemplar, ended, histogram] = &arrived[..] else {
             panic!("{arrived:?}");
         };
@@ -57,6 +59,7 @@ async fn all_data_arrives_unchanged_in_both_versions() {
             (THEN + 2, THEN + 1)
         );
         assert_eq!(counter.labels["path"], "/ü");
+
         let labels = [("trace_id".to_owned(), "4bf92f3577b34da6".to_owned())].into();
         let bits = 0.7_f64.to_bits();
         assert_eq!(exemplar.value, ItemValue::Exemplar { bits, labels });
@@ -66,6 +69,7 @@ async fn all_data_arrives_unchanged_in_both_versions() {
         use protos::otlp::Message;
         let expected = sent.timeseries[2].histograms[0].encode_to_vec();
         assert_eq!(histogram.value, ItemValue::Histogram(expected));
+
         let taken = &backend.taken()[0];
         assert_eq!(taken.is_v2, is_v2);
         assert_eq!(
@@ -111,11 +115,13 @@ async fn small_requests_are_merged_and_large_ones_split() {
         backend.url()
     );
     let gateway = Gateway::start(directory.path(), &text).await;
+
     for moment in 0..10 {
         gateway.send(&scrape(10, moment)).await;
     }
     backend.until(100).await;
     assert_eq!(backend.seen().len(), 1);
+
     gateway.send(&scrape(450, 10)).await;
     backend.until(500).await;
     gateway.send(&scrape(50, 11)).await;
@@ -145,6 +151,7 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
         backend.url()
     );
     let gateway = Gateway::start(directory.path(), &text).await;
+
     backend.respond([503, 200, 503].map(|status| ScriptedResponse {
         keeps: status == 200,
         ..ScriptedResponse::status(status)
@@ -152,6 +159,7 @@ async fn series_are_ordered_individually_and_sent_concurrently() {
     for moment in 0..20 {
         gateway.send(&scrape(40, moment)).await;
     }
+
     let arrived = backend.until(800).await;
     for number in 0..40 {
         let times = times(&arrived, &format!("host-{number}"));
@@ -251,14 +259,17 @@ async fn backlog_survives_endpoint_changes() {
     first.respond_with(|_| ScriptedResponse::status(503));
     let one = endpoint(&first.url(), "");
     let two = endpoint(&second.url(), "");
+
     let gateway = Gateway::start(directory.path(), &one).await;
     gateway.send(&scrape(10, 1)).await;
     gateway.stop().await;
+
     // An endpoint is added before it, and both receive new samples.
     let gateway = Gateway::start(directory.path(), &(two.clone() + &one)).await;
     gateway.send(&scrape(10, 2)).await;
     second.until(10).await;
     gateway.stop().await;
+
     first.respond_with(|_| ScriptedResponse {
         keeps: true,
         ..ScriptedResponse::status(204)
@@ -266,11 +277,13 @@ async fn backlog_survives_endpoint_changes() {
     let gateway = Gateway::start(directory.path(), &(two.clone() + &one)).await;
     let arrived = first.until(20).await;
     assert_eq!(times(&arrived, "host-3"), [1, 2]);
+
     // The first endpoint is removed. Its backlog goes to its replacement, before newer samples.
     first.respond_with(|_| ScriptedResponse::status(503));
     gateway.send(&scrape(10, 3)).await;
     second.until(20).await;
     gateway.stop().await;
+
     let third = MockEndpoint::start().await;
     let both = two + &endpoint(&third.url(), "");
     let gateway = Gateway::start(directory.path(), &both).await;
@@ -304,6 +317,7 @@ async fn endpoint_metrics_are_exposed() {
         "name = \"mimir\"\n send_native_histograms = true",
     );
     let gateway = Gateway::start(directory.path(), &text).await;
+
     gateway.send(&everything()).await;
     gateway
         .send(&request(vec![series(
@@ -313,6 +327,7 @@ async fn endpoint_metrics_are_exposed() {
         .await;
     backend.until(5).await;
     gateway.drained().await;
+
     let metrics = gateway.metrics();
     let labels = format!(
         "{{component_id=\"prometheus.remote_write.out\",remote_name=\"mimir\",url=\"{}\"}}",

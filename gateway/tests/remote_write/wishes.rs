@@ -38,6 +38,7 @@ async fn external_labels_are_added_before_relabelling() {
         }",
     );
     let gateway = Gateway::start(directory.path(), &text).await;
+
     gateway
         .send(&request(vec![
             series(&[("__name__", "up"), ("job", "node")], &[(1.0, THEN)]),
@@ -45,6 +46,7 @@ async fn external_labels_are_added_before_relabelling() {
             series(&[("__name__", "up"), ("zone", "a")], &[(1.0, THEN)]),
         ]))
         .await;
+
     let arrived = backend.until(2).await;
     let labels: Vec<String> = arrived
         .iter()
@@ -95,8 +97,10 @@ async fn disabled_exemplars_and_histograms_are_omitted() {
         let backend = MockEndpoint::start().await;
         let text = render_endpoint(&backend.url(), "", arguments);
         let gateway = Gateway::start(directory.path(), &text).await;
+
         gateway.send(&everything()).await;
         let arrived = backend.until(count).await;
+
         let exemplars = arrived
             .iter()
             .any(|one| matches!(one.value, ItemValue::Exemplar { .. }));
@@ -187,6 +191,7 @@ async fn request_has_the_tenant_header() {
         let backend = MockEndpoint::start().await;
         let text = render_endpoint(&backend.url(), "", arguments);
         let gateway = Gateway::with(directory.path(), &text, "tenant { }").await;
+
         for tenant in ["", "a", "b"] {
             let body = protos::otlp::Message::encode_to_vec(&scrape(1, 1));
             let headers: &[(&str, &str)] = match tenant {
@@ -196,6 +201,7 @@ async fn request_has_the_tenant_header() {
             assert_eq!(gateway.post(&body, headers).await.status, 204);
         }
         backend.until(3).await;
+
         let taken = backend.taken();
         let tenants: BTreeSet<String> = taken
             .iter()
@@ -314,6 +320,7 @@ fn invalid_remote_write_arguments_are_rejected() {
             );
         }
     }
+
     for (outer, complaint) in [
         ("endpoint { url = \"a/b\" }", "url"),
         (
@@ -330,6 +337,7 @@ fn invalid_remote_write_arguments_are_rejected() {
             crate::gateway::complaint(&format!("prometheus.remote_write \"x\" {{ {outer} }}"));
         assert!(diagnostics.contains(complaint), "{outer}: {diagnostics}");
     }
+
     let fine = "prometheus.remote_write \"x\" {
         endpoint { url = \"http://a\" }
         endpoint {

@@ -25,8 +25,10 @@ async fn series_survive_otlp_round_trip() {
             forward_to = [test.sink.back.receiver]
         }
         test.sink "back" { }"##;
+
     let graph = TestGraph::run(text).await;
     eventually(async || last("back", "up") == Some(Some(1.0))).await;
+
     let buckets = given("back", "h_bucket");
     let bounds: Vec<_> = buckets
         .iter()
@@ -35,6 +37,7 @@ async fn series_survive_otlp_round_trip() {
         .collect();
     assert_eq!(bounds, [("1", Some(1.0)), ("+Inf", Some(3.0))]);
     assert_eq!(last("back", "h_sum"), Some(Some(4.0)));
+
     let counter = given("back", "c_total").remove(0);
     let labels: Vec<(&str, &str)> = counter
         .labels
@@ -52,6 +55,7 @@ async fn series_survive_otlp_round_trip() {
         (&expected[..], Some(5.0))
     );
     assert_eq!(last("back", "target_info"), Some(Some(1.0)));
+
     // A metric that disappears is marked stale after the round trip.
     let gone = text.replace("c_total{a=\\\"b\\\"} 5\\n", "");
     graph.load(&gone).await;

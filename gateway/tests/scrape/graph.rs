@@ -234,6 +234,7 @@ impl MockTarget {
         let address = listener.local_addr().unwrap().to_string();
         let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let log = requests.clone();
+
         let handler = move |request: Request| {
             let script = script.clone();
             let log = log.clone();
@@ -246,6 +247,7 @@ impl MockTarget {
                 script(&received)
             }
         };
+
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             axum::serve(listener, Router::new().fallback(handler))

@@ -190,6 +190,7 @@ async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
             api.set(MONITORS, &format!("other-{number}"), Some(monitor));
         }
         api.set(MONITORS, "web", Some(build_monitor("web", "/", &json!({}))));
+
         if !is_allowed {
             api.instead(Some(|url| {
                 let mut all = ["pods", "services", "endpoints"].into_iter();
@@ -201,6 +202,7 @@ async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
                     .then(|| response.unwrap())
             }));
         }
+
         let _graph = TestGraph::run(&config(label, &api)).await;
         eventually(async || last(label, "a") == Some(Some(1.0))).await;
         let expected = if is_allowed { 1 } else { 31 };

@@ -34,6 +34,7 @@ async fn statsd_metrics_are_scraped() {
     );
     let graph = TestGraph::run(&scraping("statsd", "statsd", &arguments)).await;
     eventually(async || last("statsd", "up") == Some(Some(1.0))).await;
+
     let sender = UdpSocket::bind("127.0.0.1:0").unwrap();
     sender.send_to(b"sent:1|c|#by:udp", free[0]).unwrap();
     let mut stream = TcpStream::connect(free[1]).unwrap();
@@ -41,6 +42,7 @@ async fn statsd_metrics_are_scraped() {
     stream.write_all(b"|#by:tcp\n").unwrap();
     let sender = UnixDatagram::unbound().unwrap();
     sender.send_to(b"sent:1|c|#by:unix", &socket).unwrap();
+
     for (by, count) in [("udp", 1.0), ("tcp", 2.0), ("unix", 1.0)] {
         eventually(async || {
             let sent = given("statsd", "sent");
@@ -56,6 +58,7 @@ async fn statsd_metrics_are_scraped() {
         sample.labels["instance"],
         "prometheus.exporter.statsd.statsd"
     );
+
     graph.stop().await;
     assert!(!socket.exists());
 }

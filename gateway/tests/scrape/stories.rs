@@ -68,9 +68,11 @@ async fn all_exposition_formats_give_the_same_series() {
         ..client::MetricFamily::default()
     };
     let protobuf = family.encode_length_delimited_to_vec();
+
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"a 7\n").unwrap();
     let gzip = gzip.finish().unwrap();
+
     let exposer = MockTarget::start(move |request| match request.path.as_str() {
         "/text" => build_response("text/plain", "a 7\n"),
         "/open" => build_response(
@@ -90,6 +92,7 @@ async fn all_exposition_formats_give_the_same_series() {
         path => panic!("{path}"),
     })
     .await;
+
     for (label, path) in [
         ("text", "/text"),
         ("open", "/open"),
@@ -168,6 +171,7 @@ async fn malicious_responses_fail_the_scrape() {
         }
         gzip.finish().unwrap()
     };
+
     let exposer = MockTarget::start(move |request| match request.path.as_str() {
         "/bomb" => {
             let mut response = build_response("text/plain", bomb.clone());
@@ -189,6 +193,7 @@ async fn malicious_responses_fail_the_scrape() {
         _ => build_response("text/plain", "a 1 # no exemplars here\n"),
     })
     .await;
+
     let cases = [
         ("bomb", "/bomb", "body_size_limit = 1000000", -1.0..=-1.0),
         // Above the line limit. The exact size depends on how the body is chunked.
@@ -197,6 +202,7 @@ async fn malicious_responses_fail_the_scrape() {
         ("many", "/many", "sample_limit = 2", 12.0..=12.0),
         ("comment", "/comment", "", 24.0..=24.0),
     ];
+
     for (label, path, arguments, size) in cases {
         let target = exposer.target(&format!("\"__metrics_path__\" = \"{path}\", \"__scrape_interval__\" = \"2s\", \"__scrape_timeout__\" = \"2s\","));
         let arguments = format!("{arguments}\n extra_metrics = true");

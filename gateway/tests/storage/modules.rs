@@ -263,6 +263,7 @@ async fn late_commit_for_renamed_component_is_delivered() {
         }}\n",
         slow.local_addr().unwrap()
     );
+
     let load = async |name: &str| {
         let inputs = format!("lib.to.{name}.input, otelcol.exporter.otlphttp.slow.input");
         let text = configuration(gateway.receiver, gateway.backend)
@@ -272,8 +273,10 @@ async fn late_commit_for_renamed_component_is_delivered() {
         std::fs::write(path, unqueued.clone() + &text).unwrap();
         assert_eq!(gateway.get("/-/reload").await.0, 200);
     };
+
     load("backend").await;
     let bodies = start_backend(gateway.backend);
+
     let rename = async {
         let (mut stream, _) = slow.accept().await.unwrap();
         let response = async {

@@ -33,6 +33,7 @@ impl QueueFixture {
             destination: None,
         });
         let backend = backend.await.unwrap();
+
         let configuration = format!(
             r#"otelcol.receiver.otlp "in" {{
                 http {{
@@ -52,6 +53,7 @@ impl QueueFixture {
             }}
             {more}"#
         );
+
         let gateway = test_support::Gateway::start(directory, &configuration, flags)
             .await
             .unwrap();

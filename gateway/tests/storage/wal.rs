@@ -92,8 +92,10 @@ async fn progress_is_shown_only_on_a_terminal() {
     let gateway = Gateway::start(directory.path()).await;
     gateway.send("one").await;
     gateway.kill().await;
+
     let data = directory.path().join("data");
     assert!(!wal("export", &data, &[]).1.contains("exporting"));
+
     for (command, expected) in [
         ("export --storage.path=data >lines", "exporting"),
         ("repair --storage.path=data", "repairing"),
@@ -116,6 +118,7 @@ async fn progress_is_shown_only_on_a_terminal() {
             "{printed}"
         );
     }
+
     let lines = std::fs::read_to_string(directory.path().join("lines")).unwrap();
     assert_eq!(json_of(&lines)["queue"], QUEUE);
 }
@@ -128,6 +131,7 @@ fn json_of(text: &str) -> Value {
 async fn duplicate_request_is_stored_once_across_kills() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
+
     for run in 1..=2 {
         let gateway = Gateway::start(directory.path()).await;
         for line in ["one", "two", "one"] {
@@ -162,6 +166,7 @@ async fn duplicate_request_is_stored_once_across_kills() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         gateway.kill().await;
     }
+
     let (code, list) = wal("list", &data, &["--output=json"]);
     let list = json_of(&list);
     assert_eq!((code, &list["closed"]), (Some(0), &json!(false)));

@@ -91,6 +91,7 @@ impl MockBackend {
             .await
             .context(operation)?;
         let address = listener.local_addr().context(operation)?;
+
         let shared = Arc::new(BackendState {
             storage: Mutex::new(Storage::new(options.protocol)),
             options,
@@ -104,6 +105,7 @@ impl MockBackend {
             reset: watch::Sender::new(()),
             hung_tenant: watch::Sender::new(None),
         });
+
         let (wanted, wanting) = watch::channel(true);
         let (opened, listening) = watch::channel(true);
         let task = tokio::spawn(run_listener(
@@ -113,6 +115,7 @@ impl MockBackend {
             wanting,
             opened,
         ));
+
         Ok(Self {
             shared,
             address,
@@ -246,6 +249,7 @@ async fn run_listener(
             listener = Some(again);
         }
         opened.send_replace(want);
+
         tokio::select! {
             changed = wanted.changed() => {
                 if changed.is_err() {
@@ -285,6 +289,7 @@ async fn serve_connection(shared: Arc<BackendState>, stream: TcpStream) {
     let io = TokioIo::new(stream);
     let abort = Arc::new(Notify::new());
     let mut reset = shared.reset.subscribe();
+
     let service = {
         let shared = Arc::clone(&shared);
         let abort = Arc::clone(&abort);
@@ -293,6 +298,7 @@ async fn serve_connection(shared: Arc<BackendState>, stream: TcpStream) {
             async { Ok::<_, Infallible>(response.await) }
         })
     };
+
     let serving = async {
         // Connection errors are for the sender to handle.
         match shared.options.protocol {
@@ -311,6 +317,7 @@ async fn serve_connection(shared: Arc<BackendState>, stream: TcpStream) {
             ),
         }
     };
+
     tokio::select! {
         () = serving => {}
         () = abort.notified() => shared.counters.connections_reset.add(1),

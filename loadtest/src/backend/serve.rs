@@ -47,6 +47,7 @@ pub(super) async fn handle_request(
             },
         );
     };
+
     let tenant = request.headers().get(TENANT_HEADER);
     let tenant = tenant
         .and_then(|value| value.to_str().ok())
@@ -62,6 +63,7 @@ pub(super) async fn handle_request(
             return build_refusal(protocol, &refused);
         }
     };
+
     let counters = &shared.counters;
     if tenant.is_some() && *shared.hung_tenant.borrow() == tenant {
         counters.hung.add(1);
@@ -162,6 +164,7 @@ async fn read_items(
             hint: RetryHint::None,
         }));
     }
+
     let body = match Limited::new(body, BODY_BYTES_MAX + HEADROOM)
         .collect()
         .await
@@ -173,6 +176,7 @@ async fn read_items(
         Err(_) => return Err(ReadFailure::Gone),
     };
     shared.note_request(body.len());
+
     let name = if grpc {
         "grpc-encoding"
     } else {
@@ -186,6 +190,7 @@ async fn read_items(
     } else {
         (encoding, body)
     };
+
     let read = |body: &[u8]| DeliveredItems::read(signal, body, shared.options.check);
     if encoding == BodyEncoding::Identity {
         return read(&body).map_err(|_| bad());

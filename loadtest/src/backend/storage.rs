@@ -60,6 +60,7 @@ impl Storage {
         let committed = self.newest.entry(tenant.map(Into::into)).or_default();
         let mut uncommitted = HashMap::new();
         let mut appended = Appended::default();
+
         for entry in entries {
             let newest = uncommitted.get(&entry.series);
             let newest = newest.or_else(|| committed.get(&entry.series)).copied();
@@ -83,6 +84,7 @@ impl Storage {
             appended.rejected += 1;
             appended.error.get_or_insert(error);
         }
+
         if is_prometheus && appended.error.is_some() {
             appended.stored.clear();
         } else {

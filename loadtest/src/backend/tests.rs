@@ -132,10 +132,12 @@ async fn overtaken_samples_are_rejected_and_missing() {
             }
             rejected
         };
+
         // Requests 0 and 4 have the same series.
         assert!(deliver(&[0, 0, 1, 2, 3, 4]).await.is_empty());
         let total = fixture.total();
         assert_eq!((total.missing, total.duplicates), (0, 0), "{protocol}");
+
         assert_eq!(deliver(&[4, 0, 1, 2, 3]).await, [0]);
         let total = fixture.total();
         assert_eq!((total.missing, total.corrupted), (20, 0), "{protocol}");
@@ -216,6 +218,7 @@ async fn errors_carry_retry_delays_and_are_counted() {
                 .inject_times(BackendFault::Refuse(refusal.clone()), 1)
                 .await
                 .unwrap();
+
             let actual = match fixture.send().await {
                 SendOutcome::Retryable {
                     delay, sent: true, ..
@@ -223,6 +226,7 @@ async fn errors_carry_retry_delays_and_are_counted() {
                 SendOutcome::Refused { .. } => (false, None),
                 other => panic!("{protocol} {refusal:?}: {other:?}"),
             };
+
             assert_eq!(actual, *expected, "{protocol} {refusal:?}");
             assert_eq!(fixture.backend.counts().refused, index as u64 + 1);
             assert_eq!(fixture.send().await, acked(), "healthy after one request");

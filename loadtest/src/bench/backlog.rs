@@ -99,21 +99,25 @@ pub async fn backlog(
         .backend(OtlpProtocol::Grpc)?
         .inject(BackendFault::Down)
         .await?;
+
     let mut results = BacklogResults::default();
     fill_queue(&mut test_bed, bytes, &mut results).await?;
     print_progress(
         progress,
         &format!("{} MB are queued", results.bytes / 1_000_000),
     )?;
+
     test_bed.system().kill().await?;
     results.filling = test_bed.usage();
     evict_page_cache(&storage, &mut results.on_disk);
+
     test_bed
         .backend(OtlpProtocol::Grpc)?
         .inject(BackendFault::Healthy)
         .await?;
     test_bed.system().restart()?;
     results.ready = test_bed.wait_ready(READY_LIMIT).await?;
+
     let start = Instant::now();
     let gigabytes = bytes.div_ceil(1_000_000_000);
     let limit = DRAIN_LIMIT * u32::try_from(gigabytes).unwrap_or(u32::MAX);
@@ -122,6 +126,7 @@ pub async fn backlog(
         sleep(POLL_INTERVAL).await;
     }
     results.drained = start.elapsed();
+
     let usage = test_bed.usage();
     results.draining_cpu = usage.cpu.saturating_sub(results.filling.cpu);
     results.resident_peak = usage.resident_peak;
@@ -151,6 +156,7 @@ async fn fill_queue(
     };
     let oracle = Arc::clone(test_bed.oracle());
     let stopping = stop.subscribe();
+
     let start = Instant::now();
     let enough = async {
         while gauge.sent().bytes < bytes {
@@ -160,6 +166,7 @@ async fn fill_queue(
     };
     let (loaded, ()) = tokio::join!(load.run(&generator, &oracle, &gauge, &stopping), enough);
     loaded?;
+
     let sent = gauge.sent();
     (results.filled, results.bytes, results.items) = (start.elapsed(), sent.bytes, sent.acked);
     test_bed.check_alive()

@@ -201,6 +201,7 @@ async fn measure_system(
     let mut tier = ClusterLauncher::default();
     let mut prepare = |wiring: &SutAddresses| system.prepare(&mut tier, wiring, load.encoding);
     let mut test_bed = TestBed::set(run, destinations, CheckLevel::Skim, &mut prepare).await?;
+
     for number in 1..system.nodes {
         let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
@@ -210,6 +211,7 @@ async fn measure_system(
         let admins: Vec<String> = test_bed.admins().collect();
         cluster::agree(&admins).await?;
     }
+
     let admin = test_bed.wiring().admin.to_string();
     let sampling = sample_under_load(options, system, &mut test_bed, generator, load);
     let Some(visitor) = system.visitor else {
@@ -283,6 +285,7 @@ async fn send_load(
         ..load.clone()
     };
     let loads: Vec<LoadConfig> = addresses.iter().map(shared).collect();
+
     let gauge = Arc::new(LoadCounters::default());
     let stop = watch::Sender::new(false);
     let stopping = stop.subscribe();
@@ -290,6 +293,7 @@ async fn send_load(
         sleep(duration).await;
         stop.send_replace(true);
     });
+
     let running = loads
         .iter()
         .map(|load| load.run(generator, test_bed.oracle(), &gauge, &stopping));

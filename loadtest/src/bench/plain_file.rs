@@ -39,6 +39,7 @@ pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<
             "the group size must be 1 to {FILE_BYTES} bytes, got {group}"
         )));
     }
+
     let file = File::create(&path).context(operation)?;
     let mut body = vec![0; group + size_of::<u64>()];
     StdRng::seed_from_u64(1).fill_bytes(&mut body);
@@ -48,6 +49,7 @@ pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<
         write_group(&file, slot, &mut body).context(operation)?;
     }
     file.sync_all().context(operation)?;
+
     let latency = LatencyHistogram::default();
     let cpu = own_usage().cpu;
     let start = Instant::now();
@@ -59,6 +61,7 @@ pub fn plain_file(directory: &Path, group: usize, duration: Duration) -> Result<
         latency.record(started_at.elapsed());
         groups += 1;
     }
+
     let wall = start.elapsed();
     std::fs::remove_file(&path).context(|| format!("remove {}", path.display()))?;
     Ok(PlainFile {

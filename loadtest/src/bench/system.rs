@@ -136,6 +136,7 @@ impl BenchSystem {
                 let file = wiring.storage.with_extension("alloy");
                 std::fs::write(&file, render_config(wiring, encoding, *durable, false))
                     .context(|| format!("write {}", file.display()))?;
+
                 let arguments = vec![
                     "run".into(),
                     file.into(),
@@ -150,6 +151,7 @@ impl BenchSystem {
                     log,
                 };
                 let address = wiring.admin.to_string();
+
                 Ok((
                     command,
                     ReadinessCheck::Http {

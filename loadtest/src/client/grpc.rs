@@ -26,6 +26,7 @@ pub(super) async fn send_request(
     if let Some(tenant) = &target.tenant {
         request = request.header(TENANT_HEADER, tenant);
     }
+
     let request = match request.body(Full::new(prepared.frame.clone())) {
         Ok(request) => request,
         Err(error) => {
@@ -34,6 +35,7 @@ pub(super) async fn send_request(
             };
         }
     };
+
     let response = match sender.send_request(request).await {
         Ok(response) => response,
         Err(error) => {
@@ -52,6 +54,7 @@ pub(super) async fn send_request(
         }
     };
     let trailers = body.trailers().cloned().unwrap_or_default();
+
     let Some((status, headers)) = [&trailers, &head.headers]
         .into_iter()
         .find_map(|map| Some((status_of(map)?, map)))

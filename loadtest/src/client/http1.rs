@@ -25,6 +25,7 @@ pub(super) async fn send_request(
     if let Some(tenant) = &target.tenant {
         request = request.header(TENANT_HEADER, tenant);
     }
+
     let request = match request.body(Full::new(prepared.body())) {
         Ok(request) => request,
         Err(error) => {
@@ -33,6 +34,7 @@ pub(super) async fn send_request(
             };
         }
     };
+
     // The connection task may not have finished the previous exchange yet.
     if let Err(error) = sender.ready().await {
         let reason = format!("await the connection: {error}");
@@ -50,6 +52,7 @@ pub(super) async fn send_request(
             };
         }
     };
+
     let (head, body) = response.into_parts();
     match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
         Ok(body) => SendOutcome::from_http(head.status.as_u16(), &head.headers, &body.to_bytes()),

@@ -45,6 +45,7 @@ impl SendOutcome {
         if status == 0 {
             return Self::from_response(body);
         }
+
         let delay = headers
             .get("grpc-status-details-bin")
             .and_then(|header| Status::from_header(header.as_bytes()))
@@ -54,6 +55,7 @@ impl SendOutcome {
             .get("grpc-message")
             .and_then(|text| text.to_str().ok());
         let reason = format!("grpc status {status} {}", message.unwrap_or_default());
+
         let retryable = match status {
             code::CANCELLED
             | code::DEADLINE_EXCEEDED

@@ -40,6 +40,7 @@ impl Arguments {
         } else {
             CheckLevel::Verify
         };
+
         let mut backends = Vec::new();
         for (protocol, address) in [
             (OtlpProtocol::Grpc, self.grpc),
@@ -60,6 +61,7 @@ impl Arguments {
         if backends.is_empty() {
             return Err(Error::new("no listen address: set --grpc or --http"));
         }
+
         let mut orders = read_orders();
         let mut second = interval(Duration::from_secs(1));
         second.set_missed_tick_behavior(MissedTickBehavior::Skip);

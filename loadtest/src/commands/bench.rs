@@ -90,6 +90,7 @@ impl Arguments {
         if !self.plain_file.is_empty() {
             return self.write_plain_files();
         }
+
         let mut systems = self.sut;
         if let Some(program) = self.gateway {
             let gateway = |name: &str, durable, clustered| BenchSystem {
@@ -124,6 +125,7 @@ impl Arguments {
                 SystemKind::TonicServer { program },
             ));
         }
+
         let options = bench::BenchOptions {
             systems,
             signals: self.signals,
@@ -136,6 +138,7 @@ impl Arguments {
             rate: self.rate,
             is_realistic: self.realistic,
         };
+
         let table = bench::run(&options, &mut stdout()).await?;
         super::print(&format!("\n{}", table.to_markdown()))?;
         if let Some(file) = self.json {

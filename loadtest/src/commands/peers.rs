@@ -47,6 +47,7 @@ impl Arguments {
                 "skipped because they are not in {directory}: {names}"
             ))?;
         }
+
         let options = ComparisonOptions {
             gateway: self.gateway,
             loadtest: super::this_program()?,
@@ -54,6 +55,7 @@ impl Arguments {
             repeats: self.repeats,
             duration: self.duration,
         };
+
         let mut rows = Vec::new();
         for work in self.work {
             rows.extend(peers::measure(work, &options, &mut stdout()).await?);

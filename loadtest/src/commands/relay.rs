@@ -104,6 +104,7 @@ impl TcpRelay {
         // INVALID_ARGUMENT and UNAVAILABLE.
         let bad = || build_response(grpc, StatusCode::BAD_REQUEST, 3);
         let unavailable = || build_response(grpc, StatusCode::SERVICE_UNAVAILABLE, 14);
+
         let Some(signal) = Signal::of_path(request.uri().path()) else {
             return bad();
         };
@@ -119,6 +120,7 @@ impl TcpRelay {
         let Some(clients) = self.clients(text(TENANT_HEADER)) else {
             return unavailable();
         };
+
         let body = Limited::new(request.into_body(), BODY_BYTES_MAX + HEADROOM)
             .collect()
             .await;
@@ -126,6 +128,7 @@ impl TcpRelay {
         let Some(request) = prepare_body(signal, encoding, grpc, &body.to_bytes()) else {
             return bad();
         };
+
         let outcomes = join_all(clients.iter().map(|client| client.send(&request))).await;
         if outcomes
             .iter()

@@ -137,6 +137,7 @@ impl Arguments {
                 });
             }
         }
+
         let mut script = self.act;
         let mut rng = StdRng::seed_from_u64(self.seed);
         for _ in 0..self.kills {
@@ -147,6 +148,7 @@ impl Arguments {
             });
         }
         script.sort_by_key(|due| due.at);
+
         Scenario {
             traffic: TrafficMix {
                 signals: self.signals,

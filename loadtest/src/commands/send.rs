@@ -77,6 +77,7 @@ impl Arguments {
         if addresses.is_empty() {
             return Err(Error::new("no destination: set --grpc or --http"));
         }
+
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -84,6 +85,7 @@ impl Arguments {
         let gauge = Arc::new(LoadCounters::default());
         let stop = watch::Sender::new(false);
         let mut loads = JoinSet::new();
+
         for signal in &self.signals {
             let profile = RequestProfile {
                 seed: self.seed,
@@ -105,6 +107,7 @@ impl Arguments {
                 loads.spawn(async move { load.run(&generator, &oracle, &gauge, &stop).await });
             }
         }
+
         self.watch(&mut loads, &gauge).await?;
         stop.send_replace(true);
         while let Some(load) = loads.join_next().await {

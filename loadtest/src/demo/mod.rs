@@ -115,22 +115,26 @@ pub async fn run(
     // This backend stays up, so a killed node repeats samples that it has already stored. The other
     // backend has no out-of-order window: the cluster must deliver its backlog in order.
     test_bed.backend(OtlpProtocol::Grpc)?.accept_late_samples();
+
     for number in 1..=NODES {
         let wiring = test_bed.wiring().another(&format!("data-{number}"))?;
         let command = prepare(&wiring)?;
         test_bed.add_peer(wiring, command, number < NODES).await?;
     }
+
     // Clients are assigned to the running nodes in order, so the last one uses the edge node.
     let wiring = test_bed.wiring().another("data-edge")?;
     let edge = wiring.admin;
     let gateway = test_bed.wiring().grpc;
     let command = edge::prepare_node(&options.gateway, &wiring, gateway)?;
     test_bed.add_peer(wiring, command, true).await?;
+
     let addresses = format!(
         "{}\nedge      the node at http://{edge}/ forwards to {gateway}",
         test_bed.addresses()
     );
     print_progress(progress, &format!("{addresses}\n"))?;
+
     let report = match build_scenario(options).play(&mut test_bed, progress).await {
         Ok(report) => report,
         Err(error) => {

@@ -187,6 +187,7 @@ impl TestCluster {
         let sink = CountingSink::start((lan.here(), WRITTEN).into(), append).await?;
         let scraping = scrape::alloy(INTERVAL, &targets, sink.address(), true);
         let flooder = GossipFlooder::listen((lan.here(), ADMIN).into()).await?;
+
         let addresses_for = |host: u8, storage: PathBuf| SutAddresses {
             grpc: (lan.address(host), 4317).into(),
             http: (lan.address(host), 4318).into(),
@@ -203,6 +204,7 @@ impl TestCluster {
             cluster::make_key(&options.gateway, &wiring.directory().join("key"))?;
             prepare(1, wiring.directory(), wiring)
         };
+
         let run = options.seed as u32;
         let first_addresses = |storage| Ok(addresses_for(1, storage));
         let starting = TestBed::begin_at(
@@ -213,6 +215,7 @@ impl TestCluster {
             first,
         );
         let mut test_bed = starting.await?;
+
         let directory = test_bed.wiring().directory().to_owned();
         for host in 2..=NODES {
             let storage = match host {
@@ -225,6 +228,7 @@ impl TestCluster {
         }
         test_bed.start_peers().await?;
         test_bed.wait_ready(READY_LIMIT).await?;
+
         let mut cluster = Self {
             test_bed,
             scenario: harness::build_scenario(options, IN_FLIGHT),
@@ -263,16 +267,19 @@ impl TestCluster {
                 left.shuffle(&mut rng);
             }
             let Some(fault) = left.pop() else { break };
+
             let sent = self.test_bed.sent().items;
             let duplicates = self.duplicates();
             let summary = self
                 .perform(fault, options.duration, &mut rng, outcome)
                 .await?;
+
             let agreed = self.agree(&self.hosts()).await?;
             slowest = slowest.max(agreed);
             outcome.require(agreed <= AGREE_MAX, || {
                 format!("membership took {agreed:.1?} to converge after: {fault}")
             });
+
             let sent = self.test_bed.sent().items - sent;
             let duplicates = self.duplicates() - duplicates;
             disturbed += sent;
@@ -300,6 +307,7 @@ impl TestCluster {
         let mut hosts = self.hosts();
         hosts.shuffle(rng);
         let (one, others) = hosts.split_at(1);
+
         match fault {
             ClusterFault::Split => {
                 let (few, many) = hosts.split_at(rng.random_range(1..=2));
@@ -445,6 +453,7 @@ impl TestCluster {
         let (sent, replayed) = self.flooder.flood(&ports, time, rng).await;
         let after = self.test_bed.usage();
         let dropped = self.dropped().await? - dropped;
+
         outcome.require(replayed > 0, || "vacuous: no datagram was captured".into());
         outcome.require(dropped > 0.0, || "vacuous: nothing was dropped".into());
         for host in &hosts {
@@ -454,6 +463,7 @@ impl TestCluster {
                 format!("node-{host} sees {peers} members after the flood")
             });
         }
+
         Ok(format!(
             "{sent} datagrams in {time:?}, {replayed} of them replayed; {dropped} were dropped; \
              all nodes took {:.2} cores with the load, and {} MiB more memory",
@@ -535,10 +545,12 @@ impl TestCluster {
         outcome.require(gaps.longest <= SCRAPE_GAP_MAX, || {
             format!("a target was not scraped for {:.2} intervals", gaps.longest)
         });
+
         let report = match self.scenario.finish(&mut self.test_bed, progress).await {
             Ok(report) => report,
             Err(error) => return Err(self.keep(&error)),
         };
+
         let samples = self.sink.items();
         let ends = self.sink.ends();
         outcome.require(samples > 0, || "vacuous: no sample arrived".into());
@@ -550,6 +562,7 @@ impl TestCluster {
         outcome.require(rejected == 0 || self.accepts_late_samples, || {
             format!("{rejected} scraped samples were rejected as out of order")
         });
+
         outcome.absorb(&report);
         for verdict in &report.verdicts {
             let duplicates = verdict.total().duplicates;
@@ -606,6 +619,7 @@ fn build_command(
     let members = (1..=NODES).map(|host| lan.address(host).to_string());
     // Include the address of the unauthenticated sender.
     let members: Vec<String> = members.chain([lan.here().to_string()]).collect();
+
     let arguments = [
         "run".to_owned(),
         config_file(directory, host).display().to_string(),
@@ -617,6 +631,7 @@ fn build_command(
         format!("--cluster.join-addresses={}", members.join(",")),
         format!("--cluster.key-file={}", directory.join("key").display()),
     ];
+
     let command = ProcessCommand {
         program: options.gateway.clone(),
         arguments: arguments.map(Into::into).into(),

@@ -272,6 +272,7 @@ async fn crash_repeatedly(
         let uptime = Duration::from_millis(rng.random_range(UPTIME));
         let delay = stats.draw_delay(phase, rng);
         let mut is_late = false;
+
         wait_for_small_backlog(harness).await?;
         inject_backend_faults(harness, rng, stats).await?;
         if phase != CrashPhase::Start {
@@ -285,6 +286,7 @@ async fn crash_repeatedly(
                 return Err(Error::new("the gateway is ready but accepts no data"));
             }
         }
+
         match phase {
             CrashPhase::Load => {
                 harness.wait(uptime).await?;
@@ -312,6 +314,7 @@ async fn crash_repeatedly(
                 is_late = !reach_phase(harness, phase, rng).await?;
             }
         }
+
         crash_gateway(harness, phase, is_late, stats).await?;
         if harness.end_burst() {
             harness
@@ -319,6 +322,7 @@ async fn crash_repeatedly(
                 .await?;
         }
         harness.test_bed.system().restart()?;
+
         if number % PROGRESS_EVERY == 0 {
             let sent = harness.test_bed.sent();
             let queued = harness.test_bed.outstanding();
@@ -403,6 +407,7 @@ async fn first_start(
         harness.start_load();
     }
     let delay = stats.draw_delay(CrashPhase::FirstStart, rng);
+
     let crash_and_recover = async {
         let is_late = is_ready_within(&mut harness, delay).await?;
         crash_gateway(&mut harness, CrashPhase::FirstStart, is_late, stats).await?;
@@ -423,6 +428,7 @@ async fn first_start(
             Err(Error::new("no data is accepted after a first start"))
         }
     };
+
     if let Err(error) = crash_and_recover.await {
         return Err(harness.keep(error));
     }
@@ -453,11 +459,13 @@ async fn crash_gateway(
         harness.crashed();
         return Ok(());
     };
+
     disk.write_unsynced()?;
     let power = harness.test_bed.oracle().power();
     power.fail();
     disk.cut().await?;
     power.failed();
+
     let system = harness.test_bed.system();
     match system.exited()? {
         Some(_) => stats.record(phase, is_late || phase == CrashPhase::Shutdown),
@@ -468,6 +476,7 @@ async fn crash_gateway(
         }
     }
     harness.crashed();
+
     harness.disk()?.remount().await?;
     let lost = harness.disk()?.unsynced_lost();
     harness.test_bed.oracle().power().back();
@@ -529,6 +538,7 @@ fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut Sce
         CrashKind::PowerCut => ("power cut", "power cuts"),
     };
     let crashes = stats.struck(crash_kind);
+
     let mut parts = Vec::new();
     for (phase, name) in CrashPhase::ALL {
         let hits = stats.hits[phase as usize];
@@ -545,6 +555,7 @@ fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut Sce
         "an SST file was partly written in {} of them",
         stats.half_files
     ));
+
     let replay_checks = stats.replay_checks;
     let replayed = stats.replayed;
     outcome.figure(format!(
@@ -554,6 +565,7 @@ fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut Sce
     outcome.require(replayed > 0 || replay_checks < REPLAY_CHECKS_MIN, || {
         "vacuous: the gateway reported no redeliveries".into()
     });
+
     let mut ready = stats.ready.clone();
     ready.sort();
     let middle = ready.get(ready.len() / 2);
@@ -563,6 +575,7 @@ fn evaluate_crashes(crash_kind: CrashKind, stats: &CrashStats, outcome: &mut Sce
         middle.copied().unwrap_or_default(),
         most.copied().unwrap_or_default()
     ));
+
     if crash_kind == CrashKind::PowerCut {
         let lost = stats.lost_bytes;
         outcome.figure(format!("{lost} unsynced bytes were lost"));

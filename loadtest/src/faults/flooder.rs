@@ -61,6 +61,7 @@ impl GossipFlooder {
         let mut ticks = interval(Duration::from_secs(1) * BURST / DATAGRAMS_PER_SECOND);
         let end = Instant::now() + time;
         let mut rng = StdRng::seed_from_u64(rng.random());
+
         while Instant::now() < end && !targets.is_empty() {
             ticks.tick().await;
             for _ in 0..BURST {

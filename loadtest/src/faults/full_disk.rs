@@ -65,6 +65,7 @@ pub(super) async fn run(
     };
     let mut harness = FaultHarness::set(options, harness_options).await?;
     let mut stats = FullDiskStats::default();
+
     for number in 1..=options.count {
         if let Err(error) = fill_and_free_disk(&mut harness, &mut stats, outcome).await {
             return Err(harness.keep(error));
@@ -77,6 +78,7 @@ pub(super) async fn run(
             )?;
         }
     }
+
     let refused = harness.test_bed.sent().refusals;
     harness.finish(outcome, progress).await?;
     stats.resumed.sort();
@@ -96,6 +98,7 @@ pub(super) async fn run(
             .unwrap_or_default(),
         stats.resumed.last().copied().unwrap_or_default()
     ));
+
     let slowest = stats.slowest_refusal;
     outcome.require(!options.checks_timing || slowest <= REFUSAL_LIMIT, || {
         format!("a refusal took {slowest:.2?} when the disk was full")

@@ -119,9 +119,11 @@ impl FaultHarness {
             let path = "/-/ready".into();
             Ok((command, ReadinessCheck::Http { address, path }))
         };
+
         let run = options.seed as u32;
         let test_bed = TestBed::begin(run, &DESTINATIONS, CheckLevel::Store, prepare).await?;
         let in_flight = parts.in_flight.unwrap_or(IN_FLIGHT);
+
         Ok(Self {
             test_bed,
             scenario: build_scenario(options, in_flight),

@@ -47,10 +47,12 @@ impl VirtualNetwork {
             subnet: [200 + number % 50, id as u8],
             hosts,
         };
+
         let bridge = &lan.name;
         run_ip(&format!("link add {bridge} type bridge")).await?;
         run_ip(&format!("addr add {}/24 dev {bridge}", lan.here())).await?;
         run_ip(&format!("link set {bridge} up")).await?;
+
         for host in 1..=hosts {
             let space = lan.space(host);
             let cable = lan.cable(host);

@@ -49,6 +49,7 @@ pub(super) async fn run(
     };
     let mut harness = FaultHarness::set(options, harness_options).await?;
     let mut stats = LostDiskStats::default();
+
     for number in 1..=options.count {
         if let Err(error) = lose_disk(&mut harness, &mut stats, outcome).await {
             return Err(harness.keep(error));
@@ -59,9 +60,11 @@ pub(super) async fn run(
             &format!("lost the disk {number} times, {acked} acknowledged"),
         )?;
     }
+
     let acked_without_storage = harness.test_bed.oracle().power().acked_without_storage();
     harness.finish(outcome, progress).await?;
     stats.resumed.sort();
+
     outcome.require(acked_without_storage == 0, || {
         format!("{acked_without_storage} items were acknowledged without a disk")
     });
@@ -95,6 +98,7 @@ async fn lose_disk(
     harness.test_bed.oracle().power().failed();
     // Deliveries that were not recorded on disk are repeated.
     harness.crashed();
+
     let end = Instant::now() + OUTAGE;
     let mut turn = 0;
     while Instant::now() < end {
@@ -108,11 +112,13 @@ async fn lose_disk(
         harness.wait(Duration::from_millis(50)).await?;
         turn += 1;
     }
+
     let (status, health) = probe::fetch_health(harness).await?;
     outcome.require(status >= 500, || {
         format!("/-/healthy returned {status} {health:?} without a disk")
     });
     stats.health = health;
+
     harness.crashed();
     harness.disk()?.replace().await?;
     let lost = harness.disk()?.unsynced_lost();
@@ -122,6 +128,7 @@ async fn lose_disk(
     stats.lost_bytes += lost;
     stats.lost += 1;
     harness.test_bed.oracle().power().back();
+
     match probe::wait_for_acceptance(harness, true, RESUME_LIMIT).await? {
         Some(elapsed) => stats.resumed.push(elapsed),
         None => {

@@ -155,6 +155,7 @@ pub async fn run(
         "{fault} from seed {}: {} times, {:?} each, {:.0} items/s of each signal",
         options.seed, options.count, options.duration, options.rate
     ));
+
     let can_be = match fault {
         FaultScenario::Kills
         | FaultScenario::Outage
@@ -174,6 +175,7 @@ pub async fn run(
         outcome.skip(format!("{fault}: {reason}"));
         return Ok(outcome);
     }
+
     match fault {
         FaultScenario::Kills => {
             crashes::run(options, CrashKind::Kill, &mut outcome, progress).await?

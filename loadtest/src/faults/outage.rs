@@ -78,6 +78,7 @@ async fn run_outage(
     let acked = harness.acked();
     let sent = harness.test_bed.sent();
     let disk_before = disk::allocated_bytes(harness.storage());
+
     harness
         .inject(OtlpProtocol::Http, BackendFault::Down)
         .await?;
@@ -107,6 +108,7 @@ async fn run_outage(
             disk: later.disk,
         };
     }
+
     let now = harness.test_bed.sent();
     let queued = harness.acked() - acked;
     let bytes = now.bytes - sent.bytes;
@@ -183,6 +185,7 @@ fn evaluate_outage(
     outcome.require(queued > 0, || "vacuous: nothing was queued".into());
     let grown = seen.disk.saturating_sub(disk_before);
     let amplification = grown as f64 / bytes as f64;
+
     outcome.figure(format!(
         "down for {:?}: {queued} items of {} MB queued, {} MB more on disk ({amplification:.2})",
         options.duration,
@@ -196,6 +199,7 @@ fn evaluate_outage(
         seen.resident >> 20,
         seen.lag
     ));
+
     outcome.require(seen.resident < resident + GROWTH_MAX, || {
         format!("memory grew from {resident} to {} bytes", seen.resident)
     });
@@ -222,6 +226,7 @@ async fn catch_up(
     let before = harness.test_bed.backend(OtlpProtocol::Http)?.counts().items;
     let start = Instant::now();
     let acked = harness.acked();
+
     harness
         .inject(OtlpProtocol::Http, BackendFault::Healthy)
         .await?;
@@ -230,10 +235,12 @@ async fn catch_up(
     let caught_up = move |test_bed: &TestBed| test_bed.oracle().outstanding(name) <= little;
     let limit = options.duration * CATCH_UP + READY_LIMIT;
     let caught_up = harness.wait_until(limit, caught_up).await?;
+
     let elapsed = start.elapsed().as_secs_f64();
     let delivered = harness.test_bed.backend(OtlpProtocol::Http)?.counts().items - before;
     let ingested = harness.acked() - acked;
     let ratio = delivered as f64 / (ingested as f64).max(1.0);
+
     outcome.figure(format!(
         "caught up {backlog} items in {elapsed:.1} s: delivered {:.0} items/s while {:.0} came in \
          ({ratio:.1} times)",

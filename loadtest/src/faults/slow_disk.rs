@@ -73,6 +73,7 @@ async fn run_stalls(
 ) -> Result<(), Error> {
     harness.wait(BEFORE).await?;
     let before = harness.test_bed.usage();
+
     let mut stalls = 0u64;
     let mut stalled = Duration::ZERO;
     let mut longest = Duration::ZERO;
@@ -94,6 +95,7 @@ async fn run_stalls(
         )?;
         harness.wait_for_accepted(1).await?;
     }
+
     let after = harness.test_bed.usage();
     let growth = after.resident.saturating_sub(before.resident) >> 20;
     let latency = |share| {

@@ -182,6 +182,7 @@ fn evaluate_memory(
     if quarter == 0 {
         return outcome.fail("vacuous: the run is too short to check memory");
     }
+
     let middle = |from: usize| {
         let mut resident: Vec<_> = samples[from..from + quarter]
             .iter()
@@ -193,6 +194,7 @@ fn evaluate_memory(
     let second = middle(quarter);
     let last = middle(samples.len() - quarter);
     let slope = fit_slope(&samples[samples.len() / 2..]) * 3600.0;
+
     outcome.figure(format!(
         "memory {} MiB in the second quarter, {} MiB in the last; slope {:.1} MiB/h in the second \
          half",

@@ -146,10 +146,12 @@ async fn run_storm(
     let before = DESTINATIONS.map(|one| count_refusals(harness, one));
     // Fixed in advance, so that a late wakeup does not count retries that follow the delay.
     let quiet_until = Instant::now() + IN_FLIGHT_TIME + QUIET;
+
     for protocol in DESTINATIONS {
         let fault = BackendFault::Refuse((kind.refusal)());
         harness.inject(protocol, fault).await?;
     }
+
     let start = Instant::now();
     harness.wait(IN_FLIGHT_TIME).await?;
     let quiet = Instant::now()..quiet_until;
@@ -169,6 +171,7 @@ async fn run_storm(
     harness
         .wait(options.duration.saturating_sub(start.elapsed()))
         .await?;
+
     let mut attempts = Vec::new();
     for (index, protocol) in DESTINATIONS.into_iter().enumerate() {
         let count = count_refusals(harness, protocol) - before[index];
@@ -179,6 +182,7 @@ async fn run_storm(
         harness.inject(protocol, BackendFault::Healthy).await?;
     }
     let attempts = attempts.join(" and ");
+
     if kind.absurd {
         harness.test_bed.system().kill().await?;
         harness.crashed();
@@ -192,6 +196,7 @@ async fn run_storm(
             kind.name
         )
     });
+
     let summary = format!(
         "{}: {attempts} in {:.1?}; delivery resumed after {:.1?}",
         kind.name,

@@ -170,6 +170,7 @@ impl BodyTemplate {
             Signal::Traces => spans::encode_request(profile, rng, &mut bytes),
             Signal::Metrics => points::encode_request(profile, rng, &mut bytes),
         }
+
         let body = &bytes[HEADROOM..];
         let mut slots = Vec::new();
         let mut times = Vec::new();
@@ -186,6 +187,7 @@ impl BodyTemplate {
             Ok(())
         });
         found.expect("a message encoded by prost is well formed");
+
         for slot in &slots {
             let checksum = skim::checksum_slot(slot.offsets);
             bytes[HEADROOM..][checksum].fill(0);

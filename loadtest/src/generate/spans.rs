@@ -34,6 +34,7 @@ fn build_span(profile: &RequestProfile, rng: &mut StdRng) -> Span {
     let start = BASE_TIME + rng.random_range(0..1_000_000_000);
     let end = start + rng.random_range(100_000..400_000_000);
     let failed = rng.random_range(0..20) == 0;
+
     let mut record = Span {
         trace_id: vec![0; 16],
         span_id: vec![0; 8],
@@ -72,6 +73,7 @@ fn build_span(profile: &RequestProfile, rng: &mut StdRng) -> Span {
         }),
         ..Default::default()
     };
+
     let statement = "db.query.text";
     let padding =
         item_size(profile, rng).saturating_sub(record.encoded_len() + statement.len() + 10);

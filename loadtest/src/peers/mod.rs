@@ -183,6 +183,7 @@ async fn compare_scraping(
         duration: Duration::from_secs(60),
         outage: Duration::ZERO,
     };
+
     let work = format!("scraping {targets} × 1,000 series");
     let mut peaks = Vec::new();
     let mut rates = Vec::new();
@@ -197,6 +198,7 @@ async fn compare_scraping(
         peaks.push(peak);
         rates.push(1e6 / measurements.cpu_per_million());
     }
+
     let row = |work: &str, unit, measurements: &[f64]| {
         ComparisonRow::new(work, unit, &measurements[..1])
             .compared_with("vmagent", &measurements[1..])

@@ -214,11 +214,13 @@ async fn measure_systems(
         in_flight,
         rate,
     };
+
     let table = bench::run(&bench, progress).await?;
     if table.lost() > 0 {
         let table = table.to_markdown();
         return Err(Error::new(format!("items were lost:\n{table}")));
     }
+
     let samples = systems.iter().map(|system| {
         let cell = MeasurementKey {
             signal,

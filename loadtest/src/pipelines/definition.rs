@@ -87,6 +87,7 @@ impl Pipeline {
             ),
             _ => ("probabilistic", "sampling_percentage = 10".to_owned()),
         };
+
         let signal = self.signal().to_string();
         format!("{RECEIVER}{}", components.concat())
             .replace("$INPUTS", inputs)

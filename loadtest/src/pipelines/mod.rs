@@ -63,6 +63,7 @@ pub async fn run(
             continue;
         }
         pipelines.insert(Pipeline::forwarding(signal));
+
         let input = PreparedInput::new(signal, options.items, options.rate)?;
         for _ in 0..options.repeats {
             for &pipeline in &pipelines {
@@ -104,6 +105,7 @@ async fn measure_pipeline(
         count::items(Pipeline::MetricsForward, body)
     })
     .await?;
+
     let mut process =
         ChildProcess::start(system.command(&configuration, &[], admin, directory.path())?)?;
     let ready = ReadinessCheck::Http {
@@ -111,6 +113,7 @@ async fn measure_pipeline(
         path: "/-/ready".to_owned(),
     };
     process.wait_ready(&ready, TIMEOUT).await?;
+
     let before = process.usage();
     let sent = input.send(receiver).await?;
     if pipeline == Pipeline::TracesSample {
@@ -124,6 +127,7 @@ async fn measure_pipeline(
     } else {
         wait_for_items(&sink, sent.items, Duration::ZERO).await?;
     }
+
     let usage = process.usage();
     process.kill().await?;
     Ok(PipelineSample {

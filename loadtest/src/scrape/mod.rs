@@ -94,6 +94,7 @@ pub async fn measure(
     let storage = samples::SeriesStorage::default();
     let targets = MockTargets::start(targets, options.targets, options.series).await?;
     let sink = CountingSink::start(sink, move |body| storage.append(body)).await?;
+
     let command = configuration::prepare_command(
         system,
         options,
@@ -108,6 +109,7 @@ pub async fn measure(
         path: "/-/ready".to_owned(),
     };
     process.wait_ready(&ready, START_LIMIT).await?;
+
     sleep(options.warm_up).await;
     let before = (process.usage(), sink.items(), sink.bytes());
     sleep(options.duration).await;
@@ -119,9 +121,11 @@ pub async fn measure(
         resident: [before.0.resident, after.0.resident],
         ..ScrapeMeasurements::default()
     };
+
     if !options.outage.is_zero() {
         simulate_outage(options, &sink, &mut process, &ready).await?;
     }
+
     targets.stop();
     wait_for_samples(&targets, &sink).await;
     let ResourceUsage { resident_peak, .. } = process.usage();

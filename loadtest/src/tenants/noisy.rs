@@ -45,10 +45,12 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
     let rate = f64::from(SHARE);
     let [small, large] = [SMALL_REQUEST, LARGE_REQUEST].map(|items| log_requests(items, 1));
     let [mut baseline, mut noisy, mut before, mut during] = <[ClientGroup; 4]>::default();
+
     baseline.start_quiet(test_bed, &small, rate);
     baseline.start_noisy(test_bed, &small, rate);
     sleep(WARM_UP).await;
     baseline.stop().await?;
+
     for _ in 0..ROUNDS {
         baseline.start_noisy(test_bed, &small, rate);
         before.start_quiet(test_bed, &small, rate);
@@ -73,6 +75,7 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
         backend.hang_tenant(None);
         verify_delivery(test_bed).await?;
     }
+
     let (scenario, has_occurred) = match fault {
         NoisyFault::Flood => ("at 50 times its limit", noisy.sent().refusals > 0),
         NoisyFault::HungBackend => ("with a hung backend", backend.counts().hung > 0),
@@ -85,6 +88,7 @@ pub(super) async fn run(fault: NoisyFault, options: &TenantOptions) -> Result<Ta
             "no request of the tenant {scenario} failed"
         )));
     }
+
     let refused = during.failed_attempts();
     let requests = during.sent().requests;
     let before = before.p99();

@@ -216,6 +216,7 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
         (0..FUNCTIONS)
             .map(|n| format!("example.com/shop/internal/part{}.(*Type{n}).Method", n % 40)),
     );
+
     let profile = PprofProfile {
         kinds: vec![
             ValueType { kind: 1, unit: 2 },
@@ -252,6 +253,7 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
         period: 10_000_000,
     };
     let plain = profile.encode_to_vec();
+
     let label = |name: &str, value: String| Label {
         name: name.to_owned(),
         value,

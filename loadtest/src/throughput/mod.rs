@@ -62,6 +62,7 @@ pub async fn measure(
     let sink = CountingSink::start(sink, work.count()).await?;
     let given = work.prepare(bytes, directory)?;
     let configuration = work.configuration(directory, input, sink.address());
+
     let mut process =
         ChildProcess::start(system.command(&configuration, &[], admin, directory)?)?;
     let ready = ReadinessCheck::Http {
@@ -69,6 +70,7 @@ pub async fn measure(
         path: "/-/ready".to_owned(),
     };
     process.wait_ready(&ready, START_LIMIT).await?;
+
     // Tailing has already begun, which shortens the measured time by less than 1%.
     let start = Instant::now();
     let before = process.usage();
@@ -78,6 +80,7 @@ pub async fn measure(
         Duration::ZERO
     };
     let given = work.push(given, input).await?;
+
     let mut seen = 0;
     let mut since = Instant::now();
     while seen < given.items && since.elapsed() < STILL_LIMIT {
@@ -87,6 +90,7 @@ pub async fn measure(
             (seen, since) = (now, Instant::now());
         }
     }
+
     let mut usage = process.usage();
     usage.cpu = usage.cpu.saturating_sub(before);
     let time = since.duration_since(start);

@@ -135,6 +135,7 @@ impl Workload {
         let to_loki = format!(
             "loki.write \"sink\" {{\n\tendpoint {{\n\t\turl = \"http://{sink}/loki/api/v1/push\"\n\t}}\n}}\n"
         );
+
         match self {
             Self::Tailed => source("loki.write.sink") + &to_loki,
             Self::Staged => source("loki.process.load") + STAGES + &to_loki,
@@ -169,6 +170,7 @@ impl Workload {
         let size = requests[0].1;
         let requests: Arc<[Bytes]> = requests.into_iter().map(|(body, _)| body.into()).collect();
         let count = amount.bytes.div_ceil(size);
+
         let next = Arc::new(AtomicU64::new(0));
         let mut senders = JoinSet::new();
         for _ in 0..SENDERS {
@@ -185,6 +187,7 @@ impl Workload {
                 }
             });
         }
+
         while let Some(sender) = senders.join_next().await {
             sender.context(|| "push".to_owned())??;
         }
@@ -231,6 +234,7 @@ impl PushSender {
                 .header(header::CONTENT_TYPE, kind)
                 .body(Full::new(body.clone()))
                 .context(operation)?;
+
             self.connection.ready().await.context(operation)?;
             let (head, response) = self
                 .connection
@@ -239,6 +243,7 @@ impl PushSender {
                 .context(operation)?
                 .into_parts();
             let response = response.collect().await.context(operation)?.to_bytes();
+
             match head.status.as_u16() {
                 200..300 => return Ok(()),
                 429 | 500.. => sleep(REFUSED_DELAY).await,

@@ -161,6 +161,7 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
         &[],
         is_up,
     );
+
     let Some(status) = status else {
         return;
     };
@@ -172,6 +173,7 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
         let mut lines = lines.iter();
         lines.find_map(|(found, value)| (*found == name).then_some(*value))
     };
+
     for (name, metric, label, help, kind) in ROWS {
         if let Some(value) = get(name).and_then(|value| value.parse().ok()) {
             page.sample(
@@ -207,6 +209,7 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
             );
         }
     }
+
     if let Some(number) = get("ServerVersion").and_then(parse_version) {
         let help = "The version as a number: 2.04058 is 2.4.58.";
         page.gauge("apache_version", help, &[], number);
@@ -220,6 +223,7 @@ pub fn write(status: Option<&str>, exposition: &mut Exposition) {
         "Version and multi-processing module of the server.",
         &labels,
     );
+
     if let Some(scoreboard) = get("Scoreboard") {
         write_scoreboard(scoreboard, &mut page);
     }
@@ -268,6 +272,7 @@ fn write_balancers(lines: &[(&str, &str)], page: &mut ExpositionWriter) {
             _ => {}
         }
         let labels = [("balancer", balancer), ("worker", worker)];
+
         let (metric, help, kind) = match field {
             "Status" => {
                 let [balancer, worker] = labels;

@@ -285,6 +285,7 @@ impl ConsulCollector {
                     result.ok()
                 }
             });
+
             let concurrency = match self.options.concurrent_requests {
                 0 => DEFAULT_CONCURRENCY,
                 limit => limit,
@@ -300,6 +301,7 @@ impl ConsulCollector {
             let is_late = timeout(self.options.limit, all).await.is_err();
             services.are_all &= !is_late;
             drop(responses);
+
             let late = || format!("not all requests finished within {:?}", self.options.limit);
             let first_error = first_error.into_inner();
             let first_error = first_error.or_else(|| is_late.then(late));
@@ -357,6 +359,7 @@ impl CatalogServices {
             let node = &*instance.node.node;
             let mut checks = instance.checks.iter();
             let is_healthy = f64::from(u8::from(checks.all(|check| check.status == "passing")));
+
             let labels = [
                 ("service_id", &*service.id),
                 ("node", node),
@@ -365,6 +368,7 @@ impl CatalogServices {
             let help = "Whether all checks of a service on a node pass.";
             let name = "consul_catalog_service_node_healthy";
             unique.gauge(page, name, help, &labels, is_healthy);
+
             for tag in &service.tags {
                 let labels = [("service_id", &*service.id), ("node", node), ("tag", tag)];
                 unique.gauge(
@@ -387,6 +391,7 @@ impl HealthCheck {
             ("service_name", &self.service_name),
         ];
         let is_node_check = self.service_id.is_empty();
+
         for status in ["passing", "warning", "critical", "maintenance"] {
             let is_current = f64::from(u8::from(self.status == status));
             let (name, help, more) = if is_node_check {
@@ -482,6 +487,7 @@ mod tests {
             ),
         ])
         .await;
+
         let web = "service_id=\"web-1\"";
         let check = "check=\"service:web\",node=\"n1\",service_id=\"web-1\",service_name=\"web\"";
         for line in [

@@ -89,6 +89,7 @@ impl DnsmasqCollector {
                 page.gauge(&format!("dnsmasq_{name}"), help, &[], value);
             }
         }
+
         // Each string has a server and two counts: "8.8.8.8#53 10 0".
         for text in query_txt(&socket, "servers").await? {
             let [server, queries, failed] = text.split_whitespace().collect::<Vec<_>>()[..] else {
@@ -144,6 +145,7 @@ impl DnsmasqCollector {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             Err(error) => return Err(format!("cannot read {}: {error}", self.leases.display())),
         };
+
         let mut count = 0.0;
         for line in text.lines() {
             let [expiry, mac, ip, name, client] = line.split_whitespace().collect::<Vec<_>>()[..]
@@ -165,6 +167,7 @@ impl DnsmasqCollector {
                 page.gauge("dnsmasq_lease_expiry", help, &labels, expiry);
             }
         }
+
         page.gauge("dnsmasq_leases", "Number of DHCP leases.", &[], count);
         Ok(())
     }
@@ -176,11 +179,14 @@ async fn query_txt(socket: &UdpSocket, name: &str) -> Result<Vec<String>, String
     let full = Name::from_ascii(format!("{name}.bind.")).map_err(|error| failed(&error))?;
     let mut query = Query::query(full, RecordType::TXT);
     query.set_query_class(DNSClass::CH);
+
     let mut message = Message::query();
     message.metadata.recursion_desired = true;
     message.add_query(query);
     let question = message.to_vec().map_err(|error| failed(&error))?;
+
     let mut buffer = vec![0; MAX_RESPONSE_BYTES];
+
     loop {
         socket
             .send(&question)

@@ -94,9 +94,11 @@ impl KafkaCollector {
             })
         });
         let partitions: Vec<PartitionId> = partitions.collect();
+
         // Fetch committed offsets first, so that they cannot exceed the end offsets.
         let group_offsets = self.group_offsets(&partitions).await;
         let ends = self.ends(&metadata, &partitions).await;
+
         let labels = self.options.labels.iter();
         let labels = labels.map(|(name, value)| (name.as_str(), value.as_str()));
         let mut metrics_group = MetricGroup {
@@ -104,6 +106,7 @@ impl KafkaCollector {
             common: labels.collect(),
         };
         metrics_group.topics(&metadata, &self.options.topics, &ends);
+
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs_f64() * 1000.0;
         let mut history = self.history.lock();
@@ -112,6 +115,7 @@ impl KafkaCollector {
             let known = history.entry(partition.clone()).or_default();
             record_end_offset(known, now, *end, self.options.ends_max);
         }
+
         for reading in &group_offsets {
             metrics_group.group(reading, &ends, &history, now);
         }
@@ -223,6 +227,7 @@ impl MetricGroup<'_> {
             let labels = [("id", &*id.to_string()), ("address", address)];
             self.gauge("broker_info", "ID and address of a broker.", &labels, 1.0);
         }
+
         for (topic, partitions) in &metadata.topics {
             if !is_wanted(topic) {
                 continue;
@@ -325,6 +330,7 @@ impl MetricGroup<'_> {
                 let lag = offset.map(|offset| (ends.latest[partition] - offset).max(0));
                 offset_sum += offset.unwrap_or(-1);
                 lag_sum += lag.unwrap_or_default();
+
                 self.gauge(
                     "consumergroup_current_offset",
                     "Committed offset of the consumer group for the partition.",
@@ -337,6 +343,7 @@ impl MetricGroup<'_> {
                     &labels,
                     lag.unwrap_or(-1) as f64,
                 );
+
                 let known = history.get(partition).zip(offset);
                 if let Some((read_at, method)) = known.and_then(|(known, at)| time_of(known, at)) {
                     let help = "Estimated consumer group lag for the partition, in milliseconds.";

@@ -369,6 +369,7 @@ fn write_commands(
         labels.extend([("command", command), ("status", status)]);
         page.counter(metric, COMMANDS_HELP, &labels, count);
     };
+
     for command in COMMANDS {
         for outcome in outcomes {
             let plural = if *outcome == "hit" { "hits" } else { "misses" };
@@ -380,6 +381,7 @@ fn write_commands(
     if let Some(count) = parse_stat(stats, "cas_badval") {
         write("cas", "badval", count);
     }
+
     // The server also counts these CAS commands as sets.
     let with_cas = ["cas_hits", "cas_badval"].into_iter();
     let missed = outcomes.contains(&"miss").then_some("cas_misses");
@@ -493,7 +495,9 @@ mod tests {
             tokio::spawn(serve_stats(server, 8));
             Box::pin(async { Ok(Box::new(client) as Stream) })
         });
+
         let memcached = MemcachedCollector::new(dialer, "cache:11211".to_owned(), LIMIT);
+
         for connections in [1, 1, 2] {
             let text = scrape_page(&memcached).await;
             for line in [

@@ -154,6 +154,7 @@ fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
             .chain(superblock_options.split(','))
             .any(|set| set == option)
     };
+
     let whole = unescape_octal(line.split(|byte| *byte == b' ').nth(4)?);
     let root = paths.root.to_string_lossy();
     // Strip the rootfs prefix. A container's own mounts do not have it.
@@ -164,6 +165,7 @@ fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
     };
     let below = point.strip_prefix(b"/").unwrap_or(point);
     let plain = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+
     Some(MountInfo {
         device: plain(&unescape_octal(device.as_bytes())),
         point: plain(point),

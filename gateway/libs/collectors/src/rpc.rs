@@ -33,6 +33,7 @@ where
     // Dropping the set aborts the connection task.
     let mut driver = JoinSet::new();
     driver.spawn(async { drop(connection.await) });
+
     let service = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
         let mut sender = sender.clone();
         async move { sender.send_request(request).await }
@@ -44,6 +45,7 @@ where
         .ready()
         .await
         .map_err(|error| unavailable(error.to_string()))?;
+
     let codec = ProstCodec::<Req, Res>::default();
     let path = PathAndQuery::from_static(method);
     let response = client.unary(request, path, codec).await?;

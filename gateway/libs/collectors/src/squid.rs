@@ -217,6 +217,7 @@ fn write_info(report: &str, page: &mut ExpositionWriter) {
             }
         }
     }
+
     for row in INFO.lines() {
         let Some((name, unit)) = row.split_once(' ') else {
             continue;
@@ -227,6 +228,7 @@ fn write_info(report: &str, page: &mut ExpositionWriter) {
             page.gauge(&metric, &help, &[], *value);
         }
     }
+
     if !info.is_empty() {
         let help = "Version, build and service name of the proxy.";
         page.sample("squid_info_service", help, MetricKind::Gauge, &info, 1.0);
@@ -303,6 +305,7 @@ Internal Data Structures:
             .collect(&mut page)
             .await;
         let text = page.finish();
+
         for line in [
             "up{host=\"proxy\"} 1",
             "client_http_requests_total 12",

@@ -78,6 +78,7 @@ impl SpanAggregator for HostInfo {
         if hosts.is_empty() {
             return Vec::new();
         }
+
         let instance = self
             .settings
             .instance
@@ -94,6 +95,7 @@ impl SpanAggregator for HostInfo {
             value: Some(number_data_point::Value::AsInt(1)),
             ..NumberDataPoint::default()
         });
+
         let metric = Metric {
             name: METRIC.to_owned(),
             data: Some(Data::Gauge(Gauge {

@@ -141,6 +141,7 @@ impl SpanAggregator for ServiceGraph {
             ..Metric::default()
         };
         let mut metrics = Vec::new();
+
         for (name, table) in [
             ("request_total", &mut self.requests),
             ("request_failed_total", &mut self.failed),
@@ -151,6 +152,7 @@ impl SpanAggregator for ServiceGraph {
                 metrics.push(metric(name, "", table.sum(temporality, interval)));
             }
         }
+
         for (name, table) in [
             ("request_server", &mut self.server),
             ("request_client", &mut self.client),
@@ -162,6 +164,7 @@ impl SpanAggregator for ServiceGraph {
                 metrics.push(metric(name, "s", data));
             }
         }
+
         self.evict(now);
         if metrics.is_empty() {
             Vec::new()
@@ -216,6 +219,7 @@ impl ServiceGraph {
             &settings.dimensions,
             [resource, &attributes],
         );
+
         let id = if is_client {
             span.span_id()
         } else {
@@ -241,6 +245,7 @@ impl ServiceGraph {
         } else {
             edge.server = Some(side);
         }
+
         let has_no_parent = !is_client && id.iter().all(|byte| *byte == 0);
         if edge.client.is_some() && edge.server.is_some() {
             self.count(&edge, "", now);

@@ -74,6 +74,7 @@ impl SpanAggregator for SpanMetrics {
             let Some(service) = service.filter(|_| has_spans) else {
                 continue;
             };
+
             self.write_key(&attributes, &mut key);
             let series = self.resources.entry_ref(key.as_slice());
             let series = series.or_insert_with(|| {
@@ -84,6 +85,7 @@ impl SpanAggregator for SpanMetrics {
                 }
             });
             series.seen = now;
+
             for scope in resource.scopes() {
                 let of_scope = settings.of_scope(scope);
                 series_keys.clear();

@@ -284,6 +284,7 @@ impl ClusterMetadata {
                 behind_tunnel.unwrap_or_else(|| address(broker.host(), broker.port())),
             )
         });
+
         let topics = metadata.topics().iter().filter(|topic| {
             matches!(
                 topic.error().map(ErrorCode::from),
@@ -304,6 +305,7 @@ impl ClusterMetadata {
             partitions.sort_by_key(|partition| partition.number);
             (topic.name().into(), partitions)
         });
+
         Self {
             brokers: brokers.collect(),
             topics: topics.collect(),

@@ -80,6 +80,7 @@ impl ClusterSettings {
             (Some(_), Some(_)) => "sasl_ssl",
         };
         let timeout = format_millis(self.timeout, 1000..=300_000);
+
         let mut config = ClientConfig::new();
         config
             .set_log_level(RDKafkaLogLevel::Info)
@@ -95,6 +96,7 @@ impl ClusterSettings {
             )
             .set("enable.metrics.push", "false")
             .set("log.thread.name", "false");
+
         if let Some(tls) = tls {
             tls.apply(&mut config);
         }

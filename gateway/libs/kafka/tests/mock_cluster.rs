@@ -123,6 +123,7 @@ impl TestCluster {
                 rack: String::new(),
             },
         };
+
         let stop = CancellationToken::new();
         let consumer = async {
             consumer::run(&self.settings, &options, handler, &stop)

@@ -38,6 +38,7 @@ fn body() -> Vec<u8> {
         value: value(text),
         ..KeyValue::default()
     };
+
     let record = |number: u64| LogRecord {
         time_unix_nano: 1_767_225_600_000_000_000 + number,
         observed_time_unix_nano: 1_767_225_600_000_000_000 + number,
@@ -66,6 +67,7 @@ fn body() -> Vec<u8> {
         span_id: vec![7; 8],
         ..LogRecord::default()
     };
+
     let scope = ScopeLogs {
         log_records: (0..RECORDS).map(record).collect(),
         ..ScopeLogs::default()

@@ -59,6 +59,7 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
             });
             return Ok(tokens);
         };
+
         let (kind, length) = match first {
             '"' => scan_string(rest, at)?,
             '0'..='9' => scan_number(rest, at)?,
@@ -80,6 +81,7 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, CompileError> {
                 }
             },
         };
+
         tokens.push(Token { at, kind });
         at += length;
     }
@@ -103,6 +105,7 @@ fn scan_number(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), Com
             return Ok((TokenKind::Bytes(bytes), digits.len() + 2));
         }
     }
+
     let digits = |text: &str| length_of(text, |byte| byte.is_ascii_digit());
     let mut length = digits(rest);
     if !rest[length..].starts_with('.') {
@@ -110,6 +113,7 @@ fn scan_number(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), Com
         let number = number.map_err(|_| CompileError::new(at, "the number is too large"))?;
         return Ok((TokenKind::Int(number), length));
     }
+
     length += 1;
     length += digits(&rest[length..]);
     if let Some(exponent) = rest[length..].strip_prefix(['e', 'E']) {
@@ -134,6 +138,7 @@ pub(crate) fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
 fn scan_string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), CompileError> {
     let mut bytes = Vec::new();
     let mut characters = rest.char_indices().skip(1);
+
     while let Some((index, character)) = characters.next() {
         match character {
             '"' => {

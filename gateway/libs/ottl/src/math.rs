@@ -111,10 +111,12 @@ mod tests {
                 "Duration(-2)",
             ),
         ];
+
         for (left, operator, right, expected) in table {
             let result = calculate(left, operator, right).unwrap();
             assert_eq!(format!("{result:?}"), expected);
         }
+
         for (left, operator, right, expected) in [
             (
                 Value::Int(1),

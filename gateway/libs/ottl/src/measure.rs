@@ -151,6 +151,7 @@ impl NumericExpressions {
             let text = String::new();
             return Err(vec![StatementError { text, error }]);
         }
+
         let target = CompileTarget {
             level,
             names: PathSyntax::Short,
@@ -158,6 +159,7 @@ impl NumericExpressions {
             compile,
         };
         let mut errors = Vec::new();
+
         let conditions = conditions.iter().map(|text| {
             let text = text.as_ref();
             let condition = compile_text(text, |text| target.condition(text))?;
@@ -170,6 +172,7 @@ impl NumericExpressions {
             Ok((text.to_owned(), value))
         });
         let values = collect_valid(values, &mut errors);
+
         if errors.is_empty() {
             Ok(Self {
                 level,
@@ -345,11 +348,13 @@ mod tests {
                 ..ResourceLogs::default()
             }],
         };
+
         let measure =
             NumericExpressions::new(Signal::Logs, ContextLevel::Log, conditions, values, compile)
                 .unwrap();
         let mut found = Vec::new();
         let mut failures = 0;
+
         let measured = super::measure(
             Signal::Logs,
             &request.encode_to_vec(),
@@ -375,6 +380,7 @@ mod tests {
                 .collect()
         };
         let ignore = ErrorMode::Ignore;
+
         assert_eq!(
             measure_logs(&[], &["attributes[\"n\"]"], ignore),
             (int(&[1, 2]), 0, true)
@@ -388,6 +394,7 @@ mod tests {
             (Vec::new(), 3, true)
         );
         assert!(!measure_logs(&[], &["severity_text"], ErrorMode::Propagate).2);
+
         let invalid = NumericExpressions::new(
             Signal::Logs,
             ContextLevel::Log,
@@ -423,6 +430,7 @@ mod tests {
                     ..ResourceSpans::default()
                 }],
             };
+
             let none: [&str; 0] = [];
             let values = ["AdjustedCount()", "Int(AdjustedCount())"];
             let measure = NumericExpressions::new(
@@ -433,6 +441,7 @@ mod tests {
                 compile,
             )
             .unwrap();
+
             let mut found = Vec::new();
             let measured = super::measure(
                 Signal::Traces,
@@ -443,6 +452,7 @@ mod tests {
                 &mut |_, _| {},
                 &mut |_, _, numbers| found.extend_from_slice(numbers),
             );
+
             assert!(measured.is_ok());
             assert_eq!(
                 found,

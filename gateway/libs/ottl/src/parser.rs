@@ -116,6 +116,7 @@ impl<'t> Parser<'t> {
         } else {
             self.signed()?
         };
+
         while let Some(infix) = self.infix(floor) {
             self.next += 1;
             self.deeper()?;
@@ -215,6 +216,7 @@ impl<'t> Parser<'t> {
             }
             TokenKind::Sign(_) | TokenKind::End => return Err(self.unexpected("a value")),
         };
+
         self.next += 1;
         Ok(Expression { at, node })
     }

@@ -74,11 +74,13 @@ impl StatementSequence {
             functions,
             compile,
         };
+
         let mut errors = Vec::new();
         let compiled = statements
             .iter()
             .map(|text| compile_text(text, |text| target.statement(text)));
         let statements = collect_valid(compiled, &mut errors);
+
         let target = CompileTarget {
             functions: FunctionRegistry::Conditions,
             ..target
@@ -88,6 +90,7 @@ impl StatementSequence {
             Ok(((*text).to_owned(), condition))
         });
         let conditions = collect_valid(compiled, &mut errors);
+
         if errors.is_empty() {
             Ok(Self {
                 signal,
@@ -141,6 +144,7 @@ impl StatementSequence {
             item_bytes_max: FREE_BYTES,
             item_bytes: 0,
         };
+
         // Functions have no access to the meter, so an item that needs more restarts the walk.
         let changed = loop {
             let changed = walk(self.signal, body, client, &mut applied);
@@ -154,6 +158,7 @@ impl StatementSequence {
                 break changed;
             }
         };
+
         applied.meter.release(applied.item_bytes_max - FREE_BYTES);
         applied.charge.release(applied.meter);
         changed
@@ -279,6 +284,7 @@ impl StatementVisitor<'_, '_> {
         if !conditions.is_empty() && !matches_any(conditions, *mode, context, &mut report)? {
             return Ok(true);
         }
+
         for statement in statements {
             if let Err(failure) = statement.apply(context) {
                 context.item_memory.check()?;

@@ -120,6 +120,7 @@ impl TimeFormat {
         if format.contains(|character: char| character.is_ascii_digit()) {
             return Err(TimeFormatError::Digit);
         }
+
         let mut parts = Vec::new();
         let mut characters = format.chars();
         while let Some(character) = characters.next() {
@@ -524,6 +525,7 @@ impl ParsedFields {
                 Date::new(year, month.unwrap_or(1), day.unwrap_or(1)).ok()?
             }
         };
+
         let mut civil: DateTime = date.at(0, 0, 0, 0);
         let clock = jiff::civil::Time::new(hour, self.minute, self.second, self.nanosecond);
         civil = civil.with().time(clock.ok()?).build().ok()?;
@@ -533,6 +535,7 @@ impl ParsedFields {
                 civil = civil.checked_sub(1.year()).ok()?;
             }
         }
+
         let zone = match (self.offset, self.zone) {
             (Some(0), _) => TimeZone::UTC,
             (Some(seconds), _) => TimeZone::fixed(Offset::from_seconds(seconds).ok()?),

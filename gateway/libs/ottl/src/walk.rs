@@ -148,6 +148,7 @@ impl<'a> RequestWalker<'a, '_> {
         if !self.visit(level)? {
             return Ok(VisitOutcome::Gone);
         }
+
         let goes_on = self.wants_below(level);
         self.output.open(number, content.len());
         match (identity, self.context.frame(inner)) {
@@ -160,6 +161,7 @@ impl<'a> RequestWalker<'a, '_> {
         self.output.end_first();
         let mut is_changed = false;
         let mut left = 0;
+
         for field in Fields::new(content).filter(|field| field.number == INNER) {
             let Some(part) = field.value.bytes() else {
                 continue;
@@ -179,6 +181,7 @@ impl<'a> RequestWalker<'a, '_> {
             self.item(None, Cow::Owned(metric))?;
             is_changed = true;
         }
+
         if self.visitor.drops() && left == 0 {
             self.output.abandon();
             return Ok(VisitOutcome::Gone);
@@ -254,6 +257,7 @@ impl<'a> RequestWalker<'a, '_> {
             let data = data.map_or_else(Cow::default, |(_, data)| data);
             self.context.frame_mut(ContextFrame::Data).reset(data);
         }
+
         self.context.frame_mut(ContextFrame::Item).reset(content);
         let stays = self.visit(level)?
             && match level {
@@ -264,6 +268,7 @@ impl<'a> RequestWalker<'a, '_> {
         if !stays {
             return Ok(VisitOutcome::Gone);
         }
+
         let context = &self.context;
         let item = context.frame(ContextFrame::Item);
         let is_changed = item.is_changed()
@@ -329,6 +334,7 @@ impl<'a> RequestWalker<'a, '_> {
         if messages.len() > LINEAR_SEARCH_MAX {
             self.context.frame_mut(whole).skip_in_lookups(number);
         }
+
         let mut left = messages.len();
         let mut changes = Vec::new();
         for (index, message) in messages.into_iter().enumerate() {
@@ -359,6 +365,7 @@ impl<'a> RequestWalker<'a, '_> {
                 changes.push((index, Some(encoded)));
             }
         }
+
         self.context.frame_mut(whole).revise(number, changes);
         Ok(left)
     }

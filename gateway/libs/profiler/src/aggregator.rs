@@ -143,12 +143,14 @@ impl SampleAggregator {
             u32::MAX => return self.lost += 1,
             _ => {}
         }
+
         let process = self.processes.entry(pid);
         let process = process.or_insert_with(|| ProcessState::new(pid));
         process.idle = 0;
         if !is_wanted(pid, process.container.as_deref()) {
             return;
         }
+
         let thread = if self.with_threads {
             process.thread(pid, sample.tid)
         } else {
@@ -197,6 +199,7 @@ impl SampleAggregator {
             let process = self.processes.get(&sample.pid);
             let mappings = process.and_then(|process| process.mappings.as_deref());
             let binaries = &self.binaries;
+
             let code = |address: u64| {
                 let mapping = find_mapping(mappings.unwrap_or_default(), address);
                 match mapping.map(|mapping| (mapping, &mapping.code)) {
@@ -215,6 +218,7 @@ impl SampleAggregator {
                     }
                 }
             };
+
             let addresses = self.unwinding.addresses(sample, code);
             let is_new = unknown
                 .get()
@@ -299,6 +303,7 @@ impl SampleAggregator {
             }
             process.idle <= IDLE_MAX
         });
+
         let processes = self.processes.values();
         let mappings = processes.filter_map(|process| process.mappings.as_ref());
         let used: HashSet<u32> = mappings
@@ -310,6 +315,7 @@ impl SampleAggregator {
             .collect();
         self.binaries.retain(&used);
         self.stacks = 0;
+
         ProfileSnapshot {
             frames,
             profiles,
@@ -334,6 +340,7 @@ impl SampleAggregator {
                 CodeLocation::Unknown => {}
             }
         }
+
         if is_kernel {
             self.kernel.refresh();
         }
@@ -345,6 +352,7 @@ impl SampleAggregator {
                 (pid, perf_map::find_functions(pid, &addresses))
             })
             .collect();
+
         let frame = |location: CodeLocation| match location {
             CodeLocation::Kernel(address) => StackFrame {
                 address,

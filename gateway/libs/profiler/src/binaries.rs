@@ -96,6 +96,7 @@ impl BinaryCache {
             return MappingSource::Generated;
         };
         let build_id: Arc<str> = elf.build_id().unwrap_or_default().into();
+
         let key = match image {
             _ if mapping.code == MappingSource::Vdso => BinaryKey::Path(path.clone()),
             Ok(image) if build_id.is_empty() => {
@@ -314,6 +315,7 @@ fn load_unwinder(elf: &ElfFile, budget: u64) -> Option<(Unwinder, u64)> {
     if go::find_table(elf).is_some() {
         return None;
     }
+
     let frames = elf.section(b".eh_frame")?;
     let index = elf.section(b".eh_frame_hdr");
     let bytes = frames
@@ -322,6 +324,7 @@ fn load_unwinder(elf: &ElfFile, budget: u64) -> Option<(Unwinder, u64)> {
     if bytes > budget {
         return None;
     }
+
     let range =
         |section: &ElfSection| section.address..section.address.saturating_add(section.bytes);
     let read = |section: &ElfSection| {
@@ -338,6 +341,7 @@ fn load_unwinder(elf: &ElfFile, budget: u64) -> Option<(Unwinder, u64)> {
         got_svma: elf.section(b".got").map(range),
         ..ExplicitModuleSectionInfo::default()
     };
+
     // Use the binary's own virtual addresses, so that cached rules apply to every process that maps
     // it.
     let mut unwinder = Unwinder::new();

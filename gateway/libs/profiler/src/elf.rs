@@ -125,6 +125,7 @@ impl ElfFile {
         if !head.starts_with(b"\x7fELF\x02\x01") {
             return None;
         }
+
         let table = |offset: u64, size: u16, count: u16, least: usize| {
             let size = usize::from(size);
             let count = usize::from(count);
@@ -134,6 +135,7 @@ impl ElfFile {
             let bytes = source.read(offset, size * count).ok()?;
             Some(bytes.chunks(size).map(<[u8]>::to_vec).collect::<Vec<_>>())
         };
+
         let segments = u64_at(&head, 32)?;
         let sections = u64_at(&head, 40)?;
         let number = |at| u16_at(&head, at);
@@ -144,6 +146,7 @@ impl ElfFile {
             .iter()
             .filter_map(|entry| parse_segment(entry))
             .collect();
+
         let mut sections: Vec<(u32, ElfSection)> = sections
             .iter()
             .filter_map(|entry| parse_section(entry))
@@ -156,6 +159,7 @@ impl ElfFile {
             }
         }
         let sections = sections.into_iter().map(|(_, section)| section).collect();
+
         Some(Self {
             source,
             sections,

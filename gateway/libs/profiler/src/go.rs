@@ -104,6 +104,7 @@ fn find_in(
                 behind = middle
             }
         }
+
         let Some(index) = first.checked_sub(1) else {
             continue;
         };
@@ -112,6 +113,7 @@ fn find_in(
         if *address >= end || functions.last().is_some_and(|last| last.start == begin) {
             continue;
         }
+
         let description = head.functions + number(index * entry + head.width).unwrap_or_default();
         let name = source.read(description + head.width as u64, 4)?;
         let name = u32_at(&name, 0).unwrap_or_default();

@@ -89,6 +89,7 @@ pub(crate) fn parse_record(kind: u32, flags: u16, bytes: &[u8]) -> Option<PerfRe
 fn parse_sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
     let pid = bytes.u32()?;
     let tid = bytes.u32()?;
+
     let mut kernel = Vec::new();
     let mut chain = Vec::new();
     let mut is_kernel = None;
@@ -102,6 +103,7 @@ fn parse_sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
             (_, None) => {}
         }
     }
+
     let abi = bytes.u64()?;
     let mut registers = [0; REGISTERS.len()];
     if abi != 0 {
@@ -109,6 +111,7 @@ fn parse_sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
             *register = bytes.u64()?;
         }
     }
+
     let capacity = usize::try_from(bytes.u64()?).ok()?;
     let stack = match capacity {
         0 => &[][..],
@@ -117,6 +120,7 @@ fn parse_sample<'a>(bytes: &mut RecordCursor<'a>) -> Option<PerfSample<'a>> {
             &stack[..usize::try_from(bytes.u64()?).ok()?.min(capacity)]
         }
     };
+
     Some(PerfSample {
         pid,
         tid,

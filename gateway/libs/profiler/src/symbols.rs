@@ -101,6 +101,7 @@ fn look_up(
             }
         }
     }
+
     let mut functions: Vec<FunctionSymbol> = Vec::new();
     let mut last: Option<SymbolCandidate> = None;
     for (address, nearest) in addresses.iter().zip(nearest) {

@@ -65,6 +65,7 @@ impl UnwindState {
             let bytes = rest.and_then(|rest| rest.first_chunk()).ok_or(())?;
             Ok(u64::from_ne_bytes(*bytes))
         };
+
         let mut frames = Vec::new();
         while frames.len() < FRAMES_MAX {
             // A return address points past the call, which may be its function's last instruction.

@@ -97,6 +97,7 @@ fn without_values(command: &str, mut arguments: Vec<String>) -> Vec<String> {
         }
         _ => ValuePositions::None,
     };
+
     let (first, step) = match values {
         ValuePositions::None => return arguments,
         ValuePositions::From(first) => {
@@ -106,6 +107,7 @@ fn without_values(command: &str, mut arguments: Vec<String>) -> Vec<String> {
         ValuePositions::One(only) => (only, usize::MAX),
         ValuePositions::Every { first, step } => (first, step),
     };
+
     for argument in arguments.iter_mut().skip(first).step_by(step) {
         "?".clone_into(argument);
     }

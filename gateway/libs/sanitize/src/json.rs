@@ -15,6 +15,7 @@ pub fn json(query: &str) -> String {
     if !is_query {
         return query.to_owned();
     }
+
     let mut sanitized = String::new();
     let mut rest = query.trim_start();
     while let Some(first) = rest.chars().next() {
@@ -41,6 +42,7 @@ pub fn json(query: &str) -> String {
         };
         rest = rest[end..].trim_start();
     }
+
     if is_cut_off {
         sanitized.push_str("...");
     }

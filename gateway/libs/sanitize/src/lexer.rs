@@ -100,6 +100,7 @@ fn scan_token(text: &str, first: char, dialect: SqlDialect) -> (TokenKind, usize
     let second = text[first.len_utf8()..].chars().next();
     let is_mysql = dialect == SqlDialect::MySql;
     let escapes = matches!(dialect, SqlDialect::Other | SqlDialect::MySql);
+
     match (first, second) {
         _ if first.is_whitespace() => (TokenKind::Space, scan_while(text, char::is_whitespace)),
         ('-', Some('-')) => (

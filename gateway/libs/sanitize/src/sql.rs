@@ -7,6 +7,7 @@ pub fn sql(statement: &str, dialect: SqlDialect) -> String {
     let mut sanitized = String::with_capacity(statement.len());
     let mut parts = tokens(statement, dialect).peekable();
     let mut before: Option<SqlToken<'_>> = None;
+
     while let Some(part) = parts.next() {
         let is_in_name = before.is_some_and(|before| before.text == ".");
         match part.kind {

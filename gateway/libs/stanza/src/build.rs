@@ -53,6 +53,7 @@ fn link_operators(
         pending.operator.id = id.unwrap_or_default();
         indexes_by_id.insert(pending.operator.id.clone(), at);
     }
+
     let last = unlinked.len();
     let find =
         |ids: &[String], next: usize, config_index: usize| -> Result<Vec<usize>, ConfigError> {
@@ -76,6 +77,7 @@ fn link_operators(
             }
         }
     }
+
     let config_indexes: Vec<usize> = unlinked
         .iter()
         .map(|pending| pending.config_index)
@@ -133,6 +135,7 @@ fn add_operator(
     let mut routes = Vec::new();
     let within = |error: SettingError| error.within(name);
     let kind = build_kind(name, &settings, compile, &mut routes).map_err(within)?;
+
     let on_error = settings.text("on_error").map_err(within)?;
     let (drops_on_error, is_quiet) = match on_error.unwrap_or("send") {
         "send" => (false, false),
@@ -145,11 +148,13 @@ fn add_operator(
             ))));
         }
     };
+
     let condition = settings.text("if").map_err(within)?;
     let condition = condition.filter(|source| !source.is_empty());
     let condition = condition.map(|source| Expression::new(source, compile));
     let id = settings.text("id").map_err(within)?.unwrap_or(name);
     let outputs = string_list(&settings, "output").map_err(within)?;
+
     let mut pending = |id: String, kind, condition, outputs, routes| {
         unlinked.push(UnlinkedOperator {
             operator: Operator {
@@ -165,6 +170,7 @@ fn add_operator(
             config_index,
         });
     };
+
     let condition = condition
         .transpose()
         .map_err(|error| within(error.into()))?;
@@ -189,6 +195,7 @@ fn add_operator(
     } else {
         pending(id.to_owned(), kind, condition, outputs, routes);
     }
+
     unknown.extend(
         settings
             .unknown()
@@ -279,6 +286,7 @@ fn build_router(
         _ => &[],
     };
     let mut routes = Vec::new();
+
     for route in listed {
         let route = OperatorSettings::new(route)?;
         let condition = OperatorSettings::required("expr", route.text("expr")?)?;
@@ -298,6 +306,7 @@ fn build_router(
             outputs: Vec::new(),
         });
     }
+
     let default = string_list(settings, "default")?;
     if !default.is_empty() {
         outputs.push(default);
@@ -323,6 +332,7 @@ fn build_recombine(
         let condition = source.map(|source| Expression::new(source, compile));
         Ok(condition.transpose()?)
     };
+
     let rule = match (condition("is_first_entry")?, condition("is_last_entry")?) {
         (Some(first), None) => BoundaryRule::First(first),
         (None, Some(last)) => BoundaryRule::Last(last),
@@ -337,6 +347,7 @@ fn build_recombine(
             ));
         }
     };
+
     let keeps_newest = match settings.text("overwrite_with")?.unwrap_or_default() {
         "newest" => true,
         "" | "oldest" => false,
@@ -348,6 +359,7 @@ fn build_recombine(
     };
     let source = settings.field("source_identifier", false)?;
     let flush_period = settings.duration("force_flush_period", Duration::from_secs(5))?;
+
     Ok(OperatorKind::Recombine(RecombineOperator {
         rule,
         field: OperatorSettings::required(

@@ -188,6 +188,7 @@ impl fmt::Display for EntryField {
 fn split_path(text: &str) -> Result<Vec<String>, &'static str> {
     let mut names = Vec::new();
     let mut rest = text;
+
     while !rest.is_empty() {
         if let Some(inside) = rest.strip_prefix('[') {
             let quote = inside
@@ -222,6 +223,7 @@ fn split_path(text: &str) -> Result<Vec<String>, &'static str> {
             return Err("expected a name after the dot");
         }
     }
+
     if names.is_empty() {
         return Err("the field name is empty");
     }

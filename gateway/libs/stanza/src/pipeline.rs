@@ -188,6 +188,7 @@ impl OperatorPipeline {
             Some(condition) => condition.is_true(&entry),
             None => Ok(true),
         };
+
         let worked = match is_meant {
             Ok(false) => Ok(()),
             Err(error) => Err(error.into()),
@@ -229,6 +230,7 @@ impl OperatorPipeline {
                 }
             },
         };
+
         if let Err(error) = worked {
             state.fail(operator, error);
             if operator.drops_on_error {

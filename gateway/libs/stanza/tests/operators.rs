@@ -140,6 +140,7 @@ fn transformers_edit_entries() {
             new_attributes,
         )
     };
+
     check([
         case(
             json!({"type": "add", "field": "body.new", "value": "EXPR(body.key + \"_suffix\")"}),
@@ -197,6 +198,7 @@ fn transformers_edit_entries() {
             json!({"a": "b"}),
         ),
     ]);
+
     check([
         (
             json!({"type": "assign_keys", "field": "body", "keys": ["origin", "sev"]}),
@@ -381,6 +383,7 @@ fn partial_container_lines_are_joined() {
         ("2024-04-13T07:59:37.505201171-10:00 stdout F finished", 1),
         ("2024-04-13T07:59:37.505201171Z stdout F", 1),
     ];
+
     let pipeline = pipeline(json!([{"type": "container"}])).unwrap();
     let mut state = PipelineState::default();
     let mut output = Vec::new();
@@ -398,6 +401,7 @@ fn partial_container_lines_are_joined() {
         assert_eq!(bound, first_part, "{line}");
         output.extend(entries);
     }
+
     let failures = state.take_failures();
     assert!(failures.is_empty(), "{failures:?}");
     let bodies: Vec<&Value> = output.iter().map(|entry| &entry.body).collect();
@@ -441,6 +445,7 @@ fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
         docker("stdout", "short, and without an end"),
         docker("stderr", "end\n"),
     ];
+
     let pipeline = pipeline(json!([{"type": "container"}])).unwrap();
     let mut state = PipelineState::default();
     for line in lines {
@@ -451,6 +456,7 @@ fn cri_lines_are_joined_per_stream_and_docker_lines_are_not() {
     }
     let (output, _) = state.ready(u64::MAX);
     let output = output.into_iter().map(|entry| entry.body);
+
     let expected = [
         "other",
         "one line",
@@ -531,6 +537,7 @@ fn parts_are_recombined() {
             .map(|(text, first, last)| ((*text).to_owned(), *first, *last))
             .collect()
     };
+
     assert_eq!(
         recombine(first, &traces),
         (
@@ -542,6 +549,7 @@ fn parts_are_recombined() {
             2
         )
     );
+
     let last = json!({"is_last_entry": "body == 'end'", "combine_with": "", "max_unmatched_batch_size": 3});
     assert_eq!(
         recombine(last, &["a", "end", "1", "2", "3", "4", "end"]),
@@ -550,6 +558,7 @@ fn parts_are_recombined() {
             3
         )
     );
+
     let sized = json!({"is_first_entry": "body == 'file1'", "max_batch_size": 2});
     assert_eq!(
         recombine(sized, &["file1", "file2", "file3"]),
@@ -629,6 +638,7 @@ fn syslog_messages_are_parsed() {
         (Severity(9), "info")
     );
     assert_eq!(output.timestamp, Some(1_438_811_939_693_000_000));
+
     // A time without a zone uses the configured location.
     let operator =
         json!({"type": "syslog_parser", "protocol": "rfc3164", "location": "America/Detroit"});
@@ -645,6 +655,7 @@ fn syslog_messages_are_parsed() {
         (output.severity.0, &output.attributes["message"]),
         (18, &json!("test message"))
     );
+
     let operator = json!({"type": "syslog_parser", "protocol": "rfc3164"});
     assert!(run(operator, entry(json!("no priority"), json!({}))).1);
 }
@@ -758,9 +769,11 @@ fn entries_become_records() {
     one.trace_id = vec![1; 16];
     let mut raw = entry(json!("\u{f7ff}A"), json!({}));
     raw.is_raw = true;
+
     let bytes = stanza::encode(vec![one.clone(), raw, one], &Default::default());
     let counts = protos::check(protos::Signal::Logs, &bytes, &protos::Budget::UNLIMITED).unwrap();
     assert_eq!(counts.items, 3);
+
     let request = ExportLogsServiceRequest::decode(&*bytes).unwrap();
     let [first, second] = &request.resource_logs[..] else {
         panic!("two resources");

@@ -209,6 +209,7 @@ impl Decompressor {
                 }
             });
         }
+
         let mut passed_by = [0; SKIP_BYTES];
         while self.offset < offset {
             let left = usize::try_from(offset - self.offset).unwrap_or(SKIP_BYTES);

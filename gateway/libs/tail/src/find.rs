@@ -64,6 +64,7 @@ impl<D: FileSystem> Tailer<D> {
         if is_archive && self.archive == file_version(self.disk.stat(&self.path).ok()) {
             return false;
         }
+
         let (text, stat) = match self.open_file(&self.path, self.options.format) {
             Ok(opened) => opened,
             Err(error) => {
@@ -85,6 +86,7 @@ impl<D: FileSystem> Tailer<D> {
                 return true;
             }
         };
+
         if let Some(older) = self.begun_before(&stat, now) {
             self.start = TailStart::Beginning;
             self.enter(older, false);
@@ -151,6 +153,7 @@ impl<D: FileSystem> Tailer<D> {
             self.enter(old, false);
             return true;
         }
+
         let default_encoding = self.next_encoding();
         let is_older = self.newer().next().is_some();
         // Matching contents under another ID mean that the file was rewritten or its device number
@@ -162,6 +165,7 @@ impl<D: FileSystem> Tailer<D> {
             self.enter(LogFile::new(text, stat, default_encoding, start, now), true);
             return true;
         }
+
         // The last line was rewritten, as happens to the end of a JSON array.
         if let Some(mark) = position.before_line().filter(|_| !is_older)
             && let Some(fingerprint) = match_fingerprint(&mut text, &stat, &mark)
@@ -170,11 +174,13 @@ impl<D: FileSystem> Tailer<D> {
             self.enter(LogFile::new(text, stat, default_encoding, start, now), true);
             return true;
         }
+
         if position.offset > 0 && !is_older {
             let path = self.path.to_path_buf();
             let offset = position.offset;
             self.notices.push(TailNotice::Gone { path, offset });
         }
+
         // Files rotated since then have not been read.
         let after = (position.time, i64::MAX);
         let unread = self.between(after, None, stat.id, now);
@@ -182,6 +188,7 @@ impl<D: FileSystem> Tailer<D> {
             self.enter(unread.part, false);
             return true;
         }
+
         self.start = TailStart::Beginning;
         let first = self.first(text, stat, now);
         first.map(|part| self.enter(part, true)).is_some()
@@ -201,6 +208,7 @@ impl<D: FileSystem> Tailer<D> {
         if self.is_archive(&mut text, stat) {
             return None;
         }
+
         let default_encoding = self.next_encoding();
         let read = match self.newer().next() {
             Some(_) => self.read_in_any_file(&mut text, &stat, true),
@@ -495,6 +503,7 @@ impl<D: FileSystem> Tailer<D> {
         let end = part.end();
         let position = part.position();
         let is_removed = part.stat.links == 0;
+
         let older = self.older();
         let itself = older.iter().find(|older| older.stat.id == end.file);
         let rank = itself.map_or(i64::MIN, |older| older.rotated.rank);
@@ -505,6 +514,7 @@ impl<D: FileSystem> Tailer<D> {
         let after = (part.stat.modified, rank);
         let current = found.map_or(0, |stat| stat.id);
         let mut between = self.between(after, read, current, now);
+
         // Held files that have rotated names are found by name.
         self.held
             .retain(|(_, stat)| older.iter().all(|older| older.stat.id != stat.id));
@@ -520,6 +530,7 @@ impl<D: FileSystem> Tailer<D> {
                 is_continuation,
             };
         }
+
         let held = self.held.pop_front();
         let opened = held.filter(|(_, stat)| stat.id == current);
         let opened = match opened {
@@ -535,6 +546,7 @@ impl<D: FileSystem> Tailer<D> {
                 return EofAction::Wait;
             }
         };
+
         // A short log was rewritten entirely.
         if is_removed
             && end.offset > 0
@@ -548,6 +560,7 @@ impl<D: FileSystem> Tailer<D> {
                 is_continuation: true,
             };
         }
+
         match self.first(text, stat, now) {
             Some(part) => EofAction::Part {
                 part: Box::new(part),
@@ -579,6 +592,7 @@ impl<D: FileSystem> Tailer<D> {
             if stat.size == 0 || is_read_by_other || self.read_before(&mut text, &stat).is_some() {
                 continue;
             }
+
             // Skip a file whose contents were rewritten into one that was or will be read.
             let last = self.part.as_mut().map(|part| &mut part.text);
             let next = between.as_mut().map(|unread| &mut unread.part.text);
@@ -586,6 +600,7 @@ impl<D: FileSystem> Tailer<D> {
             if others.any(|other| begins_with(other, &mut text, stat.size)) {
                 continue;
             }
+
             if between
                 .as_ref()
                 .is_some_and(|unread| unread.part.stat.modified < stat.modified)
@@ -593,6 +608,7 @@ impl<D: FileSystem> Tailer<D> {
                 self.held.push_front((text, stat));
                 return None;
             }
+
             let start =
                 read.and_then(|(end, position)| resume_after(&mut text, &stat, &end, &position));
             return Some(UnreadFile {

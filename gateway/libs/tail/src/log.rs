@@ -235,12 +235,14 @@ impl<D: FileSystem> Tailer<D> {
             }
             return is_open;
         }
+
         let found = self.disk.stat(&self.path).ok();
         let Some(part) = &mut self.part else {
             return false;
         };
         let current = found.filter(|stat| stat.id == part.stat.id);
         part.set_current(current.is_some(), now);
+
         if let Some(stat) = current {
             part.update_stat(stat, now);
             let is_done = part.is_done();
@@ -252,6 +254,7 @@ impl<D: FileSystem> Tailer<D> {
         if let Some(stat) = found {
             self.hold(stat);
         }
+
         let Some(part) = &mut self.part else {
             return true;
         };
@@ -263,6 +266,7 @@ impl<D: FileSystem> Tailer<D> {
         if has_more || self.searched_version != Some(file_version(found)) {
             return true;
         }
+
         self.known.settle(&self.real, now);
         false
     }
@@ -314,12 +318,14 @@ impl<D: FileSystem> Tailer<D> {
             if self.known.reader(part.stat.id).is_some() {
                 continue;
             }
+
             let mut lines = match part.read(&self.disk, now) {
                 Ok(ReadProgress::Lines(lines)) => lines,
                 Ok(ReadProgress::End) if part.may_be_late(now) => Vec::new(),
                 Ok(ReadProgress::End) => part.rest(),
                 Ok(ReadProgress::CutOff) | Err(_) => continue,
             };
+
             if !lines.is_empty() && part.stat.links > 0 {
                 let position = part.position();
                 self.known.remember(position);
@@ -343,6 +349,7 @@ impl<D: FileSystem> Tailer<D> {
                 break;
             }
             self.switch_to_copy(now);
+
             let Some(part) = &mut self.part else {
                 break;
             };
@@ -353,6 +360,7 @@ impl<D: FileSystem> Tailer<D> {
             if part.is_current() && matches!(read, Ok(ReadProgress::Lines(_) | ReadProgress::End)) {
                 self.known.settle(&self.real, self.polled_at);
             }
+
             let (lines, is_continuation) = match read {
                 Ok(ReadProgress::Lines(lines)) => (lines, false),
                 Ok(ReadProgress::CutOff) => (self.restart(now), true),
@@ -498,6 +506,7 @@ impl<D: FileSystem> Tailer<D> {
         if self.is_rewritten(now) {
             return (Vec::new(), true);
         }
+
         let Some(part) = self.part.as_ref().filter(|part| part.is_quiet(now)) else {
             return (Vec::new(), false);
         };
@@ -516,6 +525,7 @@ impl<D: FileSystem> Tailer<D> {
                 return (Vec::new(), false);
             }
         };
+
         let rest = self
             .part
             .as_mut()

@@ -343,6 +343,7 @@ impl<D: FileSystem> LogFile<D> {
                 self.stat.size.saturating_sub(end).min(CHUNK_BYTES)
             };
             let most = again.len() + usize::try_from(more).unwrap_or(0);
+
             let read = self.text.read(end - again.len() as u64, most);
             let bytes =
                 read.inspect_err(|_| self.done = Some((self.stat.size, self.stat.modified)))?;
@@ -350,6 +351,7 @@ impl<D: FileSystem> LogFile<D> {
                 return Ok(ReadProgress::CutOff);
             };
             let new = &new[..self.written(end, new)?];
+
             self.modified = self.stat.modified;
             if new.is_empty() {
                 self.done = Some((self.stat.size, self.stat.modified));
@@ -357,6 +359,7 @@ impl<D: FileSystem> LogFile<D> {
                 self.text.rest();
                 return Ok(ReadProgress::End);
             }
+
             self.lines.push(new);
             let found = std::iter::from_fn(|| self.lines.next());
             let found: Vec<SplitLine> = found.collect();

@@ -44,6 +44,7 @@ pub(crate) fn parse_rotated(log: &str, name: &str) -> Option<RotatedName> {
     {
         return Some(RotatedName { rank, format });
     }
+
     let rank = match plain.strip_prefix(log) {
         Some(ending) if SINGLE_BACKUP_SUFFIXES.contains(&ending) => Some(-1),
         Some(ending) => rank_of(ending, 1),

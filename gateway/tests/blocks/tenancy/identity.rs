@@ -23,11 +23,13 @@ async fn token_outranks_header_and_data_unless_it_may_delegate() {
         }}"#
     ))
     .await;
+
     let bearer = |token| ("authorization", token);
     let a = bearer("Bearer secret-a");
     let edge = bearer("bearer secret-edge");
     let as_b = ("x-scope-orgid", "b");
     let items = [("c", "1"), ("d", "1")];
+
     for protocol in PROTOCOLS {
         let send = async |headers: &[_]| gateway.send(protocol, headers, &items).await;
         assert_response(send(&[as_b]).await, 401, "no credentials");
@@ -191,6 +193,7 @@ async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
         issuer.url
     ))
     .await;
+
     let generate =
         |()| EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
     let [old, new] = [(); 2].map(generate);
@@ -207,9 +210,11 @@ async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
             .await
     };
     let [by_old, by_new] = [&old, &new].map(|key| sign(key, "sub", json!("pod")));
+
     assert_response(send(&by_old).await, 503, "signing keys");
     issuer.publish(Some(&old));
     assert_accepted(send(&by_old).await);
+
     for (claim, value, expected) in [
         ("exp", json!(now - 3600), "expired"),
         ("nbf", json!(now + 3000), "not valid yet"),
@@ -224,9 +229,11 @@ async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
     // {"alg":"none"}
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", by_old.split('.').nth(1).unwrap());
     assert_eq!(send(&unsigned).await.0, 401);
+
     issuer.publish(Some(&new));
     assert_accepted(send(&by_new).await);
     assert_response(send(&by_old).await, 401, "signature");
+
     issuer.publish(None);
     assert_accepted(send(&sign(&new, "org", json!({"team": ["b"]}))).await);
     gateway.expect_stored(&[("a", 2), ("b", 1)]).await;

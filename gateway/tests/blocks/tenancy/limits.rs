@@ -35,7 +35,9 @@ async fn tenant_over_its_rate_is_refused_alone_until_the_file_raises_it() {
         }}"#
     ))
     .await;
+
     send_large(&gateway).await;
+
     write("bytes_per_secnd: 0");
     gateway.gateway.until("/", "bytes_per_secnd").await.unwrap();
     for (protocol, status) in [(Otlp, 429), (RemoteWrite, 503), (Loki, 429)] {
@@ -50,6 +52,7 @@ async fn tenant_over_its_rate_is_refused_alone_until_the_file_raises_it() {
         gateway.usage("a").await["refused"],
         json!({"bytes_per_second": 3})
     );
+
     write("bytes_per_second: 0");
     eventually(async || gateway.send(Loki, &AS_A, &SMALL).await.0 == 204).await;
     gateway.expect_stored(&[("a", 2), ("b", 3)]).await;
@@ -111,6 +114,7 @@ async fn observe_mode_counts_without_refusing_and_usage_survives_a_restart() {
     }
     assert_accepted(gateway.send(Loki, &[("x-scope-orgid", "-1")], &SMALL).await);
     gateway.expect_stored(&[("-1", 1), ("a", 4)]).await;
+
     gateway.gateway.end().await.unwrap();
     gateway.gateway = Gateway::start(gateway.directory.path(), &gateway.configuration, &[])
         .await
@@ -125,6 +129,7 @@ async fn observe_mode_counts_without_refusing_and_usage_survives_a_restart() {
         (&usage["refused"], &usage["peak_series"]),
         (&json!({}), &json!(3))
     );
+
     for (path, text) in [
         ("/api/v0/tenants.csv", "\n'-1,4,1,0,"),
         ("/tenants?name=A", "bytes_per_second"),
@@ -176,12 +181,14 @@ async fn protocols_without_partial_success_report_the_series_limit() {
             413,
         ),
     ];
+
     let ports = cases.map(|_| free_port().to_string());
     let mut blocks = "tenancy { limits { active_series = 1\nactive_streams = 1 } }".to_owned();
     for ((name, arguments, ..), port) in cases.iter().zip(&ports) {
         blocks += &format!("\n{name} \"in\" {{\n{arguments}\n}}").replace("PORT", port);
     }
     let gateway = TenantGateway::start(&blocks).await;
+
     for protocol in [Otlp, Loki] {
         assert_accepted(gateway.send(protocol, &AS_A, &SMALL).await);
     }

@@ -71,6 +71,7 @@ async fn host_and_cloud_fields_are_added() {
         ("/availability-zone", json!("a")),
     ])
     .await;
+
     let inputs = ["", "azure", "digitalocean", "gcp", "hetzner", "nova"].map(|provider| {
         format!("- {{paths: [DIR/a.txt], processors: [add_cloud_metadata: {{host: '{address}', timeout: 1m, providers: [{provider}]}}]}}\n")
     });
@@ -78,8 +79,10 @@ async fn host_and_cloud_fields_are_added() {
         "filebeat.inputs:\n{}processors: [add_host_metadata: ~, add_docker_metadata.host: 'unix://DIR/none']",
         inputs.concat()
     );
+
     let mut found = run_on(&[("a.txt", "line\n")], &source, 6).await;
     found.sort_by_key(|event| event["cloud"]["provider"].to_string());
+
     let ids = json!(["i-1", "vm", "7", u64::MAX.to_string(), "8", "8"]);
     assert_eq!(column(&found, "/cloud/instance/id"), ids);
     let regions = json!([
@@ -91,6 +94,7 @@ async fn host_and_cloud_fields_are_added() {
         null
     ]);
     assert_eq!(column(&found, "/cloud/region"), regions);
+
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     assert_eq!(found[0]["host"]["os"]["kernel"], kernel.trim());
     assert_eq!(found[0].get("container"), None);
@@ -130,6 +134,7 @@ async fn docker_containers_follow_templates_and_hints() {
     ];
     // Each of the two receivers first gets a list without the last container.
     let lists = [4, 4, 5].map(|count: usize| ("/containers/json", json!(containers[..count])));
+
     let source = "
 filebeat.autodiscover.providers:
 - type: docker
@@ -141,6 +146,7 @@ filebeat.autodiscover.providers:
 processors: [add_docker_metadata: {match_source: false, match_fields: [container.id]}]
 ";
     let source = source.replace("ADDRESS", &serve(lists.to_vec()).await);
+
     let found = run(directory.path(), &source, 3).await;
     assert_eq!(
         column(&found, "/message"),
@@ -180,6 +186,7 @@ async fn pods_are_described_by_the_processor_and_by_autodiscover() {
         ("/namespaces/shop", json!({ "metadata": { "uid": "s" } })),
     ])
     .await;
+
     let kubeconfig = json!({
         "current-context": "test",
         "contexts": [{ "name": "test", "context": { "cluster": "prod" } }],
@@ -200,8 +207,10 @@ filebeat.autodiscover.providers:
   hints.default_config: {type: container, paths: ['DIR/var/log/containers/*${data.kubernetes.container.id}.log']}
 cloud: {id: '${CLOUD}', auth: '${CLOUD}'}
 ";
+
     let found = run(directory.path(), source, 3).await;
     assert_eq!(column(&found, "/message"), json!(["debug", "info", "info"]));
+
     let expected = json!({
         "pod": { "name": "web-1", "uid": "p", "ip": "10.0.0.1" },
         "labels": { "k8s_io/app": "web" },
@@ -252,6 +261,7 @@ fn validate_and_convert_open_no_connections() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap();
+
     let file = tempfile::NamedTempFile::new().unwrap();
     let kubeconfig = json!({
         "current-context": "test",
@@ -263,6 +273,7 @@ fn validate_and_convert_open_no_connections() {
 filebeat.autodiscover.providers: [{{type: kubernetes, node: a, kube_config: '{}', hints.enabled: true}}]
 processors: [add_cloud_metadata.host: '{address}', add_docker_metadata.host: 'tcp://{address}']
 output.elasticsearch.hosts: ['{address}']", file.path().display());
+
     for arguments in [
         ["convert", "--source-format=filebeat", "--bypass-errors"],
         [

@@ -49,12 +49,14 @@ impl Gateway {
         std::fs::write(&file, configuration)
             .with_context(|| format!("write {}", file.display()))?;
         let data = directory.join("data");
+
         let own = [
             OsString::from("run"),
             file.into(),
             format!("--server.http.listen-addr={admin}").into(),
             format!("--storage.path={}", data.display()).into(),
         ];
+
         let process = ChildProcess::start(ProcessCommand {
             program: program().into(),
             arguments: own

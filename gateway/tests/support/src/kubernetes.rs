@@ -243,11 +243,13 @@ fn handle_request(
     let authorization = request.headers().get("authorization");
     let authorization = authorization.map_or("", |value| value.to_str().unwrap());
     let is_watch = query.contains("watch=true");
+
     if request.method() != "GET" {
         // Deny all access reviews, which Corten requests before it writes.
         let review = json!({ "metadata": {}, "spec": {}, "status": { "allowed": false } });
         return json_response(review.to_string());
     }
+
     let mut locked = state.lock();
     let record = (path.clone(), query.clone(), authorization.to_owned());
     locked.requests.push(record);
@@ -261,6 +263,7 @@ fn handle_request(
         drop(locked);
         return stream_log(state, changed, pod, &query);
     }
+
     let object = path
         .rsplit_once('/')
         .and_then(|(list, name)| locked.objects.get(list)?.get(name));
@@ -277,6 +280,7 @@ fn handle_request(
         *response.status_mut() = StatusCode::NOT_FOUND;
         return response;
     }
+
     if !is_watch {
         let items: Vec<_> = locked.objects.get(&path).into_iter().flatten().collect();
         let items: Vec<_> = items.into_iter().map(|(_, object)| object).collect();
@@ -285,6 +289,7 @@ fn handle_request(
             json!({ "kind": "List", "apiVersion": "v1", "metadata": metadata, "items": items });
         return json_response(list.to_string());
     }
+
     let version = query
         .split('&')
         .find_map(|pair| pair.strip_prefix("resourceVersion="));
@@ -294,6 +299,7 @@ fn handle_request(
     }
     let open = locked.watches.clone();
     drop(locked);
+
     let events = futures::stream::unfold(
         (state.clone(), changed, version, path, open),
         |(state, mut changed, seen, path, open)| async move {
@@ -329,12 +335,14 @@ fn stream_log(
         .collect();
     assert_eq!(parameters["timestamps"], "true");
     assert_eq!(parameters["container"], "main");
+
     let since = parameters.get("sinceTime").map(|since| {
         let since = percent_encoding::percent_decode_str(since);
         since.decode_utf8().unwrap().parse::<Timestamp>().unwrap()
     });
     let before = usize::from(parameters.contains_key("previous"));
     let follows = parameters.contains_key("follow");
+
     let (instance, reader) = {
         let instances = &state.lock().logs[pod];
         let instance = instances.len() - 1 - before;
@@ -342,6 +350,7 @@ fn stream_log(
     };
     let state = state.clone();
     let pod = pod.to_owned();
+
     let lines = futures::stream::unfold((changed, 0), move |(mut changed, seen)| {
         let _reader = &reader;
         let state = state.clone();

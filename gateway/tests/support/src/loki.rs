@@ -81,6 +81,7 @@ impl StoreState<Arrived> {
             }
             ResponseMode::Well | ResponseMode::Strict => {}
         }
+
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let mut poisoned = false;
         for stream in protos::loki::streams(request) {
@@ -97,6 +98,7 @@ impl StoreState<Arrived> {
                 self.taken.entry(key.clone()).or_default().push(arrived);
             }
         }
+
         if poisoned {
             (
                 StatusCode::BAD_REQUEST,

@@ -31,6 +31,7 @@ pub async fn http_request(
     let stream = TcpStream::connect(address).await.with_context(operation)?;
     let connected = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = connected.with_context(operation)?;
+
     let mut request = Request::builder().method(method.clone()).uri(path);
     if headers
         .iter()
@@ -44,6 +45,7 @@ pub async fn http_request(
     let request = request
         .body(Full::new(body.into()))
         .with_context(operation)?;
+
     let task = tokio::spawn(connection);
     let response = sender.send_request(request).await.with_context(operation)?;
     let status = response.status().as_u16();

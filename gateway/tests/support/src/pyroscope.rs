@@ -98,6 +98,7 @@ impl Pyroscope {
         let mut rest = Vec::new();
         let mut times = 0;
         let query = query.unwrap();
+
         for part in query.split('&') {
             match part.split_once('=').unwrap() {
                 ("name", value) => {
@@ -112,6 +113,7 @@ impl Pyroscope {
             }
         }
         assert_eq!(times, 2, "the request must have a time range");
+
         let kind = headers
             .get("content-type")
             .map(|kind| kind.to_str().unwrap());
@@ -131,6 +133,7 @@ impl Pyroscope {
         let tenant = headers.get("x-scope-orgid");
         let tenant = tenant.map_or("", |tenant| tenant.to_str().unwrap());
         let mut inner = self.lock();
+
         let is_old = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Pushed(one) if one.time < 0);
         let is_bad = |arrived: &ReceivedProfile| matches!(arrived, ReceivedProfile::Ingested(.., body) if body == BAD);
         let refused = match inner.mood {
@@ -148,11 +151,13 @@ impl Pyroscope {
             }
             ResponseMode::Well | ResponseMode::Strict => None,
         };
+
         if let Some((status, code, message)) = refused {
             inner.responses.push((status.as_u16(), bytes));
             let fault = serde_json::json!({ "code": code, "message": message });
             return (status, Json(fault)).into_response();
         }
+
         inner.responses.push((200, bytes));
         for (labels, arrived) in received {
             let key = (tenant.to_owned(), labels);

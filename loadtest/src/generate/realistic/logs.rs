@@ -64,6 +64,7 @@ fn draw_message(rng: &mut StdRng) -> (i32, &'static str, String) {
     let path = pick(rng, &text::ROUTES).replace("{id}", &id);
     let service = pick(rng, &text::SERVICES);
     let number: u32 = rng.random_range(1..20_000);
+
     match rng.random_range(0..50) {
         0 => {
             let frames = text::SERVICES

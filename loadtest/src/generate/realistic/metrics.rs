@@ -73,6 +73,7 @@ fn build_metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut
         value: Some(Value::AsInt(total(rng) as i64)),
         ..Default::default()
     };
+
     let histogram = |route: &str, rng: &mut StdRng| {
         let bucket_counts: Vec<u64> = (0..=BOUNDS.len())
             .map(|bucket| total(rng) >> bucket)
@@ -89,6 +90,7 @@ fn build_metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut
             ..Default::default()
         }
     };
+
     let aggregation_temporality = AggregationTemporality::Cumulative as i32;
     let data = match index % METRICS.len() {
         0 => Data::Histogram(Histogram {
@@ -110,6 +112,7 @@ fn build_metric(index: usize, routes: &[&str], time: u64, export: u64, rng: &mut
     } else {
         "client"
     };
+
     Metric {
         name: format!("http.{side}.{name}"),
         unit: unit.into(),

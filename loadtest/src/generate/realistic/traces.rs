@@ -18,6 +18,7 @@ pub(super) fn build_request(
 ) -> ExportTraceServiceRequest {
     let items: usize = pods.iter().map(|pod| pod.items).sum();
     let mut spans: Vec<Span> = Vec::with_capacity(items);
+
     while spans.len() < items {
         let root = spans.len();
         let end = items.min(root + rng.random_range(1..=TRACE_SPANS_MAX));
@@ -32,6 +33,7 @@ pub(super) fn build_request(
             spans.push(build_child(&spans[parent], rng));
         }
     }
+
     // Spreads each trace over the pods, and keeps the traces in order within a pod.
     spans.sort_by_key(|span| usize::from(span.span_id[0]) % pods.len());
     let mut spans = spans.into_iter();

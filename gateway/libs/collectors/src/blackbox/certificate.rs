@@ -91,6 +91,7 @@ fn format_name(name: &X509Name<'_>) -> String {
         .iter_attributes()
         .map(|attribute| (attribute.attr_type().to_id_string(), attribute))
         .collect();
+
     let mut parts = Vec::new();
     for (id, attribute) in &attributes {
         if !NAMED.iter().any(|(named, _)| named == id) {
@@ -100,6 +101,7 @@ fn format_name(name: &X509Name<'_>) -> String {
             ));
         }
     }
+
     for (id, short) in NAMED {
         let found = attributes.iter().filter(|(found, _)| found == id);
         let values = found.filter_map(|(_, attribute)| attribute.as_str().ok());
@@ -114,6 +116,7 @@ fn format_name(name: &X509Name<'_>) -> String {
             parts.push(values.join("+"));
         }
     }
+
     parts.reverse();
     parts.join(",")
 }

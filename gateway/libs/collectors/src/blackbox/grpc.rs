@@ -107,6 +107,7 @@ impl GrpcSettings {
         report.add(&DURATION, "resolve", 0.0);
         report.set(&SSL, 0.0);
         report.set(&STATUS, 0.0);
+
         let target = target
             .strip_prefix("http://")
             .or_else(|| target.strip_prefix("https://"))
@@ -119,11 +120,13 @@ impl GrpcSettings {
         let (mut address, elapsed) = address::resolve_target(host, &protocol, report).await?;
         address.set_port(port);
         report.add(&DURATION, "resolve", elapsed.as_secs_f64());
+
         for health in HEALTHS {
             report.set_with(&HEALTH, &[("serving_status", health)], 0.0);
         }
         // This value remains if the probe times out.
         report.set(&STATUS, f64::from(Code::DeadlineExceeded as i32));
+
         let started_at = Instant::now();
         let check = async {
             let stream = connect_tcp(address, "").await.map_err(to_unavailable)?;
@@ -140,6 +143,7 @@ impl GrpcSettings {
         report.add(&DURATION, "check", started_at.elapsed().as_secs_f64());
         let code = result.as_ref().err().map_or(Code::Ok, Status::code);
         report.set(&STATUS, f64::from(code as i32));
+
         let health = result.map_err(GrpcError::Check)?;
         let name = usize::try_from(health).ok();
         let name = name.and_then(|health| HEALTHS.get(health)).copied();

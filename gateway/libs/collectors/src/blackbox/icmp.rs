@@ -185,6 +185,7 @@ impl IcmpSocket {
                 (raw, true)
             }
         };
+
         if let Some(source) =
             source_address(&settings.source_ip_address).map_err(io::Error::other)?
         {
@@ -209,6 +210,7 @@ impl IcmpSocket {
                 set_ipv6_mtu_discover(&descriptor, Ipv6PathMtuDiscovery::PROBE)?;
             }
         }
+
         Ok(Self {
             socket: UdpSocket::from_std(descriptor.into())?,
             address,

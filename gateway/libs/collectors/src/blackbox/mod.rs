@@ -98,6 +98,7 @@ impl ProbeModules {
             return Err(InvalidRequestError::NoTarget);
         }
         let module = module.with_hostname(request.hostname)?;
+
         let time = choose_timeout(request.scrape_timeout, module.timeout, offset);
         let started_at = Instant::now();
         let mut report = ProbeReport::default();
@@ -113,6 +114,7 @@ impl ProbeModules {
                 step: report.step().to_string(),
             }),
         };
+
         report.set(&DURATION, started_at.elapsed().as_secs_f64());
         report.set(&SUCCESS, f64::from(u8::from(probed.is_ok())));
         report.write(page);

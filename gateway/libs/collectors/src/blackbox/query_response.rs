@@ -105,6 +105,7 @@ pub(super) async fn run_steps(
         stream = start_tls(stream, tls, host, report).await?;
     }
     report.begin(report::ProbeStep::HttpResponse);
+
     for step in steps {
         let mut reply = step.send.clone().into_bytes();
         if let Some(expected) = &step.expect {

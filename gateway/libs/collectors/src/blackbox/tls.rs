@@ -91,6 +91,7 @@ impl TlsSettings {
         if let Some((name, ..)) = pairs.iter().find(|(_, text, file)| *text && *file) {
             return Err(SettingsError::InlineAndFile(name));
         }
+
         let has = |index: usize| pairs[index].1 || pairs[index].2;
         match (has(1), has(2)) {
             (true, false) => {
@@ -105,6 +106,7 @@ impl TlsSettings {
             }
             _ => {}
         }
+
         for version in [&self.min_version, &self.max_version] {
             if !matches!(&**version, "" | "TLS10" | "TLS11" | "TLS12" | "TLS13") {
                 return Err(SettingsError::TlsVersion(version.clone()));

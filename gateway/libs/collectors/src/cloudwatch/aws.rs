@@ -163,6 +163,7 @@ impl RegionClient {
                 AwsApi::Tagging => self.counts.add(RESOURCES, "", 1.0),
                 _ => self.counts.add(REQUESTS, name, 1.0),
             }
+
             let response = self
                 .send_request(api, Some(target), request.to_string().into())
                 .await;
@@ -175,6 +176,7 @@ impl RegionClient {
                     source: Box::new(error),
                 }
             })?;
+
             if let Some(Value::Array(page)) = response.get_mut(list).map(Value::take) {
                 items.extend(page);
             }

@@ -236,15 +236,18 @@ impl CloudWatch {
         let pairs = |list: &[(String, String)], prefix: &str| {
             self.labels(prefix, list.iter().map(|(name, value)| (name, value)))
         };
+
         let mut labels = vec![("name".to_owned(), series.resource.clone())];
         labels.extend(pairs(&series.dimensions, "dimension"));
         labels.extend(pairs(&series.tags, "tag"));
         labels.extend_from_slice(common);
         labels.sort_unstable();
+
         let name = names::build_metric_name(series.namespace, &metric.name, series.statistic);
         if !seen.insert((name.clone(), labels.clone())) {
             return;
         }
+
         let labels: Vec<(&str, &str)> = labels
             .iter()
             .map(|(name, value)| (&**name, &**value))
@@ -337,6 +340,7 @@ impl CloudWatch {
                 };
                 let listed =
                     run_concurrently(CONCURRENCY, job.metrics.iter().map(find).collect()).await;
+
                 let mut series = Vec::new();
                 for listed in listed {
                     let (metric, all) = listed?;
@@ -354,6 +358,7 @@ impl CloudWatch {
                         series.extend(build_series(metric, namespace, &resource, &dimensions));
                     }
                 }
+
                 fetch_values(client, &mut series).await?;
                 Ok(JobResults {
                     series,
@@ -445,6 +450,7 @@ async fn fetch_values(
         let key = (series.metric.period, series.metric.delay);
         groups.entry(key).or_default().push(index);
     }
+
     let mut requests = Vec::new();
     for group in groups.values() {
         let lengths = group.iter().map(|index| series[*index].metric.length);
@@ -469,6 +475,7 @@ async fn fetch_values(
             client.counts.add(aws::METRICS, "", part.len() as f64);
         }
     }
+
     let responses = requests.into_iter().map(|request| client.data(request));
     let responses: Vec<_> = run_concurrently(CONCURRENCY, responses.collect()).await;
     for response in responses {
@@ -503,6 +510,7 @@ async fn fetch_statistics<'a>(
 ) -> Result<Vec<MetricSeries<'a>>, AwsError> {
     let dimensions: Dimensions = dimensions.clone().into_iter().collect();
     let (begin, end) = compute_window(metric, metric.length);
+
     let is_percentile = |name: &&String| name.starts_with('p');
     let (percentiles, others): (Vec<_>, Vec<_>) = metric.statistics.iter().partition(is_percentile);
     let mut request = json!({
@@ -514,9 +522,11 @@ async fn fetch_statistics<'a>(
             request[name] = json!(list);
         }
     }
+
     let mut points = client.statistics(request).await?;
     let time = |point: &Value| parse_timestamp(&point["Timestamp"]).unwrap_or_default();
     points.sort_by(|a, b| time(b).total_cmp(&time(a)));
+
     let mut series = build_series(
         metric,
         namespace,

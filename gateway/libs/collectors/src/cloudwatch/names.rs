@@ -113,6 +113,7 @@ mod tests {
         ] {
             assert_eq!(build_metric_name(namespace, name, statistic), expected);
         }
+
         assert_eq!(
             build_label_name("tag", "aws:team name", false).unwrap(),
             "tag_aws_team_name"

@@ -44,12 +44,14 @@ impl TaggedResources {
         if service.resources.is_empty() {
             return Ok(Self::default());
         }
+
         let tags = search_tags.iter().map(|(name, _)| json!({"Key": name}));
         let request = json!({
             "ResourceTypeFilters": service.resources, "ResourcesPerPage": PER_PAGE,
             "TagFilters": tags.collect::<Value>(),
         });
         let found = client.resources(request).await?;
+
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let found = found.iter().map(|found| {
             let tags = found["Tags"].as_array().into_iter().flatten();
@@ -67,6 +69,7 @@ impl TaggedResources {
                 value.is_some_and(|value| pattern.is_match(value))
             })
         };
+
         let all: Vec<TaggedResource> = found.filter(is_wanted).collect();
         if all.is_empty() {
             return Err(AwsError::NoResources);

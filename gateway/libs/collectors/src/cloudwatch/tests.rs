@@ -19,6 +19,7 @@ fn mock_aws() -> AwsTransport {
         let body = String::from_utf8(request.body.to_vec()).unwrap();
         let parameters: Value = serde_json::from_str(&body).unwrap_or_default();
         let target = request.target.unwrap_or_default();
+
         let (status, response) = match target.split('.').next_back().unwrap() {
             "" => (200, "<R><Account>123</Account></R>".to_owned()),
             "GetResources" => (200, INSTANCES.to_owned()),
@@ -51,6 +52,7 @@ fn mock_aws() -> AwsTransport {
             }
             other => (400, format!("{{\"message\": \"no {other}\"}}")),
         };
+
         let response = Response::builder()
             .status(status)
             .body(Bytes::from(response));
@@ -114,11 +116,13 @@ async fn metrics_match_yace() {
         ),
         build_job(custom, vec![build_metric("Orders", &["Sum"], false)]),
     ];
+
     let mut page = Exposition::new();
     CloudWatch::new(mock_aws(), jobs, false)
         .collect(&mut page)
         .await;
     let text = page.finish();
+
     let region = "region=\"eu-west-1\"";
     let arn = "name=\"arn:aws:ec2:eu-west-1:1:instance/i-1\"";
     let common = "account_id=\"123\",custom_tag_env=\"test\"";

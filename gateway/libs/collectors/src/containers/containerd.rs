@@ -95,6 +95,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("containerd.sock");
         let listener = UnixListener::bind(&socket).unwrap();
+
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
             let response = service_fn(async |request: http::Request<hyper::body::Incoming>| {
@@ -121,12 +122,14 @@ mod tests {
                 .serve_connection(TokioIo::new(stream), response)
                 .await
         });
+
         let found = containers(&socket, "k8s.io").await.unwrap();
         let found: Vec<_> = found
             .iter()
             .map(|known| (&*known.id, &*known.image, known.shares_network()))
             .collect();
         assert_eq!(found, [("a", "web:1", false), ("b", "web:1", true)]);
+
         let missing = containers(&directory.path().join("no"), "k8s.io").await;
         assert!(
             missing

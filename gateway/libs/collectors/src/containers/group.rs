@@ -146,6 +146,7 @@ impl Cgroup<'_> {
         let cpu_stat = activity.cpu.clone().unwrap_or_default();
         let total = || vec![("cpu", "total".to_owned())];
         let (stat, user, system, quota, period, shares);
+
         if self.hierarchy.is_unified {
             stat = StatFields(cpu_stat);
             let seconds = |name| stat.get(name).map(|microseconds| microseconds / 1e6);
@@ -186,6 +187,7 @@ impl Cgroup<'_> {
                 None => StatFields(String::new()),
             };
         }
+
         samples.counter("container_cpu_user_seconds_total", USAGE_HELP, user);
         samples.counter("container_cpu_system_seconds_total", USAGE_HELP, system);
         if quota.is_some() {
@@ -200,6 +202,7 @@ impl Cgroup<'_> {
             let help = "Time the container was throttled, in seconds.";
             samples.counter("container_cpu_cfs_throttled_seconds_total", help, throttled);
         }
+
         let help = "CPU allocation setting of the container.";
         samples.gauge("container_spec_cpu_period", help, period);
         samples.gauge("container_spec_cpu_quota", help, quota);
@@ -224,6 +227,7 @@ impl Cgroup<'_> {
                     .or_else(|| stat.get(old.trim_start_matches("total_")))
             }
         };
+
         // The cgroup v2 root has no such file.
         let usage = activity.memory.as_deref().and_then(parse_number);
         let usage = usage.or_else(|| Some(stat.get("anon")? + stat.get("file")?));
@@ -242,6 +246,7 @@ impl Cgroup<'_> {
             )
         };
         let working_set = usage.map(|usage| (usage - inactive.unwrap_or_default()).max(0.0));
+
         for (name, value) in [
             ("container_memory_usage_bytes", usage),
             ("container_memory_max_usage_bytes", peak),
@@ -270,11 +275,13 @@ impl Cgroup<'_> {
         ] {
             samples.gauge(name, "Memory statistic of the container, in bytes.", value);
         }
+
         let events = is_unified.then(|| self.fields("memory", "memory.events"));
         let event = |name| events.as_ref().and_then(|events| events.get(name));
         let failures = event("max").or_else(|| self.number("memory", "memory.failcnt"));
         let help = "Number of times the container hit its memory limit.";
         samples.counter("container_memory_failcnt", help, failures);
+
         let unified_stat = |name| is_unified.then(|| stat.get(name)).flatten();
         for (name, value) in [
             ("container_memory_events_high_total", event("high")),
@@ -306,6 +313,7 @@ impl Cgroup<'_> {
                 samples.part("container_memory_failures_total", help, labels, value);
             }
         }
+
         let limit = |new: &str, old: &str| {
             let text = self.text("memory", if is_unified { new } else { old })?;
             // As in cAdvisor, 0 means no limit.
@@ -380,6 +388,7 @@ impl Cgroup<'_> {
         }
         for ((numbers, key), value) in values {
             let device = devices.get(&numbers).cloned().unwrap_or_default();
+
             let (name, operation) = match key {
                 "rbytes" => ("container_fs_reads_bytes_total", Some("Read")),
                 "wbytes" => ("container_fs_writes_bytes_total", Some("Write")),
@@ -389,6 +398,7 @@ impl Cgroup<'_> {
             let help = "Disk I/O of the container.";
             let labels = vec![("device", device.clone())];
             samples.part(name, help, labels, Some(value));
+
             if let Some(operation) = operation {
                 let (major, minor) = numbers.split_once(':').unwrap_or((&numbers, ""));
                 let labels = vec![

@@ -183,6 +183,7 @@ impl ContainerCollector {
         let mut new_cache = HashMap::with_capacity(old_cache.len());
         let mut page = ExpositionWriter::new(exposition);
         let mut pending = vec![(hierarchy.top().to_owned(), 0)];
+
         while let Some((directory, depth)) = pending.pop() {
             let path = directory
                 .strip_prefix(hierarchy.top())
@@ -229,6 +230,7 @@ impl ContainerCollector {
                 new_cache.insert(path.to_owned(), cached);
             }
         }
+
         self.swap_cache(new_cache);
         write_machine_metrics(&self.options.paths, &mut page);
         Ok(())
@@ -307,6 +309,7 @@ impl ContainerCollector {
             own,
             now.as_secs_f64().floor(),
         );
+
         if let Some(started) = created_at.or(info.created) {
             let help = "Unix time at which the container started.";
             page.gauge("container_start_time_seconds", help, own, started);
@@ -318,6 +321,7 @@ impl ContainerCollector {
             let help = "Health check status: 1 healthy, 0 unhealthy or starting, -1 no check.";
             page.gauge("container_health_state", help, own, health);
         }
+
         if self.has("disk")
             && let Some(written) = info.written_bytes
         {
@@ -386,6 +390,7 @@ fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
         ("system_uuid", if uuid.is_empty() { &id } else { &uuid }),
         ("boot_id", &*boot),
     ];
+
     let cpuinfo = paths.proc("cpuinfo").unwrap_or_default();
     let cores = cpuinfo
         .lines()
@@ -397,6 +402,7 @@ fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
         &labels,
         count(cores as u64),
     );
+
     let distinct = |key: &str| -> usize {
         let lines = cpuinfo.lines().filter(|line| line.starts_with(key));
         lines.collect::<BTreeSet<_>>().len()
@@ -415,6 +421,7 @@ fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
         &labels,
         count(physical as u64),
     );
+
     for (key, name, help) in [
         (
             "MemTotal:",
@@ -431,6 +438,7 @@ fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
             page.gauge(name, help, &labels, bytes);
         }
     }
+
     page.gauge(
         "container_scrape_error",
         "Whether reading container metrics failed.",
@@ -531,6 +539,7 @@ mod tests {
         ] {
             fs::write(group.join(file), text).unwrap();
         }
+
         let containers = ContainerCollector::new(ContainerOptions {
             paths: HostPaths {
                 proc: directory.path().join("proc"),
@@ -554,11 +563,13 @@ mod tests {
             health: Some(1.0),
             written_bytes: Some(5),
         };
+
         let mut page = Exposition::new();
         containers
             .collect(&HashMap::from([(id.clone(), web)]), &mut page)
             .unwrap();
         let text = page.finish();
+
         let labels = format!(
             "id=\"/system.slice/docker-{id}.scope\",name=\"web\",image=\"nginx:1\",\
              container_label_com_example_a=\"b\""
@@ -600,6 +611,7 @@ mod tests {
         write("cpu.stat", "usage_usec 1000000\n");
         write("memory.current", "10\n");
         write("memory.stat", "anon 5\n");
+
         let containers = ContainerCollector::new(ContainerOptions {
             paths: HostPaths {
                 proc: directory.path().join("proc"),
@@ -614,9 +626,12 @@ mod tests {
             containers.collect(&HashMap::new(), &mut page).unwrap();
             page.finish().contains(&format!("{{id=\"/web\"{line}\n"))
         };
+
         assert!(shows("} 5"));
+
         write("memory.stat", "anon 7\n");
         assert!(shows("} 5"), "the cgroup looks idle");
+
         write("cpu.stat", "usage_usec 2000000\n");
         assert!(shows("} 7"));
         assert!(shows(",cpu=\"total\"} 2"));

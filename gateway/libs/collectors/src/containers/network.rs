@@ -39,6 +39,7 @@ pub(super) fn write_metrics(
             _ => return,
         }
     };
+
     let text = process_directory(paths, &pid)
         .text("net/dev")
         .unwrap_or_default();

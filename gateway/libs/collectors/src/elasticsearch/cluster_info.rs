@@ -65,6 +65,7 @@ impl ClusterInfo {
             let help = "Cluster name and server version.";
             page.info("elasticsearch_clusterinfo_version_info", help, &labels);
         }
+
         let mut gauge = |name: &str, help: &str, value: Option<f64>| {
             if let Some(value) = value {
                 let name = format!("elasticsearch_clusterinfo_{name}");

@@ -220,6 +220,7 @@ impl ElasticsearchCollector {
             &format!("Elasticsearch at {} ({part})", self.url),
             response.as_ref().err(),
         );
+
         let counters = {
             let mut all = self.counters.lock();
             let counters = all.entry(part).or_default();
@@ -229,6 +230,7 @@ impl ElasticsearchCollector {
             }
             *counters
         };
+
         let name = |suffix: &str| format!("elasticsearch_{part}_{suffix}");
         let is_up = f64::from(u8::from(response.is_ok()));
         page.gauge(

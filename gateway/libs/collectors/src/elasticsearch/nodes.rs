@@ -165,8 +165,10 @@ pub(super) fn write_nodes(response: &Value, page: &mut ExpositionWriter) {
             let labels = [cluster, host, name, ("role", *role)];
             page.info("elasticsearch_nodes_roles", "Role of a node.", &labels);
         }
+
         let labels: Vec<_> = node_labels.into_iter().chain(roles.labels()).collect();
         write_metrics(node, node_rows, &labels, page);
+
         let with_label = |name, value| {
             let own = [(name, value)];
             labels.iter().copied().chain(own).collect::<Vec<_>>()
@@ -180,6 +182,7 @@ pub(super) fn write_nodes(response: &Value, page: &mut ExpositionWriter) {
                 write_metrics(stats, table, &with_label(name, key), page);
             }
         }
+
         for stats in elements_at(node, &["fs", "data"]) {
             let mut labels = with_label("mount", text_at(stats, &["mount"]));
             labels.push(("path", text_at(stats, &["path"])));

@@ -78,10 +78,12 @@ async fn metrics_match_elasticsearch_exporter() {
             r#"{"data_streams": [{"data_stream": "s", "backing_indices": 2}]}"#,
         ),
     ]);
+
     let server = ElasticsearchCollector::new(web, "http://es:9200".to_owned(), enable_all());
     let mut page = Exposition::new();
     server.collect(&mut page).await;
     let text = page.finish();
+
     let node = "cluster=\"shop\",host=\"10.0.0.1\",name=\"n1\",es_master_node=\"true\",es_data_node=\"true\",\
                 es_ingest_node=\"false\",es_client_node=\"true\"";
     let snapshot = "repository=\"my repo\",state=\"FAILED\",version=\"8.15.0\"";

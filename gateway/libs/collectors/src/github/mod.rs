@@ -261,6 +261,7 @@ impl GitHub {
         };
         let tag = cached.as_ref().map(|cached| &cached.tag);
         let response = self.send(path, token, tag).await?;
+
         match (response.status, cached) {
             (StatusCode::NOT_MODIFIED, Some(cached)) => Ok(cached),
             (StatusCode::OK, _) => {
@@ -354,6 +355,7 @@ impl RepositoryData {
             ("license", license.map_or("", |license| &license.key)),
             ("language", repository.language.as_deref().unwrap_or("")),
         ];
+
         let pulls = self.pulls.map(|count| count as f64);
         // GitHub counts pull requests as issues.
         let issues = repository.open_issues - pulls.unwrap_or_default();
@@ -376,6 +378,7 @@ impl RepositoryData {
                 page.gauge(&format!("github_repo_{name}"), help, &labels, value);
             }
         }
+
         let [repo, user, ..] = labels;
         if let Some(pulls) = pulls {
             let help = "Number of open pull requests.";

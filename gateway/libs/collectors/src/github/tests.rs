@@ -27,6 +27,7 @@ fn mock_github(full_responses: Arc<AtomicUsize>) -> HttpTransport {
             .header("x-ratelimit-remaining", "4990")
             .header("x-ratelimit-reset", "1700000000")
             .header(header::ETAG, "\"tag\"");
+
         let pulls = |count| format!("[{}]", vec!["{}"; count].join(","));
         let body = match &*path {
             "/rate_limit" => String::new(),
@@ -45,6 +46,7 @@ fn mock_github(full_responses: Arc<AtomicUsize>) -> HttpTransport {
                 String::new()
             }
         };
+
         let is_known = request.headers().get(header::IF_NONE_MATCH).is_some();
         let response = if is_known {
             response.status(304).body(Bytes::new())
@@ -70,6 +72,7 @@ async fn metrics_match_github_exporter() {
         let mut page = Exposition::new();
         github.collect(&mut page).await.unwrap();
         let text = page.finish();
+
         let all = "repo=\"gateway\",user=\"shop\",private=\"false\",fork=\"false\",archived=\"false\",\
                    license=\"mit\",language=\"Rust\"";
         let site = "repo=\"site\",user=\"shop\",private=\"false\",fork=\"false\",archived=\"false\",\

@@ -103,6 +103,7 @@ impl ConnectionString {
             None => (None, rest),
         };
         let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+
         let hosts: Vec<String> = hosts
             .split(',')
             .filter(|host| !host.is_empty())
@@ -114,6 +115,7 @@ impl ConnectionString {
         if is_service && hosts.len() > 1 {
             return Err(AddressError::SeveralSrvHosts);
         }
+
         let account = account.map(|account| {
             let (name, password) = account.split_once(':').unwrap_or((account, ""));
             UserCredentials {
@@ -123,6 +125,7 @@ impl ConnectionString {
                 mechanism: None,
             }
         });
+
         let mut address = Self {
             hosts,
             account,
@@ -131,6 +134,7 @@ impl ConnectionString {
             is_direct: false,
             tls: is_service.then(TlsOptions::default),
         };
+
         address.parse_options(options);
         if let Some(account) = &mut address.account
             && account.source.is_empty()
@@ -159,6 +163,7 @@ impl ConnectionString {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             let (value, is_set) = (percent_decode(value), value == "true");
             let account = self.account.as_mut();
+
             match &*name.to_ascii_lowercase() {
                 "authsource" => {
                     self.has_source = true;

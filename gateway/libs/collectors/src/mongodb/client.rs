@@ -69,6 +69,7 @@ impl ConnectedServer {
         let (hosts, credential) = address.servers().await?;
         let mut fallback = None;
         let mut last_error = MongoError::NoServers;
+
         for host in &hosts {
             let server = match Self::connect_to_host(credential.clone(), dialer, host, end).await {
                 Ok(server) if is_direct || server.is_first() => return Ok(server),
@@ -113,6 +114,7 @@ impl ConnectedServer {
     ) -> Result<Self, MongoError> {
         let (sender, failures) = mpsc::channel(1);
         let relay = DriverRelay::start(dialer.clone(), host.to_owned(), sender.clone())?;
+
         let mut options = ClientOptions::default();
         options.hosts = vec![relay.address()];
         options.app_name = Some(NAME.to_owned());
@@ -127,6 +129,7 @@ impl ConnectedServer {
                 let _ = sender.try_send(event.failure.into());
             }
         }));
+
         let mut server = Self {
             client: Client::with_options(options)?,
             _relay: relay,

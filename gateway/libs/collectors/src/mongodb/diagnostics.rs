@@ -98,10 +98,12 @@ pub(super) async fn collect_diagnostics(
         (Err(_), ServerRole::Arbiter) => Ok(Document::new()),
         (diagnostics, _) => diagnostics,
     };
+
     if let Ok(diagnostics) = &diagnostics {
         write_diagnostics(context, diagnostics).await;
     }
     collect_version(context).await;
+
     if context.options.has_old_names {
         match role {
             ServerRole::Arbiter => replicas::write_arbiter(context),
@@ -147,6 +149,7 @@ async fn write_diagnostics(context: &mut ScrapeContext<'_, '_>, diagnostics: &Do
     let labels = context.labels.clone();
     context.samples.document("", diagnostics, &labels);
     let status = |path: &[&str]| diagnostics.at(&[&["serverStatus"], path].concat());
+
     for (metric, resource, mode, statistic) in LOCKS {
         let found = status(&["locks", resource, statistic, mode]);
         if let Some(value) = found.and_then(Bson::number) {
@@ -162,7 +165,9 @@ async fn write_diagnostics(context: &mut ScrapeContext<'_, '_>, diagnostics: &Do
             });
         }
     }
+
     collect_encryption(context).await;
+
     if !context.options.has_old_names {
         return;
     }
@@ -173,6 +178,7 @@ async fn write_diagnostics(context: &mut ScrapeContext<'_, '_>, diagnostics: &Do
             context.samples.gauge(name, help, Vec::new(), sum);
         }
     }
+
     if context.server.role() == ServerRole::Mongos {
         return;
     }
@@ -222,6 +228,7 @@ async fn collect_version(context: &mut ScrapeContext<'_, '_>) {
     let Ok(build_info) = build_info else {
         return;
     };
+
     let is_enterprise = match build_info.get("modules") {
         Some(Bson::Array(modules)) => modules.first().and_then(Bson::as_str) == Some("enterprise"),
         _ => false,
@@ -246,6 +253,7 @@ async fn collect_version(context: &mut ScrapeContext<'_, '_>) {
             .to_owned(),
         ),
     ];
+
     context.samples.gauge(
         "version_info",
         "Version and edition of the server.",
@@ -283,6 +291,7 @@ pub(super) async fn collect_operations(
         "op": { "$ne": "" },
         "ns": { "$ne": "", "$not": { "$regex": "^admin.*|^local.*" } },
     };
+
     let response = context.server.run("admin", command).await?;
     for operation in response.documents(&["inprog"]) {
         let text = |name: &str| operation.text(&[name]).to_owned();

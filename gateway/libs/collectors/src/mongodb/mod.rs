@@ -114,6 +114,7 @@ impl MongoDb {
         let hosts = self.address.hosts.join(",");
         let part = format!("MongoDB at {hosts}");
         self.error_log.failed(&part, server.as_ref().err());
+
         let page = &mut ExpositionWriter::new(exposition);
         let mut samples = SampleWriter::new(page, self.options.has_old_names);
         let role = server.as_ref().map_or("", |server| server.role().word());
@@ -121,6 +122,7 @@ impl MongoDb {
         let is_up = f64::from(u8::from(server.is_ok()));
         samples.gauge("up", "Whether the server is reachable.", labels, is_up);
         write_duration("general", started_at, &mut samples);
+
         let Ok(server) = server else {
             return;
         };
@@ -140,6 +142,7 @@ impl MongoDb {
         });
         self.error_log
             .failed(&format!("{part} (remaining collectors)"), late.as_ref());
+
         *idle = Some(server).filter(|_| is_complete);
     }
 
@@ -168,6 +171,7 @@ impl ScrapeContext<'_, '_> {
         let is_arbiter = role == ServerRole::Arbiter;
         // Arbiters and routers store no data.
         let has_data = !is_router && !is_arbiter;
+
         macro_rules! part {
             ($wanted:expr, $name:literal, $collect:expr) => {
                 if $wanted {
@@ -181,6 +185,7 @@ impl ScrapeContext<'_, '_> {
                 }
             };
         }
+
         part!(
             options.diagnostics,
             "diagnostic_data",

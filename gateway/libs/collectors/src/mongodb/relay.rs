@@ -103,6 +103,7 @@ async fn relay_messages(
     let (mut from_driver, mut to_driver) = split(driver);
     let (mut from_server, to_server) = split(server);
     let outgoing = Mutex::new((to_server, Vec::new()));
+
     let requests = async {
         while let Some(request) = read_message(&mut from_driver).await? {
             let (server, last_request) = &mut *outgoing.lock().await;
@@ -112,6 +113,7 @@ async fn relay_messages(
         }
         Ok::<_, MongoError>(())
     };
+
     let responses = async {
         while let Some(mut response) = read_message(&mut from_server).await? {
             if let Some(body) = raise_wire_version(&response[BODY_OFFSET..]) {
@@ -135,6 +137,7 @@ async fn relay_messages(
         }
         Ok::<_, MongoError>(())
     };
+
     tokio::select! {
         result = requests => result,
         result = responses => result,

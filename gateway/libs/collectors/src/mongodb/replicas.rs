@@ -176,6 +176,7 @@ fn write_members(context: &mut ScrapeContext<'_, '_>, status: &Document, help: &
     let count = members.len() as f64;
     let set_labels = vec![("set", set.to_owned())];
     gauge("number_of_members", help, &set_labels, count);
+
     let state = |member: &Document| member.text(&["stateStr"]).to_owned();
     // Returns a Unix time, or `None` if the member never reported it.
     let seconds = |member: &Document, name: &str| {
@@ -184,6 +185,7 @@ fn write_members(context: &mut ScrapeContext<'_, '_>, status: &Document, help: &
     };
     let primary = members.iter().find(|member| state(member) == "PRIMARY");
     let newest = primary.and_then(|primary| seconds(primary, "optimeDate"));
+
     for member in &members {
         let is_self = member.get("self") == Some(&Bson::Boolean(true));
         let labels = vec![

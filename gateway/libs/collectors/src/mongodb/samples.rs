@@ -101,6 +101,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
             None => format!("{prefix}{name}"),
         };
         let is_count = name.to_ascii_lowercase().ends_with("count");
+
         let sample = legacy::apply_replacements(FlattenedSample {
             name: names::build_metric_name(&path),
             help: path,
@@ -117,6 +118,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
         } else {
             Vec::new()
         };
+
         self.write(sample);
         old.into_iter().for_each(|old| self.write(old));
     }

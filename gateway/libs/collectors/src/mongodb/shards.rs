@@ -107,6 +107,7 @@ pub(super) async fn collect_summary(context: &mut ScrapeContext<'_, '_>) {
             context.samples.gauge(&name, help, labels, count);
         }
     }
+
     if let Ok(balancer) = context
         .server
         .run("admin", build_command("balancerStatus"))
@@ -125,6 +126,7 @@ pub(super) async fn collect_summary(context: &mut ScrapeContext<'_, '_>) {
             .samples
             .gauge(name, help, Vec::new(), f64::from(u8::from(rests)));
     }
+
     collect_changes(context).await;
     collect_databases(context).await;
 }
@@ -168,6 +170,7 @@ async fn collect_databases(context: &mut ScrapeContext<'_, '_>) {
         let stats = context.server.run(database.text(&["name"]), command).await;
         let stats = stats.unwrap_or_default();
         let shards = stats.get("raw").and_then(Bson::as_document);
+
         for (shard, stats) in shards.into_iter().flat_map(Document::iter) {
             let Some(stats) = stats.as_document() else {
                 continue;

@@ -212,9 +212,11 @@ async fn primary_metrics_match_mongodb_exporter() {
     ]);
     let address = ConnectionString::parse("mongodb://gone:1,b:1/").unwrap();
     let mongo = MongoDb::new(address, dialer, test_options());
+
     let cluster = format!("cl_id=\"{}\",cl_role=\"\"", "ab".repeat(12));
     let set = "rs_nm=\"rs0\",rs_state=\"1\"";
     let mut first_count = None;
+
     for _ in 0..2 {
         let text = scrape_page(&mongo).await;
         for line in [

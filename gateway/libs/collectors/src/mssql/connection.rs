@@ -311,6 +311,7 @@ fn encode_login(source: &DataSource, host: &str) -> Vec<u8> {
         Vec::new(),
         encode_utf16(&source.database),
     ];
+
     let mut packet = Vec::new();
     // TDS 7.4, 4096-byte packets, and zeroed client identifiers.
     for number in [0, 0x7400_0004, 4096, 0, 0, 0_u32] {
@@ -319,6 +320,7 @@ fn encode_login(source: &DataSource, host: &str) -> Vec<u8> {
     // Flags: fail if the database is unavailable, ODBC defaults, and read-only intent.
     packet.extend([0xe0, 0x03, if source.is_read_only { 0x20 } else { 0 }, 0]);
     packet.extend([0; 8]);
+
     let mut offset = HEAD;
     let mut data = Vec::new();
     for text in texts {
@@ -328,6 +330,7 @@ fn encode_login(source: &DataSource, host: &str) -> Vec<u8> {
         offset = offset.saturating_add(characters * 2);
         data.extend(text);
     }
+
     // The client's MAC address and three empty strings.
     packet.extend([0; 6]);
     for _ in 0..3 {
@@ -336,6 +339,7 @@ fn encode_login(source: &DataSource, host: &str) -> Vec<u8> {
     }
     packet.extend([0; 4]);
     packet.extend(data);
+
     let length = u32::try_from(packet.len()).unwrap_or_default();
     packet[..4].copy_from_slice(&length.to_le_bytes());
     packet

@@ -101,6 +101,7 @@ impl SqlServer {
             ((), planned_queries.collect())
         };
         let outcome = self.server.run_queries(plan, started_at + self.limit).await;
+
         if !self.name.is_empty() {
             let labels = [("target", &*self.name)];
             let is_up = f64::from(u8::from(outcome.is_ok()));
@@ -110,6 +111,7 @@ impl SqlServer {
             let help = "Duration of all queries, in seconds.";
             page.gauge(name, help, &labels, started_at.elapsed().as_secs_f64());
         }
+
         let server = &self.server;
         let error = outcome.as_ref().err();
         self.error_log.failed(&format!("{server:?}"), error);
@@ -117,6 +119,7 @@ impl SqlServer {
             server: format!("{server:?}"),
             source,
         })?;
+
         for QueryResult {
             part, name, result, ..
         } in results

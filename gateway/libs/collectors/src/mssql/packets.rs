@@ -138,6 +138,7 @@ impl AsyncRead for TdsTlsStream {
         if self.is_open {
             return self.inner().poll_read(context, buffer);
         }
+
         while self.left == 0 {
             let mut bytes = [0; HEAD];
             let missing = HEAD - self.head.len();
@@ -154,6 +155,7 @@ impl AsyncRead for TdsTlsStream {
                 self.head.clear();
             }
         }
+
         let mut bytes = [0; PACKET];
         let capacity = buffer.remaining().min(self.left).min(PACKET);
         let read = ready!(self.next(context, &mut bytes[..capacity]))?;

@@ -115,10 +115,12 @@ impl QuerySet {
         if collector.metrics.is_empty() {
             return Err(QueriesError::NoMetrics);
         }
+
         let interval = match collector.min_interval.as_deref() {
             None | Some("") => Duration::ZERO,
             Some(text) => parse_duration(text).map_err(QueriesError::MinInterval)?,
         };
+
         let mut found: Vec<NamedQuery> = Vec::new();
         for metric in collector.metrics {
             metric.check().map_err(|error| QueriesError::Metric {
@@ -224,6 +226,7 @@ impl MetricConfig {
                 time => time,
             },
         };
+
         let fixed = self
             .static_labels
             .iter()
@@ -232,6 +235,7 @@ impl MetricConfig {
         let keys = keys.map(|column| (&**column, value(column).unwrap_or_default()));
         let mut labels: Vec<(&str, &str)> = keys.chain(fixed).collect();
         let count = labels.len();
+
         let mut family = page.family(&self.name, &self.help, kind);
         let mut sample = |labels: &[(&str, &str)], value: f64| {
             match time {

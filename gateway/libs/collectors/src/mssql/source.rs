@@ -94,6 +94,7 @@ impl DataSource {
             }
             _ => (address, None),
         };
+
         let mut source = Self {
             host: host.to_owned(),
             port,
@@ -108,6 +109,7 @@ impl DataSource {
             certificate_file: String::new(),
             server_name: String::new(),
         };
+
         // An explicit value overrides the default that `encrypt` implies, in either order.
         let mut trusts_all = None;
         for parameter in parameters.split('&').filter(|text| !text.is_empty()) {
@@ -125,6 +127,7 @@ impl DataSource {
             EncryptionMode::Never | EncryptionMode::Preferred
         );
         source.trusts_all = trusts_all.unwrap_or(is_optional);
+
         if source.host.is_empty() {
             return Err(SourceError::NoHost);
         }

@@ -96,6 +96,7 @@ fn test_options(user: &str, is_encrypted: bool, parameters: &str) -> SqlServerOp
         .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
+
     let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
     // A handshake wrapped in TDS packets is limited to TLS 1.2.
     let config = ServerConfig::builder_with_provider(provider)
@@ -105,12 +106,14 @@ fn test_options(user: &str, is_encrypted: bool, parameters: &str) -> SqlServerOp
         .with_single_cert(vec![certified.cert.der().clone()], PrivateKeyDer::from(key))
         .unwrap();
     let tls = is_encrypted.then(|| TlsAcceptor::from(Arc::new(config)));
+
     let dialer = Dialer::new(move |address| -> DialFuture {
         assert_eq!(address, "db:1433");
         let (server, client) = duplex(1 << 12);
         tokio::spawn(serve_queries(Box::new(server), tls.clone()));
         Box::pin(async { Ok(Box::new(client) as Stream) })
     });
+
     let text = "metrics:
 - {metric_name: a, type: gauge, help: A, values: [n], query: SELECT 7}
 - {metric_name: b, type: gauge, help: B, values: [n], query: SELECT b FROM nothing}";

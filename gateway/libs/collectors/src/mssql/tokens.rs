@@ -23,6 +23,7 @@ impl TdsResponse {
         let mut columns = Vec::new();
         // Later result sets are parsed and discarded.
         let mut is_first = true;
+
         while let Some(token) = reader.byte() {
             match token {
                 // Column names and types.

@@ -46,6 +46,7 @@ impl ColumnType {
             scale: 0,
             form: LengthPrefix::Byte,
         };
+
         match kind {
             0x1f | 0x30 | 0x32 | 0x34 | 0x38 | 0x3a..=0x3e | 0x7a | 0x7f => {
                 column_type.form = LengthPrefix::Fixed;
@@ -223,6 +224,7 @@ impl ColumnType {
                 .ok()
         };
         let split = |bytes: usize| bytes.checked_sub(3);
+
         match (self.kind, bytes.len()) {
             (0x3a | 0x6f, 4) => {
                 let [a, b, c, d] = first_bytes(bytes);
@@ -348,12 +350,14 @@ mod tests {
             (&[0x62, 0, 0, 0, 0], &[6, 0, 0, 0, 0x38, 0, 7, 0, 0, 0], "7"),
             (&[0xa5, 8, 0], &[2, 0, 1, 0xab], "0x01AB"),
         ];
+
         for (kind, value, expected) in table {
             let kind = ColumnType::read(&mut TokenReader::new(kind)).unwrap();
             let mut reader = TokenReader::new(value);
             let text = kind.value(&mut reader).unwrap().unwrap();
             assert_eq!((&*text, reader.rest()), (*expected, &[][..]));
         }
+
         let kind = ColumnType::read(&mut TokenReader::new(&[0x26, 8])).unwrap();
         assert_eq!(kind.value(&mut TokenReader::new(&[0])), Some(None));
     }

@@ -67,6 +67,7 @@ impl MysqlConnection {
             connection = Conn::new(login.source.options(false)).await;
         }
         let mut connection = connection.map_err(LoginError)?;
+
         let banner = fetch_rows(&mut connection, "SELECT @@version").await;
         let banner = banner.map_err(LoginError)?;
         let version = parse_version(
@@ -78,6 +79,7 @@ impl MysqlConnection {
                 .next()
                 .map_or("", |text| text),
         );
+
         for setting in build_session_settings(login, version) {
             // A proxy or an old server may not support a setting, so continue without it.
             if let Err(error) = connection

@@ -345,6 +345,7 @@ impl MysqlCollector {
                 ..SqlQuery::default()
             },
         };
+
         let statements = STATEMENTS
             .iter()
             .filter(|statement| is_chosen(statement.collector));
@@ -361,6 +362,7 @@ impl MysqlCollector {
                 plan_query(CollectorId::Statement(collector, *write), collector, sql)
             },
         );
+
         let tables =
             all_tables().filter(|table| is_chosen(table.collector) && table.is_in(version));
         let tables = tables.map(|table| {
@@ -397,6 +399,7 @@ impl MysqlCollector {
         } else {
             format!("table_schema IN ({})", list(&options.databases))
         };
+
         [
             ("now", now.to_owned()),
             (
@@ -444,6 +447,7 @@ impl MysqlCollector {
                 (_, Err(_)) => {}
             }
         }
+
         let mut page = ExpositionWriter::new(page);
         let mut elapsed = |collector: &str, elapsed: Duration| {
             page.gauge(
@@ -457,6 +461,7 @@ impl MysqlCollector {
         for (collector, (_, duration)) in &collectors {
             elapsed(&format!("collect.{collector}"), *duration);
         }
+
         for (collector, (succeeded, _)) in &collectors {
             page.gauge(
                 "mysql_exporter_collector_success",

@@ -116,6 +116,7 @@ pub(super) fn binary_logs(rows: &ResultSet, page: &mut Exposition) {
         .rsplit('.')
         .next()
         .and_then(|number| number.parse().ok());
+
     let mut page = ExpositionWriter::new(page);
     page.gauge(
         "mysql_binlog_size_bytes",

@@ -171,12 +171,14 @@ impl DataSource {
                     .map(|(name, value)| format!("SET {name} = {value}"))
                     .collect(),
             );
+
         match &self.endpoint {
             ServerEndpoint::Unix(path) => return options.socket(Some(path)).into(),
             ServerEndpoint::Tcp { host, port } => {
                 options = options.ip_or_hostname(host).tcp_port(*port)
             }
         }
+
         if is_encrypted {
             crate::dial::install_tls_provider();
             let tls = match self.encryption {
@@ -287,6 +289,7 @@ mod tests {
                 "{name}"
             );
         }
+
         let source = DataSource::parse(
             "u:p/a:s@s@tcp(db)/?tls=skip-verify&time_zone=%27UTC%27&parseTime=true",
         )

@@ -108,6 +108,7 @@ pub(super) fn innodb_metrics(rows: &ResultSet, page: &mut Exposition) {
             continue;
         };
         let help = cell("comment").unwrap_or_default();
+
         let io = ["read", "written"].into_iter().find_map(|way| {
             let kind = name
                 .strip_prefix("buffer_page_")?
@@ -115,6 +116,7 @@ pub(super) fn innodb_metrics(rows: &ResultSet, page: &mut Exposition) {
                 .strip_prefix('_')?;
             Some((way, kind))
         });
+
         if subsystem == "buffer_page_io" {
             if let Some((way, kind)) = io {
                 let name = format!("{PREFIX}_buffer_page_{way}_total");
@@ -193,6 +195,7 @@ pub(super) fn write_processes(
         let host = Some(text(1)).filter(|host| !host.is_empty());
         *hosts.entry(host.unwrap_or("unknown")).or_insert(0.0) += number(4);
     }
+
     let mut page = ExpositionWriter::new(page);
     for ([command, state], (threads, seconds)) in &states {
         let labels: &[(&str, &str)] = &[("command", command), ("state", state)];
@@ -209,6 +212,7 @@ pub(super) fn write_processes(
             *seconds,
         );
     }
+
     let mut each = |wanted, by, label, samples: BTreeMap<&str, f64>| {
         let name = format!("mysql_info_schema_processlist_processes_by_{by}");
         for (value, threads) in samples.into_iter().filter(|_| wanted) {
@@ -386,6 +390,7 @@ mod tests {
                 &["off", "lock", "3", "counter", "", "disabled"],
             ],
         );
+
         let samples = render_samples(|page| innodb_metrics(&rows, page));
         let samples: Vec<&str> = samples
             .iter()

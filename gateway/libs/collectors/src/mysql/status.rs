@@ -110,6 +110,7 @@ pub(super) fn write_status(rows: &ResultSet, page: &mut Exposition) {
             page.untyped(&name, "A value of SHOW GLOBAL STATUS.", &[], value);
         }
     }
+
     if let Some(local) = find_variable(rows, "wsrep_local_state_uuid") {
         let labels = [
             ("wsrep_local_state_uuid", local),
@@ -128,6 +129,7 @@ pub(super) fn write_status(rows: &ResultSet, page: &mut Exposition) {
             &labels,
         );
     }
+
     let latencies = find_variable(rows, "wsrep_evs_repl_latency")
         .unwrap_or_default()
         .split('/');
@@ -186,6 +188,7 @@ pub(super) fn write_variables(rows: &ResultSet, page: &mut Exposition) {
             page.gauge(&name, "A value of SHOW GLOBAL VARIABLES.", &[], value);
         }
     }
+
     // A version can look like a number.
     let label_value = |name| {
         find_variable(rows, name)
@@ -195,6 +198,7 @@ pub(super) fn write_variables(rows: &ResultSet, page: &mut Exposition) {
     let labels =
         ["innodb_version", "version", "version_comment"].map(|name| (name, label_value(name)));
     page.info("mysql_version_info", "Version of the server.", &labels);
+
     let isolation = ["transaction_isolation", "tx_isolation"]
         .into_iter()
         .find_map(|name| find_variable(rows, name));
@@ -205,6 +209,7 @@ pub(super) fn write_variables(rows: &ResultSet, page: &mut Exposition) {
             &[("level", level)],
         );
     }
+
     if let Some(name) = find_variable(rows, "wsrep_cluster_name") {
         page.info(
             "mysql_galera_variables_info",
@@ -212,6 +217,7 @@ pub(super) fn write_variables(rows: &ResultSet, page: &mut Exposition) {
             &[("wsrep_cluster_name", name)],
         );
     }
+
     if let Some(options) = find_variable(rows, "wsrep_provider_options") {
         let help = "Size of the Galera write-set cache, in bytes.";
         page.gauge(
@@ -389,6 +395,7 @@ mod tests {
                 "base_dir = /; gcache.size = 128M; x = 1",
             ],
         ];
+
         let values = render_samples(write_variables, rows);
         let values: Vec<&str> = values
             .iter()

@@ -55,6 +55,7 @@ fn normalize_tokens(statement: &str) -> Vec<String> {
     let tokens: Vec<SqlToken<'_>> = tokens(statement, SqlDialect::PostgreSql)
         .filter(is_significant)
         .collect();
+
     let mut parts: Vec<String> = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         // `B'01'`, `X'1F'` and `N'text'` are one value.
@@ -75,6 +76,7 @@ fn normalize_tokens(statement: &str) -> Vec<String> {
             }
         }
     }
+
     while parts.last().is_some_and(|last| last == ";") {
         parts.pop();
     }

@@ -223,6 +223,7 @@ pub(super) fn find_tables(statement: &str, dialect: SqlDialect) -> BTreeSet<Tabl
     let mut above = Vec::new();
     let mut is_next = false;
     let mut at = 0;
+
     while let Some(part) = parts.get(at) {
         let before = at.checked_sub(1).map(|before| &parts[before]);
         let is_table = is_next

@@ -120,6 +120,7 @@ impl sql::SqlConnection for OracleConnection {
         let (opened, is_open) = oneshot::channel();
         let source = dialer.source.clone();
         let pause = dialer.pause.clone();
+
         let session = move || {
             // Set the backoff on this thread: the server delays repeated failed logins, possibly
             // beyond the scrape.
@@ -142,10 +143,12 @@ impl sql::SqlConnection for OracleConnection {
                 }
             }
         };
+
         let thread = thread::Builder::new().name("oracledb".to_owned());
         thread
             .spawn(session)
             .map_err(|error| ConnectError::failed(format!("cannot start a thread: {error}")))?;
+
         match timeout_at(deadline, is_open).await {
             Ok(Ok(opened)) => opened.map(|()| Self(calls)).map_err(ConnectError::failed),
             // The driver panics on protocol features that it does not support.
@@ -226,18 +229,21 @@ fn run_query(
         session.set_call_timeout(Some(left)).map_err(to_query_error)
     };
     limit()?;
+
     if sql == PING {
         return session
             .ping()
             .map(|()| ResultSet::default())
             .map_err(to_query_error);
     }
+
     let cursor = session.query(sql, &[]).map_err(to_query_error)?;
     let columns = cursor.columns().iter();
     let mut rows = ResultSet {
         columns: columns.map(|column| column.name().to_owned()).collect(),
         rows: Vec::new(),
     };
+
     for row in cursor {
         if rows.rows.len() == ROWS_MAX {
             return Err(QueryError::Rejected(format!(

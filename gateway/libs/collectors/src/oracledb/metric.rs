@@ -159,6 +159,7 @@ impl MetricQuery {
         if entry.request.trim().is_empty() || entry.metricsdesc.is_empty() {
             return Err("request and metricsdesc are required".to_owned());
         }
+
         let duration = |name: &str, text: &str| match text {
             "" => Ok(None),
             text => parse_duration(text)
@@ -171,11 +172,13 @@ impl MetricQuery {
             let buckets = entry.metricsbuckets.remove(&name);
             values.push(ValueColumn::new(name, help, kind.as_deref(), buckets)?);
         }
+
         let name_column = entry.fieldtoappend.to_lowercase();
         let mut labels: Vec<_> = entry.labels.iter().map(|one| one.to_lowercase()).collect();
         labels.retain(|label| *label != name_column);
         labels.sort();
         labels.dedup();
+
         Ok(Self {
             timeout: duration("querytimeout", &entry.querytimeout)?,
             interval: duration("scrapeinterval", &entry.scrapeinterval)?,
@@ -226,6 +229,7 @@ impl MetricQuery {
         if let Some(label) = self.labels.iter().find(is_taken) {
             return Err(ResultError::LabelConflict(label.to_owned()));
         }
+
         let is_there = |name: &str| {
             let mut columns = rows.columns.iter();
             columns.any(|column| column.eq_ignore_ascii_case(name))
@@ -243,6 +247,7 @@ impl MetricQuery {
             )
         });
         self.error_log.failed(&self.id(), reason.as_ref());
+
         let mut has_samples = false;
         for row in &rows.rows {
             let text = |name: &str| rows.value(row, name).unwrap_or_default();
@@ -266,6 +271,7 @@ impl MetricQuery {
                 }
             }
         }
+
         match (has_samples || self.may_be_empty, &*rows.rows) {
             (true, _) => Ok(()),
             (false, []) => Err(ResultError::NoRows),

@@ -173,11 +173,13 @@ impl OracleCollector {
         let labels: Vec<_> = target_labels.chain([("database", &*target.name)]).collect();
         let help = "Whether the login succeeded.";
         page.gauge(UP, help, &labels, f64::from(results.is_ok()));
+
         let database = format!("{:?} ({})", target.server, target.name);
         self.error_log.failed(&database, results.as_ref().err());
         let Ok(results) = results else {
             return 1;
         };
+
         let mut errors = 0;
         let mut written = SeenSeries::default();
         written.is_first(UP, &labels);

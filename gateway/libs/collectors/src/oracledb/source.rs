@@ -124,6 +124,7 @@ impl DataSource {
         if rest.contains('@') && !is_descriptor {
             return Err(SourceError::CredentialsWithoutScheme);
         }
+
         let (user, role) = match user.to_ascii_lowercase().rfind(" as ") {
             Some(at) => (
                 user[..at].trim().to_owned(),
@@ -138,6 +139,7 @@ impl DataSource {
             Some((_, hosts)) if !is_descriptor => hosts,
             _ => rest,
         };
+
         let mut source = Self {
             hosts: hosts.split('/').next().unwrap_or_default().to_owned(),
             address: rest.to_owned(),
@@ -148,6 +150,7 @@ impl DataSource {
             wallet_password: Secret::new(String::new()),
             ignored: Vec::new(),
         };
+
         let mut is_encrypted = false;
         let mut sid = None;
         for option in options.split('&').filter(|option| !option.is_empty()) {
@@ -163,6 +166,7 @@ impl DataSource {
                 _ => source.ignored.push(name),
             }
         }
+
         if !is_descriptor && (rest.is_empty() || is_easy(rest) || sid.is_some()) {
             source.address = build_descriptor(rest, is_encrypted, sid.as_deref())?;
         } else if is_encrypted || sid.is_some() {
@@ -170,6 +174,7 @@ impl DataSource {
         } else if is_descriptor && Config::default().set_connect_string(rest).is_err() {
             return Err(SourceError::Descriptor);
         }
+
         if !source.address.starts_with('(') && resolve_alias(&source.address).is_err() {
             // An unknown alias may be a misplaced password.
             source.hosts.clear();
@@ -299,6 +304,7 @@ fn build_descriptor(
         ("" | "tcp", false) => "tcp",
         _ => return Err(SourceError::Protocol),
     };
+
     let (hosts, rest) = rest.split_once('/').unwrap_or((rest, ""));
     let (service, instance) = rest.split_once('/').unwrap_or((rest, ""));
     let (service, server) = service.split_once(':').unwrap_or((service, ""));
@@ -308,6 +314,7 @@ fn build_descriptor(
     if rest.contains(',') {
         return Err(SourceError::SeveralServices);
     }
+
     // A host without a port uses the port of the next host that has one.
     let mut addresses = String::new();
     let mut port = PORT;
@@ -325,6 +332,7 @@ fn build_descriptor(
         }
         addresses = format!("(ADDRESS=(PROTOCOL={protocol})(HOST={host})(PORT={port})){addresses}");
     }
+
     let mut data = String::new();
     for (name, value) in [
         ("SERVICE_NAME", service),
@@ -336,6 +344,7 @@ fn build_descriptor(
             data += &format!("({name}={})", check_name(value)?);
         }
     }
+
     Ok(format!(
         "(DESCRIPTION=(ADDRESS_LIST={addresses})(CONNECT_DATA={data}))"
     ))

@@ -142,6 +142,7 @@ async fn hung_listener_is_down_and_retried_every_minute() {
         custom_metrics: Vec::new(),
         query_timeout: Duration::from_secs(5),
     });
+
     let limit = Duration::from_millis(50);
     for _ in 0..4 {
         let mut exposition = Exposition::new();
@@ -154,6 +155,7 @@ async fn hung_listener_is_down_and_retried_every_minute() {
             assert!(samples.iter().any(|one| one == sample), "{samples:?}");
         }
     }
+
     let login_error = async || {
         let query = oracle.query_database(&oracle.targets[0], &[], Instant::now() + limit);
         query.await.unwrap_err().to_string()

@@ -40,6 +40,7 @@ fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, Alia
     if depth > DEPTH_MAX {
         return Err(AliasError::TooDeep(file.to_owned()));
     }
+
     let bytes = fs::read(file).map_err(|source| AliasError::Read {
         file: file.to_owned(),
         source,
@@ -47,6 +48,7 @@ fn find_in(file: &Path, name: &str, depth: usize) -> Result<Option<String>, Alia
     let source = SourceFile::from_bytes("", &bytes);
     let lines = source.text().trim_start_matches('\u{feff}').lines();
     let text = lines.map(without_comment).collect::<Vec<_>>().join("\n");
+
     let mut rest = &*text;
     let mut found = None;
     while let Some((names, after)) = rest.split_once('=') {
@@ -113,6 +115,7 @@ mod tests {
             # (gone\r\n  (B=s#1)) # (\r\n)\nIFILE=\"more.ora\"\n# last\nquoted=(DN=\"a)\")\nshort = db/s";
         fs::write(directory.path().join(FILE), text).unwrap();
         fs::write(directory.path().join("more.ora"), "more=(C=1)\nshort=(D=2)").unwrap();
+
         let find = |name| find_alias(directory.path(), name);
         for (name, value) in [
             ("orcl", "(A=\n\n  (B=s#1))"),
@@ -129,6 +132,7 @@ mod tests {
                 .to_string()
                 .contains("does not have")
         );
+
         for (text, words) in [
             ("a=(B=(C=1)", "of a is not closed"),
             ("ifile=more.ora", "nested too deeply"),

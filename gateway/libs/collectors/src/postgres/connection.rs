@@ -98,6 +98,7 @@ impl PostgresConnection {
         };
         // The task ends when the client is dropped. Its errors surface in queries.
         tokio::spawn(connection);
+
         let mut new = Self {
             client,
             tls,
@@ -311,6 +312,7 @@ mod tests {
             .with_no_client_auth()
             .with_cert_resolver(version_1_identity());
         let acceptor = TlsAcceptor::from(Arc::new(config));
+
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
@@ -328,6 +330,7 @@ mod tests {
                 reject_startup(stream, length, "encrypted").await;
             }
         });
+
         let source =
             DataSource::parse(&format!("postgres://u:p@{address}/db?sslmode={mode}")).unwrap();
         PostgresConnection::log_in(&source)

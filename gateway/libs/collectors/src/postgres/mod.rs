@@ -242,6 +242,7 @@ impl PostgresCollector {
                 1.0,
             );
         }
+
         let mut has_error = false;
         for executed in results {
             let part = format!("{} of {server:?}", executed.name);
@@ -272,6 +273,7 @@ impl PostgresCollector {
     ) {
         let scrapes = self.scrapes.fetch_add(1, Ordering::Relaxed) + 1;
         let flag = |is: bool| f64::from(u8::from(is));
+
         let mut page = ExpositionWriter::new(page);
         page.gauge(
             "pg_up",
@@ -349,12 +351,14 @@ impl PostgresCollector {
         else {
             return Vec::new();
         };
+
         let included = &self.options.included_databases;
         let excluded = &self.options.excluded_databases;
         let names = databases.rows.iter().flatten().flatten();
         let names = names.filter(|name| {
             (included.is_empty() || included.contains(name)) && !excluded.contains(name)
         });
+
         let scrapes = names.map(|name| {
             let other = Server::new(server.source.database(name));
             let shared_queries = &shared_queries;
@@ -382,6 +386,7 @@ impl PostgresCollector {
         if !self.options.defaults {
             return;
         }
+
         // A collector with no query for this version counts as successful.
         let chosen = self
             .options
@@ -403,6 +408,7 @@ impl PostgresCollector {
                 *elapsed += executed.elapsed;
             }
         }
+
         let mut page = ExpositionWriter::new(page);
         for (collector, (succeeded, elapsed)) in collectors {
             let labels = [("collector", collector)];

@@ -47,6 +47,7 @@ impl PostgresCollector {
         let is_new = !self.servers[..at]
             .iter()
             .any(|other| other.source.server() == name);
+
         if self.options.defaults && is_new {
             let is_replaced = |name: &str| queries.iter().any(|query| query.name == name);
             for table in SERVER {
@@ -67,6 +68,7 @@ impl PostgresCollector {
                 ));
             }
         }
+
         if self.options.defaults && at == 0 {
             let values = self.values(version);
             let is_chosen = |collector| match collector {
@@ -87,6 +89,7 @@ impl PostgresCollector {
                 }
             }
         }
+
         if self.options.discovery {
             let others = "SELECT datname FROM pg_database
                 WHERE datallowconn AND NOT datistemplate AND datname <> current_database()";
@@ -111,6 +114,7 @@ impl PostgresCollector {
                 .collect::<Vec<_>>()
                 .join(", ")
         };
+
         // Skip the cheapest 10% of statements.
         let mut filter = "s.{time} > (SELECT percentile_cont(0.1) WITHIN GROUP (ORDER BY {time})
             FROM pg_stat_statements(false))"
@@ -123,6 +127,7 @@ impl PostgresCollector {
                 filter = format!("{filter} AND {column} NOT IN ({})", list(names));
             }
         }
+
         let time = ["total_time", "total_exec_time"][usize::from(version >= [13, 0, 0])];
         let blocks = ["", "shared_"][usize::from(version >= [17, 0, 0])];
         [

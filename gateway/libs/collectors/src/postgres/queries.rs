@@ -199,6 +199,7 @@ impl CustomQuery {
                 let number = text.as_deref().map_or(Some(f64::NAN), parse_number);
                 let column = self.columns.get(name);
                 let usage = column.map(|column| column.usage);
+
                 if matches!(usage, Some(ColumnUsage::Discard | ColumnUsage::Label))
                     || self.is_part(name)
                 {
@@ -207,6 +208,7 @@ impl CustomQuery {
                 if !seen.insert(format!("{metric}{labels:?}")) {
                     continue;
                 }
+
                 let help = column
                     .map(|column| column.help.as_str())
                     .unwrap_or_default();
@@ -289,6 +291,7 @@ fn write_histogram(
         let elements = array.trim_matches(['{', '}']).split(',');
         elements.filter_map(parse_number).collect()
     };
+
     let mut family = page.family(name, help, MetricKind::Histogram);
     let finite = elements(bounds)
         .into_iter()
@@ -338,6 +341,7 @@ pg_jobs:
             versions.map(|version| query.is_for(version)),
             [false, true, false, true, true]
         );
+
         let columns = [
             "queue",
             "waiting",
@@ -355,6 +359,7 @@ pg_jobs:
                 &["-", "-", "-", "-", "-", "-", "-"],
             ],
         );
+
         let mut page = Exposition::new();
         query.write(&rows, "db:5432", &mut HashSet::new(), &mut page);
         assert_eq!(

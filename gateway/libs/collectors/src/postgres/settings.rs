@@ -90,6 +90,7 @@ mod tests {
                 &["strange", "1", "furlongs", "integer"],
             ],
         );
+
         let mut page = Exposition::new();
         write_settings(&rows, "s", &mut page);
         let text = page.finish();

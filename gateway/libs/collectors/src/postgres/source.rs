@@ -222,6 +222,7 @@ impl DataSource {
         read: &dyn Fn(&Path) -> Option<String>,
     ) -> Result<Config, SourceError> {
         let mut config = Config::new();
+
         let hosts = self.get("host").unwrap_or("localhost");
         let mut is_local = true;
         for host in hosts.split(',') {
@@ -247,6 +248,7 @@ impl DataSource {
             let address = address.parse();
             config.hostaddr(address.map_err(|_| SourceError::HostAddr)?);
         }
+
         if let Some(database) = self.get("dbname") {
             config.dbname(database);
         }
@@ -258,6 +260,7 @@ impl DataSource {
         } else if let Some(password) = self.stored_password(read) {
             config.password(password);
         }
+
         let names = ["application_name", "fallback_application_name"];
         let application = names.iter().find_map(|name| self.get(name));
         config.application_name(application.unwrap_or("corten"));
@@ -267,6 +270,7 @@ impl DataSource {
                 config.connect_timeout(Duration::from_secs(seconds));
             }
         }
+
         // Unix sockets never use TLS.
         config.ssl_mode(match self.tls().mode {
             "disable" => SslMode::Disable,
@@ -297,6 +301,7 @@ impl DataSource {
         if self.get("load_balance_hosts") == Some("random") {
             config.load_balance_hosts(LoadBalanceHosts::Random);
         }
+
         let options = self.options();
         if !options.is_empty() {
             config.options(options);
@@ -378,6 +383,7 @@ fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, SourceError> {
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (login, addresses) = authority.rsplit_once('@').unwrap_or(("", authority));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
+
     let mut hosts = Vec::new();
     let mut ports = Vec::new();
     for address in addresses.split(',') {
@@ -393,6 +399,7 @@ fn parse_url(rest: &str) -> Result<BTreeMap<String, String>, SourceError> {
             None => hosts.push(text(address)?),
         }
     }
+
     let mut settings = BTreeMap::from([
         ("user".to_owned(), text(user)?),
         ("password".to_owned(), text(password)?),
@@ -418,6 +425,7 @@ fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, SourceError>
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(SourceError::Syntax);
         }
+
         let after = after.trim_start();
         let (is_quoted, after) = match after.strip_prefix('\'') {
             Some(after) => (true, after),
@@ -437,6 +445,7 @@ fn parse_key_values(text: &str) -> Result<BTreeMap<String, String>, SourceError>
                 character => value.push(character),
             }
         }
+
         if is_open {
             return Err(SourceError::UnclosedQuote);
         }

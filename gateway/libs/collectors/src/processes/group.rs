@@ -142,6 +142,7 @@ impl ProcessGroup {
             let metric = "namedprocess_namegroup_oldest_start_time_seconds";
             page.gauge(metric, help, &[group], oldest.floor());
         }
+
         let mut memory = vec![
             ("resident", now.resident_bytes),
             ("virtual", count(now.virtual_bytes)),
@@ -158,6 +159,7 @@ impl ProcessGroup {
             let labels = [group, ("memtype", kind)];
             page.gauge("namedprocess_namegroup_memory_bytes", help, &labels, bytes);
         }
+
         for (state, label) in ProcessState::ALL {
             let number = now.states.get(&state).copied().unwrap_or_default();
             let help = "Number of processes and threads in each state.";
@@ -175,6 +177,7 @@ impl ProcessGroup {
             let metric = "namedprocess_namegroup_threads_wchan";
             page.gauge(metric, help, &labels, count(*number));
         }
+
         self.counts.write_metrics(&OF_GROUP, page, &[group]);
         if options.threads {
             for (thread, threads) in &self.threads {

@@ -86,6 +86,7 @@ impl ProcessCollector {
     /// Fails if the previous scan is still blocked, because this one would block too.
     pub fn collect(&self, exposition: &mut Exposition) -> Result<(), ScanBlockedError> {
         let mut state = self.state.try_lock().ok_or(ScanBlockedError)?;
+
         let CollectorState {
             tracker,
             groups,

@@ -36,6 +36,7 @@ impl FakeProcfs {
             .next()
             .unwrap();
         let number = threads.len().max(1);
+
         write_process(&directory, parent, name, started, ticks, number);
         fs::write(directory.join("cmdline"), command.replace(' ', "\0") + "\0").unwrap();
         fs::write(directory.join("cgroup"), "0::/system.slice/web\n").unwrap();
@@ -44,6 +45,7 @@ impl FakeProcfs {
         let sums = "0-1 ---p\nRss: 9 kB\nPss:     7 kB\nSwapPss:   3 kB\n";
         fs::write(directory.join("smaps_rollup"), sums).unwrap();
         fs::create_dir_all(directory.join("fd")).unwrap();
+
         for (thread, id) in threads.iter().zip(pid..) {
             let directory = directory.join("task").join(id.to_string());
             write_process(&directory, parent, thread, started, ticks, number);
@@ -151,6 +153,7 @@ fn group_exposes_usage_of_its_processes() {
             "scrape_partial_errors 0",
         ],
     );
+
     kernel.run(
         10,
         1,
@@ -187,6 +190,7 @@ fn counters_survive_process_exit() {
     });
     let used =
         |ticks| format!(r#"namegroup_cpu_seconds_total{{groupname="job",mode="user"}} {ticks}"#);
+
     for processes in [&keeping, &forgetting] {
         assert_lines(
             &scrape_page(processes),
@@ -196,6 +200,7 @@ fn counters_survive_process_exit() {
             ],
         );
     }
+
     kernel.end(10);
     let text = scrape_page(&keeping);
     assert_lines(
@@ -204,6 +209,7 @@ fn counters_survive_process_exit() {
     );
     assert!(!text.contains("oldest_start_time"), "{text}");
     assert!(!scrape_page(&forgetting).contains("job"));
+
     // The PID is reused by another process.
     kernel.run(10, 1, YOUNG + 1, "job", 100, &[]);
     assert_lines(&scrape_page(&keeping), &[&used(4)]);
@@ -222,6 +228,7 @@ fn children_join_parent_group() {
     ] {
         kernel.run(pid, parent, 1, command, 0, &[]);
     }
+
     let processes = |children| {
         kernel.processes(ProcessOptions {
             matchers: vec![build_matcher(&["shop", "late"], by_comm())],
@@ -238,6 +245,7 @@ fn children_join_parent_group() {
         &scrape_page(&processes),
         &[r#"namegroup_num_procs{groupname="shop"} 3"#],
     );
+
     // A new grandchild, and a shell that called exec.
     kernel.run(32, 31, 1, "sleep", 0, &[]);
     kernel.run(40, 1, 1, "late", 0, &[]);

@@ -109,12 +109,14 @@ impl ProcessTracker {
         let booted: f64 = booted
             .and_then(|seconds| seconds.trim().parse().ok())
             .unwrap_or_default();
+
         let mut scan = ScanResult {
             processes: Vec::new(),
             unreadable: 0,
             partial: 0,
         };
         self.find(options, booted, &mut scan)?;
+
         let page_size = page_size();
         let ids: Vec<ProcessId> = self.tracked.keys().copied().collect();
         for id in ids {
@@ -149,6 +151,7 @@ impl ProcessTracker {
         let mut by_pid = HashMap::new();
         let mut candidates = Vec::new();
         let mut users = None;
+
         for pid in read::list_ids(&options.proc)? {
             let directory = options.proc.join(pid.to_string());
             let stat = match ProcessStat::read(&directory) {
@@ -186,6 +189,7 @@ impl ProcessTracker {
                 Err(error) => scan.unreadable += u64::from(!is_gone(&error)),
             }
         }
+
         self.tracked.retain(|id, _| present.contains(id));
         self.unmatched.retain(|id, _| present.contains(id));
         self.add_candidates(options, candidates, &by_pid);
@@ -257,6 +261,7 @@ impl TrackedProcess {
             waits_in,
             mut is_partial,
         } = ResourceUsage::read(&directory)?;
+
         let open_files_max = read::open_files_max(&directory)?;
         let mut or_none = |number: io::Result<u64>| {
             is_partial |= number.is_err();
@@ -269,6 +274,7 @@ impl TrackedProcess {
             proportional.1 = read.as_ref().map_or(0, |(_, swapped)| *swapped);
             proportional.0 = or_none(read.map(|(bytes, _)| bytes));
         }
+
         let mut states = vec![stat.state];
         let mut wait_in = Vec::from_iter(waits_in);
         let mut threads = Vec::new();
@@ -300,12 +306,14 @@ impl TrackedProcess {
             }
         }
         self.threads = known;
+
         let before = match self.counts {
             Some(before) => before,
             None if is_young => ProcessCounts::default(),
             None => counts,
         };
         self.counts = Some(counts);
+
         let process = ProcessSample {
             group: self.group.clone(),
             added: counts.since(before),

@@ -61,6 +61,7 @@ impl RedisAddress {
         if rest.is_empty() {
             return Err(AddressError::Empty);
         }
+
         let mut address = Self {
             scheme: match scheme {
                 "" | "valkey" => "redis".to_owned(),
@@ -80,6 +81,7 @@ impl RedisAddress {
         if !["redis", "rediss", "tcp"].contains(&&*address.scheme) {
             return Err(AddressError::Scheme(scheme.to_owned()));
         }
+
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (account, host) = authority.rsplit_once('@').unwrap_or(("", authority));
         match account.split_once(':') {
@@ -89,11 +91,13 @@ impl RedisAddress {
             }
             None => address.word = percent_decode(account),
         }
+
         let path = path.split('?').next().unwrap_or_default();
         if !path.is_empty() {
             let database = path.parse().ok().filter(|database| *database >= 0);
             address.database = database.ok_or(AddressError::Database)?;
         }
+
         let (name, port) = match host.rsplit_once(':') {
             // An IPv6 address is either in brackets or has no port.
             Some((name, port))
@@ -113,6 +117,7 @@ impl RedisAddress {
         if port.parse::<u16>().is_err() {
             return Err(AddressError::Port(port.to_owned()));
         }
+
         address.endpoint = format!("{name}:{port}");
         let before = text.len() - rest.len();
         address.scrape = format!("{}{host}{}", &text[..before], &rest[authority.len()..]);
@@ -194,6 +199,7 @@ pub fn account(
             passwords.get(&key).unwrap_or(otherwise).clone()
         }
     };
+
     // Credentials in the address take precedence.
     let pick = |first: &str, second: &str| match first {
         "" => second.to_owned(),
@@ -283,10 +289,12 @@ mod tests {
         std::fs::write(&file, "from file\n").unwrap();
         let passwords = r#"{"redis://cache:1": "a", "redis://me@cache:1": "b"}"#;
         std::fs::write(&map, passwords).unwrap();
+
         let file = PasswordSource::File(file);
         let map = PasswordSource::Map(map, "else".to_owned());
         let text = PasswordSource::Text("given".to_owned());
         let none = PasswordSource::None;
+
         for (address, user, password, expected) in [
             ("cache:1", "", &none, None),
             ("cache:1", "me", &text, Some(("me", "given"))),
@@ -304,6 +312,7 @@ mod tests {
             let expected = expected.map(|(user, pw)| (user.to_owned(), pw.to_owned()));
             assert_eq!(found, expected, "{address} {user}");
         }
+
         let gone = PasswordSource::File("/nowhere/password".into());
         let error = account(&RedisAddress::parse("a").unwrap(), "", &gone)
             .unwrap_err()

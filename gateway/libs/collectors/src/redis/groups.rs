@@ -69,6 +69,7 @@ pub(super) async fn collect_groups(
 ) -> Result<(), RespError> {
     let started_at = Instant::now();
     let databases = if patterns.is_empty() { 0 } else { databases };
+
     for database in 0..databases {
         match client.select(database).await {
             // There are no more databases.
@@ -97,6 +98,7 @@ pub(super) async fn collect_groups(
             metrics.gauge("key_group_memory_usage_bytes", help, &labels, bytes);
         }
     }
+
     let help = "Time spent collecting key groups, in milliseconds.";
     let milliseconds = started_at.elapsed().as_millis() as f64;
     metrics.gauge(
@@ -125,6 +127,7 @@ async fn collect_from(
                 .into_iter()
                 .chain(patterns.iter().map(String::as_bytes));
             let words: Vec<&[u8]> = words.collect();
+
             let reply = client.execute_on_node(&holder, &words).await?;
             let [next, rows] = reply.list() else {
                 return Err(RespError::Refused(
@@ -139,6 +142,7 @@ async fn collect_from(
                 sum.0 += keys.number().unwrap_or_default();
                 sum.1 += bytes.number().unwrap_or_default();
             }
+
             cursor = next.text().unwrap_or_default();
             if cursor == "0" || cursor.is_empty() {
                 break;

@@ -60,6 +60,7 @@ impl InfoReply {
         let mut master = ("", "");
         // Some managed services repeat fields, which would give duplicate series.
         let mut seen = BTreeSet::new();
+
         for (section, name, value) in self.fields() {
             match of_master(name) {
                 Some("host") => master.0 = value,
@@ -92,6 +93,7 @@ impl InfoReply {
                 write_field(name, value, with_system, metrics);
             }
         }
+
         self.percentiles(&calls, metrics);
         self.instance(metrics);
     }
@@ -135,6 +137,7 @@ impl InfoReply {
             "process_id",
             "master_replid",
         ];
+
         let mut labels: Vec<_> = always.map(|name| (name, self.get(name))).into();
         let valkey_labels = ["valkey_version", "valkey_release_stage"];
         let valkey_labels = valkey_labels.map(|name| (name, self.get(name)));
@@ -149,6 +152,7 @@ impl InfoReply {
             &labels,
             1.0,
         );
+
         if self.get("role") == "slave" {
             let labels = [
                 ("master_host", self.get("master_host")),
@@ -272,6 +276,7 @@ fn write_replication(
         ),
         _ => return write_replica(name, value, metrics),
     };
+
     metrics.gauge(metric, help, &labels, value);
     true
 }

@@ -100,6 +100,7 @@ async fn scan_keys(
 ) -> Result<(), RespError> {
     let page = page.to_string();
     client.select(key.database).await?;
+
     for holder in client.key_nodes().await? {
         let mut cursor = "0".to_owned();
         loop {

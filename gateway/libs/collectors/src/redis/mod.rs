@@ -246,6 +246,7 @@ impl RedisCollector {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
         info.write(now, options.system, metrics);
+
         let databases = match &options.config_command {
             Some(command) => {
                 let settings = server::collect_settings(client, command, metrics).await;
@@ -262,6 +263,7 @@ impl RedisCollector {
         } else {
             databases.unwrap_or(DATABASES)
         };
+
         self.log_refusal(
             "latency spikes",
             server::collect_spikes(client, metrics).await,
@@ -275,6 +277,7 @@ impl RedisCollector {
         let groups =
             groups::collect_groups(client, groups, databases, options.page, max, metrics).await;
         self.log_refusal("key groups", groups)?;
+
         if info.has_section("Sentinel") {
             self.log_refusal("sentinel", sentinel::collect_masters(client, metrics).await)?;
         }
@@ -313,8 +316,10 @@ impl RedisCollector {
         if self.options.scripts.is_empty() {
             return Ok(());
         }
+
         client.select(self.options.address.database()).await?;
         let mut failed = Ok(());
+
         for (name, script) in &self.options.scripts {
             let reply = client
                 .execute(&[b"EVAL", script.as_bytes(), b"0", b"0"])

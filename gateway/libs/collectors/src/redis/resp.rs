@@ -167,6 +167,7 @@ impl RespConnection {
                 let number = rest.parse::<i64>();
                 number.map_err(|_| format!("invalid RESP reply: {line:?}"))
             };
+
             let mut reply = match kind {
                 "+" => RespReply::Text(rest.as_bytes().to_vec()),
                 "-" => RespReply::Refusal(rest.to_owned()),
@@ -190,6 +191,7 @@ impl RespConnection {
                     return Err(format!("invalid RESP reply: {line:?}"));
                 }
             };
+
             loop {
                 let Some((lacks, items)) = open.last_mut() else {
                     return Ok(reply);

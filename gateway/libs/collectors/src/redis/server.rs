@@ -26,6 +26,7 @@ pub(super) async fn collect_settings(
             );
         }
     }
+
     let limits = settings.get("client-output-buffer-limit");
     let limits = limits.and_then(RespReply::text).unwrap_or_default();
     let limits: Vec<&str> = limits.split(' ').collect();
@@ -50,6 +51,7 @@ pub(super) async fn collect_settings(
             }
         }
     }
+
     Ok(settings
         .get("databases")
         .and_then(RespReply::number)

@@ -19,11 +19,13 @@ pub(super) async fn collect_streams(
         let Some(info) = run_xinfo(client, &[b"STREAM", stream]).await? else {
             continue;
         };
+
         let database = format!("db{database}");
         let scrape = String::from_utf8_lossy(stream);
         let labels = [("db", &*database), ("stream", &*scrape)];
         let entry =
             |name: &str| parse_id_time(info.get(name).and_then(|entry| entry.list().first()));
+
         for (name, help, value) in [
             (
                 "stream_length",
@@ -68,6 +70,7 @@ pub(super) async fn collect_streams(
         ] {
             metrics.gauge(name, help, &labels, value);
         }
+
         let groups = run_xinfo(client, &[b"GROUPS", stream]).await?;
         for info in groups.iter().flat_map(RespReply::list) {
             collect_group(client, stream, info, labels, metrics).await?;
@@ -117,6 +120,7 @@ async fn collect_group(
     ] {
         metrics.gauge(name, help, &labels, value);
     }
+
     let consumers = run_xinfo(client, &[b"CONSUMERS", stream, group.as_bytes()]).await?;
     for info in consumers.iter().flat_map(RespReply::list) {
         let consumer = info

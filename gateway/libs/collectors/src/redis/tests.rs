@@ -343,6 +343,7 @@ async fn cluster_keys_are_read_from_their_node() {
         "TYPE key1" => "-MOVED 1 10.0.0.1:7002\r\n".to_owned(),
         command => respond_as_master(command),
     });
+
     let mut options = script.options();
     let member = ReplyScript::new(respond_as_master);
     let first = options.dialer.clone();
@@ -359,6 +360,7 @@ async fn cluster_keys_are_read_from_their_node() {
             Ok(dialer.dial(&endpoint, LIMIT).await?)
         })
     });
+
     let redis = RedisCollector::new(RedisOptions {
         is_cluster: true,
         check_single_keys: KeyPattern::parse("key1").unwrap(),

@@ -87,6 +87,7 @@ impl AuthConfig {
             _ => return Err(fields.get("version").invalid("must be 1, 2 or 3")),
         };
         let user = fields.get("username").text()?;
+
         let security = match version {
             SnmpVersion::V1 | SnmpVersion::V2 => SecurityLevel::None,
             SnmpVersion::V3 if user.is_empty() => {
@@ -123,6 +124,7 @@ impl AuthConfig {
                 }
             }
         };
+
         Ok(Self {
             version,
             community: Secret::new(or("community", "public")?),

@@ -160,11 +160,13 @@ impl DeviceClient {
             host: address.host.clone(),
             source: Box::new(reason),
         };
+
         let sent = Arc::new(PacketCounts::default());
         let transport = CountingTransport {
             inner: transport.map_err(connect_error)?,
             sent: sent.clone(),
         };
+
         let retry = Retry::fixed(requests.retries, Duration::ZERO);
         let walk = WalkOptions {
             method: WalkMethod::Auto,
@@ -176,6 +178,7 @@ impl DeviceClient {
             },
             result_limit: Some(OBJECTS_MAX),
         };
+
         let mut builder = ClientBuilder::new(auth.client(context)?)
             .request_timeout(requests.timeout)
             .retry(retry.map_err(DeviceError::client)?)

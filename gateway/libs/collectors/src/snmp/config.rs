@@ -191,10 +191,12 @@ impl SnmpModule {
             "allow_nonincreasing_oids",
             "filters",
         ])?;
+
         let default = WalkParams::default();
         let flag = |name| fields.get(name).parse("true or false", false);
         let filters = fields.get("filters").list()?;
         let metrics = fields.get("metrics").list()?;
+
         Ok(Self {
             walk: parse_oids(&fields.get("walk"))?,
             get: parse_oids(&fields.get("get"))?,
@@ -250,6 +252,7 @@ impl SnmpMetric {
             "scale",
             "display_hint",
         ])?;
+
         let kind = fields.get("type");
         let kind = match &*kind.text()? {
             "counter" => ValueConversion::Counter,
@@ -264,6 +267,7 @@ impl SnmpMetric {
             "Bits" => ValueConversion::Bits,
             _ => ValueConversion::Text(text_type(&kind)?),
         };
+
         let indexes = fields.get("indexes").list()?;
         let lookups = fields.get("lookups").list()?;
         let extracts = fields.get("regex_extracts").entries()?.into_iter();
@@ -274,6 +278,7 @@ impl SnmpMetric {
                 .map(|extract| RegexExtract::read(extract, compile));
             Ok((name, extracts.collect::<Result<_, ConfigError>>()?))
         });
+
         Ok(Self {
             name: fields.get("name").text()?,
             oid: parse_oid(&fields.get("oid"))?,

@@ -121,6 +121,7 @@ impl SnmpCollector {
             .iter()
             .map(|name| Ok((name, self.module(name)?)));
         let modules = modules.collect::<Result<Vec<_>, ScrapeError>>()?;
+
         let scrapes = modules.iter().map(|(name, module)| {
             let requests = module.requests.with(&request.settings);
             let address = &address;
@@ -135,6 +136,7 @@ impl SnmpCollector {
             }
         });
         let mut scrapes = stream::iter(scrapes.collect::<Vec<_>>()).buffered(self.concurrency);
+
         let mut page = ExpositionWriter::new(exposition);
         let mut written = SeenSeries::default();
         let mut errors = Vec::new();
@@ -156,6 +158,7 @@ impl SnmpCollector {
                 }),
             }
         }
+
         if !any_succeeded {
             return Err(ScrapeError::AllFailed(errors));
         }

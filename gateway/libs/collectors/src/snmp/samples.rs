@@ -80,6 +80,7 @@ impl SnmpMetric {
             set_label(&mut labels, label, text);
             parts.insert(label, used);
         }
+
         for lookup in &self.lookups {
             if lookup.by.is_empty() {
                 labels.retain(|(name, _)| *name != lookup.label);
@@ -148,6 +149,7 @@ impl SampleSink<'_, '_> {
     fn write_metrics(mut self, index: &[u32], value: &Value, objects: &Objects) {
         let metric = self.metric;
         let as_number = to_number(value);
+
         let (kind, found) = match &metric.kind {
             ValueConversion::Counter => (MetricKind::Counter, Some(as_number)),
             ValueConversion::Gauge => (MetricKind::Gauge, Some(as_number)),
@@ -186,6 +188,7 @@ impl SampleSink<'_, '_> {
                 (MetricKind::Gauge, Some(1.0))
             }
         };
+
         if let Some(number) = found {
             self.sample("", kind, metric.scaled(number));
         }

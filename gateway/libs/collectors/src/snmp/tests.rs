@@ -178,6 +178,7 @@ async fn scrapes_switch_with_every_snmp_version() {
         )));
     }
     let snmp = SnmpCollector::new(config, 2);
+
     let users = PROTOCOLS.iter().map(|(name, ..)| *name);
     for auth in ["v1", "v2"].into_iter().chain(users) {
         let page = scrape_device(&snmp, &device, &["if_mib", "system"], auth).await;
@@ -243,10 +244,12 @@ async fn filters_rows_and_isolates_failing_module() {
             retries: 0
             metrics: []"
     )));
+
     let snmp = SnmpCollector::new(config, 1);
     let page = scrape_device(&snmp, &device, &["some", "late"], "v2")
         .await
         .unwrap();
+
     for line in [
         "ifNumber 2",
         r#"ifDescr{ifIndex="2",ifDescr="port 2"} 1"#,
@@ -305,10 +308,12 @@ modules:
         ),
         ("1.11.0", Value::Integer(7)),
     ]);
+
     let mut exposition = Exposition::new();
     let mut page = ExpositionWriter::new(&mut exposition);
     config.modules["all"].write_metrics(&found, &mut SeenSeries::default(), &mut page);
     let page = exposition.finish();
+
     for line in [
         r#"state{state="down"} 1"#,
         r#"state{state="up"} 0"#,
@@ -372,6 +377,7 @@ fn config_errors_omit_values() {
         assert!(error.contains(expected), "{error}");
         assert!(!error.contains("hunter"), "{error}");
     }
+
     let config = parse_config("auths: {a: {community: hunter22}}");
     assert!(!format!("{config:?}").contains("hunter"));
 }

@@ -139,11 +139,13 @@ pub(super) fn parse_next(
                 2
             };
             let mut used = take_arcs(rest, before);
+
             if let Some(kind) = kind.by_number(used[0].into()) {
                 let (text, content) = parse_next(rest, kind, IndexEncoding::default());
                 used.extend(content);
                 return (text, used);
             }
+
             *rest = whole;
             let is_implied = kind == ValueType::InetAddressMissingSize;
             let fixed_size = used.get(1).map_or(0, |length| *length as usize + 2);
@@ -260,9 +262,11 @@ fn format_with_hint(hint: &[u8], mut bytes: &[u8]) -> Option<String> {
     if hint.is_empty() || bytes.is_empty() {
         return None;
     }
+
     let mut text = Vec::new();
     let mut rest = hint;
     let mut last = hint;
+
     while !bytes.is_empty() {
         // The last specification repeats for the remaining bytes.
         if rest.is_empty() {
@@ -373,6 +377,7 @@ mod tests {
         };
         let default = IndexEncoding::default();
         let v6 = [2, 16, 32, 1, 13, 184, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+
         let table: &[Case] = &[
             ("gauge", default, &[4, 5], "4", &[5]),
             ("gauge", default, &[], "0", &[]),
@@ -426,6 +431,7 @@ mod tests {
                 &[7],
             ),
         ];
+
         for (name, form, index, text, left) in table {
             let mut rest = *index;
             let taken = parse_next(&mut rest, ValueType::from_name(name).unwrap(), *form);

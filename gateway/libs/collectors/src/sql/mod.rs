@@ -220,6 +220,7 @@ impl MetricQuery {
                 .map(|((name, _), value)| (*name, &**value))
                 .chain(common.iter().copied())
                 .collect();
+
             for (metric, value) in self.metrics(version).zip(&row[texts.len()..]) {
                 let value = match (value.as_deref().and_then(parse_number), metric.null) {
                     (Some(value), _) => value,

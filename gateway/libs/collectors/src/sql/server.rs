@@ -111,8 +111,10 @@ impl<C: SqlConnection> DatabaseServer<C> {
         let first = self.connect(deadline).await?;
         let (server_info, mut planned_queries) = plan(&first);
         let mut connection = Ok(first);
+
         let slow = self.state(|state| std::mem::take(&mut state.slow));
         planned_queries.sort_by_key(|run_query| slow.contains(&run_query.name));
+
         let mut results = Vec::with_capacity(planned_queries.len());
         for PlannedQuery { part, name, query } in planned_queries {
             let started_at = Instant::now();
@@ -144,6 +146,7 @@ impl<C: SqlConnection> DatabaseServer<C> {
                 elapsed: started_at.elapsed(),
             });
         }
+
         self.state(|state| state.connection = connection.ok());
         Ok((server_info, results))
     }

@@ -92,6 +92,7 @@ impl StatsdCounts {
         ] {
             page.counter(&format!("statsd_exporter_{name}"), help, &[], value);
         }
+
         for (name, label, help, counts) in [
             (
                 "events_total",
@@ -133,6 +134,7 @@ impl StatsdCounts {
                 );
             }
         }
+
         for (kind, count) in &self.metrics {
             let help = "Number of metrics created, by type.";
             page.gauge(
@@ -142,6 +144,7 @@ impl StatsdCounts {
                 *count,
             );
         }
+
         for (name, help, value) in [
             ("gets", "Number of mapping cache lookups.", self.lookups),
             ("hits", "Number of mapping cache hits.", self.remembered),
@@ -149,6 +152,7 @@ impl StatsdCounts {
             let name = format!("statsd_metric_mapper_cache_{name}_total");
             page.counter(&name, help, &[], value);
         }
+
         let help = "Number of loaded mappings.";
         page.gauge(
             "statsd_exporter_loaded_mappings",

@@ -51,6 +51,7 @@ pub(super) fn parse_line(
     if line.is_empty() {
         return Vec::new();
     }
+
     let parts = std::str::from_utf8(line).ok();
     let Some((name, rest)) = parts
         .and_then(|line| line.split_once(':'))
@@ -59,6 +60,7 @@ pub(super) fn parse_line(
         counts.invalid("malformed_line");
         return Vec::new();
     };
+
     let mut labels = BTreeMap::new();
     let name = tags.of_name(name, &mut labels, counts);
     let has_own_tags = rest.contains("|#");
@@ -66,6 +68,7 @@ pub(super) fn parse_line(
         counts.invalid("mixed_tagging_styles");
         return Vec::new();
     }
+
     let Some((values, suffix)) = rest.split_once('|') else {
         counts.invalid("not_enough_parts_after_colon");
         return Vec::new();
@@ -87,6 +90,7 @@ pub(super) fn parse_line(
             .map(|sample| sample.split_once('|').unwrap_or((sample, "")))
             .collect()
     };
+
     let mut events = Vec::new();
     for (value, suffix) in samples {
         counts.samples += 1.0;
@@ -112,8 +116,10 @@ impl TagFormats {
         if kind.is_empty() || more.len() > 2 || more.iter().any(|part| part.is_empty()) {
             return Err("malformed_component");
         }
+
         let is_change = value.starts_with(['+', '-']);
         let mut value: f64 = value.parse().map_err(|_| "malformed_value")?;
+
         let mut times = 1.0;
         for part in more {
             if let Some(rate) = part.strip_prefix('@') {
@@ -144,6 +150,7 @@ impl TagFormats {
         if !labels.is_empty() {
             counts.tags += 1.0;
         }
+
         let (kind, value) = match *kind {
             "c" => (EventKind::Counter, value),
             "g" if is_change => (EventKind::Change, value),

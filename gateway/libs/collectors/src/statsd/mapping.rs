@@ -250,6 +250,7 @@ impl MappingDefaults {
             buckets.dedup();
             return ObserverAggregation::Histogram(buckets);
         }
+
         let own = summary.cloned().unwrap_or_default();
         let defaults = &self.summary_options;
         let quantiles = [&own.quantiles, &defaults.quantiles];
@@ -262,6 +263,7 @@ impl MappingDefaults {
         };
         let steps = [own.age_buckets, defaults.age_buckets];
         let steps = steps.into_iter().find(|steps| *steps > 0);
+
         ObserverAggregation::Summary {
             quantiles: quantiles.map_or(QUANTILES.to_vec(), |quantiles| {
                 let quantiles = quantiles.iter();
@@ -291,6 +293,7 @@ impl MappingEntry {
         if let Some(label) = self.labels.keys().find(|label| !is_name(label, false)) {
             return Err(RuleError::LabelName(label.to_owned()));
         }
+
         let observer = self
             .observer_type
             .or(self.timer_type)
@@ -306,6 +309,7 @@ impl MappingEntry {
             }
             _ => {}
         }
+
         let buckets = match histogram {
             Some(options) if !options.buckets.is_empty() && !self.buckets.is_empty() => {
                 return Err(RuleError::BucketsTwice);
@@ -321,6 +325,7 @@ impl MappingEntry {
             (true, _) => summary.quantiles.clone_from(&self.quantiles),
             _ => {}
         }
+
         Ok(MappingRule {
             pattern: if self.is_regex(defaults) {
                 compile_go_regex(&self.r#match)?

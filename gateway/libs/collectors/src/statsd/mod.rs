@@ -114,6 +114,7 @@ impl StatsdAggregator {
             MappingOutcome::Mapped(mapped) => (mapped, true),
             MappingOutcome::Unmapped => (state.mappings.unmapped(&event.name), false),
         };
+
         // A line such as `#tag=value:1|c` also leaves an empty name.
         if mapped.name.is_empty() {
             *state.counts.errors.entry("empty_metric_name").or_default() += times;
@@ -132,6 +133,7 @@ impl StatsdAggregator {
                 .or_default() += 1.0;
             return;
         }
+
         let (kind, metric) = match (event.kind, &mapped.shape) {
             (EventKind::Counter, _) => ("counter", "counter"),
             (EventKind::Gauge | EventKind::Change, _) => ("gauge", "gauge"),
@@ -218,6 +220,7 @@ mod tests {
         statsd
             .ingest(b"hits:1|c|#a:b\nhits:2|c|#a:b\nhits:1|c\nload:5|g\nload:-2|g\nwait:320|ms\n");
         statsd.ingest(b"http.x:50|ms\nhttp.x:200|ms|@0.5\nhttp.x:7000|ms\nhits:1|g\nbad");
+
         let text = render_page(&statsd);
         assert_has_lines(
             &text,

@@ -108,6 +108,7 @@ impl MetricStore {
                 labels.insert(name, value);
             }
         }
+
         let kind = kind_of(event.kind, &mapped.shape);
         let is_other = |family: &StoredFamily| family.kind != kind;
         if let Some(family) = self.families.get(&name).filter(|family| is_other(family))
@@ -119,6 +120,7 @@ impl MetricStore {
         if self.is_taken(&name, kind, &labels) {
             return Err(StoreError::Conflict);
         }
+
         let is_known = self
             .families
             .get(&name)
@@ -127,6 +129,7 @@ impl MetricStore {
         if is_known.is_none() && !self.admit(bytes, now) {
             return Err(StoreError::Full);
         }
+
         let family = self.families.entry(name).or_insert_with(|| StoredFamily {
             generation: self.generation,
             kind,
@@ -140,6 +143,7 @@ impl MetricStore {
         family.generation = self.generation;
         let is_new = family.forms.insert(labels.keys().cloned().collect());
         let fresh = || SeriesValue::new(kind, &mapped.shape, now);
+
         let series = family.series.entry(labels).or_insert_with(|| {
             self.series += 1;
             let value = fresh();

@@ -104,6 +104,7 @@ fn write_backing_device(
     if let Some(dirty) = directory.text("dirty_data").as_deref().and_then(parse_size) {
         page.gauge("node_bcache_dirty_data_bytes", HELP, &labels, dirty);
     }
+
     for line in directory
         .text("writeback_rate_debug")
         .unwrap_or_default()
@@ -118,6 +119,7 @@ fn write_backing_device(
             page.gauge(&format!("node_bcache_{name}"), HELP, &labels, value);
         }
     }
+
     for (file, name) in TOTALS {
         if let Some(value) = directory
             .text(&format!("stats_total/{file}"))
@@ -127,6 +129,7 @@ fn write_backing_device(
             page.counter(&format!("node_bcache_{name}"), HELP, &labels, value);
         }
     }
+
     let readaheads = directory.number("stats_total/cache_readaheads");
     if let Some(value) = readaheads.filter(|value| *value > 0.0) {
         page.counter("node_bcache_cache_readaheads_total", HELP, &labels, value);
@@ -144,6 +147,7 @@ fn write_cache_device(
     if let Some(errors) = value("io_errors") {
         page.gauge("node_bcache_io_errors", HELP, &labels, errors);
     }
+
     for (file, name) in [
         (
             "metadata_written",
@@ -155,6 +159,7 @@ fn write_cache_device(
             page.counter(name, HELP, &labels, bytes);
         }
     }
+
     if !unix.options.bcache_priority_stats {
         return;
     }

@@ -35,9 +35,11 @@ fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
         "Identifies a bcachefs filesystem.",
         &[uuid],
     );
+
     let bytes = parse_size(&get("btree_cache_size")).unwrap_or_default();
     let help = "Size of the B-tree cache in bytes.";
     page.gauge("node_bcachefs_btree_cache_size_bytes", help, &[uuid], bytes);
+
     for (algorithm, compressed, uncompressed) in parse_rows(&get("compression_stats")) {
         for (form, bytes) in [("compressed", compressed), ("uncompressed", uncompressed)] {
             let name = format!("node_bcachefs_compression_{form}_bytes");
@@ -45,6 +47,7 @@ fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
             page.gauge(&name, help, &[uuid, ("algorithm", algorithm)], bytes);
         }
     }
+
     for (kind, writes, bytes) in parse_rows(&get("btree_write_stats")) {
         let labels = [uuid, ("type", kind)];
         let help = "Number of B-tree writes.";
@@ -57,6 +60,7 @@ fn write_filesystem(page: &mut ExpositionWriter, system: &SysfsDirectory) {
             bytes,
         );
     }
+
     for line in get("errors").lines() {
         let mut fields = line.split_ascii_whitespace();
         if let (Some(kind), Some(errors)) = (fields.next(), fields.next().and_then(parse_size)) {
@@ -111,6 +115,7 @@ fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: 
         "Label and state of a member device.",
         &info,
     );
+
     for (file, part, help) in [
         ("bucket_size", "bucket_size_bytes", "Bucket size in bytes."),
         ("nbuckets", "buckets", "Number of buckets on the device."),
@@ -128,6 +133,7 @@ fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: 
             value,
         );
     }
+
     let done = get("io_done");
     let mut operation = None;
     for line in done.lines() {
@@ -139,6 +145,7 @@ fn write_device(page: &mut ExpositionWriter, labels: [(&str, &str); 2], device: 
             page.counter(name, "Number of bytes read or written.", &labels, bytes);
         }
     }
+
     // Use the first section, which counts since filesystem creation. The second counts since the
     // last reset.
     let errors = get("io_errors");

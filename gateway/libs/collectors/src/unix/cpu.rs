@@ -43,6 +43,7 @@ fn collect_times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<()
     let stat = unix.options.paths.proc("stat")?;
     let mut seen = unix.cpu.lock();
     let before = std::mem::take(&mut *seen);
+
     for line in stat.lines() {
         let mut fields = line.split_ascii_whitespace();
         let name = fields.next().and_then(|name| name.strip_prefix("cpu"));
@@ -65,6 +66,7 @@ fn collect_times(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<()
         }
         seen.insert(cpu, seconds);
     }
+
     for (cpu, seconds) in seen.iter() {
         let cpu = cpu.to_string();
         for (mode, seconds) in MODES.iter().zip(seconds) {
@@ -95,6 +97,7 @@ fn collect_info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(),
     let processors: Vec<_> = processors
         .filter(|fields| fields.contains_key("processor"))
         .collect();
+
     for fields in &processors {
         let get = |key: &str| fields.get(key).copied().unwrap_or_default();
         let topology = [
@@ -125,6 +128,7 @@ fn collect_info(unix: &UnixCollector, page: &mut ExpositionWriter) -> Result<(),
             page.gauge("node_cpu_frequency_hertz", help, &topology, megahertz * 1e6);
         }
     }
+
     let Some(first) = processors.first() else {
         return Ok(());
     };
@@ -279,6 +283,7 @@ pub(super) fn collect_frequencies(
         if !cpufreq.path.is_dir() {
             continue;
         }
+
         let number = number.to_string();
         let labels = [("cpu", &*number)];
         for (file, name, help) in FREQUENCIES {
@@ -286,6 +291,7 @@ pub(super) fn collect_frequencies(
                 page.gauge(name, help, &labels, kilohertz * 1000.0);
             }
         }
+
         let Some(governor) = cpufreq.text("scaling_governor") else {
             continue;
         };

@@ -121,6 +121,7 @@ pub(super) mod testing {
                 .by_ref()
                 .take((body + fields).into())
                 .read_to_end(&mut bytes)?;
+
             let call = Message::from_parts(bytes, &mut Vec::new()).unwrap();
             let header = call.header();
             let reply = Message::method_return(&header);
@@ -136,6 +137,7 @@ pub(super) mod testing {
                 }
                 method => methods(method, reply),
             };
+
             stream.write_all(reply.unwrap().data())?;
         }
     }

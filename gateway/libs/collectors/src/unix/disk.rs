@@ -146,6 +146,7 @@ pub(super) fn collect_diskstats(
         if !options.disks.matches(device) {
             continue;
         }
+
         let known = files::read_text(&options.paths.udev.join(format!("b{major}:{minor}")));
         let known = parse_properties(known.as_deref().unwrap_or_default());
         write_info(unix, page, device, [major, minor], &known);
@@ -196,6 +197,7 @@ fn write_info(
         "Identifying information about the block device.",
         &labels,
     );
+
     if !get("ID_FS_TYPE").is_empty() {
         let labels = [
             ("device", device),
@@ -210,6 +212,7 @@ fn write_info(
             &labels,
         );
     }
+
     if !get("DM_NAME").is_empty() {
         let labels = [
             ("device", device),

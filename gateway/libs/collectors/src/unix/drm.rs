@@ -29,6 +29,7 @@ pub(super) fn collect_drm(
         if !is_card || !get("uevent").lines().any(|line| line == "DRIVER=amdgpu") {
             continue;
         }
+
         let name = ("card", &*card.name);
         let info = [
             name,
@@ -45,6 +46,7 @@ pub(super) fn collect_drm(
             "Identifying information about the GPU.",
             &info,
         );
+
         for (file, part) in NUMBERS {
             let value = device.number(file).unwrap_or_default();
             page.gauge(
@@ -82,6 +84,7 @@ mod tests {
                 ),
             ],
         );
+
         assert_lines(
             &text,
             &[

@@ -72,6 +72,7 @@ pub(super) fn collect_ethtool(
         .sys("class/net")
         .map_err(|error| CollectError::at("class/net", &error))?;
     devices.retain(|device| options.ethtool_devices.matches(&device.name));
+
     // Kernels before 5.6 lack this netlink family.
     let family = GenericFamily::open("ethtool");
     for device in &devices {
@@ -82,6 +83,7 @@ pub(super) fn collect_ethtool(
             write_modes(page, &device.name, &modes);
         }
     }
+
     for device in &devices {
         if let Some(driver) = run_ethtool("--driver", &device.name)? {
             write_driver(page, &device.name, &driver);
@@ -117,6 +119,7 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
     // The kernel lists the supported modes and flags the advertised ones.
     let bits =
         find_attribute(message, LINKMODES_OURS).and_then(|ours| find_attribute(ours, BITSET_BITS));
+
     let mut supported = Vec::new();
     let mut advertised = Vec::new();
     for bit in split_records(bits.unwrap_or_default()).map(record_payload) {
@@ -126,6 +129,7 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
         }
         supported.push(mode);
     }
+
     for port in supported
         .iter()
         .filter(|mode| PORTS.contains(&mode.as_str()))
@@ -169,6 +173,7 @@ fn write_modes(page: &mut ExpositionWriter, device: &str, message: &[u8]) {
             }
         }
     }
+
     let is_on = count(find_unsigned(message, LINKMODES_AUTONEG).unwrap_or_default());
     page.gauge(
         "node_network_autonegotiate",
@@ -265,6 +270,7 @@ mod tests {
             encode_attribute(3, &encode_attribute(3, &bits.concat())),
         ]
         .concat();
+
         let text = render_page(|page| write_modes(page, "a", &message));
         assert_lines(
             &text,
@@ -296,6 +302,7 @@ mod tests {
                 "driver: e1000\nversion: 7\nfirmware-version: \nbus-info: 0000:00:03.0\n",
             );
         });
+
         assert_lines(
             &text,
             &[

@@ -57,6 +57,7 @@ fn write_metrics(page: &mut ExpositionWriter, mount: &MountInfo, stats: Result<&
         &labels,
         read_only,
     );
+
     let Ok(stats) = stats else {
         return;
     };
@@ -90,6 +91,7 @@ fn write_metrics(page: &mut ExpositionWriter, mount: &MountInfo, stats: Result<&
     ] {
         gauge(name, help, &labels, value);
     }
+
     let labels = [
         ("device", &*mount.device),
         ("major", &*mount.major),

@@ -86,6 +86,7 @@ pub(super) fn collect_edac(
                     errors,
                 );
             }
+
             for row in controller.subdirectories("") {
                 let Some(csrow) = row.strip_name_prefix("csrow") else {
                     continue;
@@ -176,6 +177,7 @@ pub(super) fn collect_rapl(
             None => (name.clone(), used.get(&name).copied().unwrap_or_default()),
         };
         used.insert(name.clone(), index + 1);
+
         // Readable only by root, because it is a side channel.
         let Some(energy) = zone.number("energy_uj") else {
             return Err(CollectError::NoData);
@@ -187,6 +189,7 @@ pub(super) fn collect_rapl(
         let index = index.to_string();
         let path = zone.path.to_string_lossy();
         let labels = [("index", &*index), ("path", &*path)];
+
         page.counter(
             &metric,
             "Energy consumed by the RAPL zone in joules.",
@@ -292,6 +295,7 @@ pub(super) fn collect_power_supplies(
                 );
             }
         }
+
         let texts = SUPPLY_INFO.map(|file| (file, supply.text(file).unwrap_or_default()));
         let present = texts.iter().filter(|(_, text)| !text.is_empty());
         let labels: Vec<_> = std::iter::once(supply_label)
@@ -333,6 +337,7 @@ pub(super) fn collect_watchdogs(
                 );
             }
         }
+
         let files = [
             "options",
             "identity",

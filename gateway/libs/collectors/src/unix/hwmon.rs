@@ -45,12 +45,14 @@ pub(super) fn collect_hwmon(
         .into_iter()
         .filter_map(|chip| Some((chip_id(&chip)?, chip.text("name").unwrap_or_default(), chip)))
         .collect();
+
     let mut chip_ids = HashMap::new();
     let mut names = HashMap::new();
     for (chip_id, name, _) in &chips {
         *chip_ids.entry(chip_id.clone()).or_insert(0) += 1;
         *names.entry((chip_id.clone(), name.clone())).or_insert(0) += 1;
     }
+
     for (chip_id, name, directory) in chips {
         let mut chip = chip_id.clone();
         // Several chips on one device are distinguished by name.
@@ -191,6 +193,7 @@ fn write_sensor(page: &mut ExpositionWriter, chip: &str, kind: &str, id: &str, s
                 name.push_str(&sanitize_name(property));
             }
         }
+
         let help = "A hardware sensor reading.";
         let (suffix, unit) = match (kind, &**property) {
             ("beep_enable", _) => ("beep_enabled", 1.0),
@@ -212,6 +215,7 @@ fn write_sensor(page: &mut ExpositionWriter, chip: &str, kind: &str, id: &str, s
             _ => ("", 1.0),
         };
         let value = value / unit;
+
         match (kind, &**property) {
             ("beep_enable" | "vrm" | "update_interval", _) => {
                 page.gauge(&format!("node_hwmon_{suffix}"), help, &labels, value);

@@ -36,6 +36,7 @@ pub(super) fn collect_stat(
         let Some(value) = fields.next().and_then(parse_number) else {
             continue;
         };
+
         match name {
             "intr" => page.counter(
                 "node_intr_total",
@@ -159,6 +160,7 @@ pub(super) fn collect_schedstat(
         let Some(cpu) = fields.next().and_then(|name| name.strip_prefix("cpu")) else {
             continue;
         };
+
         let labels = [("cpu", cpu)];
         // The last three of nine fields.
         let values: Vec<f64> = fields.skip(6).filter_map(parse_number).collect();
@@ -197,6 +199,7 @@ pub(super) fn collect_selinux(
         &[],
         enabled,
     );
+
     let Some(enforces) = enforces else {
         return Ok(());
     };
@@ -206,6 +209,7 @@ pub(super) fn collect_selinux(
         &[],
         enforces,
     );
+
     let config = files::read_text(&unix.options.paths.root.join("etc/selinux/config"));
     let mode = config.as_deref().unwrap_or_default().lines();
     let mode = mode
@@ -238,6 +242,7 @@ pub(super) fn collect_time(
         &[],
         now.as_secs_f64(),
     );
+
     let local = jiff::Zoned::now();
     let zone = local.strftime("%Z").to_string();
     let offset = f64::from(local.offset().seconds());
@@ -248,6 +253,7 @@ pub(super) fn collect_time(
         &[("time_zone", &zone)],
         offset,
     );
+
     for source in unix
         .options
         .paths
@@ -339,6 +345,7 @@ pub(super) fn collect_os(
         "Operating system identification from os-release.",
         &labels,
     );
+
     let id = get("VERSION_ID");
     // Keep the major and minor version.
     let end = id.match_indices('.').nth(1).map_or(id.len(), |(at, _)| at);
@@ -355,6 +362,7 @@ pub(super) fn collect_os(
             version,
         );
     }
+
     let end = get("SUPPORT_END").parse::<jiff::civil::Date>();
     if let Some(end) = end
         .ok()
@@ -379,6 +387,7 @@ pub(super) fn collect_interrupts(
             if rest.is_empty() {
                 return;
             }
+
             // Numbered interrupts read "IO-APIC 2-edge timer": the controller, then the devices.
             // Named ones have only a description.
             let words: Vec<&str> = rest.split_ascii_whitespace().collect();
@@ -389,6 +398,7 @@ pub(super) fn collect_interrupts(
             let (info, devices) = words.split_at(info);
             let info = info.join(" ");
             let devices = devices.join(" ");
+
             let labels = [
                 ("cpu", cpu),
                 ("type", kind),
@@ -496,6 +506,7 @@ pub(super) fn collect_sysctl(
             .paths
             .proc(&format!("sys/{}", name.replace('.', "/")))
     };
+
     for wanted in &unix.options.sysctl {
         let (name, keys) = wanted.split_once(':').unwrap_or((wanted, ""));
         let text = read(name)?;
@@ -516,6 +527,7 @@ pub(super) fn collect_sysctl(
             }
         }
     }
+
     for name in &unix.options.sysctl_info {
         for (index, value) in read(name)?.split_ascii_whitespace().enumerate() {
             let index = count(index as u64).to_string();

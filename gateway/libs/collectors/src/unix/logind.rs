@@ -126,8 +126,10 @@ mod tests {
                 _ => None,
             },
         );
+
         let seats = count_sessions(&bus.await).await.unwrap();
         let text = render_page(|page| write_sessions(page, &seats));
+
         assert_lines(
             &text,
             &[

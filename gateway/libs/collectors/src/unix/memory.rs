@@ -53,6 +53,7 @@ pub(super) fn collect_numa(
                 page.gauge(&name, "A field of the NUMA node's meminfo.", &labels, value);
             }
         }
+
         for line in node.text("numastat").unwrap_or_default().lines() {
             if let Some((name, value)) = line.split_once(' ')
                 && let Some(value) = parse_number(value)

@@ -90,8 +90,10 @@ pub(super) fn collect_mountstats(
     let read = |file| unix.options.paths.proc(file).map_err(CollectError::failed);
     let statistics = read("self/mountstats")?;
     let mounts = read("self/mountinfo")?;
+
     let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect();
     let mut seen = BTreeSet::new();
+
     for block in statistics.split("\ndevice ") {
         let (head, body) = block.split_once('\n').unwrap_or((block, ""));
         let head: Vec<&str> = head.trim_start_matches("device ").split(' ').collect();

@@ -34,6 +34,7 @@ fn write_metrics(
     let info = [labels[0], labels[1], ("uuid", uuid)];
     let help = "Names and UUID of the multipath device.";
     page.info("node_dmmultipath_device_info", help, &info);
+
     let paths = disk.subdirectories("slaves");
     let mut open = 0;
     for path in &paths {
@@ -48,6 +49,7 @@ fn write_metrics(
         let help = "State of a path to the device.";
         page.info("node_dmmultipath_path_state", help, &labels);
     }
+
     let all = paths.len() as u64;
     let is_active = mapper.number("suspended") != Some(1.0);
     let bytes = disk.number("size").unwrap_or_default() * SECTOR_BYTES;
@@ -92,6 +94,7 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{text}\n")).unwrap();
         }
+
         let unix = UnixCollector::new(UnixOptions {
             paths: HostPaths {
                 sys: directory.path().to_owned(),
@@ -102,6 +105,7 @@ mod tests {
         let mut exposition = Exposition::new();
         collect_multipath(&unix, &mut ExpositionWriter::new(&mut exposition)).unwrap();
         let text = exposition.finish();
+
         let labels = "{device=\"mpatha\",sysfs_name=\"dm-5\"}";
         for line in [
             format!("node_dmmultipath_device_active{labels} 1\n"),

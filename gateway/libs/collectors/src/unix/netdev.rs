@@ -142,6 +142,7 @@ pub(super) fn collect_netclass(
         }
         let labels = [("device", name)];
         let get = |file: &str| device.text(file).unwrap_or_default();
+
         let state = get("operstate");
         let is_up = f64::from(u8::from(state == "up"));
         page.gauge(
@@ -150,6 +151,7 @@ pub(super) fn collect_netclass(
             &labels,
             is_up,
         );
+
         let flags = get("flags");
         let flags = u64::from_str_radix(flags.trim_start_matches("0x"), 16).unwrap_or_default();
         let info = [
@@ -170,6 +172,7 @@ pub(super) fn collect_netclass(
             "Address and state of the network device.",
             &info,
         );
+
         for (file, property) in PROPERTIES {
             let Some(value) = device.number(file) else {
                 continue;

@@ -99,6 +99,7 @@ pub(super) fn collect_conntrack(
             parse_number(text.trim()).unwrap_or_default(),
         );
     }
+
     let text = unix.options.paths.proc("net/stat/nf_conntrack")?;
     let mut lines = text.lines().map(|line| line.split_ascii_whitespace());
     let names: Vec<&str> = lines.next().into_iter().flatten().collect();
@@ -131,6 +132,7 @@ pub(super) fn collect_netstat(
             page.untyped(&name, "A network protocol statistic.", &[], value);
         }
     };
+
     for file in ["net/netstat", "net/snmp"] {
         let text = unix.options.paths.proc(file)?;
         let lines: Vec<&str> = text.lines().collect();
@@ -144,6 +146,7 @@ pub(super) fn collect_netstat(
             }
         }
     }
+
     // Missing if IPv6 is disabled.
     let text = unix.options.paths.proc("net/snmp6").unwrap_or_default();
     for line in text.lines() {
@@ -183,9 +186,11 @@ pub(super) fn collect_sockstat(
                     );
                     continue;
                 }
+
                 let name = format!("node_sockstat_{protocol}_{}", pair[0]);
                 let help = "A socket statistic of the protocol.";
                 page.gauge(&name, help, &[], value);
+
                 if pair[0] == "mem" {
                     page.gauge(
                         &format!("{name}_bytes"),
@@ -278,12 +283,14 @@ pub(super) fn collect_udp_queues(
             continue;
         };
         has_data = true;
+
         let mut sent = 0;
         let mut received = 0;
         for (_, send, receive) in parse_sockets(&text) {
             sent += send;
             received += receive;
         }
+
         for (queue, bytes) in [("tx", sent), ("rx", received)] {
             let labels = [("queue", queue), ("ip", ip)];
             page.gauge(
@@ -369,6 +376,7 @@ pub(super) fn collect_ipvs(
         let value = u64::from_str_radix(value, 16).unwrap_or_default();
         page.counter(&format!("node_ipvs_{name}"), help, &[], count(value));
     }
+
     let text = unix.options.paths.proc("net/ip_vs")?;
     let mut service = IpvsService::default();
     let mut sums: BTreeMap<Vec<(&str, String)>, [f64; 3]> = BTreeMap::new();
@@ -408,6 +416,7 @@ pub(super) fn collect_ipvs(
             _ => {}
         }
     }
+
     for (labels, values) in sums {
         let labels: Vec<_> = labels
             .iter()

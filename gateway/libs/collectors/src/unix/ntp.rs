@@ -85,11 +85,13 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
     }
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect(server)?;
+
     // The server echoes the transmit timestamp, so a random one guards against spoofed responses.
     let nonce: u64 = rand::random();
     let mut packet = [0; PACKET_BYTES];
     packet[0] = (options.version << 3) | MODE_CLIENT;
     packet[40..].copy_from_slice(&nonce.to_be_bytes());
+
     let sent = ntp_now();
     socket.send(&packet)?;
     let length = loop {
@@ -99,6 +101,7 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
             result => break result?,
         }
     };
+
     let exchange = NtpExchange {
         packet,
         sent,
@@ -163,11 +166,13 @@ fn write_metrics(
     let dispersion = exchange.short(8);
     let reference = exchange.timestamp(16);
     let transmitted = exchange.timestamp(40);
+
     let there = seconds_between(exchange.sent, exchange.timestamp(32));
     let back = seconds_between(transmitted, exchange.received);
     let round_trip = (there + back).max(0.0);
     // Servers may smear a leap second over the day before and the day after.
     let time = unix_seconds(transmitted);
+
     if matches!(leap, 1 | 2) {
         *leap_midnight = ((time / DAY_SECONDS).floor() + 1.0) * DAY_SECONDS;
     }
@@ -180,6 +185,7 @@ fn write_metrics(
         && delay / 2.0 + dispersion <= MAX_DISPERSION
         && (round_trip + delay) / 2.0 + dispersion <= options.max_distance.as_secs_f64()
         && least_error <= options.offset_tolerance.as_secs_f64() + smear;
+
     for (part, help, value) in [
         ("stratum", "Stratum of the NTP server.", stratum.into()),
         ("leap", "Leap indicator of the NTP server.", leap.into()),
@@ -264,6 +270,7 @@ mod tests {
             .map(u64::to_be_bytes)
             .concat();
         let packet = [&head[..], &times].concat().try_into().unwrap();
+
         let exchange = NtpExchange {
             packet,
             sent: TIME,
@@ -317,6 +324,7 @@ mod tests {
             version: 3,
             ..test_options()
         };
+
         let serving = thread::spawn(move || {
             for echoes in [true, false] {
                 let mut packet = [0; PACKET_BYTES];
@@ -331,6 +339,7 @@ mod tests {
             }
             server
         });
+
         assert_eq!(send_request(&options).unwrap().packet[1], 5);
         assert_eq!(
             send_request(&options).err().unwrap().kind(),

@@ -42,6 +42,7 @@ fn write_metrics(page: &mut ExpositionWriter, subsystem: &SysfsDirectory) {
         "Identifying information about the NVMe subsystem.",
         &info,
     );
+
     let is_index = |text: &str| text.parse::<u32>().is_ok();
     let mut paths = 0;
     let mut live = 0;
@@ -63,6 +64,7 @@ fn write_metrics(page: &mut ExpositionWriter, subsystem: &SysfsDirectory) {
             );
         }
     }
+
     page.gauge(
         "node_nvmesubsystem_paths",
         "Number of controllers of the subsystem.",

@@ -156,6 +156,7 @@ mod tests {
         let bridge = "../../../devices/pci0000:00/0000:00:02.1";
         symlink(bridge, links.join("0000:00:02.1")).unwrap();
         symlink(format!("{bridge}/0000:3b:00.0"), links.join("0000:3b:00.0")).unwrap();
+
         let text = collect_with(collect_pcidevice, options_under(root.path()));
         assert_lines(
             &text,

@@ -185,6 +185,7 @@ impl PerfCounters {
         let cpus = cpus.ok_or_else(|| {
             CollectError::failed("failed to read the CPU list from devices/system/cpu/online")
         })?;
+
         let mut counters = Self::default();
         for (group, events) in select_events(options, &sys, &mut counters.errors) {
             let before = counters.open.len();
@@ -234,6 +235,7 @@ fn select_events(
         let events = events.map(|(_, part, event)| (format!("node_perf_{part}_total"), *event));
         groups.push((kind.to_owned(), events.collect()));
     }
+
     for (subsystem, event) in &options.tracepoints {
         let id = |tracefs| {
             sys.text(&format!("{tracefs}/events/{subsystem}/{event}/id"))?
@@ -322,6 +324,7 @@ mod tests {
             ..PerfOptions::default()
         };
         assert_eq!(options.unknown_profilers(), ["PageFault"]);
+
         let paths = options_under(root.path()).paths;
         let mut opened_cpus = Vec::new();
         let counters = PerfCounters::open(&options, &paths, |event, cpu| {
@@ -344,6 +347,7 @@ mod tests {
                 "tracepoint irq:entry: requires CAP_PERFMON or kernel.perf_event_paranoid=0",
             ]
         );
+
         let counters = PerfCounters::open(&options, &paths, |_, _| Err(Errno::MFILE.into()));
         assert!(counters.unwrap().are_too_many);
     }

@@ -17,6 +17,7 @@ pub(super) fn collect_processes(
     let mut threads = BTreeMap::new();
     let mut pids = 0;
     let mut all_threads = 0.0;
+
     for pid in list_ids(proc)? {
         // The process has exited in the meantime.
         let Some((state, of_process)) = read_stat(&proc.join(&pid)) else {
@@ -31,6 +32,7 @@ pub(super) fn collect_processes(
             }
         }
     }
+
     page.gauge(
         "node_processes_threads",
         "Number of threads.",
@@ -64,6 +66,7 @@ pub(super) fn collect_processes(
             page.gauge(name, help, &[(label, &*state)], count(number));
         }
     }
+
     for (file, name, help) in [
         (
             "threads-max",

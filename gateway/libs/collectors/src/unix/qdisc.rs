@@ -54,6 +54,7 @@ fn write_metrics(
     let attributes = message.get(TCMSG_LEN..)?;
     let kind = decode_string(find_attribute(attributes, TCA_KIND)?);
     let labels = [("device", &**device), ("kind", &*kind)];
+
     let statistics = find_attribute(attributes, TCA_STATS2)?;
     let basic = find_attribute(statistics, TCA_STATS_BASIC)?;
     page.counter(
@@ -71,6 +72,7 @@ fn write_metrics(
         &labels,
         count(packets),
     );
+
     let queue = find_attribute(statistics, TCA_STATS_QUEUE)?;
     for (index, (name, help)) in QUEUE.into_iter().enumerate() {
         page.by_name(name, help, &labels, u32_at(queue, 4 * index)?.into());

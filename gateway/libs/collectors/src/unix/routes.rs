@@ -60,6 +60,7 @@ fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, mes
         *sums.entry(device(&route)).or_default() += 1;
         distinct.insert(route);
     }
+
     for route in distinct {
         let destination = route
             .destination
@@ -79,6 +80,7 @@ fn write_metrics(page: &mut ExpositionWriter, links: &BTreeMap<u32, String>, mes
             &labels,
         );
     }
+
     for (device, routes) in sums {
         page.gauge(
             "node_network_routes",
@@ -102,6 +104,7 @@ fn parse_routes(message: &[u8]) -> Option<Vec<RouteEntry>> {
         0 => None,
         bits => Some((find_address(attributes, RTA_DST)?, bits)),
     };
+
     let route = RouteEntry {
         link: find_attribute(attributes, RTA_OIF)
             .and_then(|link| u32_at(link, 0))
@@ -113,6 +116,7 @@ fn parse_routes(message: &[u8]) -> Option<Vec<RouteEntry>> {
         protocol: protocol_name(origin),
         weight: None,
     };
+
     let Some(hops) = find_attribute(attributes, RTA_MULTIPATH) else {
         return Some(vec![route]);
     };

@@ -31,6 +31,7 @@ pub(super) fn collect_runit(
         let changed = u64::from_be_bytes(*changed).saturating_sub(TAI64_EPOCH);
         let is_wanted = status[WANTED] == b'u';
         let is_normally_up = !service.path.join("down").exists();
+
         let labels = [("service", &*service.name), ("supervisor", "runit")];
         for (part, help, value) in [
             (

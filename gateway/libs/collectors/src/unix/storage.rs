@@ -39,6 +39,7 @@ pub(super) fn collect_mdadm(
         }
         write_array(page, device.trim(), about, &details);
     }
+
     for array in unix.options.paths.sys("block").unwrap_or_default() {
         let array_state = SysfsDirectory::new(array.path.join("md"));
         let labels = [("device", &*array.name)];
@@ -85,6 +86,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
         .unwrap_or_default();
     let is_striped = about.contains("raid0") || about.contains("linear");
     let is_active = !about.starts_with("inactive");
+
     // "[4/3]" means four disks are required and three are active.
     let disks = status
         .split('[')
@@ -106,6 +108,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
         &[id_label],
         required,
     );
+
     let marked = |mark: &str| count(about.matches(mark).count() as u64);
     for (state, disks) in [
         ("active", active),
@@ -119,6 +122,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
             disks,
         );
     }
+
     // "[=>...]  recovery =  8.5% (16775552/195310144) finish=17.0min"
     let works = |word: &str| details.iter().skip(1).find(|line| line.contains(word));
     let work = ["recovery", "reshape", "check", "resync"]
@@ -147,6 +151,7 @@ fn write_array(page: &mut ExpositionWriter, device: &str, about: &str, details: 
             f64::from(u8::from(word == state)),
         );
     }
+
     page.gauge(
         "node_md_blocks",
         "Number of blocks in the array.",
@@ -178,6 +183,7 @@ pub(super) fn collect_btrfs(
             "Label of the Btrfs filesystem.",
             &[id_label, ("label", &*label)],
         );
+
         if let Some(size) = system.number("allocation/global_rsv_size") {
             page.gauge(
                 "node_btrfs_global_rsv_size_bytes",
@@ -186,6 +192,7 @@ pub(super) fn collect_btrfs(
                 size,
             );
         }
+
         let devices = system.subdirectories("devices");
         for device in &devices {
             // In 512-byte sectors.
@@ -198,6 +205,7 @@ pub(super) fn collect_btrfs(
                 size,
             );
         }
+
         for group in ["data", "metadata", "system"] {
             let directory = SysfsDirectory::new(system.path.join("allocation").join(group));
             let labels = [id_label, ("block_group_type", group)];
@@ -238,6 +246,7 @@ pub(super) fn collect_btrfs(
                 );
             }
         }
+
         let commits = system.text("commit_stats").unwrap_or_default();
         for line in commits.lines() {
             let Some((key, value)) = line.split_once(' ') else {
@@ -329,6 +338,7 @@ pub(super) fn collect_nvme(
                 "ANA state of the namespace.",
                 &info,
             );
+
             let block = namespace
                 .number("queue/logical_block_size")
                 .unwrap_or_default();
@@ -387,6 +397,7 @@ pub(super) fn collect_tapestats(
         if !is_plain || !unix.options.tapes.matches(&tape.name) {
             continue;
         }
+
         let labels = [("device", &*tape.name)];
         let stats = SysfsDirectory::new(tape.path.join("stats"));
         for (file, name, unit) in TAPE {
@@ -400,6 +411,7 @@ pub(super) fn collect_tapestats(
                 );
             }
         }
+
         if let Some(value) = stats.number("in_flight") {
             page.gauge(
                 "node_tape_io_now",
@@ -461,6 +473,7 @@ pub(super) fn collect_fibrechannel(
             "Identity and port state of the Fibre Channel host.",
             &labels,
         );
+
         for (file, name) in FIBRE_CHANNEL {
             // All bits set means that the hardware lacks the counter.
             let value = host.text(&format!("statistics/{file}"));
@@ -707,6 +720,7 @@ pub(super) fn collect_infiniband(
                     page.gauge(name, help, &labels, state);
                 }
             }
+
             // "40 Gb/sec (4X QDR)"
             let rate = port
                 .text("rate")
@@ -720,6 +734,7 @@ pub(super) fn collect_infiniband(
                     gigabits * 125e6,
                 );
             }
+
             let mut values = BTreeMap::new();
             for (file, name) in INFINIBAND {
                 if let Some(value) = port.number(file) {
@@ -737,6 +752,7 @@ pub(super) fn collect_infiniband(
                     value,
                 );
             }
+
             if let Some(milliseconds) = port.number("hw_counters/lifespan") {
                 let help = "Maximum age of the cached hardware counters in seconds.";
                 page.gauge(

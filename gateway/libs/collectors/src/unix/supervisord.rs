@@ -75,6 +75,7 @@ impl SupervisorClient {
             }
             _ => return Err(SupervisorError::Scheme),
         };
+
         let mut authorization = None;
         if !url.username().is_empty() {
             let login = format!(
@@ -85,6 +86,7 @@ impl SupervisorClient {
             let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(login)));
             authorization.insert(value?).set_sensitive(true);
         }
+
         Ok(Self {
             dialer: dialer(url.scheme() == "https").map_err(SupervisorError::Dialer)?,
             address,
@@ -108,6 +110,7 @@ impl SupervisorClient {
         let request = request
             .body(Full::new(Bytes::from(CALL)))
             .map_err(CollectError::failed)?;
+
         let stream = self
             .dialer
             .dial(&self.address, LIMIT)
@@ -117,6 +120,7 @@ impl SupervisorClient {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
+
         let exchange = async {
             let response = sender.send_request(request).await.map_err(broken)?;
             if response.status() != StatusCode::OK {
@@ -244,6 +248,7 @@ fn write_metrics(page: &mut ExpositionWriter, xml: &[u8]) -> Result<(), CollectE
         ];
         let get = |name| parse_number(process.get(name)).unwrap_or_default();
         let is_up = UP.contains(&get("state"));
+
         page.gauge(
             "node_supervisord_up",
             "Whether the process is up.",
@@ -262,6 +267,7 @@ fn write_metrics(page: &mut ExpositionWriter, xml: &[u8]) -> Result<(), CollectE
             &labels,
             get("exitstatus"),
         );
+
         if is_up {
             let help = "Unix time at which the process started.";
             page.counter(

@@ -185,6 +185,7 @@ async fn write_manager(
             f64::from(state == "running"),
         );
     }
+
     if let Some(version) = property("Version").await?
         && let Some(value) = version_number(&version)
     {
@@ -195,6 +196,7 @@ async fn write_manager(
             value,
         );
     }
+
     if let Some(kind) = property("Virtualization").await? {
         let kind = if kind.is_empty() { "none" } else { &kind };
         let help = "Virtualization technology that systemd detected.";
@@ -236,6 +238,7 @@ async fn read_unit<'a>(
         "mount" => property("Mount", "Type").await?,
         _ => None,
     };
+
     let mut values = Vec::new();
     for metric in UNIT_METRICS {
         let applies =
@@ -259,6 +262,7 @@ async fn read_unit<'a>(
             values.push((metric, count(value) / divisor));
         }
     }
+
     let kind = kind
         .and_then(|kind| String::try_from(kind).ok())
         .unwrap_or_default();
@@ -327,6 +331,7 @@ mod tests {
                 _ => None,
             },
         );
+
         let mut exposition = Exposition::new();
         collect_from_bus(
             &bus.await,

@@ -50,6 +50,7 @@ pub(super) fn collect_textfile(
             }
         }
     }
+
     let failed = f64::from(u8::from(!errors.is_empty()));
     page.gauge(
         "node_textfile_scrape_error",

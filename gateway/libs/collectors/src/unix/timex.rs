@@ -46,6 +46,7 @@ fn write_metrics(unix: &UnixCollector, timex: &Timex, state: i32, page: &mut Exp
     let offset = clock.offset as f64 / unit;
     let overflow = u64::from(offset.abs() > OFFSET_MAX);
     let overflows = overflow + unix.clock_overflows.fetch_add(overflow, Ordering::Relaxed);
+
     let gauges = [
         (
             "sync_status",
@@ -116,6 +117,7 @@ fn write_metrics(unix: &UnixCollector, timex: &Timex, state: i32, page: &mut Exp
     for (name, help, value) in gauges {
         page.gauge(&format!("node_timex_{name}"), help, &[], value);
     }
+
     let counters = [
         (
             "offset_overflow_total",

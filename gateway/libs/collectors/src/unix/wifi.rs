@@ -66,6 +66,7 @@ fn write_metrics(
         };
         let name = decode_string(name);
         let index = encode_attribute(ATTR_IFINDEX, index);
+
         let device = ("device", &*name);
         let megahertz = count(find_unsigned(&interface, ATTR_WIPHY_FREQ).unwrap_or_default());
         let help = "Operating frequency of the device in hertz.";
@@ -75,10 +76,12 @@ fn write_metrics(
             &[device],
             megahertz * 1e6,
         );
+
         let networks = dump(CMD_GET_SCAN, &index)?;
         networks
             .iter()
             .find_map(|network| write_network(page, device, network));
+
         let stations = match dump(CMD_GET_STATION, &index) {
             // Not every driver lists stations.
             Err(error)
@@ -153,6 +156,7 @@ fn write_station(page: &mut ExpositionWriter, device: (&str, &str), message: &[u
                 .unwrap_or_default(),
         )
     };
+
     for (part, kinds, units) in NUMBERS {
         write_metrics(part, first(info, kinds) / units);
     }
@@ -166,6 +170,7 @@ fn write_station(page: &mut ExpositionWriter, device: (&str, &str), message: &[u
             first(rate, &[RATE_INFO_BITRATE32, RATE_INFO_BITRATE]) * 1e5,
         );
     }
+
     let signal = find_attribute(info, STA_INFO_SIGNAL).and_then(<[u8]>::first);
     write_metrics(
         "signal_dbm",
@@ -202,6 +207,7 @@ mod tests {
                 .concat(),
             ];
         }
+
         assert_eq!(attributes, encode_number(3, 7));
         if command == 32 {
             let other = [
@@ -217,6 +223,7 @@ mod tests {
             .concat();
             return vec![encode_attribute(47, &other), encode_attribute(47, &joined)];
         }
+
         let info = [
             encode_number(1, 250),
             encode_number(2, 1),

@@ -18,6 +18,7 @@ pub(super) fn collect_xfrm(
         else {
             continue;
         };
+
         // `XfrmInNoPols` becomes `node_xfrm_in_no_pols_packets_total`.
         let mut name = String::from("node");
         for character in key.chars() {
@@ -27,6 +28,7 @@ pub(super) fn collect_xfrm(
             name.push(character.to_ascii_lowercase());
         }
         name.push_str("_packets_total");
+
         page.counter(
             &name,
             "Number of packets that IPsec dropped for this reason.",

@@ -93,6 +93,7 @@ fn write_pool(page: &mut ExpositionWriter, pool: &SysfsDirectory) {
             );
         }
     }
+
     if let Some(current) = pool.text("state") {
         for state in STATES {
             let is_current = f64::from(u8::from(current.eq_ignore_ascii_case(state)));
@@ -105,6 +106,7 @@ fn write_pool(page: &mut ExpositionWriter, pool: &SysfsDirectory) {
             );
         }
     }
+
     for file in list_datasets(&pool.path) {
         let text = pool.text(&file).unwrap_or_default();
         let mut set = "";

@@ -19,6 +19,7 @@ pub(super) fn collect_zoneinfo(
         let Some((node, zone)) = lines.next().and_then(|head| head.split_once(", zone")) else {
             continue;
         };
+
         // A node's first zone also lists the node's counters. For duplicate keys the zone's value
         // comes last and wins.
         let mut values = BTreeMap::new();
@@ -35,6 +36,7 @@ pub(super) fn collect_zoneinfo(
                 values.insert(part, value);
             }
         }
+
         let labels = [("node", node), ("zone", zone.trim())];
         for (part, value) in values {
             let name = format!("node_zoneinfo_{part}");

@@ -44,6 +44,7 @@ async fn counts_and_validates_records() {
         }
     });
     let tcp = tcp.await;
+
     let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let port = udp.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -57,6 +58,7 @@ async fn counts_and_validates_records() {
             let _ = udp.send_to(&response, from).await;
         }
     });
+
     let record_count = "probe_dns_answer_rrs";
     let table = [
         ("query_name: a.test, query_type: A", "", record_count, 1.0),
@@ -99,6 +101,7 @@ async fn counts_and_validates_records() {
             1.0,
         ),
     ];
+
     for (settings, reason, series, value) in table {
         for (transport, port) in [("udp", port), ("tcp", tcp)] {
             let settings = format!("{{ {settings}, transport_protocol: {transport} }}");

@@ -127,6 +127,7 @@ async fn follows_redirects_with_cookies() {
             ("probe_http_status_code", status),
         ]);
     }
+
     // This server redirects to itself forever.
     let endless = start_server(async |mut stream: TcpStream| {
         read_head(&mut stream).await;

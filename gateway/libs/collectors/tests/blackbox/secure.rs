@@ -127,6 +127,7 @@ async fn exposes_certificate_metrics_even_if_verification_fails() {
     let expired = authority.server(EXPIRED.0, "http/1.1");
     let good = serve_secure(good, serve_hello).await;
     let expired = serve_secure(expired, serve_hello).await;
+
     let trusted = authority.trusted();
     let anybody = "preferred_ip_protocol: ip4, tls_config: { insecure_skip_verify: true }";
     let no_time = -62_135_596_800.0;
@@ -143,6 +144,7 @@ async fn exposes_certificate_metrics_even_if_verification_fails() {
             None,
         ),
     ];
+
     for (settings, port, reason, earliest, last) in table {
         for (prober, target) in [("http", "https://localhost"), ("tcp", "localhost")] {
             let tls = if prober == "tcp" { "tls: true, " } else { "" };
@@ -299,6 +301,7 @@ async fn checks_grpc_health() {
         serve_health(TokioIo::new(stream)).await
     })
     .await;
+
     let table = [
         ("", "", "SERVING", 0.0),
         ("down", "NOT_SERVING", "NOT_SERVING", 0.0),

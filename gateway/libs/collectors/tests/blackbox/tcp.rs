@@ -27,6 +27,7 @@ async fn runs_query_response_steps() {
             send_banner(stream).await;
         }
     });
+
     let table = [
         ("{expect: '^SSH-2.0-'}", "", 0.0),
         (
@@ -49,6 +50,7 @@ async fn runs_query_response_steps() {
             result.has(&[("probe_failed_due_to_regex", by_regex)]);
         }
     }
+
     let labels = "labels: [{name: software, value: '${1}'}]";
     let settings = format!("{{ query_response: [{{expect: '-(\\w+) ', {labels}}}] }}");
     let module = format!("{{ prober: tcp, tcp: {settings} }}");

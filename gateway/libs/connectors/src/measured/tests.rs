@@ -27,6 +27,7 @@ fn encode_logs() -> Vec<u8> {
         ],
         ..LogRecord::default()
     };
+
     let logs = |service: &str, log_records| ResourceLogs {
         resource: Some(Resource {
             attributes: vec![
@@ -41,6 +42,7 @@ fn encode_logs() -> Vec<u8> {
         }],
         ..ResourceLogs::default()
     };
+
     let request = ExportLogsServiceRequest {
         resource_logs: vec![
             logs(
@@ -109,6 +111,7 @@ fn derive_points_from(
         mode: ErrorMode::Propagate,
     };
     let client = ClientInfo::default();
+
     let (body, points) = derive(
         &settings,
         Signal::Logs,
@@ -120,6 +123,7 @@ fn derive_points_from(
     )
     .unwrap();
     assert_eq!(protos::count_items(Signal::Metrics, &body), points);
+
     let request = ExportMetricsServiceRequest::decode(&*body).unwrap();
     let join_values = |attributes: &[KeyValue]| -> String {
         let texts = attributes.iter().map(|found| match &found.value {
@@ -130,6 +134,7 @@ fn derive_points_from(
         });
         texts.collect::<Vec<_>>().join(",")
     };
+
     let mut found = Vec::new();
     for resource in &request.resource_metrics {
         let resource_labels = join_values(&resource.resource.as_ref().unwrap().attributes);

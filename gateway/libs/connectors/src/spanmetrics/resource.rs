@@ -177,6 +177,7 @@ impl ResourceState {
         if self.events.len() > 0 {
             metrics.push(metric("events", "", self.events.sum(temporality, interval)));
         }
+
         let scope = InstrumentationScope {
             name: SCOPE.to_owned(),
             ..InstrumentationScope::default()

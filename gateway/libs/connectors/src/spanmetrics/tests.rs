@@ -69,7 +69,9 @@ fn spans_are_counted_and_measured() {
     let shop = [("service.name", "shop")];
     // A resource without a service name is ignored.
     let nameless = encode_spans(&[], vec![build_span("GET /", 1, &[])]);
+
     let mut metrics = ingest_all(test_settings(), &[encode_spans(&shop, spans), nameless]);
+
     let expected = |status: &str, metric: &str, value: &[u64]| {
         let labels = "service.name=shop span.kind=SPAN_KIND_SERVER span.name=GET /";
         let name = format!("service.name=shop | traces.span.metrics.{metric} | ");
@@ -108,6 +110,7 @@ fn labels_follow_configured_dimensions() {
         resource_keys: vec!["service.name".to_owned()],
         ..test_settings()
     };
+
     let mut one = build_span(
         "a",
         1,
@@ -134,7 +137,9 @@ fn labels_follow_configured_dimensions() {
             )],
         ),
     ];
+
     let series = last_values(&ingest_all(settings, &bodies).flush(3 * SECOND));
+
     let resource = "pod=1 region=us service.name=s";
     let scope = "span.instrumentation.scope.name=tracer span.instrumentation.scope.version=1.2";
     let key = |metric: &str, more: [&str; 2], region: &str| {
@@ -289,6 +294,7 @@ fn each_span_is_counted_once_in_any_order() {
             ..test_settings()
         };
         let bounds = [2, 10, 100];
+
         let mut expected: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         let mut bodies = Vec::new();
         for _ in 0..rng.random_range(1..30) {
@@ -325,6 +331,7 @@ fn each_span_is_counted_once_in_any_order() {
             bodies.push(encode_spans(&[("service.name", service)], spans));
         }
         bodies.shuffle(&mut rng);
+
         let mut metrics = SpanMetrics::new(Arc::new(settings), 0);
         let mut series: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         let mut flush = |metrics: &mut SpanMetrics, now| {
@@ -345,6 +352,7 @@ fn each_span_is_counted_once_in_any_order() {
             }
         }
         flush(&mut metrics, 1000 * SECOND);
+
         assert_eq!(series, expected, "seed {seed}");
     }
 }

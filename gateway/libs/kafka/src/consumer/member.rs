@@ -137,6 +137,7 @@ impl GroupMember {
         let tls = settings.current_tls()?;
         let mut config = settings.config(tls.as_deref());
         options.apply(&mut config);
+
         Ok(Self {
             consumer: config.create_with_context(context)?,
             settings,
@@ -186,12 +187,14 @@ impl GroupMember {
             let is_rebalancing = self.consumer.context().role.is_pending();
             let recreated = self.consumer.context().take_recreated_topics();
             let needs_all = is_rebalancing || !recreated.is_empty();
+
             if !self.submit(batch) || !self.wait_for_handler(needs_all)? {
                 break;
             }
             for topic in recreated {
                 self.rewind_topic(topic)?;
             }
+
             // librdkafka keeps a partition paused across assignments.
             if is_rebalancing {
                 self.set_paused(false)?;
@@ -208,6 +211,7 @@ impl GroupMember {
                 Some(Rebalance::Revoke(list)) => self.revoke(list)?,
                 None => {}
             }
+
             if let Some((code, reason)) = self.consumer.client().fatal_error() {
                 return Err(KafkaError::new(code, reason));
             }
@@ -217,6 +221,7 @@ impl GroupMember {
             {
                 self.report_assignment();
             }
+
             if last_commit.elapsed() >= self.options.commit_interval {
                 if self.window.is_none() {
                     self.skip_transaction_markers()?;
@@ -350,6 +355,7 @@ impl GroupMember {
         };
         topics.sort();
         topics.dedup();
+
         if topics.is_empty() {
             context.warn("topics", "no matching topic exists yet");
         } else if topics != self.topics {
@@ -419,6 +425,7 @@ impl GroupMember {
                 self.complete(&batch);
                 self.resume(&batch.end_offsets())?;
             }
+
             match self.pending.pop() {
                 Some(batch) if !needs_all && self.should_pause(&batch) => {
                     let partitions = batch.end_offsets();
@@ -434,6 +441,7 @@ impl GroupMember {
                 None if self.events.is_closed() => return Ok(false),
                 None => std::thread::sleep(WINDOW_INTERVAL),
             }
+
             // Batches that finished behind a slow one must not count as slow.
             while let Some(index) = self
                 .pending
@@ -515,6 +523,7 @@ impl GroupMember {
         if changed.is_empty() || self.consumer.assignment_lost() {
             return;
         }
+
         let list = to_list(changed.keys(), |id| Offset::Offset(changed[id].offset));
         for (mut element, commit) in list.elements().into_iter().zip(changed.values()) {
             if !commit.metadata.is_empty() {
@@ -532,6 +541,7 @@ impl GroupMember {
             }
             return;
         }
+
         for (partition, commit) in changed {
             let next = commit.offset;
             if let Some(progress) = self.assigned.get_mut(&partition) {
@@ -579,14 +589,17 @@ impl GroupMember {
             element.error()?;
             let partition = PartitionId::from_element(&element);
             let committed = committed.get(&partition).copied();
+
             let (reply, start) = mpsc::channel();
             self.send(MemberEvent::Start(partition.clone(), committed, reply));
             let mut next = start.recv().unwrap_or(committed);
+
             let mut committed = committed.map(OffsetCommit::at);
             // The metadata of other groups is not read, because `rdkafka` panics unless it is UTF-8.
             if let (Some(commit), Some(_)) = (&mut committed, &self.window) {
                 commit.metadata = element.metadata().to_owned();
             }
+
             let failed = self.uncommitted.remove(&partition);
             let was_committed = self.once_committed.remove(&partition);
             if committed.is_none() && (was_committed || self.recreated.contains(&*partition.topic))
@@ -602,6 +615,7 @@ impl GroupMember {
             if let Some(head) = self.open_window(&partition, &commit) {
                 next = next.and(Some(head));
             }
+
             starts.insert(
                 partition,
                 PartitionProgress {
@@ -646,6 +660,7 @@ impl GroupMember {
             self.stop.is_cancelled() || self.drain(&revoked)
         });
         self.commit();
+
         let mut failed = self.due_commits();
         self.send(MemberEvent::Revoked(revoked.clone()));
         for partition in revoked {
@@ -667,6 +682,7 @@ impl GroupMember {
                 );
             }
         }
+
         self.has_joined = false;
         Ok(Rebalance::Revoke(list).apply(&self.consumer)?)
     }

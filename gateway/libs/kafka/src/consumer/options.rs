@@ -132,6 +132,7 @@ impl ConsumerOptions {
         let poll_interval = self.rebalance_timeout.max(self.session_timeout);
         let fetch = &self.fetch;
         let bytes_max = fetch.bytes_max.clamp(1000, FETCH_BYTES_MAX).to_string();
+
         config
             .set("group.id", &self.group)
             .set("partition.assignment.strategy", strategies.join(","))

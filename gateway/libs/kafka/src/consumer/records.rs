@@ -67,6 +67,7 @@ pub(super) fn poll_batch<C: ConsumerContext>(
         if *topic != *message.topic() {
             topic = message.topic().into();
         }
+
         let record = ConsumedRecord::copy_of(&message);
         bytes += record.bytes();
         let partition = PartitionId {

@@ -115,6 +115,7 @@ impl ProducerClient {
                     value: Some(&value[..]),
                 }));
             }
+
             match self
                 .producer
                 .send(record)

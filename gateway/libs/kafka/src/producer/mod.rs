@@ -152,6 +152,7 @@ impl Producer {
             }
         })
         .await;
+
         if waited.is_ok()
             && deliveries
                 .iter()
@@ -160,6 +161,7 @@ impl Producer {
             client.context().clear_error();
             return Ok(());
         }
+
         let mut failure = None;
         for ((topic, message), delivery) in records.iter().zip(deliveries) {
             if let RecordDelivery::Done(Err(code)) = delivery {

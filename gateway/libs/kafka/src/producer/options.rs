@@ -91,6 +91,7 @@ impl ProducerOptions {
             // The client replaces this partitioner with its own.
             Partitioner::RoundRobin => ("random", "0"),
         };
+
         config
             .set("acks", (self.acks as i32).to_string())
             .set("compression.codec", &self.compression.codec)

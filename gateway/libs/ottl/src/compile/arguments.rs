@@ -33,6 +33,7 @@ impl Compiler {
             );
             return Err(CompileError::new(at, message));
         }
+
         let mut arguments = vec![CompiledArgument::Absent; parameters.len()];
         let mut has_names = false;
         for (index, (name, value)) in given.iter().enumerate() {
@@ -56,6 +57,7 @@ impl Compiler {
             };
             arguments[index] = self.argument(&parameters[index], value)?;
         }
+
         let missing = parameters
             .iter()
             .zip(&arguments)
@@ -79,6 +81,7 @@ impl Compiler {
         let invalid =
             |error: &str| CompileError::new(given.at, format!("{} {error}", parameter.name));
         let compile = self.target.compile;
+
         let argument = match (parameter.kind, &given.node) {
             (ParameterKind::Path, SyntaxNode::Path(segments))
                 if !self.is_local(&segments[0].name) =>
@@ -219,8 +222,10 @@ fn check_literal(kind: ParameterKind, value: &Expr, at: usize) -> Result<(), Com
             Err(CompileError::new(at, format!("must be {expected}")))
         }
     };
+
     let literal = value.literal();
     let is_written = |is_kind: fn(&Value<'_>) -> bool| literal.is_some_and(is_kind);
+
     match kind {
         ParameterKind::WrittenText => require(
             is_written(|value| matches!(value, Value::Text(_))),

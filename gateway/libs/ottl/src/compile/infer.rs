@@ -53,6 +53,7 @@ pub(crate) fn infer(
         .first()
         .or(conditions.first())
         .map_or("", |text| text);
+
     let mut trees = Vec::new();
     for text in statements {
         let statement = parser::statement(text).map_err(|error| invalid(text, error))?;
@@ -63,8 +64,10 @@ pub(crate) fn infer(
         let condition = parser::expression(text);
         trees.push(condition.map_err(|error| invalid(text, error))?);
     }
+
     let mut hints = ContextHints::default();
     trees.iter().for_each(|tree| hints.gather(tree));
+
     let candidates = PRIORITY.into_iter().filter(|level| belongs(*level, signal));
     let named = candidates
         .clone()
@@ -83,6 +86,7 @@ pub(crate) fn infer(
         let message = "cannot infer the context because there is no path; specify a context";
         return Err(invalid(first, CompileError::new(0, message)));
     }
+
     let Some(named) = named else {
         let names: Vec<&str> = candidates.clone().map(ContextLevel::name).collect();
         // Client information is available in every context.

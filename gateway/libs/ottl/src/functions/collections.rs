@@ -116,6 +116,7 @@ fn slice_to_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let values = inputs.strings(2)?;
     let has_keys = inputs.has(1);
     let has_values = inputs.has(2);
+
     let mut result = MapBuilder::default();
     for (index, part) in inputs.list(0)?.into_iter().enumerate() {
         let with_context = |error: EvalError, subject: &str| {
@@ -183,6 +184,7 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
     if values.iter().any(has_parts) {
         return values;
     }
+
     let is_number = |value: &Value<'_>| matches!(value, Value::Int(_) | Value::Double(_));
     let order = |one: &Value<'_>, other: &Value<'_>| -> Ordering {
         if let (Value::Int(one), Value::Int(other)) = (one, other) {
@@ -200,6 +202,7 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
         one.partial_cmp(&other)
             .unwrap_or_else(|| other.is_nan().cmp(&one.is_nan()))
     };
+
     if values.iter().all(is_number) {
         values.sort_by(order)
     } else {

@@ -177,6 +177,7 @@ fn murmur3_128(bytes: &[u8]) -> [u64; 2] {
         let number = u128::from_le_bytes(*block);
         (number as u64, (number >> 64) as u64)
     };
+
     let (blocks, tail) = bytes.as_chunks::<16>();
     let [mut one, mut other] = [0u64; 2];
     for block in blocks {
@@ -186,12 +187,14 @@ fn murmur3_128(bytes: &[u8]) -> [u64; 2] {
         other = (other ^ second(high)).rotate_left(31).wrapping_add(one);
         other = other.wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
+
     let mut last = [0; 16];
     last[..tail.len()].copy_from_slice(tail);
     let (low, high) = words(&last);
     let length = bytes.len() as u64;
     one ^= first(low) ^ length;
     other ^= second(high) ^ length;
+
     let finish = |mut hash: u64| {
         hash = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
         hash = (hash ^ hash >> 33).wrapping_mul(0xc4ce_b9fe_1a85_ec53);

@@ -71,6 +71,7 @@ impl Flattener<'_> {
         };
         self.memory
             .charge(children * (ELEMENT_BYTES + 6 * key.len()))?;
+
         match value {
             Value::Map(OrderedMap(entries)) if depth < self.depth_max => {
                 for (inner, value) in entries {

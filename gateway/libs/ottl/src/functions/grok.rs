@@ -96,6 +96,7 @@ fn extract_fields(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         }
         _ => inputs.ready(1)?,
     };
+
     let text = inputs.text(0)?;
     let mut found = OrderedMap::default();
     let Some(groups) = grok.regex.captures(&text) else {
@@ -197,6 +198,7 @@ impl GrokExpansion<'_> {
                 .split_once('}')
                 .ok_or_else(|| "unclosed %{ in the grok pattern".to_owned())?;
             rest = behind;
+
             let mut parts = reference.splitn(3, ':');
             let name = parts.next().unwrap_or_default();
             let field = parts.next();
@@ -208,6 +210,7 @@ impl GrokExpansion<'_> {
                 .or_else(|| patterns::get(name));
             let inner = inner
                 .ok_or_else(|| format!("pattern definition {name:?} unknown: parsing failed"))?;
+
             if field.is_none() && self.names_only {
                 self.out.push_str("(?:");
             } else {

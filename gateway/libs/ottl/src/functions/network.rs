@@ -110,6 +110,7 @@ fn community_id(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         Ok::<_, EvalError>((bytes.len(), bytes, port))
     };
     let mut ends = [end(0, "source")?, end(2, "destination")?];
+
     let name = inputs.text_or(4, "TCP")?;
     let protocol = PROTOCOLS.iter().find(|(known, _)| *known == name);
     let (_, protocol) =
@@ -117,6 +118,7 @@ fn community_id(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let seed = inputs.int_or(5, 0)?;
     let seed = u16::try_from(seed)
         .map_err(|_| EvalError::new(format!("seed must be between 0 and 65535, got {seed}")))?;
+
     ends.sort();
     let [(_, source, source_port), (_, destination, destination_port)] = ends;
     let mut flow = seed.to_be_bytes().to_vec();

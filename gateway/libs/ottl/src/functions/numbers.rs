@@ -74,6 +74,7 @@ fn parse_int(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             "invalid base value: {base} for ParseInt function, base cannot be negative"
         )));
     }
+
     let invalid = |error: &str| EvalError::new(format!("parsing {text:?}: {error}"));
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),
@@ -91,6 +92,7 @@ fn parse_int(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         2..=36 => (base as u32, lower),
         _ => return Err(invalid(&format!("invalid base {base}"))),
     };
+
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
         return Err(invalid("invalid syntax"));
     }

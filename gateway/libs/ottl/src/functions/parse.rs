@@ -151,6 +151,7 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
     let mut quote = None;
     let mut is_escaped = false;
     let mut rest = text;
+
     while let Some(character) = rest.chars().next() {
         if quote.is_none()
             && let Some(behind) = rest.strip_prefix(delimiter)
@@ -175,6 +176,7 @@ pub fn split_pairs(text: &str, delimiter: &str) -> Option<Vec<String>> {
         }
         part.push(character);
     }
+
     if !part.is_empty() {
         parts.push(part);
     }

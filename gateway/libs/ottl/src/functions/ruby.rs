@@ -169,6 +169,7 @@ impl ValueSyntax {
         inputs
             .memory()
             .charge(text.len() + ESCAPE_BYTES * controls)?;
+
         out.push('"');
         for (index, character) in text.char_indices() {
             match (character, self) {

@@ -44,6 +44,7 @@ pub(crate) fn record() -> Vec<u8> {
     write::bytes(&mut record, 3, b"INFO");
     let body = Value::from("a log line").encoded().unwrap();
     write::bytes(&mut record, 5, &body);
+
     let json = r#"{"a":1,"b":[true,null,"x"],"c":{"d":2.5}}"#;
     let xml = r#"<a><b id="1">x</b><b id="2" k="v">y<c/></b><d>z</d></a>"#;
     let attributes = [
@@ -68,6 +69,7 @@ pub(crate) fn record() -> Vec<u8> {
     for (key, value) in attributes {
         write_attribute(&mut record, 6, key, &value.encoded().unwrap());
     }
+
     let id: Vec<u8> = (1..=16).collect();
     write::bytes(&mut record, 9, &id);
     write::bytes(&mut record, 10, &id[..8]);

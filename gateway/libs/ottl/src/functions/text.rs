@@ -230,6 +230,7 @@ fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             "invalid length for substring function, {length} cannot be negative or zero"
         )));
     }
+
     let text = inputs.text(0)?;
     let size = text.len() as i64;
     if start > size || length > size - start {
@@ -237,6 +238,7 @@ fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
             "invalid range for substring function, start({start})+length({length}) cannot be greater than the length of target string({size})"
         )));
     }
+
     let (mut start, mut end) = (start as usize, (start + length) as usize);
     if inputs.bool_or(3, false)? {
         while !text.is_char_boundary(start) {
@@ -274,12 +276,14 @@ fn to_snake_case(text: &str) -> String {
         Digit,
         Other,
     }
+
     let case = |byte: u8| match byte {
         b'a'..=b'z' => CharacterCase::Lower,
         b'A'..=b'Z' => CharacterCase::Upper,
         b'0'..=b'9' => CharacterCase::Digit,
         _ => CharacterCase::Other,
     };
+
     let text = text.trim();
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(text.len() + 2);

@@ -44,6 +44,7 @@ fn expressions() -> BoxedStrategy<Expression> {
             ComparisonOperator::Less,
             ComparisonOperator::GreaterOrEqual,
         ];
+
         prop_oneof![
             prop::collection::vec(segment, 1..4).prop_map(SyntaxNode::Path),
             call.prop_map(|(name, arguments, keys)| SyntaxNode::Call(CallExpression {

@@ -59,6 +59,7 @@ pub(crate) fn resolve(
     let has_context = segments.len() > 1 && first.keys.is_empty();
     let named = level_of(&first.name).filter(|_| has_context);
     let is_client = has_context && first.name == CLIENT;
+
     if named.is_none() && !is_client && names == PathSyntax::Full {
         let examples = reach(level)
             .iter()
@@ -81,6 +82,7 @@ pub(crate) fn resolve(
         );
         return Err(CompileError::new(at, message));
     }
+
     let rest = &segments[usize::from(named.is_some() || is_client)..];
     let target = named.unwrap_or(level);
     let names: Vec<&str> = rest.iter().map(|segment| &*segment.name).collect();
@@ -93,6 +95,7 @@ pub(crate) fn resolve(
         }
         return with_keys(at, rest, table::CACHE.1);
     }
+
     let rows = if is_client {
         table::CLIENT
     } else {
@@ -101,6 +104,7 @@ pub(crate) fn resolve(
     if let Some((_, field)) = rows.iter().find(|(known, _)| *known == name) {
         return with_keys(at, rest, *field);
     }
+
     let context = if is_client { CLIENT } else { target.name() };
     let mut message = format!("a {context} has no path {name}");
     let known = rows.iter().map(|(known, _)| *known);

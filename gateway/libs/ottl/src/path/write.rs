@@ -29,6 +29,7 @@ impl ResolvedPath {
         let Some((first, rest)) = self.keys.split_first() else {
             return field.write(context, value);
         };
+
         let mut encoded = std::mem::take(&mut context.memory);
         encoded.clear();
         let scope = EvalScope::new(context);
@@ -60,6 +61,7 @@ impl ResolvedPath {
             context.memory = encoded;
             return Ok(());
         }
+
         match field.form {
             FieldType::TraceState => {
                 let name = first.name(scope)?;
@@ -169,6 +171,7 @@ impl FieldRef {
         let kind = context.kind;
         let number = self.number;
         let record = context.frame_mut(self.frame);
+
         match self.form {
             FieldType::Text | FieldType::TraceState => record.set_text(number, expect_text(value)?),
             FieldType::Count => record.set_varint(number, (int(value)? as u32).into()),

@@ -58,6 +58,7 @@ fn check_level(
         || conditions
             .iter()
             .any(|text| parser::expression(text).is_err());
+
     match find_level(Signal::Logs, level, functions, &statements, &conditions) {
         Ok((ContextLevel::Resource | ContextLevel::Scope, _)) => Ok(()),
         Err(errors) if has_syntax_error => Err(errors),

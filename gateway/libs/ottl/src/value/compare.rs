@@ -108,6 +108,7 @@ mod tests {
                 &[Equal],
             ),
         ];
+
         let all = [Equal, NotEqual, Less, LessOrEqual, GreaterOrEqual, Greater];
         for (left, right, expected) in &table {
             for operator in all {

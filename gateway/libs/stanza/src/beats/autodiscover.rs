@@ -54,6 +54,7 @@ pub fn apply_hints(
 ) -> Result<Vec<String>, SettingError> {
     let event = operators.iter().position(|it| it["type"] == "beats_event");
     let mut event = event.ok_or_else(|| missing_setting("a beats_event operator"))?;
+
     let mut unsupported = Vec::new();
     for (name, hint) in nest_hints(hints)? {
         match (name.as_str(), hint) {
@@ -75,6 +76,7 @@ pub fn apply_hints(
             _ => unsupported.push(name),
         }
     }
+
     if event > 0 && operators[event - 1]["type"] == "beats_multiline" {
         let key = operators[event].pointer("/json/message_key").cloned();
         operators[event - 1]["json_key"] = key.into();

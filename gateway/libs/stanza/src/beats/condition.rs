@@ -18,6 +18,7 @@ pub(super) fn build(config: Option<&Value>, compile: Compile) -> Result<Conditio
         .and_then(|map| map.iter().next());
     let (operator, operand) =
         only.ok_or_else(|| SettingError::invalid("a condition must have exactly one operator"))?;
+
     let mut parts: Vec<Condition> = Vec::new();
     match (operator.as_str(), operand) {
         ("and" | "or" | "not", _) => {

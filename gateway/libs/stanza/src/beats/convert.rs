@@ -25,9 +25,11 @@ pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
         deny_unknown(&step)?;
         steps.push((from, to, convert));
     }
+
     let renames = settings.text("mode")? == Some("rename");
     let ignores_missing = settings.flag("ignore_missing", false)?;
     let fails = settings.flag("fail_on_error", true)?;
+
     Ok(edit(move |event| {
         let mut converted = Vec::new();
         for (from, to, convert) in &steps {

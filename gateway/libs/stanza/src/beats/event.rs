@@ -176,10 +176,12 @@ impl JsonLines {
                 line
             }
         };
+
         let has_text = !(self.sets_message && text.is_empty());
         if has_text && !key.is_empty() && !object.is_empty() {
             object.insert(key.clone(), text.as_str().into());
         }
+
         if object.keys().all(|key| key == "error") {
             event.insert("message".to_owned(), text.as_str().into());
         }

@@ -56,6 +56,7 @@ pub(crate) fn build(
             "'type' must be 'pattern', and 'match' must be 'after' or 'before'",
         ));
     }
+
     let skips_newline = settings.flag("skip_newline", false)?;
     let multiline = MultilineOperator {
         pattern: compile(&required_text(&settings, "pattern")?)?,
@@ -86,6 +87,7 @@ impl MultilineOperator {
             return Some(entry);
         };
         let (line, object) = self.decode(std::mem::take(line));
+
         let continues = self.pattern.is_match(&line) != self.is_negated;
         let is_last = partial.is_some()
             && self
@@ -95,6 +97,7 @@ impl MultilineOperator {
         let previous = partial.take_if(|_| !(self.is_before || continues || is_last));
         let observed = entry.observed;
         let number = entry.lines.1;
+
         let event = partial.get_or_insert_with(|| PartialEvent {
             entry,
             text: String::new(),
@@ -110,6 +113,7 @@ impl MultilineOperator {
             event.deadline = observed.saturating_add(timeout);
         }
         self.append(event, &line);
+
         let ends = is_last || (self.is_before && !continues) || event.lines_read >= LINES_READ_MAX;
         let complete = if ends { partial.take() } else { previous };
         complete.map(PartialEvent::finish)

@@ -263,8 +263,10 @@ fn all_or_none(
         steps.push((required_text(&step, source)?, build(&step)?));
         deny_unknown(&step)?;
     }
+
     let ignores_missing = settings.flag("ignore_missing", false)?;
     let fails = settings.flag("fail_on_error", true)?;
+
     Ok(edit(move |event| {
         let mut original = fails.then(|| event.clone());
         for (path, step) in &steps {
@@ -325,6 +327,7 @@ fn decode_json_fields(settings: &OperatorSettings<'_>) -> Result<Processor, Sett
     let target = settings.text("target")?.map(str::to_owned);
     let depth = settings.count("max_depth", 1)?.min(DEPTH_MAX);
     let decodes_lists = settings.flag("process_array", false)?;
+
     Ok(edit(move |event| {
         let mut succeeded = true;
         for path in &paths {

@@ -34,6 +34,7 @@ pub(crate) fn build(
 ) -> Result<Change, SettingError> {
     let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     let lowercases = settings.flag("lowercase", false)?;
+
     let mut rules = Vec::new();
     for rule in elements(settings.value("rules")) {
         let rule = OperatorSettings::new(rule)?;
@@ -43,6 +44,7 @@ pub(crate) fn build(
         rules.push((condition::build(rule.value("when"), compile)?, format));
         deny_unknown(&rule)?;
     }
+
     Ok(Box::new(move |entry| {
         let time = entry.timestamp.unwrap_or(entry.observed);
         let selected = rules.iter().find_map(|(test, format)| {

@@ -28,6 +28,7 @@ pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
         .map(TimestampLayout::new)
         .collect();
     OperatorSettings::required("layouts", layouts.first())?;
+
     let zone = match settings.text("timezone")? {
         None | Some("" | "UTC") => TimeZone::UTC,
         Some("Local") => TimeZone::system(),
@@ -44,8 +45,10 @@ pub(super) fn build(settings: &OperatorSettings<'_>) -> Result<Processor, Settin
             "a value in 'test' matches none of the layouts",
         ));
     }
+
     let ignores_failure = settings.flag("ignore_failure", false)?;
     let ignores_missing = settings.flag("ignore_missing", false)?;
+
     Ok(edit(move |event| {
         let succeeded = match fields::get(event, &field).map(&parse) {
             Some(Some(time)) => fields::put(event, &target, format_time(time)),

@@ -223,6 +223,7 @@ pub(super) fn evaluate_predicate(
             .map(|index| evaluate(*scope, index))
             .collect::<Result<Vec<_>, _>>()
     };
+
     // Lazy, so that a search stops at its first match.
     let indexes = |wanted: bool| {
         (0..values.len()).filter_map(move |index| {
@@ -234,6 +235,7 @@ pub(super) fn evaluate_predicate(
     };
     let matches = || indexes(true).collect::<Result<Vec<_>, _>>();
     let element = |index: usize| values[index].clone();
+
     Ok(match predicate {
         PredicateFunction::All => indexes(false).next().transpose()?.is_none().into(),
         PredicateFunction::Any => indexes(true).next().transpose()?.is_some().into(),

@@ -37,6 +37,7 @@ pub(super) fn tokenize(source: &str) -> Result<Vec<Token>, CompileError> {
                 .ok_or(CompileError::UnclosedComment)?;
             continue;
         }
+
         let Some(first) = rest.chars().next() else {
             return Ok(tokens);
         };
@@ -76,6 +77,7 @@ fn scan_number(text: &str) -> Result<(Token, usize), CompileError> {
         let value = i64::from_str_radix(digits, radix).map_err(|_| invalid(text))?;
         return Ok((Token::Int(value), digits.len() + 2));
     }
+
     let mut length = 0;
     let bytes = text.as_bytes();
     while let Some(byte) = bytes.get(length) {
@@ -93,6 +95,7 @@ fn scan_number(text: &str) -> Result<(Token, usize), CompileError> {
         }
         length += 1;
     }
+
     let digits = text[..length].replace('_', "");
     let token = if digits.contains(['.', 'e', 'E']) {
         digits.parse().map(Token::Double).ok()
@@ -107,6 +110,7 @@ fn scan_number(text: &str) -> Result<(Token, usize), CompileError> {
 fn scan_string(source: &str, quote: char) -> Result<(Token, usize), CompileError> {
     let mut text = String::new();
     let mut characters = source.char_indices().skip(1);
+
     while let Some((at, character)) = characters.next() {
         match character {
             character if character == quote => return Ok((Token::Text(text), at + 1)),

@@ -246,6 +246,7 @@ impl ExpressionParser {
                 Some(Token::Name(name)) => name.clone(),
                 _ => String::new(),
             };
+
             let found = OPERATORS.iter().find(|(name, ..)| *name == word);
             let strength = found.map(|(.., strength)| *strength);
             let strength = strength.or((word == "matches").then_some(MATCHES));
@@ -253,6 +254,7 @@ impl ExpressionParser {
                 self.at = start;
                 return Ok(left);
             };
+
             self.at += 1;
             let node = match (word.as_str(), found) {
                 ("matches", _) => {
@@ -486,9 +488,11 @@ impl ExpressionParser {
             self.expect(")")?;
             return Ok(ExpressionNode::Each(*predicate, Box::new(list), arguments));
         }
+
         let function = functions::find(name)?;
         let mut arguments: Vec<ExpressionNode> = first.into_iter().collect();
         arguments.extend(self.list(")", Self::expression)?);
+
         let (least, most) = function.arguments;
         if !(least..=most).contains(&arguments.len()) {
             return Err(CompileError::ArgumentCount {

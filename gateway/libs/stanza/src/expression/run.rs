@@ -200,11 +200,13 @@ fn evaluate_binary<'e>(
         BinaryOperator::Coalesce | BinaryOperator::Elvis => return Ok(left),
         _ => {}
     }
+
     let right = other.value(scope)?;
     let left = &*left;
     let right = &*right;
     let texts = || Ok::<_, EvalError>((text(left)?, text(right)?));
     let has_nothing = left.is_null() || right.is_null();
+
     match operator {
         BinaryOperator::Equal => new(equal(left, right)),
         BinaryOperator::Unequal => new(!equal(left, right)),
@@ -245,6 +247,7 @@ fn calculate<'e>(operator: BinaryOperator, left: &Value, right: &Value) -> Evalu
     if let Some(result) = time::calculate(operator, left, right) {
         return new(result?);
     }
+
     if let (Some(one), Some(other)) = (left.as_i64(), right.as_i64()) {
         let whole = match operator {
             BinaryOperator::Plus => Some(one.wrapping_add(other)),

@@ -202,6 +202,7 @@ pub(crate) fn regex(
             "no named capture groups in regex pattern: use one such as '^(?P<my_key>.*)$'",
         ));
     }
+
     build_parser(
         settings,
         Box::new(move |text, _| {
@@ -227,6 +228,7 @@ pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingErro
             _ => Err(SettingError::invalid(format!("invalid '{name}': '{text}'"))),
         }
     };
+
     let delimiter = character("delimiter", ',')?;
     let header_delimiter = character("header_delimiter", delimiter)?;
     let is_lazy = settings.flag("lazy_quotes", false)?;
@@ -236,6 +238,7 @@ pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingErro
             "only one of 'ignore_quotes' or 'lazy_quotes' can be true",
         ));
     }
+
     let given = |name| -> Result<Option<String>, SettingError> {
         let text = settings.text(name)?.filter(|text| !text.is_empty());
         Ok(text.map(str::to_owned))
@@ -257,6 +260,7 @@ pub(crate) fn csv(settings: &OperatorSettings<'_>) -> Result<Change, SettingErro
         (Some(header), _) => Ok(header),
         (_, Some(attribute)) => Err(attribute),
     };
+
     build_parser(
         settings,
         Box::new(move |text, entry| {
@@ -295,6 +299,7 @@ pub(crate) fn key_value(settings: &OperatorSettings<'_>) -> Result<Change, Setti
             "delimiter and pair_delimiter cannot be the same value",
         ));
     }
+
     build_parser(
         settings,
         Box::new(move |text, _| {
@@ -339,6 +344,7 @@ pub(crate) fn container(settings: &OperatorSettings<'_>) -> Result<OperatorKind,
             ));
         }
     };
+
     let to = settings
         .field("parse_to", true)?
         .unwrap_or(EntryField::ATTRIBUTES);
@@ -346,6 +352,7 @@ pub(crate) fn container(settings: &OperatorSettings<'_>) -> Result<OperatorKind,
         return Err(SettingError::invalid("'parse_to' can only be attributes"));
     }
     settings.value("cache");
+
     let container = ContainerParser {
         format,
         from: settings
@@ -477,6 +484,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
     let is_counted = settings.flag("enable_octet_counting", false)?;
     let trailer = settings.text("non_transparent_framing_trailer")?;
     settings.value("max_octets");
+
     let format = match protocol.as_str() {
         "" => return Err(SettingError::invalid("missing field 'protocol'")),
         "rfc5424" => SyslogFormat::Rfc5424,
@@ -505,6 +513,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
             )));
         }
     }
+
     let location = settings.text("location")?.filter(|name| !name.is_empty());
     let location = location.unwrap_or("UTC");
     let syslog = SyslogParser {
@@ -524,6 +533,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
         .field("parse_to", true)?
         .unwrap_or(EntryField::ATTRIBUTES);
     let found = EmbeddedParsers::new(settings)?;
+
     Ok(Box::new(move |entry| {
         let value = from
             .get(entry)
@@ -586,6 +596,7 @@ fn fields(message: &SyslogMessage<'_>) -> Value {
             fields.insert(name.to_owned(), value.into());
         }
     }
+
     if let Some(priority) = message.priority {
         fields.insert(
             "priority".to_owned(),
@@ -597,6 +608,7 @@ fn fields(message: &SyslogMessage<'_>) -> Value {
     if let Some(version) = message.version {
         fields.insert("version".to_owned(), version.into());
     }
+
     let mut data = Map::new();
     for (id, name, value) in message.data() {
         let element = data.entry(id).or_insert_with(|| Value::Object(Map::new()));

@@ -20,6 +20,7 @@ impl SeverityParser {
     pub(crate) fn new(settings: &OperatorSettings<'_>) -> Result<Self, SettingError> {
         let from = OperatorSettings::required("parse_from", settings.field("parse_from", false)?)?;
         let preset = settings.text("preset")?.unwrap_or("default");
+
         let mut names = HashMap::new();
         let all = (1..=24).map(Severity);
         if preset != "none" {
@@ -38,6 +39,7 @@ impl SeverityParser {
                 }
             }
         }
+
         if let Some(mapping) = settings.inside("mapping")? {
             for (name, values) in mapping.entries() {
                 // As in the Collector, an unknown name stands for the default severity.
@@ -62,6 +64,7 @@ impl SeverityParser {
                 }
             }
         }
+
         Ok(Self {
             from,
             names,

@@ -24,6 +24,7 @@ impl TimeParser {
         let layout = settings.text("layout")?.filter(|layout| !layout.is_empty());
         let layout = OperatorSettings::required("layout", layout)?;
         let location = settings.text("location")?.unwrap_or_default();
+
         let load_zone = |is_utc: bool| -> Result<TimeZone, SettingError> {
             let zone = match location {
                 "" if is_utc => TimeZone::UTC,
@@ -36,6 +37,7 @@ impl TimeParser {
             };
             Ok(zone)
         };
+
         let layout = match kind {
             "strptime" => {
                 let format = TimeFormat::new(layout)?;

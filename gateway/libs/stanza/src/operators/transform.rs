@@ -141,6 +141,7 @@ pub(crate) fn assign_keys(settings: &OperatorSettings<'_>) -> Result<Change, Set
                 keys.len()
             )));
         }
+
         let entries = keys.iter().cloned().zip(values.iter().cloned());
         let entries: Map<String, Value> = entries.collect();
         // Remove the list before storing the map in its place.
@@ -191,6 +192,7 @@ pub(crate) fn regex_replace(
             ));
         }
     };
+
     Ok(rewrite(field, move |text| {
         let expand = |groups: &regex::Captures<'_>| {
             let mut expanded = String::new();
@@ -206,6 +208,7 @@ pub(crate) fn unquote(settings: &OperatorSettings<'_>) -> Result<Change, Setting
     let field = OperatorSettings::required("field", settings.field("field", false)?)?;
     Ok(rewrite(field, |text| {
         let invalid = || EntryError::invalid(format!("{text:?} is not quoted"));
+
         if let Some(inside) = text
             .strip_prefix('`')
             .and_then(|text| text.strip_suffix('`'))
@@ -226,6 +229,7 @@ pub(crate) fn unquote(settings: &OperatorSettings<'_>) -> Result<Change, Setting
                 _ => Err(invalid()),
             };
         }
+
         let inside = text
             .strip_prefix('"')
             .and_then(|text| text.strip_suffix('"'));
@@ -248,6 +252,7 @@ fn unescape_string(text: &str, quote: char) -> Option<String> {
             bytes.extend_from_slice(character.encode_utf8(&mut encoded).as_bytes());
             continue;
         }
+
         let escaped = rest.chars().next()?;
         // The offset, number and radix of the escape's digits.
         let (start, count, base) = match escaped {
@@ -273,6 +278,7 @@ fn unescape_string(text: &str, quote: char) -> Option<String> {
                 continue;
             }
         };
+
         let code = u32::from_str_radix(rest.get(start..start + count)?, base).ok()?;
         rest = &rest[start + count..];
         match escaped {

@@ -15,6 +15,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
         );
         return Ok(parts.into());
     }
+
     let invalid = || EntryError::invalid(format!("parse {text:?}: invalid URI for request"));
     let (before, query) = text.split_once('?').unwrap_or((text, ""));
     let rest = match before.split_once("://") {
@@ -37,6 +38,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
             if rest.starts_with('/') { rest } else { "" }
         }
     };
+
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     let user = user.split(':').next().unwrap_or_default();
@@ -48,6 +50,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, EntryError> {
         return Err(invalid());
     }
     let host = host.trim_start_matches('[').trim_end_matches(']');
+
     for (name, value) in [
         ("user", percent_decode(user, false)?),
         ("host", percent_decode(host, false)?),

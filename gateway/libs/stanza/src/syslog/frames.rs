@@ -350,6 +350,7 @@ mod tests {
                 );
             }
         }
+
         // Ten digits are not a length.
         assert_eq!(
             decode_in_chunks(FRAMING, b"1234567890 <1>a\n", 99),

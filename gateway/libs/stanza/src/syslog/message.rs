@@ -146,6 +146,7 @@ impl<'t> SyslogMessage<'t> {
             rest = after;
             (!word.is_empty()).then_some(if word == "-" { "" } else { word })
         };
+
         let is_version = |word: &&str| {
             (1..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_digit())
         };
@@ -173,6 +174,7 @@ impl<'t> SyslogMessage<'t> {
             self.time = None;
             return false;
         }
+
         self.version = version.parse().ok();
         (self.hostname, self.app_name) = (hostname, app_name);
         (self.proc_id, self.msg_id) = (proc_id, msg_id);
@@ -276,6 +278,7 @@ impl<'t> SyslogMessage<'t> {
         if cisco.sequence_number {
             sequence = next().filter(|part| !part.is_empty())?;
         }
+
         // The host name may be missing. A timestamp starts with an asterisk, or a month and a
         // space.
         let is_name = |part: &str| !part.is_empty() && !part.contains([' ', '*']);
@@ -285,6 +288,7 @@ impl<'t> SyslogMessage<'t> {
         {
             (hostname, rest) = (name, after.trim_start_matches(' '));
         }
+
         let rest = rest.strip_prefix(['*', '.']).unwrap_or(rest);
         time::read(rest)?;
         (self.msg_counter, self.sequence, self.hostname) = (counter, sequence, hostname);
@@ -583,9 +587,11 @@ mod tests {
         ] {
             assert_eq!(parts(&SyslogMessage::read(text, None)), expected, "{text}");
         }
+
         let message = SyslogMessage::read("<13>Dec  2 16:31:03 x", None);
         assert_eq!(time(&message).unwrap(), "2025-12-02T16:31:03Z");
         assert!(message.is_known);
+
         for odd in [
             "Dec  2 16:31:03 x",
             "<13>text",

@@ -367,6 +367,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert_eq!(read("Jan  7 10:00:00 x").unwrap().0.time(None), None);
         for text in [
             "",

@@ -73,6 +73,7 @@ impl SimulatedAgent {
             self.taken
                 .extend(rest.into_iter().map(|line| (path.clone(), line.text)));
         }
+
         let mut paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
         // Start with the paths that have positions, so that they claim their files first.
         paths.sort_by_key(|path| !self.positions.contains_key(path));

@@ -173,6 +173,7 @@ fn run_simulation(seed: u64, every_name: bool, pace: EventPace) -> Result<(), St
     if pace == EventPace::Unheld {
         disk.hold_none();
     }
+
     let targets = |disk: &MemoryFileSystem| {
         if every_name {
             disk.paths()
@@ -184,6 +185,7 @@ fn run_simulation(seed: u64, every_name: bool, pace: EventPace) -> Result<(), St
         }
     };
     agent.follow(&targets(&disk));
+
     let mut history = Vec::new();
     for _ in 0..60 {
         disk.wait(5 * MILLISECOND);
@@ -223,12 +225,14 @@ fn run_simulation(seed: u64, every_name: bool, pace: EventPace) -> Result<(), St
             disk.describe()
         ));
     }
+
     program.end_line();
     for _ in 0..400 {
         disk.wait(250 * MILLISECOND);
         agent.follow(&targets(&disk));
         agent.work(&mut random);
     }
+
     let mut delivered = delivered_numbers(&agent);
     if every_name {
         delivered.sort_unstable();
@@ -240,6 +244,7 @@ fn run_simulation(seed: u64, every_name: bool, pace: EventPace) -> Result<(), St
     if delivered == all && notices.next().is_none() {
         return Ok(());
     }
+
     let at = delivered
         .iter()
         .zip(&all)
@@ -329,6 +334,7 @@ fn reads_preallocated_file_as_it_fills() {
     disk.allocate(&file, 1 << 20);
     let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
+
     let mut end = 0;
     for number in 0..2000 {
         let text = format_line(number) + "\n";
@@ -343,6 +349,7 @@ fn reads_preallocated_file_as_it_fills() {
             agent.follow(&[LOG.to_owned()]);
         }
     }
+
     // Finally the file is truncated to its contents and appended to.
     disk.shorten(&file, end);
     disk.append(&file, (format_line(2000) + "\n").as_bytes());
@@ -350,6 +357,7 @@ fn reads_preallocated_file_as_it_fills() {
         disk.wait(250 * MILLISECOND);
         agent.work(&mut random);
     }
+
     assert_eq!(delivered_numbers(&agent), (0..=2000).collect::<Vec<_>>());
     assert_eq!(agent.notices, []);
 }
@@ -372,6 +380,7 @@ fn rewritten_end_does_not_duplicate_lines() {
         disk.append(&file, (text.clone() + closing).as_bytes());
         let mut agent = SimulatedAgent::new(disk.clone());
         agent.follow(&[LOG.to_owned()]);
+
         for number in 40..80 {
             for _ in 0..10 {
                 disk.wait(250 * MILLISECOND);
@@ -391,11 +400,13 @@ fn rewritten_end_does_not_duplicate_lines() {
                 agent.follow(&[LOG.to_owned()]);
             }
         }
+
         disk.shorten(&file, text.len());
         for _ in 0..10 {
             disk.wait(250 * MILLISECOND);
             agent.work(&mut random);
         }
+
         let delivered = agent
             .taken
             .iter()
@@ -415,6 +426,7 @@ fn reads_late_writes_to_rotated_file() {
     let mut program = LogWriter::new(disk.clone(), "");
     let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
+
     let mut expected = 0;
     for round in 0..6 {
         let old = program.file.clone();
@@ -441,6 +453,7 @@ fn reads_late_writes_to_rotated_file() {
             agent.follow(&[LOG.to_owned()]);
         }
     }
+
     for _ in 0..40 {
         disk.wait(250 * MILLISECOND);
         agent.work(&mut random);
@@ -537,11 +550,13 @@ fn reports_lost_data() {
     let mut program = LogWriter::new(disk.clone(), "");
     let mut agent = SimulatedAgent::new(disk.clone());
     agent.follow(&[LOG.to_owned()]);
+
     program.write(100, &mut random);
     program.end_line();
     while agent.taken.len() < 100 {
         agent.work(&mut random);
     }
+
     agent.restart();
     program.write(5, &mut random);
     program.end_line();
@@ -549,6 +564,7 @@ fn reports_lost_data() {
     program.file = disk.create(LOG);
     program.write(5, &mut random);
     program.end_line();
+
     agent.follow(&[LOG.to_owned()]);
     for _ in 0..10 {
         disk.wait(250 * MILLISECOND);

@@ -275,6 +275,7 @@ impl DnsSettings {
         report.set(&AUTHORITY_RECORDS, response.authorities.len() as f64);
         report.set(&ADDITIONALS, (response.additionals.len() + options) as f64);
         report.set(&SUCCEEDED, 1.0);
+
         if names::type_number(&self.query_type) == Some(SOA) {
             let mut serials = response
                 .answers
@@ -285,6 +286,7 @@ impl DnsSettings {
                 });
             report.set(&SERIAL, serials.next_back().unwrap_or_default());
         }
+
         let code = u16::from(response.metadata.response_code);
         let mut is_valid = self.valid_rcodes.is_empty() && code == 0;
         for name in &self.valid_rcodes {
@@ -296,6 +298,7 @@ impl DnsSettings {
             let name = names::code_name(code);
             return Err(DnsError::Rcode(name));
         }
+
         let sections = [
             ("answer", &response.answers, &self.validate_answer_rrs),
             (
@@ -414,6 +417,7 @@ impl RecordValidator {
                 return Err(RecordsError::Empty(rule));
             }
         }
+
         // Counts the matching records for each expression.
         let count = |patterns: &[String]| -> Result<Vec<usize>, RecordsError> {
             let count = |pattern: &String| {
@@ -427,6 +431,7 @@ impl RecordValidator {
         };
         let some = |counts: Vec<usize>| counts.iter().any(|count| *count > 0);
         let all = |counts: Vec<usize>| counts.iter().all(|count| *count == records.len());
+
         if some(count(&self.fail_if_matches_regexp)?) {
             return Err(RecordsError::Matches(records.to_vec()));
         }

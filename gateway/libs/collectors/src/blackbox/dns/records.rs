@@ -74,6 +74,7 @@ fn format_dnssec(code: u16, bytes: &[u8]) -> Option<String> {
         let time = time.to_zoned(TimeZone::UTC);
         Some(time.strftime("%Y%m%d%H%M%S").to_string())
     };
+
     match code {
         DS => {
             let [algorithm, digest] = *bytes.get(2..4)? else {

@@ -46,6 +46,7 @@ pub(super) async fn read_body(
             (Decompressor::Plain(sink), Some(message))
         }
     };
+
     while read_error.is_none() {
         match incoming.frame().await {
             None => break,
@@ -59,6 +60,7 @@ pub(super) async fn read_body(
             Some(Err(error)) => read_error = Some(format!("failed to read the body: {error}")),
         }
     }
+
     let mut body = decompressor.finish(read_error.is_none());
     body.error = read_error.or(body.error);
     body

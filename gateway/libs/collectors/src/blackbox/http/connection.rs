@@ -136,6 +136,7 @@ impl ProbeDialer<'_> {
             }
         };
         let connect = started_at.elapsed();
+
         let (stream, handshake) = if !is_secure {
             (stream, None)
         } else {
@@ -152,6 +153,7 @@ impl ProbeDialer<'_> {
             Some(_) => started_at.elapsed().saturating_sub(connect),
             None => Duration::ZERO,
         };
+
         let (sender, driver) = http_handshake(stream, is_http2).await?;
         Ok(ProbeConnection {
             sender,
@@ -195,6 +197,7 @@ impl ProbeDialer<'_> {
                 .ok_or("the proxy connection is already in use");
             std::future::ready(connection)
         });
+
         if route.is_socks() {
             let mut socks = SocksV5::new(route.address.clone(), connect_any);
             if let Some(credentials) = route.account() {
@@ -208,6 +211,7 @@ impl ProbeDialer<'_> {
                 .map_err(|error| ConnectionError::Tunnel(error.into()))?
                 .into_inner());
         }
+
         let mut tunnel = Tunnel::new(route.address.clone(), connect_any);
         if let Some(authorization) = route.authorization() {
             tunnel = tunnel.with_auth(authorization);
@@ -238,10 +242,12 @@ impl ProbeConnection {
             self.forwarder.is_some() || matches!(self.sender, RequestSender::Http2(_));
         let uri = if is_absolute { absolute_uri } else { path };
         *request.uri_mut() = uri.parse().map_err(|_| ConnectionError::RequestUri(uri))?;
+
         if let Some(authorization) = self.forwarder.as_ref().and_then(ProxyServer::authorization) {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, authorization);
         }
+
         let response = match &mut self.sender {
             RequestSender::Http2(sender) => sender.send_request(request).await,
             RequestSender::Http1(sender) => {

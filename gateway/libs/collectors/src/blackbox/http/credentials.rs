@@ -136,6 +136,7 @@ async fn request_token(
         .token_url
         .parse()
         .map_err(|_| CredentialsError::InvalidUrl)?;
+
     let mut request = Request::new(Full::new(Bytes::from(form)));
     *request.method_mut() = Method::POST;
     let headers = request.headers_mut();
@@ -145,8 +146,10 @@ async fn request_token(
     if let Some(authorization) = authorization {
         headers.insert(header::AUTHORIZATION, authorization);
     }
+
     let host = url.host_str().unwrap_or_default();
     let addresses = address::resolve_host(host.trim_matches(['[', ']'])).await?;
+
     let dialer = ProbeDialer {
         tls: &client.tls_config,
         proxy: client.proxy(),
@@ -155,6 +158,7 @@ async fn request_token(
     let mut report = ProbeReport::default();
     let mut connection = dialer.open(&url, &addresses, host, &mut report).await?;
     let authority = super::format_authority(&url);
+
     let response = connection.send(request, &url, &authority).await?;
     let status = response.status();
     if !status.is_success() {

@@ -188,6 +188,7 @@ impl HttpSettings {
         };
         let mut url: Url = target.parse().map_err(HttpError::Target)?;
         let host = bare_host(&url);
+
         let is_found_by_proxy =
             self.skip_resolve_phase_with_proxy && self.proxy().route(&url)?.is_some();
         let mut addresses = Vec::new();
@@ -197,6 +198,7 @@ impl HttpSettings {
             report.add(&DURATION, "resolve", elapsed.as_secs_f64());
             addresses.push(address);
         }
+
         let (mut headers, given_host) = self.headers()?;
         if !url.username().is_empty() && !headers.contains_key(header::AUTHORIZATION) {
             let decoded = |text| percent_encoding::percent_decode_str(text).decode_utf8_lossy();
@@ -213,6 +215,7 @@ impl HttpSettings {
             headers.insert(header::AUTHORIZATION, configured);
         }
         headers.entry(header::USER_AGENT).or_insert(agent);
+
         let method = match &*self.method {
             "" => Method::GET,
             method => Method::from_bytes(method.as_bytes())
@@ -310,17 +313,20 @@ impl HttpSettings {
             report.begin(ProbeStep::HttpResponse);
             report.add(&DURATION, "connect", connection.connect.as_secs_f64());
             report.add(&DURATION, "tls", connection.tls.as_secs_f64());
+
             let mut request = Request::new(Full::new(next.body.clone()));
             *request.method_mut() = next.method.clone();
             *request.headers_mut() = next.headers.clone();
             if let Some(cookies) = jar.header(&next.url) {
                 request.headers_mut().append(header::COOKIE, cookies);
             }
+
             let started_at = Instant::now();
             let response = connection.send(request, &next.url, &next.host).await?;
             let elapsed = started_at.elapsed();
             report.add(&DURATION, "processing", elapsed.as_secs_f64());
             jar.keep(&next.url, response.headers());
+
             let location = response.headers().get(header::LOCATION);
             let location =
                 location.filter(|location| is_redirect(response.status()) && !location.is_empty());
@@ -377,6 +383,7 @@ impl HttpSettings {
         report.set(&CONTENT_LENGTH, content_length(&head.headers, &incoming));
         let (version, number) = describe_version(head.version);
         report.set(&VERSION, number);
+
         let modified = head.headers.get(header::LAST_MODIFIED);
         let modified =
             modified.and_then(|value| httpdate::parse_http_date(value.to_str().ok()?).ok());
@@ -384,11 +391,13 @@ impl HttpSettings {
             let since = modified.duration_since(SystemTime::UNIX_EPOCH);
             report.set(&LAST_MODIFIED, since.unwrap_or_default().as_secs_f64());
         }
+
         let mut verdict = self.validate_status(status);
         if verdict.is_ok() {
             verdict = self.validate_headers(&head.headers);
             report.set(&FAILED_BY_REGEX, f64::from(u8::from(verdict.is_err())));
         }
+
         let has_patterns = !self.fail_if_body_matches_regexp.is_empty()
             || !self.fail_if_body_not_matches_regexp.is_empty();
         let needs_body = verdict.is_ok() && has_patterns;
@@ -413,10 +422,12 @@ impl HttpSettings {
             verdict = verdict.and(body.error.map(HttpError::Body).map_or(Ok(()), Err));
         }
         report.add(&DURATION, "transfer", started_at.elapsed().as_secs_f64());
+
         let versions = &self.valid_http_versions;
         if !versions.is_empty() && !versions.iter().any(|valid| valid == version) {
             verdict = verdict.and(Err(HttpError::Version(version.to_owned())));
         }
+
         if let Some(handshake) = &connection.handshake {
             report.set(&SSL, 1.0);
             handshake.report(report);
@@ -501,6 +512,7 @@ impl NextRequest {
         if !matches!(url.scheme(), "http" | "https") {
             return Err(HttpError::RedirectScheme(location.to_owned()));
         }
+
         // A relative redirect keeps the server and its name, including a configured `Host`.
         let is_path = Url::parse(location).is_err() && !location.starts_with("//");
         if !is_path {
@@ -513,6 +525,7 @@ impl NextRequest {
                 self.headers.remove(name);
             }
         }
+
         let keeps_method = matches!(
             status,
             StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT

@@ -104,6 +104,7 @@ mod tests {
             ("http_proxy", "http://plain:1"),
             ("NO_PROXY", "inside.example"),
         ];
+
         let table = [
             ("http://p:1", "", "http://localhost/", "http://p:1/"),
             ("http://p:1", "a.example", "http://localhost/", ""),
@@ -129,6 +130,7 @@ mod tests {
             ("environment", "", "https://a.example/", ""),
             ("environment", "", "http://x.inside.example/", ""),
         ];
+
         for (proxy, except, url, expected) in table {
             let from_environment = proxy == "environment";
             let settings = ProxySettings {

@@ -181,6 +181,7 @@ impl ValidateSettings for HttpSettings {
                 "setting body and body_file both are not allowed",
             ));
         }
+
         let rules = self.fail_if_header_matches.iter();
         for rule in rules.chain(&self.fail_if_header_not_matches) {
             if rule.header.is_empty() {
@@ -195,6 +196,7 @@ impl ValidateSettings for HttpSettings {
                 ));
             }
         }
+
         for (name, value) in &self.headers {
             let asks = name.eq_ignore_ascii_case("accept-encoding");
             if asks && !accepts_encoding(value, &self.compression) {
@@ -218,6 +220,7 @@ impl HttpSettings {
         if both(token, &self.bearer_token_file) {
             return violation("at most one of bearer_token & bearer_token_file must be configured");
         }
+
         let blocks = [
             self.basic_auth.is_some(),
             self.oauth2.is_some(),
@@ -230,6 +233,7 @@ impl HttpSettings {
                  bearer_token_file must be configured",
             );
         }
+
         if let Some(basic) = &self.basic_auth {
             if both(basic.password.expose(), &basic.password_file) {
                 return violation(
@@ -242,6 +246,7 @@ impl HttpSettings {
                 );
             }
         }
+
         if let Some(authorization) = &self.authorization {
             if both(
                 authorization.credentials.expose(),
@@ -257,6 +262,7 @@ impl HttpSettings {
                 );
             }
         }
+
         if let Some(client) = &self.oauth2 {
             client.tls_config.check()?;
             client.proxy().check()?;

@@ -72,6 +72,7 @@ fn find_missing_grants(grants: impl Iterator<Item = String>) -> Vec<&'static str
                     .any(|scope| grant.contains(&format!(" ON {scope}")))
         })
     };
+
     let wanted = [
         ("PROCESS", has(&["PROCESS"], &["*.*"])),
         // MariaDB uses a different name.
@@ -88,6 +89,7 @@ fn find_missing_grants(grants: impl Iterator<Item = String>) -> Vec<&'static str
         ),
         ("SHOW VIEW", has(&["SHOW VIEW"], &[""])),
     ];
+
     let missing = wanted.into_iter().filter(|(_, is_present)| !is_present);
     missing.map(|(name, _)| name).collect()
 }

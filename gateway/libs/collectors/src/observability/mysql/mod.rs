@@ -169,6 +169,7 @@ impl DatabaseObserver for ObservedServer {
         let own = OWN.into_iter();
         let excluded = own.chain(options.excluded_schemas.iter().map(String::as_str));
         let excluded = &*format_list(excluded, quote_string);
+
         let mut collectors: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some((interval, limit)) = options.statements {
             let collector = statements::QueryDetailsCollector {
@@ -221,6 +222,7 @@ impl DatabaseObserver for ObservedServer {
                 plans::ExplainPlanCollector::new(plans, server, excluded, &identity.version);
             collectors.push(run_periodically(collector, &events));
         }
+
         let checks = checks::HealthChecks {
             interval: options.checks,
             server,
@@ -232,6 +234,7 @@ impl DatabaseObserver for ObservedServer {
             presence: &self.presence,
         };
         collectors.push(run_periodically(ping, &events));
+
         join_all(collectors).await;
     }
 

@@ -126,6 +126,7 @@ mod tests {
         hashed["table"]["using_join_buffer"] = "hash join".into();
         hashed["table"]["attached_condition"] = "(`s`.`b`.`c` = 'secret')".into();
         let block = json!({"ordering_operation": {"nested_loop": [scan("a"), hashed, scan("c")]}});
+
         let table = |name: &str| {
             json!({
                 "operation": "Table Scan",
@@ -154,6 +155,7 @@ mod tests {
             convert_plan(&json!({"message": "no matching row in const table"})),
             None
         );
+
         let union = json!({"union_result": {"query_specifications": [{"query_block": scan("a")}]}});
         assert_eq!(
             convert_plan(&union).unwrap().children[0].operation,

@@ -85,6 +85,7 @@ impl<'o> ExplainPlanCollector<'o> {
                 AND schema_name NOT IN {}",
             self.excluded
         );
+
         let rows = self.server.run_query(|_| query).await?;
         for row in &rows.rows {
             let mut fields = SqlRowReader::new(row);
@@ -100,6 +101,7 @@ impl<'o> ExplainPlanCollector<'o> {
                 self.waiting.push(statement);
             }
         }
+
         self.batch = (self.waiting.len() as f64 * self.options.ratio).ceil() as usize;
         Ok(())
     }

@@ -100,6 +100,7 @@ impl<'o> QuerySampleCollector<'o> {
         };
         let picoseconds = |time: Duration| time.as_nanos() * 1000;
         let wait_min = picoseconds(self.options.wait_min);
+
         format!(
             "SELECT s.current_schema, s.thread_id, s.event_id, s.end_event_id, s.digest, s.sql_text, s.timer_end, \
                 s.timer_wait, s.rows_examined, s.rows_sent, s.rows_affected, s.errors, s.mysql_errno, \
@@ -130,6 +131,7 @@ impl<'o> QuerySampleCollector<'o> {
             let time = Some(clock.time(statement.end.wrapping_sub(statement.elapsed)));
             // A statement has one row per wait event.
             let key = Some((statement.thread.clone(), statement.event.clone()));
+
             if last != key {
                 last = key;
                 let text = statement.text(self.options.shows_texts);
@@ -139,6 +141,7 @@ impl<'o> QuerySampleCollector<'o> {
                     text,
                 });
             }
+
             let outer = WaitEvent::read(&mut fields);
             let Some(wait) = WaitEvent::read(&mut fields).or(outer) else {
                 continue;
@@ -386,6 +389,7 @@ mod tests {
         let login = ObservedServer::login(DataSource::default());
         let server = ConnectionPool::new(login, 1);
         let history = QuerySampleCollector::new(&options, &server, "('mysql')", &seen);
+
         let statement = [
             "shop",
             "7",
@@ -429,6 +433,7 @@ mod tests {
         let first = [&statement[..], &outer, &inner].concat();
         let second = [&statement[..], &lock, &nothing].concat();
         let rows = ResultSet::from_table(&[], &[&first, &second]);
+
         let clock = ServerClock {
             now: 100,
             uptime: 10,
@@ -455,6 +460,7 @@ mod tests {
                 .contains("wait_event_type=\"Replication Wait\"")
         );
         assert_eq!(lines.len(), 3);
+
         let mut page = protos::prometheus::exposition::Exposition::new();
         seen.write(&mut crate::page::ExpositionWriter::new(&mut page));
         assert!(

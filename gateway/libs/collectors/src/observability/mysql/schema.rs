@@ -163,6 +163,7 @@ async fn describe_tables(
          WHERE {chosen} AND constraint_name <> 'PRIMARY' AND referenced_table_schema IS NOT NULL \
          ORDER BY table_name, constraint_name, ordinal_position"
     );
+
     let mut definitions: BTreeMap<String, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
         let mut fields = SqlRowReader::new(row);
@@ -172,6 +173,7 @@ async fn describe_tables(
             .columns
             .push(read_column(fields));
     }
+
     for row in &lease.run_query(&indexes).await?.rows {
         let mut fields = SqlRowReader::new(row);
         add_index_column(
@@ -179,6 +181,7 @@ async fn describe_tables(
             fields,
         );
     }
+
     for row in &lease.run_query(&keys).await?.rows {
         let mut fields = SqlRowReader::new(row);
         let [
@@ -271,6 +274,7 @@ mod tests {
         let found = read_column(SqlRowReader::new(&rows.rows[0]));
         assert_eq!(found.default_value, "now() ON UPDATE CURRENT_TIMESTAMP");
         assert!(found.not_null && !found.primary_key && !found.auto_increment);
+
         let rows = ResultSet::from_table(
             &[],
             &[

@@ -112,6 +112,7 @@ mod tests {
             Some("SELECT ..."),
             &mut lines,
         );
+
         let texts: Vec<&str> = lines.iter().map(|line| &*line.text).collect();
         assert_eq!(
             texts,

@@ -127,12 +127,14 @@ impl ErrorCounts {
                 .emits_entries
                 .then(|| ParsedLogLine::More(text.to_owned()));
         }
+
         let other = self.emits_entries.then_some(ParsedLogLine::Other);
         let is_error = has(&["ERROR:", "FATAL:", "PANIC:"]);
         let is_statement = self.emits_entries && has(&["STATEMENT:"]);
         if !is_error && !is_statement {
             return other;
         }
+
         let Some(parts) = PREFIX.captures(line) else {
             return if is_error {
                 Some(ParsedLogLine::Unreadable)
@@ -153,6 +155,7 @@ impl ErrorCounts {
             }
             _ => return other,
         }
+
         let user = before.rsplit(':').next().unwrap_or_default().trim();
         let session = self.settings.lock();
         let is_excluded = session
@@ -167,6 +170,7 @@ impl ErrorCounts {
         if is_excluded || time.is_some_and(|time| time <= self.started_at) {
             return other;
         }
+
         Some(ParsedLogLine::Error(LoggedError {
             kind: ErrorLabels {
                 severity: label.to_owned(),
@@ -220,6 +224,7 @@ impl ErrorCounts {
                 *count as f64,
             );
         }
+
         page.counter(
             "database_observability_pg_error_log_parse_failures_total",
             "Number of error lines in the server log with an unexpected prefix.",
@@ -311,8 +316,10 @@ mod tests {
             "2026-12-20 10:30:00.123 UTC [77] ERROR:  another prefix".to_owned(),
             "LOG:  checkpoint".to_owned(),
         ];
+
         let seen: Vec<ParsedLogLine> = seen.iter().filter_map(|line| errors.read(line)).collect();
         errors.count(&seen);
+
         let mut page = Exposition::new();
         errors.write(&mut ExpositionWriter::new(&mut page));
         let text = page.finish();
@@ -345,6 +352,7 @@ mod tests {
             )
         };
         let now = "2999-12-20 10:30:00.123 UTC";
+
         read(&[
             build_line(
                 now,
@@ -357,6 +365,7 @@ mod tests {
             build_line(now, "linus@app", "psqlERROR:  x"),
         ]);
         assert_eq!(take_lines(), [text("SELECT * FROM x WHERE a = $1")]);
+
         // This statement may still continue.
         read(&[build_line(
             now,
@@ -365,6 +374,7 @@ mod tests {
         )]);
         assert_eq!(take_lines(), [""; 0]);
         assert_eq!(take_lines(), [text("SELECT $1 FROM y")]);
+
         // An error without a statement, and the statement of an excluded user.
         read(&[
             build_line(now, "linus@app", "psqlFATAL:  too many"),

@@ -171,6 +171,7 @@ impl DatabaseObserver for ObservedServer {
             databases: &options.excluded_databases,
             users: &users,
         };
+
         let mut collectors: Vec<BoxFuture<'_, ()>> = Vec::new();
         if let Some(interval) = options.schema {
             let collector =
@@ -213,6 +214,7 @@ impl DatabaseObserver for ObservedServer {
             let collector = failures::ErrorLogCollector(self.errors.clone());
             collectors.push(run_periodically(collector, &events));
         }
+
         let checks = checks::HealthChecks {
             interval: options.checks,
             server,
@@ -224,6 +226,7 @@ impl DatabaseObserver for ObservedServer {
             presence: &self.presence,
         };
         collectors.push(run_periodically(ping, &events));
+
         join_all(collectors).await;
     }
 

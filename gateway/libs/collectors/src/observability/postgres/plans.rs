@@ -127,6 +127,7 @@ impl<'o> ExplainPlanCollector<'o> {
         let source = self.server.source().database(database);
         let mut lease = None;
         let mut lines = Vec::new();
+
         for (number, text) in statements {
             let key = (database.to_owned(), number);
             let outcome = if matches!(self.explained_calls.get(&key), Some(None)) {
@@ -172,6 +173,7 @@ impl<'o> ExplainPlanCollector<'o> {
             }
             events.send_if_full(&mut lines).await;
         }
+
         events.send_lines(lines).await;
         Ok(())
     }

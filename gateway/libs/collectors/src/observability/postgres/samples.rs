@@ -131,6 +131,7 @@ impl<'o> QuerySampleCollector<'o> {
             }
         }
         self.reported = ended;
+
         let mut lines = Vec::new();
         let finished = self.running.extract_if(|key, _| !active.contains(key));
         for (_, statement) in finished {
@@ -235,6 +236,7 @@ impl TrackedStatement {
         let since = |start: Option<i64>| {
             start.map_or_else(String::new, |start| format_duration(end - start))
         };
+
         let text = LogfmtBuilder::new()
             .pair("datname", &last.database)
             .pair("pid", last.pid)
@@ -257,6 +259,7 @@ impl TrackedStatement {
             time,
             text: text.finish(),
         });
+
         lines.extend(self.waits.found().iter().map(|wait| LogLine {
             op: if options.sorts_waits {
                 "wait_event_v2"
@@ -311,6 +314,7 @@ mod tests {
         } else {
             ("Lock", wait)
         };
+
         let rows = ResultSet::from_table(
             &[],
             &[&[
@@ -374,6 +378,7 @@ mod tests {
             ],
             false,
         );
+
         let lines: Vec<&LogLine> = rounds[3].iter().collect();
         assert_eq!(
             lines[0].text,

@@ -122,6 +122,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
         );
         let rows = self.server.run_query(|_| query).await?;
         let databases: Vec<String> = rows.rows.into_iter().flatten().flatten().collect();
+
         // A failing database does not stop the others.
         let mut failed = Vec::new();
         for database in &databases {
@@ -129,6 +130,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
                 failed.push(ObserveError::within(database, error));
             }
         }
+
         let mut tables = self.tables.lock();
         tables.retain(|database, _| databases.contains(database));
         let exists = |key: &str| {
@@ -139,6 +141,7 @@ impl DatabaseCollector for SchemaCollector<'_> {
             table_names.is_some_and(|table_names| table_names.contains(&(schema, table)))
         };
         self.throttle.keep(exists);
+
         if failed.is_empty() {
             Ok(())
         } else {
@@ -179,6 +182,7 @@ async fn describe_tables(
         "n.nspname IN {names} AND (n.nspname, t.relname) IN ({})",
         pairs.collect::<Vec<_>>().join(", ")
     );
+
     let columns = format!(
         "SELECT n.nspname, t.relname, a.attname, a.atttypid::regtype, a.attnotnull, \
             pg_get_expr(d.adbin, d.adrelid), a.attidentity, \
@@ -208,6 +212,7 @@ async fn describe_tables(
             JOIN pg_attribute b ON b.attrelid = r.oid AND b.attnum = k.confkey[p] \
          WHERE {filter} AND k.contype = 'f' ORDER BY 1, 2, 3, p"
     );
+
     let mut tables: BTreeMap<TableName, TableDefinition> = BTreeMap::new();
     for row in &lease.run_query(&columns).await?.rows {
         let mut fields = SqlRowReader::new(row);
@@ -217,6 +222,7 @@ async fn describe_tables(
             .columns
             .push(read_column(fields));
     }
+
     for row in &lease.run_query(&indexes).await?.rows {
         let mut fields = SqlRowReader::new(row);
         tables
@@ -225,6 +231,7 @@ async fn describe_tables(
             .indexes
             .push(read_index(fields));
     }
+
     for row in &lease.run_query(&keys).await?.rows {
         let mut fields = SqlRowReader::new(row);
         let table_name = read_table_name(&mut fields);

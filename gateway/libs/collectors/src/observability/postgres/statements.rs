@@ -77,6 +77,7 @@ fn write_statement(
         let text = text.finish();
         lines.push(LogLine { op, time, text });
     };
+
     let text = LogfmtBuilder::new()
         .pair("queryid", id)
         .optional_pair("query_fingerprint", number)
@@ -86,6 +87,7 @@ fn write_statement(
         )
         .pair("datname", database);
     add("query_association", text);
+
     for name in find_tables(statement, SqlDialect::PostgreSql) {
         let text = LogfmtBuilder::new()
             .pair("queryid", id)

@@ -59,6 +59,7 @@ pub(super) fn compile(source: &str) -> Vec<(String, String)> {
     let mut abbreviations: Vec<(&str, String)> = Vec::new();
     let mut prefix = "";
     let mut patterns = Vec::new();
+
     for line in source.lines().filter(|line| !line.starts_with('#')) {
         let Some((name, template)) = line.split_once(" = ") else {
             prefix = line

@@ -118,6 +118,7 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
         Some(Data::Histogram(data)) => {
             let is_delta = data.aggregation_temporality == DELTA;
             let points = std::mem::take(&mut data.data_points);
+
             let groups = group_points(points, |point| {
                 let bounds = point.explicit_bounds.iter().map(|bound| bound.to_bits());
                 let rest = [
@@ -133,6 +134,7 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
                 ];
                 (&point.attributes, bounds.chain(rest).collect())
             });
+
             data.data_points = groups
                 .into_iter()
                 .filter_map(merge_group(merge_histogram))
@@ -220,6 +222,7 @@ fn combine_values(values: &[Number], function: &str) -> Option<Number> {
     if count <= 1 {
         return values.first().copied();
     }
+
     if matches!(values[0], Number::AsInt(_)) {
         let mut values: Vec<i64> = values
             .iter()
@@ -244,6 +247,7 @@ fn combine_values(values: &[Number], function: &str) -> Option<Number> {
             _ => count as i64,
         }));
     }
+
     let mut values: Vec<f64> = values
         .iter()
         .map(|value| match value {

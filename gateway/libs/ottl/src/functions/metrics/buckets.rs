@@ -62,6 +62,7 @@ fn convert_to_explicit(
     let Some(Data::ExponentialHistogram(source)) = metric.data else {
         return Ok(());
     };
+
     let inputs = inputs(arguments, context);
     let spread = inputs.text(0)?.into_owned();
     let bounds = inputs.parts(1).iter().map(|bound| {
@@ -69,6 +70,7 @@ fn convert_to_explicit(
         Ok(bound.unwrap_or_default())
     });
     let bounds: Vec<f64> = bounds.collect::<Result<_, EvalError>>()?;
+
     let points = source
         .data_points
         .into_iter()
@@ -85,6 +87,7 @@ fn convert_to_explicit(
             attributes: point.attributes,
             flags: 0,
         });
+
     metric.data = Some(Data::Histogram(Histogram {
         data_points: points.collect(),
         aggregation_temporality: source.aggregation_temporality,
@@ -106,7 +109,9 @@ fn distribute_counts(
         found.unwrap_or(bounds.len())
     };
     counts[bucket_of(0.0)] += point.zero_count;
+
     let edge = |index: i32| (f64::from(index) * 2f64.powi(-point.scale)).exp2();
+
     for (buckets, sign) in [(&point.positive, 1.0), (&point.negative, -1.0)] {
         let Some(buckets) = buckets else {
             continue;
@@ -165,9 +170,11 @@ fn merge_buckets(
     if context.kind != Some(protos::MetricKind::Histogram) {
         return Ok(());
     }
+
     let inputs = inputs(arguments, context);
     let target = inputs.any(0)?;
     let limits = &*inputs.text_or(1, "")? == "limit_buckets";
+
     let point = context.frame(ContextFrame::Part);
     let read = |number| read_fixed64s(point, number);
     let mut counts = read(COUNTS);
@@ -175,6 +182,7 @@ fn merge_buckets(
     if bounds.len() + 1 != counts.len() || counts.len() == 1 {
         return Ok(());
     }
+
     if limits {
         let most = limit_of(&target)?;
         if counts.len() <= most || !bounds.is_sorted_by(|one, next| one < next) {
@@ -202,6 +210,7 @@ fn merge_buckets(
         let count = counts.remove(at);
         counts[at] += count;
     }
+
     let bounds = bounds.into_iter().map(f64::to_bits).collect::<Vec<u64>>();
     let point = context.frame_mut(ContextFrame::Part);
     set_packed(point, COUNTS, &counts);

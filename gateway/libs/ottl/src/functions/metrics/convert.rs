@@ -156,8 +156,10 @@ fn quantiles_to_gauge(
     let Some(Data::Summary(summary)) = &metric.data else {
         return Ok(());
     };
+
     let inputs = inputs(arguments, context);
     let key = inputs.text_or(0, "quantile")?;
+
     let mut data_points = Vec::new();
     for point in &summary.data_points {
         for quantile in &point.quantile_values {
@@ -173,6 +175,7 @@ fn quantiles_to_gauge(
             });
         }
     }
+
     let suffix = inputs.text_or(1, ".quantiles")?.into_owned();
     add_metric(
         context,
@@ -190,6 +193,7 @@ fn scale_metric(
     if inputs.has(1) {
         metric.unit = inputs.text(1)?.into_owned();
     }
+
     let number = |number: &mut Option<Number>| match number {
         Some(Number::AsInt(value)) => *value = (*value as f64 * factor) as i64,
         Some(Number::AsDouble(value)) => *value *= factor,
@@ -239,6 +243,7 @@ fn scale_metric(
         }
         None => return Err(EvalError::new("unsupported metric type: 'Empty'")),
     }
+
     context.set_metric(&metric);
     Ok(())
 }

@@ -42,6 +42,7 @@ fn extract_metric(
     suffix: &'static str,
 ) -> Result<(), EvalError> {
     let metric = context.metric()?;
+
     macro_rules! points {
         ($data:expr, $sum:expr) => {
             $data
@@ -56,6 +57,7 @@ fn extract_metric(
                 .collect::<Vec<_>>()
         };
     }
+
     let (temporality, points) = match &metric.data {
         Some(Data::Histogram(data)) => (
             data.aggregation_temporality,
@@ -74,6 +76,7 @@ fn extract_metric(
             kind_name(&metric)
         )));
     }
+
     let is_sum = name == "extract_sum_metric";
     let data_points = points.into_iter().filter_map(|point| {
         let value = if is_sum {
@@ -93,6 +96,7 @@ fn extract_metric(
     if data_points.is_empty() {
         return Ok(());
     }
+
     let inputs = inputs(arguments, context);
     let sum = Sum {
         data_points,

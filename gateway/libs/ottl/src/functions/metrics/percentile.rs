@@ -41,6 +41,7 @@ fn extract_percentile(
     let metric = context.metric()?;
     let inputs = inputs(arguments, context);
     let percentile = inputs.double_like(0)?.unwrap_or_default();
+
     macro_rules! gauge {
         ($data:expr, $find:expr) => {{
             let mut points = Vec::new();
@@ -58,6 +59,7 @@ fn extract_percentile(
             points
         }};
     }
+
     let data_points = match &metric.data {
         Some(Data::Histogram(data)) => gauge!(data, of_histogram),
         Some(Data::ExponentialHistogram(data)) => gauge!(data, of_exponential),
@@ -66,6 +68,7 @@ fn extract_percentile(
     if data_points.is_empty() {
         return Ok(());
     }
+
     let suffix = match inputs.any(1)? {
         Value::Text(suffix) if !suffix.is_empty() => suffix.into_owned(),
         _ => format!("_p{percentile}"),
@@ -106,6 +109,7 @@ fn of_histogram(point: &HistogramDataPoint, percentile: f64) -> Result<Option<f6
             bounds.len()
         )));
     }
+
     let rank = compute_rank(point.count, percentile);
     let mut before = 0;
     for (index, count) in counts.iter().enumerate() {
@@ -150,6 +154,7 @@ fn of_exponential(
     if point.count == 0 || is_empty {
         return Ok(None);
     }
+
     let rank = compute_rank(point.count, percentile);
     let bound = |index: i64| {
         let exponent = 2f64.powi(-point.scale);
@@ -159,6 +164,7 @@ fn of_exponential(
     let within = |index: i64, share: f64| {
         interpolate_linear(bound(index).log2(), bound(index + 1).log2(), share).exp2()
     };
+
     let mut before = 0;
     // Visit values in ascending order, starting with the most negative.
     for (index, count) in negative.iter().enumerate().rev() {
@@ -169,6 +175,7 @@ fn of_exponential(
         }
         before += count;
     }
+
     if before + point.zero_count >= rank {
         let share = (rank - before) as f64 / point.zero_count as f64;
         let (lower, upper) = match (negative.is_empty(), positive.is_empty()) {
@@ -179,6 +186,7 @@ fn of_exponential(
         return Ok(Some(interpolate_linear(lower, upper, share)));
     }
     before += point.zero_count;
+
     for (index, count) in positive.iter().enumerate() {
         if before + count >= rank {
             let share = (rank - before) as f64 / *count as f64;

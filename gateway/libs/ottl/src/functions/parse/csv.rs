@@ -85,6 +85,7 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
     if text.is_empty() {
         return Err(CsvError::Empty);
     }
+
     let mut fields = vec![String::new()];
     let mut characters = text.chars().peekable();
     let mut is_quoted = false;
@@ -117,6 +118,7 @@ pub fn split(text: &str, delimiter: char, is_lazy: bool) -> Result<Vec<String>, 
         }
         is_start = character == '\n' && !is_quoted;
     }
+
     if is_quoted && !is_lazy {
         Err(CsvError::UnbalancedQuote)
     } else {

@@ -38,6 +38,7 @@ fn check_mapping(OrderedMap(mapping): &OrderedMap<'_>) -> Result<(), CheckError>
                     "the severity criterion equals must be a list of strings",
                 ));
             }
+
             if let Some(given) = criterion.get("range")
                 && parse_range(given).is_none()
             {
@@ -76,6 +77,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     let Some(Value::Map(OrderedMap(mapping))) = inputs.written(1) else {
         return Err(EvalError::new("severity mapping must be a literal PMap"));
     };
+
     let fits = |criterion: &Value<'_>| {
         let Value::Map(criterion) = criterion else {
             return false;
@@ -92,6 +94,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
             _ => false,
         }
     };
+
     let has_level = |criteria: &Value<'_>| match criteria {
         Value::List(criteria) => criteria.iter().any(fits),
         _ => false,

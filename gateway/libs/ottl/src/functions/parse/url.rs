@@ -13,6 +13,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     if text.contains(|character: char| character.is_ascii_control()) {
         return Err(invalid("invalid control character in URL"));
     }
+
     let (before, fragment) = text.split_once('#').unwrap_or((&text, ""));
     let (before, query) = before.split_once('?').unwrap_or((before, ""));
     let is_scheme = |scheme: &&str| {
@@ -30,6 +31,7 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     if scheme.is_empty() && first.contains(':') {
         return Err(invalid("first path segment in URL cannot contain colon"));
     }
+
     let (authority, path) = match rest.strip_prefix("//") {
         Some(rest) => rest.split_at(rest.find('/').unwrap_or(rest.len())),
         None => ("", rest),
@@ -54,12 +56,14 @@ pub(super) fn parse(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> 
     let domain = domain.trim_start_matches('[').trim_end_matches(']');
     let decode = |text: &str| percent_decode(text).ok_or_else(|| invalid("invalid URL escape"));
     let path = decode(path)?;
+
     let mut parts = OrderedMap::default();
     let mut set = |name: &'static str, value: String| parts.set(name, value.into());
     set("url.original", text.clone().into_owned());
     set("url.domain", decode(domain)?);
     set("url.scheme", scheme.to_ascii_lowercase());
     set("url.path", path.clone());
+
     if !fragment.is_empty() {
         set("url.fragment", decode(fragment)?);
     }

@@ -8,6 +8,7 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
     if text.is_empty() {
         return Err("cannot parse empty CLF message".into());
     }
+
     let format = if is_combined { "combined" } else { "clf" };
     let invalid = || format!("invalid CLF message: does not match expected {format:?} format");
     let mut rest = text.trim();
@@ -16,6 +17,7 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
         let value = take_word(&mut rest).ok_or_else(invalid)?;
         result.set(name, value.to_owned().into());
     }
+
     let time = rest
         .strip_prefix('[')
         .and_then(|rest| rest.split_once("] "));
@@ -24,6 +26,7 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
         .ok_or_else(invalid)?;
     rest = after;
     result.set("clf.timestamp", time.to_owned().into());
+
     let request = take_quoted(&mut rest).ok_or_else(invalid)?;
     let parts: Vec<&str> = request.splitn(3, ' ').collect();
     let parts = match &*parts {
@@ -38,11 +41,13 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
     for (name, value) in parts {
         result.set(name, value.into());
     }
+
     let status = take_word(&mut rest).ok_or_else(invalid)?;
     let number = status
         .parse()
         .map_err(|_| format!("invalid status code {status:?}"))?;
     result.set("clf.status", Value::Int(number));
+
     let bytes = if is_combined {
         take_word(&mut rest)
     } else {
@@ -61,6 +66,7 @@ pub(super) fn parse(text: &str, is_combined: bool) -> Result<Value<'static>, Eva
             result.set(name, take_quoted(&mut rest).ok_or_else(invalid)?.into());
         }
     }
+
     if rest.is_empty() {
         Ok(result.into())
     } else {
@@ -80,6 +86,7 @@ fn take_quoted(rest: &mut &str) -> Option<String> {
     let text = rest.strip_prefix('"')?;
     let mut out = Vec::new();
     let mut bytes = text.bytes().enumerate();
+
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'"' => {

@@ -18,6 +18,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
     if text.is_empty() {
         return Err("cannot parse empty ELF message".into());
     }
+
     let mut result = OrderedMap::default();
     let mut entries: Vec<Value<'static>> = Vec::new();
     let mut fields: Vec<String> = Vec::new();
@@ -49,6 +50,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
         let values = values.into_iter().chain(std::iter::repeat("-".to_owned()));
         entries.push(OrderedMap::from_iter(fields.iter().cloned().zip(values)).into());
     }
+
     if result.get("elf.version").is_none() {
         return Err("invalid ELF: missing #Version directive".into());
     }

@@ -25,6 +25,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
     if !matches!(version, "1.0" | "2.0") {
         return Err(format!("unsupported LEEF version: {version} (supported: 1.0, 2.0)").into());
     }
+
     let mut result = OrderedMap::default();
     result.set("leef.version", version.to_owned().into());
     for (index, name) in FIELDS.iter().enumerate() {
@@ -41,6 +42,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
         result.set(*name, value.to_owned().into());
         rest = behind;
     }
+
     let mut delimiter = '\t';
     if version == "2.0" {
         let (given, behind) = rest.split_once('|').unwrap_or((rest, ""));
@@ -50,6 +52,7 @@ pub(super) fn parse(text: &str) -> Result<Value<'static>, EvalError> {
             rest = behind;
         }
     }
+
     let pairs = rest
         .split(delimiter)
         .filter_map(|pair| pair.split_once('='));

@@ -71,6 +71,7 @@ impl XmlDocument {
         let mut reader = Reader::from_str(text);
         // The reader reports character references separately, but they belong to the surrounding text node.
         let mut escaped = String::new();
+
         loop {
             let at = open[open.len() - 1];
             let event = reader.read_event().map_err(|error| error.to_string())?;
@@ -110,6 +111,7 @@ impl XmlDocument {
                 return Err(format!("exceeded maximum XML nesting depth of {DEPTH_MAX}").into());
             }
         }
+
         if let Some(name) = document.name(open[open.len() - 1]) {
             return Err(format!("unexpected end of input: <{name}> is not closed").into());
         }

@@ -65,6 +65,7 @@ fn convert_children(document: &XmlDocument, node: usize) -> OrderedMap<'static> 
     for (name, _) in &elements {
         *counts.entry(name).or_default() += 1;
     }
+
     let mut map = MapBuilder::default();
     for (name, child) in &elements {
         if document.node(*child).children.is_empty() {

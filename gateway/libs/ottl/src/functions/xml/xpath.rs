@@ -149,6 +149,7 @@ impl LocationStep {
         let children = || document.node(node).children.iter().copied();
         let kind = |node: usize| &document.node(node).kind;
         let attribute = |(name, _): &(String, String)| XPathMatch::Attribute(node, name.clone());
+
         let mut found: Vec<XPathMatch> = match &self.test {
             NodeTest::Name(name) => {
                 let named = children().filter(|child| document.name(*child) == Some(name));
@@ -182,6 +183,7 @@ impl LocationStep {
                     .collect()
             }
         };
+
         for predicate in &self.predicates {
             let count = found.len();
             let mut position = 0;
@@ -320,6 +322,7 @@ impl<'p> XPathParser<'p> {
                 name => NodeTest::Name(name.to_owned()),
             }
         };
+
         let mut predicates = Vec::new();
         while self.consume("[") {
             predicates.push(self.any()?);
@@ -374,12 +377,14 @@ impl<'p> XPathParser<'p> {
         if self.consume("position()") {
             self.expect("=")?;
         }
+
         let digits = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         if digits > 0 {
             let position = self.rest[..digits].parse().map_err(|_| self.error())?;
             self.rest = &self.rest[digits..];
             return Ok(XPathPredicate::Position(position));
         }
+
         if self.consume("not(") {
             let inner = self.any()?;
             self.expect(")")?;
@@ -402,6 +407,7 @@ impl<'p> XPathParser<'p> {
             self.expect(")")?;
             return Ok(inner);
         }
+
         let route = self.route()?;
         if self.consume("!=") {
             return Ok(XPathPredicate::Compare(route, false, self.literal()?));
