@@ -226,7 +226,7 @@ fn attribute_value(body: &[u8], field: WireField) -> Result<Option<usize>, Decod
     Ok(None)
 }
 
-/// Returns the number at `place`, or `None` if its digits are corrupted.
+/// Returns the number at `offsets`, or `None` if its digits are corrupted.
 pub(crate) fn read_number(body: &[u8], offsets: ItemOffsets) -> Option<ItemNumber> {
     let mut bytes = [0; 16];
     match offsets {
@@ -240,7 +240,7 @@ pub(crate) fn read_number(body: &[u8], offsets: ItemOffsets) -> Option<ItemNumbe
     Some(ItemNumber::from_bytes(bytes))
 }
 
-/// Writes the number into the item at `place`.
+/// Writes the number into the item at `offsets`.
 pub(crate) fn write_number(body: &mut [u8], offsets: ItemOffsets, number: ItemNumber) {
     match offsets {
         ItemOffsets::Ids { number: at, .. } => {
@@ -258,7 +258,7 @@ pub(crate) fn checksum_slot(offsets: ItemOffsets) -> Range<usize> {
     }
 }
 
-/// Writes a checksum in the encoding that `place` uses.
+/// Writes a checksum in the encoding that `offsets` uses.
 pub(crate) fn write_checksum(body: &mut [u8], offsets: ItemOffsets, checksum: u64) {
     let slot = checksum_slot(offsets);
     match offsets {

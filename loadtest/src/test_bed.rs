@@ -103,7 +103,7 @@ impl TestBed {
         Self::begin_at(SutAddresses::new, run, destinations, check, prepare).await
     }
 
-    /// Like `begin`, with the addresses that `place` returns for a storage path.
+    /// Like `begin`, with the addresses that `assign_addresses` returns for a storage path.
     pub(crate) async fn begin_at(
         assign_addresses: impl FnOnce(PathBuf) -> Result<SutAddresses, Error>,
         run: u32,

@@ -198,7 +198,7 @@ async fn remote_components(gateway: &Gateway) -> String {
     gateway.get(COMPONENTS, &[]).await.1
 }
 
-/// Waits until the admin server's response contains `words`.
+/// Waits until the admin server's response contains `expected`.
 async fn wait_for_text(gateway: &Gateway, path: &str, expected: &str) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {

@@ -98,7 +98,7 @@ impl ReferenceExample {
     }
 }
 
-/// Sets the argument at the path `way` in a block, given as its body and end offset.
+/// Sets the argument at `path` in a block, given as its body and end offset.
 fn set_argument(
     source: &mut String,
     block: (&Body, u32),

@@ -63,7 +63,7 @@ fn of_type(type_name: &str, name: &str, text: &str) -> String {
     }
 }
 
-/// Writes a block body with its required fields, and `text` at the path `way`.
+/// Writes a block body with its required fields, and `text` at `path`.
 pub(crate) fn write_body(schema: &Schema, path: &[String], text: &str, out: &mut String) {
     out.push_str("{\n");
     for field in &schema.fields {

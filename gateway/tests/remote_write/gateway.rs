@@ -39,7 +39,7 @@ pub(crate) struct WriteResponse {
 }
 
 impl Gateway {
-    /// Starts a gateway with these `prometheus.remote_write` arguments and its WAL in `folder`.
+    /// Starts a gateway with these `prometheus.remote_write` arguments and its WAL in `directory`.
     pub(crate) async fn start(directory: &Path, remote_write: &str) -> Self {
         Self::with(directory, remote_write, "").await
     }

@@ -194,7 +194,7 @@ impl TestDisk {
         Ok(())
     }
 
-    /// Blocks all writes and syncs while `meanwhile` runs. The freeze first flushes the file
+    /// Blocks all writes and syncs while `work` runs. The freeze first flushes the file
     /// system, which can be slow on a busy host.
     pub(super) async fn stall<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         let operation = || "freeze the disk".to_owned();

@@ -166,7 +166,7 @@ fn build_exemplars(profile: &RequestProfile) -> Vec<Exemplar> {
     Vec::from_iter(profile.continues_series.then(exemplar))
 }
 
-/// Returns a padding attribute of about `room` bytes, if one fits.
+/// Returns a padding attribute of about `padding` bytes, if one fits.
 fn build_filler(rng: &mut StdRng, padding: usize) -> Option<KeyValue> {
     let key = "error.type";
     let length = padding.checked_sub(key.len() + 8)?;

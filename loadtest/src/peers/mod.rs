@@ -86,7 +86,7 @@ impl PeerProgram {
         }
     }
 
-    /// Returns the executable's path, if it exists in `folder`.
+    /// Returns the executable's path, if it exists in `directory`.
     pub fn find(self, directory: &Path) -> Option<PathBuf> {
         Some(directory.join(self.file())).filter(|path| path.is_file())
     }

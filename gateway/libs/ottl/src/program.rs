@@ -203,7 +203,7 @@ pub(crate) fn compile_text<T>(
     })
 }
 
-/// Returns the successes and appends the errors to `wrong`.
+/// Returns the successes and appends the errors to `errors`.
 pub(crate) fn collect_valid<T>(
     read: impl Iterator<Item = Result<T, StatementError>>,
     errors: &mut Vec<StatementError>,

@@ -309,7 +309,7 @@ fn open_mapping(pid: u32, mapping: &MemoryMapping, path: &str) -> io::Result<Elf
     Ok(ElfSource::new(File::open("/proc/self/mem")?, vdso.start))
 }
 
-/// Loads a binary's unwind tables and returns their size, unless that exceeds `room`.
+/// Loads a binary's unwind tables and returns their size, unless that exceeds `budget`.
 fn load_unwinder(elf: &ElfFile, budget: u64) -> Option<(Unwinder, u64)> {
     // Go code always has frame pointers, and its `.eh_frame` covers only C code.
     if go::find_table(elf).is_some() {

@@ -671,7 +671,7 @@ impl<D: FileSystem> Tailer<D> {
     }
 }
 
-/// Returns the offset of `place` if the file contains everything that was read up to `end`.
+/// Returns the offset of `position` if the file contains everything that was read up to `end`.
 fn resume_after<D: FileSystem>(
     text: &mut DecompressingReader<D>,
     stat: &FileStat,

@@ -399,7 +399,7 @@ pub(crate) fn begins_with<D: FileSystem>(
     }
 }
 
-/// Returns the bytes that identify `place` if the file's contents match it.
+/// Returns the bytes that identify `position` if the file's contents match it.
 pub(crate) fn match_fingerprint<D: FileSystem>(
     text: &mut DecompressingReader<D>,
     stat: &FileStat,

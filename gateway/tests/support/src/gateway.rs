@@ -23,7 +23,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Starts a gateway with a configuration and flags. `folder` holds `config.alloy`, `log` and
+    /// Starts a gateway with a configuration and flags. `directory` holds `config.alloy`, `log` and
     /// the storage directory `data`, which may remain from an earlier run.
     pub async fn start(
         directory: &Path,

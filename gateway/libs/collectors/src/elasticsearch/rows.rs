@@ -44,7 +44,7 @@ fn parse_mapping(line: &'static str) -> Option<MetricMapping> {
     })
 }
 
-/// Writes the table's metrics from `found`. As upstream, fields that this server version lacks are
+/// Writes the table's metrics from `json`. As upstream, fields that this server version lacks are
 /// zero, so sums across clusters keep working.
 pub(super) fn write_metrics(
     json: &Value,

@@ -49,7 +49,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
         });
     }
 
-    /// Writes all numeric fields of a document. `place` is its path, and can be empty.
+    /// Writes all numeric fields of a document. `prefix` is its path, and can be empty.
     pub(super) fn document(&mut self, prefix: &str, document: &Document, labels: &Labels) {
         let prefix = match prefix {
             "" => String::new(),

@@ -28,7 +28,7 @@ pub enum AliasError {
     Unknown(PathBuf),
 }
 
-/// Resolves an alias to a descriptor or an Easy Connect string, using the file in `folder`.
+/// Resolves an alias to a descriptor or an Easy Connect string, using the file in `directory`.
 pub(super) fn find_alias(directory: &Path, name: &str) -> Result<String, AliasError> {
     let file = directory.join(FILE);
     let found = find_in(&file, name, 0)?;

@@ -436,7 +436,7 @@ pub(super) fn collect_softirqs(
     )
 }
 
-/// Calls `show` for each cell of a table that has one column per CPU.
+/// Calls `write_metrics` for each cell of a table that has one column per CPU.
 fn visit_cpu_table(
     unix: &UnixCollector,
     file: &str,

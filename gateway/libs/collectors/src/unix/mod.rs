@@ -194,7 +194,7 @@ impl From<io::Error> for CollectError {
     }
 }
 
-/// Blocks until `answer` completes or times out.
+/// Blocks until `future` completes or times out.
 fn block_on<T>(future: impl Future<Output = Result<T, CollectError>>) -> Result<T, CollectError> {
     Handle::try_current()
         .map_err(CollectError::failed)?

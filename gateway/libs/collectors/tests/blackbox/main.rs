@@ -79,7 +79,7 @@ async fn run_probe(module: &str, target: &str) -> ProbeResult {
     }
 }
 
-/// Handles every connection to a new loopback port with `answer`.
+/// Handles every connection to a new loopback port with `handler`.
 async fn start_server<F: Future<Output = ()> + Send + 'static>(
     handler: impl Fn(TcpStream) -> F + Send + 'static,
 ) -> u16 {
