@@ -631,7 +631,6 @@ mod tests {
         Regex::new(&translated).unwrap_or_else(|error| panic!("{source} as {translated}: {error}"))
     }
 
-    /// The expected spans are the results of Go's `FindStringIndex`.
     proptest::proptest! {
         #[test]
         fn replace_matches_equals_replace_all(
@@ -646,6 +645,7 @@ mod tests {
         }
     }
 
+    /// The expected spans are the results of Go's `FindStringIndex`.
     #[test]
     fn matches_like_go() {
         for (source, text, found) in [
