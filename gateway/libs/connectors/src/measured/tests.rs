@@ -230,3 +230,23 @@ fn numbers_and_strings_are_separate_series() {
     assert_eq!(points.len(), 2, "{points:?}");
     assert_eq!(points[0], "a,h,c|3|AsInt(2)|[5, 7]");
 }
+
+#[test]
+fn items_that_share_a_resource_count_like_items_with_their_own() {
+    let request = ExportLogsServiceRequest::decode(&*encode_logs().repeat(2)).unwrap();
+    let mut separated = ExportLogsServiceRequest::default();
+    for logs in &request.resource_logs {
+        for record in &logs.scope_logs[0].log_records {
+            let mut single = logs.clone();
+            single.scope_logs[0].log_records = vec![record.clone()];
+            separated.resource_logs.push(single);
+        }
+    }
+
+    let [actual, expected] = [request, separated].map(|request| {
+        let definition = define_metric(MetricKind::Count, &[], &[]);
+        derive_points_from(&request.encode_to_vec(), definition, true)
+    });
+    assert_eq!(actual.len(), 2);
+    assert_eq!(actual, expected);
+}

@@ -452,6 +452,43 @@ mod tests {
     }
 
     #[test]
+    fn every_order_of_keys_is_split_by_first_occurrence() {
+        const NAMES: [&str; 3] = ["a", "b", "other"];
+        let keys = ["b".to_owned(), "a".to_owned()];
+
+        for combination in 0..81usize {
+            let names = [1, 3, 9, 27].map(|divisor: usize| NAMES[combination / divisor % 3]);
+            let mut attributes = HashMap::new();
+            let mut item = Vec::new();
+            let mut expected_rest = Vec::new();
+            for (value, name) in (0..).zip(names) {
+                let mut attribute = Vec::new();
+                write::bytes(&mut attribute, 1, name.as_bytes());
+                write::nested(&mut attribute, 2, |out| write::varint(out, 3, value));
+                write::bytes(&mut item, 6, &attribute);
+                if name == "other" {
+                    write::bytes(&mut expected_rest, 6, &attribute);
+                }
+                attributes.entry(name).or_insert(attribute);
+            }
+
+            let expected_moved: Vec<_> = keys
+                .iter()
+                .filter_map(|key| attributes.get(key.as_str()))
+                .map(Vec::as_slice)
+                .collect();
+            let mut splitter = ItemSplitter {
+                keys: &keys,
+                ..ItemSplitter::default()
+            };
+            assert_eq!(
+                splitter.split(&item, 6),
+                (&*expected_moved, &*expected_rest)
+            );
+        }
+    }
+
+    #[test]
     fn grouped_request_is_unchanged() {
         let request = json!({"resourceLogs": [log_group(&[("a", "1")], &[&[("b", "2")]])]});
         let request = request.to_string();
