@@ -11,7 +11,7 @@ mod labels;
 use std::{collections::HashMap, time::Duration};
 
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use engine::{discovery::Target, graph::ComponentError, net::dial::sentence};
+use engine::{discovery::Target, graph::ComponentError, net::dial::format_error_chain};
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -128,10 +128,10 @@ impl DockerDiscovery {
             .connect(&self.client, self.arguments.refresh_interval)?;
         let containers = ListContainersOptionsBuilder::new().filters(&self.arguments.filters());
         let containers = engine.list_containers(containers.build()).await;
-        let containers = containers.map_err(sentence)?;
+        let containers = containers.map_err(format_error_chain)?;
         let networks = engine.list_networks().await;
-        let networks =
-            networks.map_err(|error| format!("failed to list networks: {}", sentence(error)))?;
+        let networks = networks
+            .map_err(|error| format!("failed to list networks: {}", format_error_chain(error)))?;
         Ok(labels::container_targets(
             &self.arguments,
             &containers,

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::HttpVersions,
-    tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
+    tls::{PemSource, ServerTls, TlsError, TlsSettings, list_ignored_settings},
 };
 use syntax::Secret;
 
@@ -163,7 +163,7 @@ impl ServerTlsBlock {
     }
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
-        left_out(
+        list_ignored_settings(
             &self.min_version,
             &self.cipher_suites,
             &self.curve_preferences,

@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 use super::{
     client::{NoResponseError, RESPONSE_BYTES_MAX, USER_AGENT},
-    dial::sentence,
+    dial::format_error_chain,
     forwarding::ReceiverFeatures,
     grpc,
     parts::BufferChain,
@@ -92,7 +92,7 @@ impl From<NoResponseError> for CallError {
 impl CallError {
     fn connection_lost(error: hyper::Error) -> Self {
         // Parsed as a frame header, "HTTP/1.1 400" declares a length of four megabytes.
-        let advice = if sentence(&error).contains("frame with invalid size") {
+        let advice = if format_error_chain(&error).contains("frame with invalid size") {
             ": this port may serve HTTP/1.1 instead of gRPC; OTLP/gRPC usually uses port 4317"
         } else {
             ""

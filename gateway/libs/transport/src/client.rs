@@ -14,7 +14,7 @@ use super::{
     cookies::CookieJar,
     dial::{self, Dialer},
     pool::ConnectionPool,
-    url::{UrlCredentials, without_account},
+    url::{UrlCredentials, split_credentials},
 };
 pub use super::{no_response::NoResponseError, pool::PooledBody};
 use crate::boxed;
@@ -116,7 +116,7 @@ impl PooledClient {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<PooledBody>, NoResponseError> {
         // Credentials in the URL move to the header, so that they do not appear in error messages.
-        let (uri, credentials) = without_account(request.uri());
+        let (uri, credentials) = split_credentials(request.uri());
         *request.uri_mut() = uri.clone();
         let authorization = credentials.as_ref().map(UrlCredentials::basic);
         if let Some(value) = authorization

@@ -38,7 +38,7 @@ use super::{
     proxy::{ProxyConfig, ProxyServer},
     tls::{ClientTls, TlsError, eof::EofStream},
     upload::{MonitoredSocket, UploadProgress},
-    url::{bare, with_port},
+    url::{strip_brackets, with_port},
 };
 use crate::boxed;
 
@@ -120,7 +120,7 @@ enum ConnectError {
     #[error("the address has no host")]
     NoHost,
     /// hyper-util does not export the error types of its connectors.
-    #[error("{}", sentence(&**.0))]
+    #[error("{}", format_error_chain(&**.0))]
     Transport(#[source] AnyError),
     #[error(transparent)]
     Socks(AnyError),
@@ -313,7 +313,7 @@ impl Dialer {
         let destination = with_port(destination).ok_or(ConnectError::NoHost)?;
         let endpoint = destination
             .host()
-            .map(bare)
+            .map(strip_brackets)
             .zip(destination.port_u16())
             .ok_or(ConnectError::NoHost)?;
         let addresses = lookup_host(endpoint)
@@ -415,7 +415,7 @@ async fn encrypt(
     host: &str,
     config: Arc<ClientConfig>,
 ) -> Result<(Io, bool), ConnectError> {
-    let name = bare(host);
+    let name = strip_brackets(host);
     let name = ServerName::try_from(name.to_owned())
         .map_err(|_| ConnectError::InvalidServerName(name.to_owned()))?;
 
@@ -457,7 +457,7 @@ pub fn explain_handshake_error(error: &io::Error) -> String {
 
 /// Formats an error with its chain of causes. A connector's own message is only "tcp connect
 /// error".
-pub fn sentence(error: impl Error) -> String {
+pub fn format_error_chain(error: impl Error) -> String {
     let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

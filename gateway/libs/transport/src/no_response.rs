@@ -4,7 +4,7 @@ use std::{error::Error, io, sync::Arc, time::Duration};
 
 use http::Uri;
 
-use super::dial::{DialError, sentence};
+use super::dial::{DialError, format_error_chain};
 
 /// Why a request got no response. Unless it is [`Resolve`](Self::Resolve) or
 /// [`Dial`](Self::Dial), the backend may have processed the request.
@@ -25,7 +25,7 @@ pub enum NoResponseError {
     #[error(transparent)]
     Dial(Arc<DialError>),
     /// The HTTP handshake failed.
-    #[error("{authority}: {}", sentence(source))]
+    #[error("{authority}: {}", format_error_chain(source))]
     Handshake {
         authority: String,
         source: Arc<hyper::Error>,
@@ -37,13 +37,13 @@ pub enum NoResponseError {
         source: Arc<hyper::Error>,
     },
     /// The connection failed before the response arrived. `advice` is empty or starts with a colon.
-    #[error("{}{advice}", sentence(source))]
+    #[error("{}{advice}", format_error_chain(source))]
     Connection {
         source: Arc<hyper::Error>,
         advice: &'static str,
     },
     /// The connection failed during the response body.
-    #[error("failed to read the response body: {}", sentence(.0))]
+    #[error("failed to read the response body: {}", format_error_chain(.0))]
     Body(#[source] Arc<hyper::Error>),
     /// The backend did not respond in time.
     #[error("{authority} did not respond within {limit:?}")]

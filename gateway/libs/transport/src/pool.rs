@@ -41,9 +41,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     client::{ClientSettings, HEADER_BYTES_MAX, NoResponseError},
-    dial::{Dialer, sentence},
+    dial::{Dialer, format_error_chain},
     failures::{FailureCounter, is_server_specific},
-    url::{bare, without_usual_port},
+    url::{strip_brackets, without_default_port},
 };
 
 /// The receive window of one stream, which is memory that a server can fill.
@@ -220,7 +220,7 @@ impl ConnectionPool {
         &self,
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<PooledBody>, NoResponseError> {
-        *request.uri_mut() = without_usual_port(request.uri());
+        *request.uri_mut() = without_default_port(request.uri());
         let origin = HostOrigin::from_uri(request.uri())?;
         let host = self.host(&origin);
         let copy = request.clone();
@@ -360,7 +360,7 @@ impl ConnectionPool {
     /// Resolves the name again if that is due, so that connections to outdated addresses are
     /// dropped.
     fn refresh_addresses(&self, origin: &HostOrigin, host: &Arc<PooledHost>) {
-        let name = bare(origin.1.host());
+        let name = strip_brackets(origin.1.host());
         let mut connections = host.connections.lock();
         let is_due = connections
             .confirmed
@@ -688,7 +688,8 @@ impl SendError {
 
         // This error means that the server responded in another protocol. hyper has no predicate for
         // it.
-        let advice = if is_plaintext && sentence(&error).contains("invalid HTTP version") {
+        let advice = if is_plaintext && format_error_chain(&error).contains("invalid HTTP version")
+        {
             ": this port may use TLS, so try https; or it may serve gRPC, whereas OTLP/HTTP \
              usually uses port 4318"
         } else {

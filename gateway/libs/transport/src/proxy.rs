@@ -12,7 +12,7 @@ use http::{
 };
 use ipnet::IpNet;
 
-use super::url::{UrlCredentials, bare, host_and_port, with_port, without_account};
+use super::url::{UrlCredentials, host_and_port, split_credentials, strip_brackets, with_port};
 
 /// A proxy configuration.
 #[derive(Debug, Default)]
@@ -147,7 +147,7 @@ impl ProxyServer {
         };
 
         let scheme = scheme.clone();
-        let (plain, account) = without_account(&uri);
+        let (plain, account) = split_credentials(&uri);
         let authority = plain.authority().map_or("", Authority::as_str);
         let address = Uri::builder().scheme(scheme).authority(authority);
         let address = address.path_and_query("/").build();
@@ -211,7 +211,7 @@ impl NoProxyList {
             return false;
         };
 
-        let host = bare(host).to_ascii_lowercase();
+        let host = strip_brackets(host).to_ascii_lowercase();
         let address = host
             .parse::<IpAddr>()
             .ok()
@@ -230,7 +230,7 @@ impl NoProxyRule {
         if entry.contains('/') {
             return entry.parse().ok().map(Self::Network);
         }
-        if let Ok(address) = bare(entry).parse::<IpAddr>() {
+        if let Ok(address) = strip_brackets(entry).parse::<IpAddr>() {
             return Some(Self::Address(address.to_canonical(), None));
         }
 
@@ -238,7 +238,7 @@ impl NoProxyRule {
             Some((host, port)) => (host, Some(port.parse().ok()?)),
             None => (entry, None),
         };
-        if let Ok(address) = bare(host).parse::<IpAddr>() {
+        if let Ok(address) = strip_brackets(host).parse::<IpAddr>() {
             return Some(Self::Address(address.to_canonical(), port));
         }
 
@@ -290,10 +290,10 @@ mod tests {
             let route = proxy.route(&uri(destination)).unwrap();
             assert_eq!(route.address, "http://proxy:3128/");
             assert_eq!(route.authorization().unwrap(), "Basic bWU6cEBzcw==");
-            let shown = format!("{route:?} {:?}", route.authorization());
+            let debug_output = format!("{route:?} {:?}", route.authorization());
             assert!(
-                !shown.contains("p@ss") && !shown.contains("bWU6"),
-                "{shown}"
+                !debug_output.contains("p@ss") && !shown.contains("bWU6"),
+                "{debug_output}"
             );
         }
         assert!(ProxyConfig::none().route(&uri("https://tempo")).is_none());
@@ -322,14 +322,14 @@ mod tests {
             ("HTTPS_PROXY", "http://secure:1"),
             ("NO_PROXY", "inside.example"),
         ];
-        let of = |names: &[&str]| {
+        let configure = |names: &[&str]| {
             ProxyConfig::from_variables(|wanted| {
                 let mut parsed = variables.iter().filter(|(name, _)| names.contains(name));
                 let parsed = parsed.find(|(name, _)| *name == wanted);
                 parsed.map(|(_, value)| (*value).to_owned())
             })
         };
-        let all = of(&["ALL_PROXY", "http_proxy", "HTTPS_PROXY", "NO_PROXY"]);
+        let all = configure(&["ALL_PROXY", "http_proxy", "HTTPS_PROXY", "NO_PROXY"]);
         let address = |route: Option<ProxyServer>| route.unwrap().address.to_string();
         assert_eq!(address(all.route(&uri("http://a"))), "http://plain:1/");
         assert_eq!(address(all.route(&uri("https://a"))), "http://secure:1/");
@@ -338,7 +338,7 @@ mod tests {
             "http://secure:1/"
         );
         assert!(all.route(&uri("http://x.inside.example")).is_none());
-        assert!(of(&["ALL_PROXY"]).route(&uri("http://a")).is_none());
+        assert!(configure(&["ALL_PROXY"]).route(&uri("http://a")).is_none());
     }
 
     #[test]

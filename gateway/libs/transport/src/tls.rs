@@ -560,7 +560,7 @@ const NEWEST: u8 = 3;
 
 /// Returns the settings that are ignored because they are not supported, each as an argument name
 /// and a reason.
-pub fn left_out(
+pub fn list_ignored_settings(
     min_version: &str,
     cipher_suites: &[String],
     curves: &[String],
@@ -760,13 +760,14 @@ mod tests {
             "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA",
             "TLS_AES_128_GCM_SHA256",
         ];
-        let found = left_out("TLS11", &suites.map(str::to_owned), &["P521".to_owned()]);
+        let found =
+            list_ignored_settings("TLS11", &suites.map(str::to_owned), &["P521".to_owned()]);
         let arguments: Vec<_> = found.iter().map(|(argument, _)| *argument).collect();
         assert_eq!(
             arguments,
             ["min_version", "cipher_suites", "curve_preferences"]
         );
-        assert!(left_out("TLS 1.2", &[], &[]).is_empty());
+        assert!(list_ignored_settings("TLS 1.2", &[], &[]).is_empty());
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Splits a URL into the URL without credentials, and the credentials.
-pub fn without_account(uri: &Uri) -> (Uri, Option<UrlCredentials>) {
+pub fn split_credentials(uri: &Uri) -> (Uri, Option<UrlCredentials>) {
     let authority = uri.authority().map_or("", Authority::as_str);
     let Some((credentials, host_and_port)) = authority.rsplit_once('@') else {
         return (uri.clone(), None);
@@ -76,19 +76,19 @@ pub(super) fn with_port(uri: &Uri) -> Option<Uri> {
 
 /// Returns the host as it is written, and the explicit or default port.
 pub(super) fn host_and_port(uri: &Uri) -> Option<(&str, u16)> {
-    let port = uri.port_u16().unwrap_or_else(|| usual_port(uri));
+    let port = uri.port_u16().unwrap_or_else(|| default_port(uri));
     Some((uri.host()?, port))
 }
 
 /// Removes the brackets around an IPv6 address.
-pub(super) fn bare(host: &str) -> &str {
+pub(super) fn strip_brackets(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
 /// Returns the URL without its port, if that is the scheme's default.
-pub fn without_usual_port(uri: &Uri) -> Uri {
-    let is_usual = uri.port_u16().is_some_and(|port| port == usual_port(uri));
-    let (true, Some(host)) = (is_usual, uri.host()) else {
+pub fn without_default_port(uri: &Uri) -> Uri {
+    let is_default = uri.port_u16().is_some_and(|port| port == default_port(uri));
+    let (true, Some(host)) = (is_default, uri.host()) else {
         return uri.clone();
     };
     let mut parts = uri.clone().into_parts();
@@ -96,7 +96,7 @@ pub fn without_usual_port(uri: &Uri) -> Uri {
     Uri::from_parts(parts).unwrap_or_else(|_| uri.clone())
 }
 
-fn usual_port(uri: &Uri) -> u16 {
+fn default_port(uri: &Uri) -> u16 {
     match uri.scheme_str() {
         Some("https") => 443,
         Some("socks5" | "socks5h") => 1080,
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn credentials_are_removed_from_the_url() {
-        let (plain, credentials) = without_account(&uri("https://me%40x:a:b@host:1/p?q"));
+        let (plain, credentials) = split_credentials(&uri("https://me%40x:a:b@host:1/p?q"));
         let credentials = credentials.unwrap();
         assert_eq!(plain, "https://host:1/p?q");
         assert_eq!(
@@ -122,7 +122,7 @@ mod tests {
             ("me@x", "a:b")
         );
         assert_eq!(
-            without_account(&uri("http://host/")),
+            split_credentials(&uri("http://host/")),
             (uri("http://host/"), None)
         );
     }
@@ -134,7 +134,7 @@ mod tests {
             ("http://[::1]:80/", "http://[::1]/"),
             ("http://a:443/", "http://a:443/"),
         ] {
-            assert_eq!(without_usual_port(&uri(with)), without);
+            assert_eq!(without_default_port(&uri(with)), without);
             assert_eq!(with_port(&uri(without)), Some(uri(with)));
         }
     }

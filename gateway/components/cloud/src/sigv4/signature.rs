@@ -11,7 +11,7 @@ use aws_sigv4::{
     sign::v4::SigningParams,
 };
 use aws_smithy_runtime_api::client::identity::Identity;
-use engine::net::url::without_usual_port;
+use engine::net::url::without_default_port;
 use http::{HeaderMap, HeaderValue, Request, Uri};
 
 use super::error::AwsError;
@@ -102,7 +102,7 @@ impl CredentialScope {
             .build()
             .map_err(AwsError::sdk)?;
         // Sign the host as it is sent, without the default port.
-        let url = without_usual_port(url).to_string();
+        let url = without_default_port(url).to_string();
         let request = SignableRequest::new(
             method,
             url,

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use engine::net::{
     client_certificates::ClientCertificates,
     server::HttpVersions,
-    tls::{PemSource, ServerTls, TlsError, TlsSettings, left_out},
+    tls::{PemSource, ServerTls, TlsError, TlsSettings, list_ignored_settings},
 };
 use syntax::Secret;
 
@@ -209,7 +209,7 @@ impl AdminTlsBlock {
         let curves: Vec<String> = curves
             .filter_map(|name| normalize_curve(name).ok())
             .collect();
-        left_out(&self.min_version, &self.cipher_suites, &curves)
+        list_ignored_settings(&self.min_version, &self.cipher_suites, &curves)
     }
 
     /// Loads the certificates.

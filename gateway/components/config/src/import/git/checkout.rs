@@ -8,7 +8,7 @@ use std::{
 };
 
 use engine::graph::ComponentError;
-use engine::net::dial::sentence;
+use engine::net::dial::format_error_chain;
 use gix::objs::tree::EntryKind;
 
 /// Maximum number of files in a commit, about 100 times that of a typical module repository.
@@ -76,9 +76,9 @@ impl Checkout<'_> {
         }
 
         create_folder(directory)?;
-        let tree = self.repository.find_tree(id).map_err(sentence)?;
+        let tree = self.repository.find_tree(id).map_err(format_error_chain)?;
         for entry in tree.iter() {
-            let entry = entry.map_err(sentence)?;
+            let entry = entry.map_err(format_error_chain)?;
             let Ok(name) = std::str::from_utf8(entry.filename()) else {
                 continue;
             };
@@ -101,7 +101,11 @@ impl Checkout<'_> {
     }
 
     fn file(&mut self, id: gix::ObjectId, path: &Path) -> Result<(), ComponentError> {
-        let size = self.repository.find_header(id).map_err(sentence)?.size();
+        let size = self
+            .repository
+            .find_header(id)
+            .map_err(format_error_chain)?
+            .size();
         self.files += 1;
         self.bytes = self.bytes.saturating_add(size);
         if self.files > FILES_MAX {
@@ -110,7 +114,7 @@ impl Checkout<'_> {
         if self.bytes > BYTES_MAX as u64 {
             return Err(format!("the commit has more than {BYTES_MAX} bytes").into());
         }
-        let blob = self.repository.find_blob(id).map_err(sentence)?;
+        let blob = self.repository.find_blob(id).map_err(format_error_chain)?;
         fs::write(path, &blob.data).map_err(|error| write_error(path, &error).into())
     }
 }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use engine::graph::ComponentError;
-use engine::net::dial::sentence;
+use engine::net::dial::format_error_chain;
 use gix::{
     ObjectId, Repository as Store,
     progress::Discard,
@@ -103,8 +103,8 @@ impl GitRepository {
 
     /// Replaces the current checkout with this commit.
     fn put(&self, store: &Store, commit: ObjectId) -> Result<(), ComponentError> {
-        let object = store.find_object(commit).map_err(sentence)?;
-        let tree = object.peel_to_tree().map_err(sentence)?.id;
+        let object = store.find_object(commit).map_err(format_error_chain)?;
+        let tree = object.peel_to_tree().map_err(format_error_chain)?.id;
         let failed = |error| write_error(&self.folder, &error);
         let next = self.folder.join("next");
         let link = self.folder.join("link");
@@ -136,9 +136,11 @@ impl GitRepository {
     /// Resolves the revision in a local repository.
     fn find(&self, store: &Store) -> Result<ObjectId, ComponentError> {
         for name in self.names() {
-            let found = store.try_find_reference(name.as_str()).map_err(sentence)?;
+            let found = store
+                .try_find_reference(name.as_str())
+                .map_err(format_error_chain)?;
             if let Some(mut found) = found {
-                return Ok(found.peel_to_id().map_err(sentence)?.detach());
+                return Ok(found.peel_to_id().map_err(format_error_chain)?.detach());
             }
         }
         self.commit_in(store).ok_or_else(|| self.unknown().into())
@@ -207,8 +209,8 @@ impl GitRepository {
                 let account = self.account.as_ref().or(account.as_ref());
                 let web = GitHttpTransport::new(account, stop)
                     .map_err(|error| failed(error.to_string()))?;
-                let address =
-                    gix::url::parse(url.as_str()).map_err(|error| failed(sentence(error)))?;
+                let address = gix::url::parse(url.as_str())
+                    .map_err(|error| failed(format_error_chain(error)))?;
                 let transport = Transport::new_http(web, address, Protocol::V2, false);
                 wanted.receive(url, transport).map_err(failed)
             }
@@ -278,7 +280,7 @@ impl GitRepository {
             gix::create::Options::default(),
             gix::open::Options::isolated(),
         );
-        Ok(store.map_err(sentence)?.to_thread_local())
+        Ok(store.map_err(format_error_chain)?.to_thread_local())
     }
 }
 
@@ -295,16 +297,16 @@ struct FetchRequest<'a> {
 impl FetchRequest<'_> {
     fn receive(&self, url: &str, transport: impl Talk) -> Result<FetchResult, String> {
         let specs = self.specs.iter().map(String::as_str);
-        let remote = self.store.remote_at(url).map_err(sentence)?;
+        let remote = self.store.remote_at(url).map_err(format_error_chain)?;
         let remote = remote.with_fetch_tags(Tags::None);
         let remote = remote
             .with_refspecs(specs, Direction::Fetch)
-            .map_err(sentence)?;
+            .map_err(format_error_chain)?;
         let connection = remote.to_connection_with_transport(transport);
         // Never prompt for credentials: the process is not interactive.
         let connection = connection.with_credentials(|_| Ok(None));
         let prepared = connection.prepare_fetch(Discard, Default::default());
-        let prepared = prepared.map_err(sentence)?;
+        let prepared = prepared.map_err(format_error_chain)?;
 
         let mappings = &prepared.ref_map().mappings;
         let named = |spec: &String| {
@@ -327,14 +329,20 @@ impl FetchRequest<'_> {
             prepared
         };
         let received = prepared.receive(Discard, &AtomicBool::new(false));
-        received.map_err(sentence)?;
+        received.map_err(format_error_chain)?;
         Ok(FetchResult::Commit(first))
     }
 }
 
 fn open_store(path: &Path) -> Result<Store, String> {
     let opened = gix::open_opts(path, gix::open::Options::isolated());
-    opened.map_err(|error| format!("cannot open {}: {}", path.display(), sentence(error)))
+    opened.map_err(|error| {
+        format!(
+            "cannot open {}: {}",
+            path.display(),
+            format_error_chain(error)
+        )
+    })
 }
 
 /// Removes a file, symlink or directory tree, if it exists.

@@ -7,7 +7,7 @@ use engine::{
     batch::LokiEntry,
     discovery::Target,
     graph::ComponentError,
-    net::{client::PooledBody, dial::sentence},
+    net::{client::PooledBody, dial::format_error_chain},
 };
 use http_body_util::BodyExt;
 use tokio::time::{sleep, timeout};
@@ -160,7 +160,7 @@ impl<'w> ContainerTailer<'w> {
             Err(Error::DockerResponseServerError {
                 status_code: 404, ..
             }) => Ok(None),
-            Err(error) => Err(sentence(error).into()),
+            Err(error) => Err(format_error_chain(error).into()),
             Ok(found) => {
                 let state = found.state.unwrap_or_default();
                 Ok(Some(ContainerState {

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     graph::ComponentError,
-    net::tls::{ClientTls, TlsSettings, left_out},
+    net::tls::{ClientTls, TlsSettings, list_ignored_settings},
 };
 use support::{
     ArgumentError,
@@ -123,7 +123,7 @@ impl ClientTlsBlock {
     }
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
-        left_out(
+        list_ignored_settings(
             &self.min_version,
             &self.cipher_suites,
             &self.curve_preferences,

@@ -39,7 +39,7 @@ use collectors::{
 };
 use engine::{
     graph::{ComponentContext, ComponentError},
-    net::dial::sentence,
+    net::dial::format_error_chain,
     telemetry::ScrapeQuery,
 };
 use parking_lot::Mutex;
@@ -347,7 +347,7 @@ impl CadvisorSource {
         let with_sizes = self.arguments.kinds().contains("disk") && self.engine(is_due);
         let options = ListContainersOptionsBuilder::new().size(with_sizes).build();
         let listed = engine.list_containers(options).await;
-        let listed = listed.map_err(sentence)?;
+        let listed = listed.map_err(format_error_chain)?;
 
         let mut metadata = HashMap::new();
         for container in listed {
@@ -374,7 +374,7 @@ impl CadvisorSource {
                     Some(variables) => variables,
                     None => {
                         let inspected = engine.inspect_container(&id).await;
-                        let inspected = inspected.map_err(sentence)?;
+                        let inspected = inspected.map_err(format_error_chain)?;
                         let set = inspected
                             .config
                             .and_then(|config| config.env)

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::net::{
     client_certificates::ClientCertificates,
-    tls::{ClientTls, ServerTls, TlsError, TlsSettings, left_out},
+    tls::{ClientTls, ServerTls, TlsError, TlsSettings, list_ignored_settings},
 };
 use syntax::Secret;
 
@@ -102,7 +102,7 @@ impl TlsConfig {
     }
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
-        left_out(&self.min_version, &[], &[])
+        list_ignored_settings(&self.min_version, &[], &[])
     }
 
     fn settings(&self) -> TlsSettings {

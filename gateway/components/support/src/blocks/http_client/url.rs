@@ -1,6 +1,6 @@
 //! Parses and validates request URLs.
 
-use engine::net::url::without_account;
+use engine::net::url::split_credentials;
 use http::{Uri, uri::InvalidUri};
 
 use super::{BasicAuth, HttpClientArguments};
@@ -28,7 +28,7 @@ pub enum UrlError {
 /// Fails if it is anything else.
 pub fn url(text: &str) -> Result<Uri, UrlError> {
     let uri = parse_address(text)?;
-    match without_account(&uri) {
+    match split_credentials(&uri) {
         (_, Some(_)) => Err(UrlError::HasUsername),
         _ => Ok(uri),
     }
@@ -53,7 +53,7 @@ impl HttpClientArguments {
     /// # Errors
     /// See [`url()`].
     pub fn at(&self, text: &str) -> Result<(Uri, Self), UrlError> {
-        let (uri, account) = without_account(&parse_address(text)?);
+        let (uri, account) = split_credentials(&parse_address(text)?);
         let mut arguments = self.clone();
         if let Some(account) = account.filter(|_| self.oauth2.is_none()) {
             arguments.authorization = None;
