@@ -37,6 +37,8 @@ mod diagnostic;
 mod duration;
 mod env_variables;
 pub mod eval;
+#[doc(hidden)]
+pub mod field_spec;
 mod function;
 pub mod go;
 mod lexer;

@@ -100,8 +100,18 @@ impl Field {
 
     /// Describes a nested block of type `T`.
     pub fn block<T: Arguments>(name: &str, doc: &'static str, repeated: bool, min: usize) -> Self {
+        Self::block_with_schema(T::schema, name, doc, repeated, min)
+    }
+
+    pub(crate) fn block_with_schema(
+        schema: fn() -> &'static Schema,
+        name: &str,
+        doc: &'static str,
+        repeated: bool,
+        min: usize,
+    ) -> Self {
         let kind = FieldKind::Block {
-            schema: T::schema,
+            schema,
             repeated,
             min,
             group: None,

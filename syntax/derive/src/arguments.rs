@@ -24,25 +24,32 @@ pub(crate) fn derive(input: &DeriveInput) -> syn::Result<TokenStream> {
     let warnings = warnings.map(|function| {
         quote! { fields.warn((#function)(&arguments)); }
     });
+    // A `?` on each field would repeat the code that drops all other fields.
+    let decode_all = (!fields.is_empty()).then(|| {
+        quote! {
+            let (#(::std::option::Option::Some(#idents),)*) = (#(#decoders,)*) else {
+                return ::std::option::Option::None;
+            };
+        }
+    });
+
     Ok(quote! {
         impl #impl_generics ::syntax::Arguments for #ident #type_generics #where_clause {
             fn schema() -> &'static ::syntax::Schema {
+                static FIELDS: &[::syntax::field_spec::FieldSpec] = &[#(#descriptions),*];
                 static SCHEMA: ::std::sync::LazyLock<::syntax::Schema> =
-                    ::std::sync::LazyLock::new(|| {
-                        let fields = ::std::vec::Vec::new();
-                        #(let mut fields = fields; #descriptions)*
-                        ::syntax::Schema { doc: #doc, fields }
-                    });
+                    ::std::sync::LazyLock::new(|| ::syntax::field_spec::build_schema(#doc, FIELDS));
                 &SCHEMA
             }
 
+            #[cold]
             fn from_fields(
                 fields: &mut ::syntax::decode::Fields<'_, '_>,
             ) -> ::std::option::Option<Self> {
                 // Avoid an unused-variable warning for a struct without fields.
                 let _ = &fields;
-                #(let #idents = #decoders;)*
-                let arguments = Self { #(#idents: #idents?),* };
+                #decode_all
+                let arguments = Self { #(#idents),* };
                 #validate
                 #warnings
                 ::std::option::Option::Some(arguments)
@@ -80,7 +87,7 @@ fn parse_checks(input: &DeriveInput) -> syn::Result<StructChecks> {
     Ok(checks)
 }
 
-/// Generates the statement that adds a field to the schema.
+/// Generates the constant that describes a field.
 fn describe_field(named: &NamedField<'_>) -> syn::Result<TokenStream> {
     let NamedField {
         field,
@@ -95,22 +102,15 @@ fn describe_field(named: &NamedField<'_>) -> syn::Result<TokenStream> {
         Some(why) => quote! { ::std::option::Option::Some(#why) },
     };
 
-    Ok(match kind {
+    let kind = match kind {
         FieldKind::Attribute { default, file } => {
-            let required = default.is_none() && inner(ty, "Option").is_none();
-            let text = match default {
-                None => quote! { ::std::option::Option::None },
-                Some(default) => {
-                    let shown = shown(default, ty)?;
-                    quote! { ::std::option::Option::Some(#shown.to_string()) }
-                }
-            };
+            let default = describe_default(default.as_ref(), ty)?;
             quote! {
-                fields.push(::syntax::Field {
+                Attribute {
+                    build: ::syntax::Field::attribute::<#ty>,
+                    default: ::syntax::field_spec::DefaultSpec::#default,
                     names_file: #file,
-                    unused: #unused,
-                    ..::syntax::Field::attribute::<#ty>(#name, #doc, #required, #text)
-                });
+                }
             }
         }
         FieldKind::Block { default, min } => {
@@ -124,19 +124,27 @@ fn describe_field(named: &NamedField<'_>) -> syn::Result<TokenStream> {
             };
             let block = optional.or(list).unwrap_or(ty);
             quote! {
-                fields.push(::syntax::Field {
-                    unused: #unused,
-                    ..::syntax::Field::block::<#block>(#name, #doc, #repeated, #min)
-                });
+                Block {
+                    schema: <#block as ::syntax::Arguments>::schema,
+                    repeated: #repeated,
+                    min: #min,
+                }
             }
         }
-        FieldKind::Label => quote! { fields.push(::syntax::Field::label(#name, #doc)); },
-        FieldKind::Squash => quote! {
-            fields.extend(<#ty as ::syntax::Arguments>::schema().fields.iter().cloned());
-        },
+        FieldKind::Label => quote! { Label },
+        FieldKind::Squash => quote! { Squash(<#ty as ::syntax::Arguments>::schema) },
         FieldKind::Stages { prefix } => {
             let stage = list_element(named)?;
-            quote! { fields.extend(::syntax::Field::stages::<#stage>(#name, #prefix)); }
+            quote! { Stages { build: ::syntax::Field::stages::<#stage>, prefix: #prefix } }
+        }
+    };
+
+    Ok(quote! {
+        ::syntax::field_spec::FieldSpec {
+            name: #name,
+            doc: #doc,
+            unused: #unused,
+            kind: ::syntax::field_spec::KindSpec::#kind,
         }
     })
 }
@@ -159,10 +167,13 @@ fn decode(named: &NamedField<'_>) -> syn::Result<TokenStream> {
             let decoded = match default {
                 None if optional.is_some() => quote! { fields.optional(#name) },
                 None => quote! { fields.required(#name) },
-                Some(default) => {
-                    let value = value(default, ty)?;
-                    quote! { fields.or_else(#name, || #value) }
+                Some(Default::OfType) => {
+                    quote! { fields.or_else(#name, <#ty as ::std::default::Default>::default) }
                 }
+                Some(Default::Value(expr)) => match literal_value(expr)? {
+                    Some(literal) => quote! { fields.or_literal::<#ty>(#name, &#literal) },
+                    None => quote! { fields.or_else(#name, || #expr) },
+                },
             };
             let noted = file.then(|| quote! { fields.names_file(#name); });
             quote! {{ #noted #decoded }}
@@ -212,32 +223,40 @@ fn value(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
     Ok(match default {
         Default::OfType => quote! { <#ty as ::std::default::Default>::default() },
         Default::Value(expr) => match literal_value(expr)? {
-            Some(value) => quote! { ::syntax::decode::default_of::<#ty>(#value) },
+            Some(value) => {
+                quote! { ::syntax::decode::default_of::<#ty>(::syntax::ToValue::to_value(&#value)) }
+            }
             None => quote! { #expr },
         },
     })
 }
 
-/// Generates the default as a configuration value, for the reference.
-fn shown(default: &Default, ty: &Type) -> syn::Result<TokenStream> {
-    if let Default::Value(expr) = default
-        && let Some(value) = literal_value(expr)?
-    {
-        return Ok(value);
-    }
-    let value = value(default, ty)?;
-    Ok(quote! { ::syntax::ToValue::to_value(&{ let value: #ty = #value; value }) })
+/// Generates a variant of `DefaultSpec`.
+fn describe_default(default: Option<&Default>, ty: &Type) -> syn::Result<TokenStream> {
+    Ok(match default {
+        None if inner(ty, "Option").is_some() => quote! { Optional },
+        None => quote! { Required },
+        Some(Default::OfType) => quote! { Computed(::syntax::field_spec::type_default::<#ty>) },
+        Some(Default::Value(expr)) => match literal_value(expr)? {
+            Some(literal) => quote! { Literal(#literal) },
+            None => {
+                quote! { Computed(|| ::syntax::ToValue::to_value(&{ let value: #ty = #expr; value })) }
+            }
+        },
+    })
 }
 
-/// Converts a literal or an array of literals to a configuration value. Returns `None` for other
+/// Converts a literal or an array of literals to a `LiteralDefault`. Returns `None` for other
 /// expressions.
 fn literal_value(expr: &Expr) -> syn::Result<Option<TokenStream>> {
+    let literal = quote! { ::syntax::field_spec::LiteralDefault };
+
     Ok(match expr {
         Expr::Lit(expr) => match &expr.lit {
-            Lit::Str(text) => Some(quote! { ::syntax::Value::from(#text) }),
-            Lit::Bool(value) => Some(quote! { ::syntax::Value::from(#value) }),
-            Lit::Int(number) => Some(quote! { ::syntax::Value::from(#number as i64) }),
-            Lit::Float(number) => Some(quote! { ::syntax::Value::from(#number as f64) }),
+            Lit::Str(text) => Some(quote! { #literal::String(#text) }),
+            Lit::Bool(value) => Some(quote! { #literal::Bool(#value) }),
+            Lit::Int(number) => Some(quote! { #literal::Int(#number as i64) }),
+            Lit::Float(number) => Some(quote! { #literal::Float(#number as f64) }),
             other => {
                 return Err(syn::Error::new_spanned(
                     other,
@@ -247,8 +266,8 @@ fn literal_value(expr: &Expr) -> syn::Result<Option<TokenStream>> {
         },
         Expr::Unary(unary) if matches!(unary.op, UnOp::Neg(_)) => match &*unary.expr {
             Expr::Lit(inner) => match &inner.lit {
-                Lit::Int(number) => Some(quote! { ::syntax::Value::from(-(#number as i64)) }),
-                Lit::Float(number) => Some(quote! { ::syntax::Value::from(-(#number as f64)) }),
+                Lit::Int(number) => Some(quote! { #literal::Int(-(#number as i64)) }),
+                Lit::Float(number) => Some(quote! { #literal::Float(-(#number as f64)) }),
                 _ => None,
             },
             _ => None,
@@ -260,7 +279,7 @@ fn literal_value(expr: &Expr) -> syn::Result<Option<TokenStream>> {
                 .map(literal_value)
                 .collect::<syn::Result<Vec<_>>>()?;
             let elements: Option<Vec<_>> = elements.into_iter().collect();
-            elements.map(|elements| quote! { ::syntax::Value::array([#(#elements),*]) })
+            elements.map(|elements| quote! { #literal::Array(&[#(#elements),*]) })
         }
         _ => None,
     })

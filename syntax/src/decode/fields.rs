@@ -2,18 +2,25 @@
 //!
 //! The derive macro calls one method here per struct field. Statements that do not match the schema
 //! are reported when the block is opened, before any expression is evaluated.
+//!
+//! The generic methods are instantiated for hundreds of types and called for thousands of fields,
+//! so they are kept short and are never inlined.
 
 use std::collections::HashMap;
 
 use super::{Arguments, BlockEnum, Decoder};
 use crate::ast::{Attribute, Block, Body, Expr, Statement};
 use crate::diagnostic::Diagnostic;
+use crate::field_spec::LiteralDefault;
 use crate::literal::written_length;
 use crate::schema::{Field, FieldKind, Schema};
 use crate::source::Span;
 use crate::suggest;
 use crate::token::TokenKind;
-use crate::value::{FromValue, PathSegment, Value, ValueError};
+use crate::value::{FromValue, PathSegment, ToValue, Value, ValueError};
+
+/// Decodes the body of a nested block.
+type BlockVisitor<'v> = &'v mut dyn FnMut(&Body, &mut Decoder<'_>);
 
 /// The statements of a block, indexed by name.
 pub struct Fields<'f, 'a> {
@@ -197,8 +204,9 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 
     /// Decodes a required attribute.
+    #[inline(never)]
     pub fn required<T: FromValue>(&mut self, name: &str) -> Option<T> {
-        if !self.attributes.contains_key(name) {
+        if !self.has_attribute(name) {
             self.missing("attribute", name);
             return None;
         }
@@ -206,8 +214,9 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 
     /// Decodes an attribute that may be omitted or null.
+    #[inline(never)]
     pub fn optional<T: FromValue>(&mut self, name: &str) -> Option<Option<T>> {
-        if self.attributes.contains_key(name) {
+        if self.has_attribute(name) {
             self.value(name)
         } else {
             Some(None)
@@ -215,33 +224,57 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 
     /// Decodes an attribute, or returns its default if it is omitted.
+    #[inline(never)]
     pub fn or_else<T: FromValue>(&mut self, name: &str, default: impl Fn() -> T) -> Option<T> {
-        if self.attributes.contains_key(name) {
+        if self.has_attribute(name) {
             self.value(name)
         } else {
             Some(default())
         }
     }
 
+    /// Like [`Fields::or_else`], but compiled once per type instead of once per field.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn or_literal<T: FromValue>(&mut self, name: &str, default: &LiteralDefault) -> Option<T> {
+        self.or_else(name, || default_of(default.to_value()))
+    }
+
+    fn has_attribute(&self, name: &str) -> bool {
+        self.attributes.contains_key(name)
+    }
+
+    #[inline(never)]
     fn value<T: FromValue>(&mut self, name: &str) -> Option<T> {
-        let attribute = *self.attributes.get(name)?;
-        let value = match self.decoder.evaluator.evaluate(&attribute.value) {
-            Ok(value) => value,
-            Err(diagnostic) => {
-                self.decoder.push(diagnostic);
-                return None;
-            }
-        };
+        let value = self.evaluate_attribute(name)?;
         match T::from_value(&value) {
             Ok(value) => Some(value),
             Err(error) => {
-                if !error.is_unknown() {
-                    let span = locate_error(&attribute.value, &error);
-                    let dot = if error.path().is_empty() { " " } else { "" };
-                    self.decoder.error(span, format!("{name}{dot}{error}"));
-                }
+                self.report_value_error(name, error);
                 None
             }
+        }
+    }
+
+    fn evaluate_attribute(&mut self, name: &str) -> Option<Value> {
+        let attribute = *self.attributes.get(name)?;
+        match self.decoder.evaluator.evaluate(&attribute.value) {
+            Ok(value) => Some(value),
+            Err(diagnostic) => {
+                self.decoder.push(diagnostic);
+                None
+            }
+        }
+    }
+
+    fn report_value_error(&mut self, name: &str, error: ValueError) {
+        if let Some(attribute) = self.attributes.get(name)
+            && !error.is_unknown()
+        {
+            let span = locate_error(&attribute.value, &error);
+            let separator = if error.path().is_empty() { " " } else { "" };
+            self.decoder
+                .error(span, format!("{name}{separator}{error}"));
         }
     }
 
@@ -273,6 +306,7 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 
     /// Decodes a required block.
+    #[inline(never)]
     pub fn block<T: Arguments>(&mut self, name: &str) -> Option<T> {
         match self.optional_block(name)? {
             Some(block) => Some(block),
@@ -284,20 +318,29 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 
     /// Decodes an optional block.
+    #[inline(never)]
     pub fn optional_block<T: Arguments>(&mut self, name: &str) -> Option<Option<T>> {
-        match self.named(name).first() {
-            Some(block) => self
-                .decode(block, |body, decoder| T::decode(body, decoder))
-                .map(Some),
+        match self.first_block(name) {
+            Some(block) => Some(Some(self.decode_block(block)?)),
             None => Some(None),
         }
     }
 
     /// Decodes a block, treating a missing block as empty.
+    #[inline(never)]
     pub fn block_or_empty<T: Arguments>(&mut self, name: &str) -> Option<T> {
-        if let Some(block) = self.optional_block(name)? {
-            return Some(block);
+        let mut decoded = None;
+        self.visit_block_or_empty(name, &mut |body, decoder| {
+            decoded = T::decode(body, decoder)
+        });
+        decoded
+    }
+
+    fn visit_block_or_empty(&mut self, name: &str, visit: BlockVisitor<'_>) {
+        if let Some(block) = self.first_block(name) {
+            return self.visit_block(block, visit);
         }
+
         let evaluator = self.decoder.evaluator;
         let header = self.decoder.header;
         let diagnostics = Default::default();
@@ -310,13 +353,25 @@ impl<'f, 'a> Fields<'f, 'a> {
             diagnostics,
             files: Vec::new(),
         };
-        let empty = T::decode(&Body::default(), &mut decoder);
+        visit(&Body::default(), &mut decoder);
         self.decoder.diagnostics.extend(decoder.finish());
-        empty
     }
 
     /// Decodes all blocks with this name.
+    #[inline(never)]
     pub fn blocks<T: Arguments>(&mut self, name: &str, min: usize) -> Option<Vec<T>> {
+        let blocks = self.require_blocks(name, min)?;
+        let mut decoded = Vec::with_capacity(blocks.len());
+        // Continue after an invalid block, so that all errors are reported.
+        for block in &blocks {
+            if let Some(block) = self.decode_block(block) {
+                decoded.push(block);
+            }
+        }
+        (decoded.len() == blocks.len()).then_some(decoded)
+    }
+
+    fn require_blocks(&mut self, name: &str, min: usize) -> Option<Vec<&'f Block>> {
         let blocks = self.named(name);
         if blocks.len() < min {
             let found = blocks.len();
@@ -328,14 +383,11 @@ impl<'f, 'a> Fields<'f, 'a> {
             }
             return None;
         }
-        let decoded = blocks
-            .iter()
-            .map(|block| self.decode(block, |body, d| T::decode(body, d)));
-        // Decode every block before short-circuiting, so that all errors are reported.
-        decoded.collect::<Vec<Option<T>>>().into_iter().collect()
+        Some(blocks)
     }
 
     /// Decodes the blocks of a group, in source order.
+    #[inline(never)]
     pub fn stages<T: BlockEnum>(&mut self, prefix: &str) -> Option<Vec<T>> {
         let variants: HashMap<String, &str> = T::variants()
             .iter()
@@ -348,7 +400,9 @@ impl<'f, 'a> Fields<'f, 'a> {
             .collect();
         let mut decoded = Vec::with_capacity(blocks.len());
         for (variant, block) in blocks {
-            decoded.push(self.decode(block, |body, decoder| T::decode(variant, body, decoder)));
+            self.visit_block(block, &mut |body, decoder| {
+                decoded.push(T::decode(variant, body, decoder));
+            });
         }
         decoded.into_iter().collect()
     }
@@ -371,6 +425,7 @@ impl<'f, 'a> Fields<'f, 'a> {
     }
 
     /// Reports warnings about values that are accepted but not honoured.
+    #[inline(never)]
     pub fn warn(&mut self, found: impl IntoIterator<Item = impl Into<Invalid>>) {
         for found in found {
             let (span, message) = self.locate_invalid(found.into());
@@ -381,7 +436,7 @@ impl<'f, 'a> Fields<'f, 'a> {
 
     /// Warns if an ignored attribute or block is set.
     pub fn unused(&mut self, name: &str, reason: &str) {
-        if self.attributes.contains_key(name) || !self.named(name).is_empty() {
+        if self.has_attribute(name) || !self.named(name).is_empty() {
             self.warn([(name, format!("has no effect: {reason}"))]);
         }
     }
@@ -414,16 +469,23 @@ impl<'f, 'a> Fields<'f, 'a> {
         matching.map(|(_, block)| *block).collect()
     }
 
-    fn decode<T>(
-        &mut self,
-        block: &Block,
-        decode: impl FnOnce(&Body, &mut Decoder<'_>) -> Option<T>,
-    ) -> Option<T> {
+    fn first_block(&self, name: &str) -> Option<&'f Block> {
+        self.named(name).first().copied()
+    }
+
+    fn decode_block<T: Arguments>(&mut self, block: &Block) -> Option<T> {
+        let mut decoded = None;
+        self.visit_block(block, &mut |body, decoder| {
+            decoded = T::decode(body, decoder)
+        });
+        decoded
+    }
+
+    fn visit_block(&mut self, block: &Block, visit: BlockVisitor<'_>) {
         let mut decoder = Decoder::new(block, &self.decoder.evaluator);
-        let decoded = decode(&block.body, &mut decoder);
+        visit(&block.body, &mut decoder);
         self.decoder.files.append(&mut decoder.files);
         self.decoder.diagnostics.extend(decoder.finish());
-        decoded
     }
 
     fn line(&self, span: Span) -> u32 {
@@ -446,6 +508,7 @@ pub fn stage_name(prefix: &str, name: &str) -> String {
 }
 
 /// Converts a literal default from the derive macro to the field's type.
+#[inline(never)]
 pub fn default_of<T: FromValue>(value: Value) -> T {
     T::from_value(&value).expect("the default must match the field's type")
 }
