@@ -424,7 +424,7 @@ fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
         let follows = follows.clone();
         Box::pin(async move {
             if !follows.swap(true, Ordering::Relaxed) {
-                tokio::spawn(crate::graph::restart_on_panic(
+                engine::task::spawn(crate::graph::restart_on_panic(
                     "remote graph updates",
                     engine.clone(),
                     |engine| async move { engine.follow().await },

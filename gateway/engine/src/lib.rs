@@ -16,6 +16,7 @@ mod panic;
 pub mod relabel;
 pub mod services;
 mod storage;
+pub mod task;
 pub mod telemetry;
 pub mod tenancy;
 pub mod trace_tracker;

@@ -203,7 +203,7 @@ impl TraceTracker {
         shared.missed.store(0, Ordering::Relaxed);
         shared.to.store(Some(Arc::new(sender)));
         shared.is_on.store(true, Ordering::Relaxed);
-        tokio::spawn(shared.clone().record(receiver));
+        crate::task::spawn(shared.clone().record(receiver));
     }
 
     /// Captures an incoming batch of spans if tracking is on.
@@ -309,7 +309,7 @@ impl TrackerState {
             if let Ok(Some(batches)) = timeout_at(until, batches.recv()).await {
                 let shared = self.clone();
                 // Decompressing and parsing a large batch would block the runtime for milliseconds.
-                let _ = tokio::task::spawn_blocking(move || shared.read(&batches)).await;
+                let _ = crate::task::run_blocking(move || shared.read(&batches)).await;
             }
             let mut until = self.until();
             if until.is_none_or(|until| until <= Instant::now()) {

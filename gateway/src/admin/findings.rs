@@ -50,7 +50,7 @@ pub(super) async fn collect_findings(app: &App, id: &TraceId) -> Vec<TraceFindin
         app.components()
     );
     let id = *id;
-    let queued = tokio::task::spawn_blocking(move || search::search_queues(&wal, &id)).await;
+    let queued = engine::task::run_blocking(move || search::search_queues(&wal, &id)).await;
     let queued = queued.unwrap_or_else(|_| Err(wal::Error::Closed.into()));
     let failures = services.ledger().accounts().into_iter();
     let failures = failures.filter_map(|account| {

@@ -38,7 +38,7 @@ pub(super) async fn decommission(
         }
     };
     // In a task of its own, so that it finishes if the client disconnects.
-    match tokio::spawn(async move { app.decommission(timeout).await }).await {
+    match engine::task::spawn(async move { app.decommission(timeout).await }).await {
         Ok(Ok(summary)) if summary.errors.is_empty() => Json(summary).into_response(),
         Ok(Ok(summary)) => (StatusCode::SERVICE_UNAVAILABLE, Json(summary)).into_response(),
         Ok(Err(error)) => (StatusCode::CONFLICT, format!("{error}\n")).into_response(),

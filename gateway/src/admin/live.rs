@@ -169,7 +169,7 @@ impl LiveSubscriber {
                 Ok(batch) if rand::random::<f64>() < self.share => {
                     let text = self.text;
                     let start = Instant::now();
-                    let text = tokio::task::spawn_blocking(move || text(&batch));
+                    let text = engine::task::run_blocking(move || text(&batch));
                     let text = text.await.ok()?;
                     self.pace.spend(start, start.elapsed());
                     return Some(text.into());

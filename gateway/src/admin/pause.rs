@@ -95,7 +95,7 @@ pub(super) async fn apply_action(
     }
 
     let component = name.clone();
-    let changed = tokio::task::spawn_blocking(move || match action {
+    let changed = engine::task::run_blocking(move || match action {
         PauseAction::Pause => ledger.pause(&name),
         PauseAction::Resume => ledger.resume(&name),
     });

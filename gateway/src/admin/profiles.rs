@@ -85,7 +85,7 @@ async fn serve_cpu_profile(Query(parameters): Query<ProfileParameters>) -> Respo
 
     let is_wanted = Arc::new(AtomicBool::new(true));
     let _waiting = CancelOnDrop(is_wanted.clone());
-    let profiling = tokio::task::spawn_blocking(move || {
+    let profiling = engine::task::run_blocking(move || {
         // Held until profiling ends, even if the client disconnects.
         let _busy = busy;
         let duration = Duration::from_secs(seconds);
@@ -130,7 +130,7 @@ async fn serve_heap_profile() -> Response {
     }
 
     // Symbolization reads the executable.
-    let generated = tokio::task::spawn_blocking(pprof_alloc::generate_pprof).await;
+    let generated = engine::task::run_blocking(pprof_alloc::generate_pprof).await;
     match generated.unwrap_or_else(|error| Err(error.into())) {
         Ok(compressed) => attachment_response(compressed),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),

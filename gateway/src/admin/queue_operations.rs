@@ -115,7 +115,8 @@ impl QueueQuery {
             return Ok(admin.plan(&selector, &operation).await?);
         }
         // In a task of its own, so that it finishes if the client disconnects.
-        let applied = tokio::spawn(async move { admin.apply(&selector, &operation).await }).await;
+        let applied =
+            engine::task::spawn(async move { admin.apply(&selector, &operation).await }).await;
         let failed = |error| QueueApiError(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
         Ok(applied.map_err(failed)??)
     }

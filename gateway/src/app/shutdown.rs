@@ -72,7 +72,7 @@ impl App {
             self.services.tenants().save_usage(storage).await;
         }
         let wal = self.services.wal().clone();
-        let _ = tokio::task::spawn_blocking(move || wal.close()).await;
+        let _ = engine::task::run_blocking(move || wal.close()).await;
     }
 
     async fn stop_components(&self, has_stopped: &mut bool) {

@@ -46,7 +46,7 @@ pub(super) fn adopt(from: &Path, server: &str) -> Result<Adopted, CommandError> 
         }
 
         let path = from.to_owned();
-        let repaired = tokio::task::spawn_blocking(move || offline::repair(&path)).await??;
+        let repaired = engine::task::run_blocking(move || offline::repair(&path)).await??;
         let mut options = wal::Options::new(from);
         // The source is only emptied, so it needs no reserve.
         options.disk_reserve_bytes = 0;

@@ -117,7 +117,7 @@ async fn run_gateway(
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = SignalStreams::install()?;
     let memory = MemoryBudget::new(options.memory_budget);
-    tokio::spawn(huge_pages::enable_under_load(memory.clone()));
+    engine::task::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
     let report = memory_limit::limit_state(services.state_budget().clone(), &options);
     let purge_budget = memory_limit::purge_budget(options.memory_budget, options.memory_limit);
@@ -203,7 +203,7 @@ async fn serve_until_stopped(
         versions: HttpVersions::All,
         tls: app.services().admin_auth().encryption(),
     };
-    let admin = tokio::spawn(server.serve(listener, router, stop_admin.clone()));
+    let admin = engine::task::spawn(server.serve(listener, router, stop_admin.clone()));
     tokio::select! {
         loaded = app.load() => {
             loaded.map_err(|error| format_hint.unwrap_or_else(|| error.to_string()))?;
@@ -258,33 +258,33 @@ async fn start_background_tasks(
     storage: &std::path::Path,
     prefix: &str,
 ) {
-    tokio::spawn(restart_on_panic(
+    engine::task::spawn(restart_on_panic(
         "graph updates",
         app.clone(),
         |app| async move { app.engine().follow().await },
     ));
-    tokio::spawn(restart_on_panic(
+    engine::task::spawn(restart_on_panic(
         "ledger history",
         app.clone(),
         |app| async move { app.observe().await },
     ));
-    tokio::spawn(restart_on_panic(
+    engine::task::spawn(restart_on_panic(
         "cost sampling",
         app.clone(),
         |app| async move { app.measure().await },
     ));
-    tokio::spawn(restart_on_panic(
+    engine::task::spawn(restart_on_panic(
         "utilization",
         app.clone(),
         |app| async move { app.measure_utilization().await },
     ));
-    tokio::spawn(restart_on_panic(
+    engine::task::spawn(restart_on_panic(
         "tenant maintenance",
         (app.clone(), storage.to_owned()),
         |(app, directory)| async move { app.services().tenants().maintain(&directory).await },
     ));
     if app.services().cluster().is_clustered() {
-        tokio::spawn(restart_on_panic(
+        engine::task::spawn(restart_on_panic(
             "shared tenant limits",
             app.clone(),
             |app| async move {
@@ -294,7 +294,7 @@ async fn start_background_tasks(
                     .await
             },
         ));
-        tokio::spawn(restart_on_panic(
+        engine::task::spawn(restart_on_panic(
             "load reports",
             app.clone(),
             |app| async move { app.report_load().await },
@@ -356,7 +356,7 @@ async fn open_wal(options: &RunOptions) -> Result<wal::Wal, CommandError> {
     } else {
         options.repeat_window
     };
-    tokio::task::spawn_blocking(move || wal::Wal::open(storage))
+    engine::task::run_blocking(move || wal::Wal::open(storage))
         .await?
         .map_err(CommandError::from)
 }

@@ -10,6 +10,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("panic", &[]),
     ("relabel", &[]),
     ("source_map", &[]),
+    ("task", &[]),
     ("telemetry", &[]),
     ("trace_tracker", &["batch", "ledger"]),
     ("net", &["batch", "telemetry"]),
@@ -138,8 +139,8 @@ fn modules_depend_only_on_lower_layers() {
         }
         assert!(!text.is_empty(), "{module} does not exist");
         for used in find_used_modules(&text) {
-            // `boxed` is an attribute macro, and every layer returns errors.
-            let is_shared = used == "boxed" || used == "error";
+            // `boxed` is an attribute macro, and every layer returns errors and starts tasks.
+            let is_shared = used == "boxed" || used == "error" || used == "task";
             if !is_shared && used != *module && !allowed.contains(&used.as_str()) {
                 violations.push(format!("{module} uses {used}"));
             }

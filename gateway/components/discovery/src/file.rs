@@ -217,7 +217,7 @@ impl FileDiscovery {
         let mut watches: Vec<PathWatcher> = folders.into_iter().map(watch).collect();
         loop {
             let this = self.clone();
-            let read = tokio::task::spawn_blocking(move || this.read()).await;
+            let read = engine::task::run_blocking(move || this.read()).await;
             let problems =
                 read.unwrap_or_else(|error| vec![format!("failed to read target files: {error}")]);
             let targets = self.found.lock().values().flatten().cloned().collect();

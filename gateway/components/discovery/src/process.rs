@@ -115,7 +115,7 @@ impl TargetSource for ProcessDiscovery {
         let wanted = self.0.discover_config.clone();
         // Reading thousands of small files would block the runtime.
         let look = move || wanted.find(Path::new(PROCESSES));
-        let found = tokio::task::spawn_blocking(look).await;
+        let found = engine::task::run_blocking(look).await;
         let found = found.map_err(|error| error.to_string())?;
         let found = found.map_err(|error| format!("cannot read {PROCESSES}: {error}"))?;
         Ok(join_by_container(found, &self.0.join))

@@ -242,7 +242,7 @@ async fn send_request(
         .body(Empty::<Bytes>::new())?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // The task ends when the response is complete or dropped.
-    tokio::spawn(connection);
+    engine::task::spawn(connection);
     let response = sender.send_request(request).await?;
     Ok(response.map(PooledBody::from))
 }

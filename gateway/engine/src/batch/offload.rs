@@ -2,10 +2,7 @@
 
 use std::{sync::LazyLock, thread::available_parallelism};
 
-use tokio::{
-    sync::Semaphore,
-    task::{JoinError, spawn_blocking},
-};
+use tokio::{sync::Semaphore, task::JoinError};
 
 /// The body size from which a blocking thread is used. For smaller bodies, the handoff costs more
 /// than the work.
@@ -35,5 +32,5 @@ pub async fn offload<T: Send + 'static>(
     }
     // The semaphore is never closed, so this cannot fail.
     let _permit = PERMITS.acquire().await;
-    spawn_blocking(work).await
+    crate::task::run_blocking(work).await
 }

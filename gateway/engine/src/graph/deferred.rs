@@ -11,20 +11,23 @@ use syntax::{Object, Value};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{Component, ComponentContext, ComponentError, Health, definition::ComponentInstance};
-use crate::{batch::Consumer, boxed, panic::RESTART_BACKOFF};
+use super::{
+    ComponentContext, ComponentError, Health,
+    definition::{ComponentInstance, ErasedArguments},
+};
+use crate::{batch::Consumer, panic::RESTART_BACKOFF};
 
 /// A placeholder for a component without exports that cannot be built yet.
-pub(super) struct DeferredComponent<C: Component>(Arc<PendingBuild<C>>);
+pub(super) struct DeferredComponent(Arc<PendingBuild>);
 
-struct PendingBuild<C: Component> {
-    arguments: C::Arguments,
+struct PendingBuild {
+    arguments: Box<dyn ErasedArguments>,
     ctx: ComponentContext,
-    built: OnceLock<Arc<C>>,
+    built: OnceLock<Arc<dyn ComponentInstance>>,
 }
 
-impl<C: Component> DeferredComponent<C> {
-    pub(super) fn new(arguments: C::Arguments, ctx: ComponentContext) -> Self {
+impl DeferredComponent {
+    pub(super) fn new(arguments: Box<dyn ErasedArguments>, ctx: ComponentContext) -> Self {
         Self(Arc::new(PendingBuild {
             arguments,
             ctx,
@@ -33,9 +36,9 @@ impl<C: Component> DeferredComponent<C> {
     }
 }
 
-impl<C: Component> PendingBuild<C> {
+impl PendingBuild {
     /// Waits until the component can be built. Returns `None` if it is stopped first.
-    async fn component(&self, stop: &CancellationToken) -> Option<Arc<C>> {
+    async fn component(&self, stop: &CancellationToken) -> Option<Arc<dyn ComponentInstance>> {
         if self.built.get().is_none() {
             retry_build(&self.ctx, stop, &|| self.try_build()).await?;
         }
@@ -43,14 +46,13 @@ impl<C: Component> PendingBuild<C> {
     }
 
     fn try_build(&self) -> Result<(), ComponentError> {
-        let component = C::build(self.arguments.clone(), self.ctx.clone())?;
-        self.built.get_or_init(|| Arc::new(component));
+        let component = self.arguments.build(self.ctx.clone())?;
+        self.built.get_or_init(|| component);
         Ok(())
     }
 }
 
 /// Retries `try_build` until it succeeds. Returns `None` if it is stopped first.
-#[boxed]
 async fn retry_build(
     ctx: &ComponentContext,
     stop: &CancellationToken,
@@ -74,7 +76,7 @@ async fn retry_build(
     Some(())
 }
 
-impl<C: Component> ComponentInstance for DeferredComponent<C> {
+impl ComponentInstance for DeferredComponent {
     fn exports(&self) -> Value {
         Value::Object(Object::default())
     }

@@ -243,7 +243,7 @@ impl<C: Component> ErasedArguments for DecodedArguments<C> {
     }
 
     fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance> {
-        Arc::new(DeferredComponent::<C>::new(self.0.clone(), ctx))
+        Arc::new(DeferredComponent::new(Box::new(Self(self.0.clone())), ctx))
     }
 
     fn tenant_role(&self) -> TenantRole {

@@ -62,7 +62,7 @@ impl ComponentTask {
         let token = stop.clone();
         let (started, start) = watch::channel(StartState::Pending);
 
-        let done = tokio::spawn(async move {
+        let done = crate::task::spawn(async move {
             if let Some(predecessor) = predecessor {
                 predecessor.stop(&id, stop_deadline).await;
             }

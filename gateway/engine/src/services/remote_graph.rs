@@ -103,7 +103,7 @@ impl RemoteGraphHandle {
     pub async fn run(&self, text: String) -> Result<(), ComponentError> {
         let shared = self.shared.clone();
         // In its own task, so that a cancelled caller does not leave the change half done.
-        let changed = tokio::spawn(async move {
+        let changed = crate::task::spawn(async move {
             let _changing = shared.changing.lock().await;
             shared.change(text).await
         });

@@ -119,7 +119,7 @@ async fn unmatched_patterns(
             }
         }
     }
-    let search = tokio::task::spawn_blocking(move || {
+    let search = engine::task::run_blocking(move || {
         let has_files = |(path, _): &(String, String)| {
             Glob::new(path).is_ok_and(|glob| !glob.files().is_empty())
         };

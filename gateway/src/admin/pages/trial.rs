@@ -218,7 +218,7 @@ async fn capture_input(app: &App, id: &str, wait: Duration) -> Option<(String, S
         };
         let tenant = batch.context.tenant.to_string();
         let written = move || App::written(&batch, items_max);
-        let lines = tokio::task::spawn_blocking(written).await.ok()?;
+        let lines = engine::task::run_blocking(written).await.ok()?;
         if !lines.is_empty() {
             return Some((lines.join("\n"), tenant));
         }

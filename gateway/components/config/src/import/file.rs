@@ -122,7 +122,7 @@ impl graph::FetchExports for Component {
 impl Component {
     async fn read(&self) -> Result<ModuleContent, ComponentError> {
         let arguments = self.arguments.clone();
-        let read = tokio::task::spawn_blocking(move || arguments.module()).await;
+        let read = engine::task::run_blocking(move || arguments.module()).await;
         read.unwrap_or_else(|error| Err(format!("reading the module failed: {error}").into()))
     }
 }

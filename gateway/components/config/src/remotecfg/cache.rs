@@ -90,7 +90,7 @@ impl ConfigCache {
     pub(super) async fn write(&self, text: String) -> Result<(), ComponentError> {
         let path = self.path.clone();
         let written =
-            tokio::task::spawn_blocking(move || write_private(&path, text.as_bytes())).await;
+            engine::task::run_blocking(move || write_private(&path, text.as_bytes())).await;
         let written = written.unwrap_or_else(|error| Err(io::Error::other(error)));
         written.with_context(|| format!("cannot write {}", self.path.display()))
     }

@@ -187,7 +187,7 @@ impl KeyCache {
             let published = new.published.clone();
             self.keys.store(Arc::new(new));
             if let Some(file) = self.file.clone() {
-                tokio::task::spawn_blocking(move || save_keys(&file, &published)).await?;
+                engine::task::run_blocking(move || save_keys(&file, &published)).await?;
             }
         }
         Ok(())

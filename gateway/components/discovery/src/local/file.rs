@@ -140,7 +140,7 @@ impl graph::Component for Component {
 impl Component {
     async fn refresh(&self) {
         let path = PathBuf::from(&self.arguments.filename);
-        let result = tokio::task::spawn_blocking(move || read_file(&path)).await;
+        let result = engine::task::run_blocking(move || read_file(&path)).await;
         match result.unwrap_or_else(|error| Err(format!("failed to read the file: {error}"))) {
             Ok(text) => {
                 let now = SystemTime::now()

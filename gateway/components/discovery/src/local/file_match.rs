@@ -101,7 +101,7 @@ impl graph::Component for Component {
             }
             let patterns = self.patterns.clone();
             let age = self.arguments.ignore_older_than;
-            let work = tokio::task::spawn_blocking(move || LabeledPattern::find(&patterns, age));
+            let work = engine::task::run_blocking(move || LabeledPattern::find(&patterns, age));
             let found = work.await.map_err(|error| error.to_string())?;
             let changed = {
                 let mut targets = self.targets.lock();

@@ -169,7 +169,7 @@ async fn federate_instance(
         key,
     };
 
-    let key = tokio::task::spawn_blocking(|| RsaKeyPair::generate(KeySize::Rsa2048)).await??;
+    let key = engine::task::run_blocking(|| RsaKeyPair::generate(KeySize::Rsa2048)).await??;
     let public: PublicKeyX509Der<'static> = key.public_key().as_der()?;
     let body = json!({
         "certificate": STANDARD.encode(leaf),

@@ -267,7 +267,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             |number: &u64| Some((*number, self.positions.for_key(*number).ok()?.get()?));
         let body = checkpoints::encode_positions(self.running.keys().filter_map(position_of));
         let cluster = self.ctx.services().cluster().clone();
-        tokio::spawn(checkpoints::send_to_peers(
+        engine::task::spawn(checkpoints::send_to_peers(
             cluster,
             self.ctx.id().clone(),
             body,

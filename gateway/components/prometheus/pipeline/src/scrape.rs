@@ -52,7 +52,7 @@ use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
 
 use crate::MetricsReceiver;
-pub use job::{JobContext, ReloadState};
+pub use job::{JobContext, ReloadState, follow_plans};
 use limits::{NameValidation, ScrapeLimits};
 pub use protocol::ScrapeProtocol;
 pub use target::resolve_one;

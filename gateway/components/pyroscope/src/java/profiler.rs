@@ -86,7 +86,7 @@ impl AsyncProfiler {
         interval: Duration,
     ) -> Result<JfrRecording<'_>, ComponentError> {
         let library = self.library.clone();
-        let copied = tokio::task::spawn_blocking(move || files::copy_library(pid, &library)).await;
+        let copied = engine::task::run_blocking(move || files::copy_library(pid, &library)).await;
         let copied = copied??;
 
         let file = format!("/tmp/asprof-{}-{pid}.jfr", std::process::id());
@@ -126,7 +126,7 @@ impl JfrRecording<'_> {
         self.is_finished = true;
         let pid = self.pid;
         let file = self.file.clone();
-        let taken = tokio::task::spawn_blocking(move || files::take_recording(pid, &file)).await;
+        let taken = engine::task::run_blocking(move || files::take_recording(pid, &file)).await;
         let taken = taken?;
         // Stopping fails if the recording just timed out, but the file is still valid.
         match (taken, stopped) {

@@ -220,7 +220,7 @@ impl<S: TailSource> TailedFiles<S> {
             tails
         };
 
-        let opened = tokio::task::spawn_blocking(open).await;
+        let opened = engine::task::run_blocking(open).await;
         let opened = opened.context("failed to open files")?;
         opened.into_iter().for_each(|tail| self.sort(tail));
         self.count();
@@ -295,7 +295,7 @@ impl<S: TailSource> TailedFiles<S> {
             tails.iter_mut().for_each(|tail| tail.poll(now));
             tails
         };
-        let tails = tokio::task::spawn_blocking(look).await;
+        let tails = engine::task::run_blocking(look).await;
         let tails = tails.context("failed to poll files")?;
         tails.into_iter().for_each(|tail| self.sort(tail));
 

@@ -114,7 +114,7 @@ impl<L: LineForwarder> TailedFile<L> {
         let (Some(mut tailer), Ok(_turn)) = (self.tailer.take(), work.reads.acquire().await) else {
             return Vec::new();
         };
-        let read = tokio::task::spawn_blocking(move || {
+        let read = engine::task::run_blocking(move || {
             let lines = tailer.read(clock::nanoseconds());
             log_error(&mut tailer);
             (tailer, lines)

@@ -145,8 +145,7 @@ impl Component {
 
         let printer = self.printer.clone();
         // Decoding is CPU-bound, and writing to a console can block.
-        let printed =
-            tokio::task::spawn_blocking(move || printer.print(signal, items, &body)).await;
+        let printed = engine::task::run_blocking(move || printer.print(signal, items, &body)).await;
         let printed = printed.unwrap_or_else(|error| Err(error.to_string()));
         let has_failed = self.is_failing.swap(printed.is_err(), Ordering::Relaxed);
         let outcome = match printed {

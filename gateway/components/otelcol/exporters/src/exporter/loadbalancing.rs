@@ -444,7 +444,7 @@ impl Component {
             Ok(())
         };
 
-        let removed = tokio::task::spawn_blocking(remove).await;
+        let removed = engine::task::run_blocking(remove).await;
         Ok(removed?.map_err(failed)?)
     }
 
@@ -528,7 +528,7 @@ impl RunningSender {
                 sleep(RESTART_DELAY).await;
             }
         };
-        let task = tokio::spawn(graph::restart_on_panic(
+        let task = engine::task::spawn(graph::restart_on_panic(
             "load balancer backend",
             (sender, stop.clone()),
             deliver,

@@ -246,7 +246,7 @@ impl ReadHandler for Component {
         let memory = self.ctx.services().memory().clone();
         let expiration = self.arguments.metric_expiration;
         let turn = self.scraping.clone().lock_owned().await;
-        let encoded = tokio::task::spawn_blocking(move || {
+        let encoded = engine::task::run_blocking(move || {
             let _turn = turn;
             store.lock().expire(expiration);
             let families = store.lock().snapshot();

@@ -257,7 +257,7 @@ impl Component {
         loop {
             sleep(HTPASSWD_INTERVAL).await;
             let path = path.to_owned();
-            let content = tokio::task::spawn_blocking(move || read_file(&path))
+            let content = engine::task::run_blocking(move || read_file(&path))
                 .await
                 .ok();
             // A file that is being rewritten can lack users, so a change must be seen twice before

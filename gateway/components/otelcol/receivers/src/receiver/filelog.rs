@@ -589,8 +589,7 @@ impl FilelogSource {
                     let matches = |glob: &Glob| glob.is_match(&path);
                     include.iter().any(matches) && !exclude.iter().any(matches)
                 };
-                let loaded =
-                    tokio::task::spawn_blocking(move || block.load(&id, is_included)).await;
+                let loaded = engine::task::run_blocking(move || block.load(&id, is_included)).await;
                 loaded.context("failed to import legacy_positions")??
             }
             None => LegacyPositions::default(),

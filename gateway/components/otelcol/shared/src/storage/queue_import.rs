@@ -152,7 +152,7 @@ impl QueueImporter<'_> {
         let mut has_logged = false;
         loop {
             let at = path.to_owned();
-            let opened = tokio::task::spawn_blocking(move || PersistentQueue::open(&at)).await;
+            let opened = engine::task::run_blocking(move || PersistentQueue::open(&at)).await;
             match opened.map_err(io::Error::other)? {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {

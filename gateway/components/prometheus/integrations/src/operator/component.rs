@@ -14,13 +14,10 @@ use kubernetes::{
     watch::{WatchSelector, WatchStatus},
 };
 use parking_lot::Mutex;
-use prometheus_pipeline::scrape::{JobContext, ReloadState};
+use prometheus_pipeline::scrape::{JobContext, ReloadState, follow_plans};
 use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{
-        schedule::{self, Plan},
-        status::TargetStatuses,
-    },
+    scrape::{schedule::Plan, status::TargetStatuses},
     sharding::{HandoffInbox, LocalShard},
 };
 use syntax::Object;
@@ -134,7 +131,7 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             &self.ctx,
             &state,
         );
-        let scraping = schedule::follow(
+        let scraping = follow_plans(
             Arc::new(job),
             planned,
             &self.ctx,

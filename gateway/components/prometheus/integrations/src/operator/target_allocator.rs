@@ -30,15 +30,12 @@ use http::Uri;
 use kubernetes::watch::WatchStatus;
 use prometheus_pipeline::{
     MetricsReceiver,
-    scrape::{self, JobContext, ReloadState},
+    scrape::{self, JobContext, ReloadState, follow_plans},
 };
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{
-        schedule::{self, Plan},
-        status::TargetStatuses,
-    },
+    scrape::{schedule::Plan, status::TargetStatuses},
 };
 use syntax::Object;
 use tokio::{
@@ -170,7 +167,7 @@ impl graph::Component for Component {
         let scraping = async {
             // After a reload, an empty plan would mark the live series as stale.
             if stop.run_until_cancelled(plans.changed()).await.is_some() {
-                schedule::follow(
+                follow_plans(
                     Arc::new(job),
                     plans,
                     &self.ctx,

@@ -8,6 +8,7 @@ use engine::{
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, header};
 use protos::prometheus::{Written, exposition::Options};
 use support::{
@@ -15,12 +16,16 @@ use support::{
     clock,
     scrape::{
         output::ScrapeOutput,
-        schedule::{self, Scraper},
+        schedule::{self, Plan, Scraper},
+        status::TargetStatuses,
         target::ResolvedTarget,
     },
-    sharding::Handoffs,
+    sharding::{ClusteringBlock, Handoffs},
 };
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -39,7 +44,7 @@ use crate::fanout;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Per-target collectors, which survive a reload of the component.
-pub type Pool = schedule::ScrapePool<ScrapeCollector>;
+pub(crate) type Pool = schedule::ScrapePool<ScrapeCollector>;
 
 /// State that survives a reload of the component.
 #[derive(Debug, Default)]
@@ -47,6 +52,23 @@ pub struct ReloadState {
     pub pool: Arc<Pool>,
     /// Series state handed off by other nodes.
     pub handoffs: Arc<Handoffs>,
+}
+
+/// Calls [`schedule::follow`]. Other crates use this function, so that the scrape loop is compiled
+/// only here, where it is optimised for speed.
+#[inline(never)]
+pub fn follow_plans<'a>(
+    job: Arc<JobContext>,
+    plans: watch::Receiver<Plan<JobContext>>,
+    ctx: &'a ComponentContext,
+    statuses: Arc<TargetStatuses>,
+    pool: Arc<Pool>,
+    clustering: Option<&'a ClusteringBlock>,
+    stop: CancellationToken,
+) -> BoxFuture<'a, ()> {
+    Box::pin(schedule::follow(
+        job, plans, ctx, statuses, pool, clustering, stop,
+    ))
 }
 
 /// State shared by the scrape loops of a job.

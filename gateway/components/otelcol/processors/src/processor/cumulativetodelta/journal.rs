@@ -144,7 +144,7 @@ impl CumulativeJournal {
         let wal = ctx.services().wal().clone();
         let name = key.journal_name(ctx.id());
         // Creating a queue does an fsync.
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = engine::task::run_blocking(move || {
             let queue = wal.queue(&name, wal::QueueLimits::default())?;
             let stale_before = wal.tally(&format!("stale:{name}"))?;
             Ok::<_, wal::Error>((queue, wal.tally(&name)?, stale_before))

@@ -448,7 +448,7 @@ impl SamplingWorker {
             let (queue, key) = (self.queue.clone(), self.key.clone());
             let (numbers, wanted) = (records.clone(), wanted.clone());
             let gather = move || gather(&queue, &key, &numbers, &wanted);
-            let gathered = tokio::task::spawn_blocking(gather).await;
+            let gathered = engine::task::run_blocking(gather).await;
             match gathered.unwrap_or_else(|error| Err(error.into())) {
                 Ok((span_batches, damaged)) => {
                     failures.extend(damaged);

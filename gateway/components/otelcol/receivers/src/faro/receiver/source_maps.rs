@@ -251,7 +251,7 @@ impl SourceMapStore {
                 return None;
             }
         };
-        let parsed = tokio::task::spawn_blocking(move || SourceMap::from_slice(&content)).await;
+        let parsed = engine::task::run_blocking(move || SourceMap::from_slice(&content)).await;
         match parsed {
             Ok(Ok(map)) => Some(LoadedSourceMap { map, url }),
             Ok(Err(error)) => {

@@ -85,7 +85,7 @@ impl MetadataPoller {
                     host::host_fields(&block, &environment),
                 )
             };
-            if let Ok(fields) = tokio::task::spawn_blocking(read).await {
+            if let Ok(fields) = engine::task::run_blocking(read).await {
                 (self.node.agent, self.node.host) = fields;
             }
             (self.cached, self.pods) = (Some(Instant::now()), None);
