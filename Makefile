@@ -44,6 +44,8 @@ SUITES += databases kafka-recovery
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
+# Incremental compilation slows down a first build.
+demo: export CARGO_INCREMENTAL ?= 0
 demo: tools
 	$(CARGO) build $(WORKSPACE) --bin corten
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
