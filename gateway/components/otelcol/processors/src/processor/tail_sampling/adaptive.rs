@@ -230,9 +230,9 @@ impl AdaptiveSampler {
             return;
         }
 
+        let spans = f64::from(trace.summary.spans) * self.nodes;
         let key = &mut trace.summary.lead_mut().keys[policy];
-        let hash =
-            self.controllers[policy].count_trace(key, f64::from(trace.summary.spans) * self.nodes);
+        let hash = self.controllers[policy].count_trace(key, spans);
         self.overflow_traces += u64::from(hash != key.hash);
         key.hash = hash;
     }
