@@ -139,7 +139,7 @@ fn build_explicit_point(
         BucketCounts::Exponential(_) => Vec::new(),
     };
     HistogramDataPoint {
-        attributes: series.attributes.clone(),
+        attributes: series.attributes.to_vec(),
         start_time_unix_nano: interval.start(series.start),
         time_unix_nano: interval.now,
         count: series.value.count,
@@ -156,7 +156,7 @@ fn build_exponential_point(
     interval: FlushInterval,
 ) -> ExponentialHistogramDataPoint {
     let point = ExponentialHistogramDataPoint {
-        attributes: series.attributes.clone(),
+        attributes: series.attributes.to_vec(),
         start_time_unix_nano: interval.start(series.start),
         time_unix_nano: interval.now,
         count: series.value.count,

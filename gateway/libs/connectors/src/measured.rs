@@ -2,6 +2,8 @@
 //!
 //! No state is kept between requests, so sums have delta temporality.
 
+use std::sync::Arc;
+
 use hashbrown::HashMap;
 use ottl::{
     AttributeLevel, ClientInfo, ErrorMode, EvalError, MeasuredItem, MeasuredNumber,
@@ -204,7 +206,7 @@ pub fn derive(
             meter.charge(entry_size(&key));
             points.points.push(PointState {
                 series: SeriesState::new(
-                    labels.to_attributes(),
+                    Arc::new(labels.to_attributes()),
                     now,
                     Histogram::new(definition.buckets()),
                 ),
@@ -391,7 +393,7 @@ impl MetricDefinition {
                         None => [0, now],
                     };
                     Some(NumberDataPoint {
-                        attributes: point.series.attributes,
+                        attributes: Arc::unwrap_or_clone(point.series.attributes),
                         start_time_unix_nano: start,
                         time_unix_nano: end,
                         value: Some(match point.number? {

@@ -1,5 +1,7 @@
 //! Tables of series, keyed by label set.
 
+use std::sync::{Arc, Weak};
+
 use hashbrown::HashMap;
 use protos::{
     AttributeValue, Span, StateCharge,
@@ -29,6 +31,9 @@ const EXCESS_BYTES_MAX: usize = 2 << 20;
 
 /// The memory of a series without its labels, and of its data points during a flush.
 pub(crate) const SERIES_BYTES: usize = 768;
+
+/// The number of recent label sets that new series can share.
+const RECENT_ATTRIBUTES_MAX: usize = 3000;
 
 /// The label of the overflow series.
 const OVERFLOW: &str = "otel.metric.overflow";
@@ -60,7 +65,7 @@ impl FlushInterval {
 
 #[derive(Debug)]
 pub(crate) struct SeriesState<V> {
-    pub(crate) attributes: Vec<KeyValue>,
+    pub(crate) attributes: Arc<Vec<KeyValue>>,
     /// When the series was created.
     pub(crate) start: u64,
     /// When the series was last updated.
@@ -72,7 +77,7 @@ pub(crate) struct SeriesState<V> {
 }
 
 impl<V> SeriesState<V> {
-    pub(crate) fn new(attributes: Vec<KeyValue>, now: u64, value: V) -> Self {
+    pub(crate) fn new(attributes: Arc<Vec<KeyValue>>, now: u64, value: V) -> Self {
         Self {
             attributes,
             start: now,
@@ -142,9 +147,41 @@ pub(crate) struct SeriesBudget {
     /// The sum of [`SeriesTable::excess_bytes`] across all tables.
     pub(crate) excess_bytes: usize,
     pub(crate) charge: StateCharge,
+    recent_attributes: HashMap<SeriesKey, Weak<Vec<KeyValue>>>,
 }
 
 impl SeriesBudget {
+    pub(crate) fn new(series_per_table: usize) -> Self {
+        Self {
+            table: series_per_table,
+            left: SERIES_MAX,
+            excess_bytes: 0,
+            charge: StateCharge::default(),
+            recent_attributes: HashMap::default(),
+        }
+    }
+
+    /// Labels are most of a series' memory, and repeat in each metric and each pod of a service.
+    fn share_attributes(
+        &mut self,
+        key: SeriesKey,
+        attributes: Vec<KeyValue>,
+    ) -> Arc<Vec<KeyValue>> {
+        // Values of different types can have the same key.
+        if let Some(shared) = self.recent_attributes.get(&key).and_then(Weak::upgrade)
+            && *shared == attributes
+        {
+            return shared;
+        }
+
+        if self.recent_attributes.len() >= RECENT_ATTRIBUTES_MAX {
+            self.recent_attributes.clear();
+        }
+        let shared = Arc::new(attributes);
+        self.recent_attributes.insert(key, Arc::downgrade(&shared));
+        shared
+    }
+
     /// Whether a new series with these attributes fits, and counts their size if so.
     fn admit(&mut self, attributes: &[KeyValue]) -> bool {
         let total = self.excess_bytes + excess_bytes(attributes);
@@ -192,7 +229,7 @@ impl<V> SeriesTable<V> {
             budget.left = budget.left.saturating_sub(1);
             let attributes = admitted
                 .unwrap_or_else(|| vec![to_key_value(OVERFLOW, &AttributeValue::Bool(true))]);
-            SeriesState::new(attributes, now, value())
+            SeriesState::new(budget.share_attributes(key, attributes), now, value())
         });
         series.seen = now;
         series
@@ -243,7 +280,7 @@ impl SeriesTable<u64> {
         for series in self.0.values_mut() {
             let zero_time = series.take_zero_time(interval);
             let point = |time, count: u64| NumberDataPoint {
-                attributes: series.attributes.clone(),
+                attributes: series.attributes.to_vec(),
                 start_time_unix_nano: interval.start(series.start),
                 time_unix_nano: time,
                 value: Some(number_data_point::Value::AsInt(count as i64)),

@@ -89,12 +89,7 @@ impl SpanAggregator for ServiceGraph {
     const PAIRS_SPANS: bool = true;
 
     fn new(settings: Arc<ServiceGraphSettings>, _now: u64) -> Self {
-        let budget = SeriesBudget {
-            table: 0,
-            left: SERIES_MAX,
-            excess_bytes: 0,
-            charge: StateCharge::default(),
-        };
+        let budget = SeriesBudget::new(0);
         Self {
             settings,
             edges: HashMap::default(),

@@ -44,12 +44,7 @@ impl SpanAggregator for SpanMetrics {
     type Settings = SpanMetricsSettings;
 
     fn new(settings: Arc<SpanMetricsSettings>, now: u64) -> Self {
-        let budget = SeriesBudget {
-            table: settings.series_max,
-            left: SERIES_MAX,
-            excess_bytes: 0,
-            charge: StateCharge::default(),
-        };
+        let budget = SeriesBudget::new(settings.series_max);
         Self {
             settings,
             resources: HashMap::default(),
