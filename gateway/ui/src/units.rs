@@ -85,7 +85,9 @@ pub(crate) fn duration(duration: Duration) -> String {
         () if duration >= FOREVER => "forever".to_owned(),
         () if days >= 3 => format!("{} days", whole(days)),
         () if hours >= 10 => format!("{hours} h"),
-        () if hours >= 1 && minutes % 60 > 0 => format!("{hours} h {} min", minutes % 60),
+        () if hours >= 1 && !minutes.is_multiple_of(60) => {
+            format!("{hours} h {} min", minutes % 60)
+        }
         () if hours >= 1 => format!("{hours} h"),
         () if minutes >= 1 => format!("{minutes} min"),
         () if seconds >= 1 => format!("{seconds} s"),

@@ -62,7 +62,7 @@ pub(super) enum RouteAction {
 pub(super) enum RouteError {
     #[error("invalid request condition {0:?}: expected request[\"NAME\"] == \"VALUE\", or !=")]
     Header(String),
-    #[error("invalid condition for {}: {}", .0, sentence(.1))]
+    #[error("invalid condition for {}: {}", .0, join_errors(.1))]
     Ottl(Signal, Vec<StatementError>),
     #[error(
         "profiles cannot be routed by an OTTL condition: use tenants, or context = \"request\""
