@@ -437,7 +437,7 @@ fn to_sample_value(length: usize) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::web::testing::serving;
+    use crate::web::testing::mock_transport;
 
     const MEMBERS: &str = r#"[{"Name": "n1", "Status": 1, "Tags": {"dc": "dc1"}}, {"Name": "n2", "Status": 4, "Tags": null}]"#;
     const CHECKS: &str = r#"[
@@ -459,8 +459,11 @@ mod tests {
     }
 
     async fn scrape_page(responses: &[(&str, u16, &str)]) -> String {
-        let consul =
-            ConsulCollector::new(serving(responses), "consul:8500".to_owned(), test_options());
+        let consul = ConsulCollector::new(
+            mock_transport(responses),
+            "consul:8500".to_owned(),
+            test_options(),
+        );
         let mut page = Exposition::new();
         consul.collect(&mut page).await;
         page.finish()
@@ -549,7 +552,7 @@ mod tests {
     #[tokio::test]
     async fn missing_key_prefix_is_not_a_failure() {
         for (status, expected) in [(404, Some(Vec::new())), (500, None)] {
-            let web = serving(&[("/v1/kv/limits?recurse&stale", status, "")]);
+            let web = mock_transport(&[("/v1/kv/limits?recurse&stale", status, "")]);
             let consul = ConsulCollector::new(web, "consul:8500".to_owned(), test_options());
             assert_eq!(consul.keys().await, expected, "{status}");
         }

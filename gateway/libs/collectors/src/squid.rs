@@ -258,7 +258,7 @@ fn first_number(text: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::web::testing::serving;
+    use crate::web::testing::mock_transport;
 
     const COUNTERS_REPORT: &str = "\
 sample_time = 1700000000.123 (Tue, 14 Nov 2023 22:13:20 GMT)
@@ -295,7 +295,7 @@ Internal Data Structures:
 
     #[tokio::test]
     async fn metrics_match_squid_exporter() {
-        let web = serving(&[
+        let web = mock_transport(&[
             ("/squid-internal-mgr/counters", 200, COUNTERS_REPORT),
             ("/squid-internal-mgr/service_times", 200, TIMES_REPORT),
             ("/squid-internal-mgr/info", 200, INFO_REPORT),
@@ -333,7 +333,7 @@ Internal Data Structures:
 
     #[tokio::test]
     async fn forbidden_proxy_is_down() {
-        let web = serving(&[("/squid-internal-mgr/counters", 403, "")]);
+        let web = mock_transport(&[("/squid-internal-mgr/counters", 403, "")]);
         let mut page = Exposition::new();
         SquidCollector::new(web, "proxy".to_owned())
             .collect(&mut page)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protos::prometheus::exposition::Exposition;
 
 use super::{ElasticsearchCollector, ElasticsearchOptions};
-use crate::web::testing::serving;
+use crate::web::testing::mock_transport;
 
 const ABOUT: &str = r#"{"cluster_name": "shop", "cluster_uuid": "u",
     "version": {"number": "8.15.0", "build_hash": "h", "build_date": "d", "lucene_version": "9.11.1"}}"#;
@@ -52,7 +52,7 @@ fn enable_all() -> ElasticsearchOptions {
 
 #[tokio::test]
 async fn metrics_match_elasticsearch_exporter() {
-    let web = serving(&[
+    let web = mock_transport(&[
         ("/", 200, ABOUT),
         ("/_cluster/health", 200, HEALTH),
         ("/_nodes/_local/stats", 200, NODES),
@@ -130,7 +130,7 @@ async fn metrics_match_elasticsearch_exporter() {
 
 #[tokio::test]
 async fn failed_request_omits_only_its_metrics() {
-    let web = serving(&[
+    let web = mock_transport(&[
         ("/_cluster/health", 200, "<html>"),
         ("/_nodes/_local/stats", 200, NODES),
     ]);
