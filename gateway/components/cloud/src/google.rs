@@ -367,7 +367,7 @@ impl TokenSource {
         Ok(response.trim().to_owned())
     }
 
-    /// Posts a form to the token endpoint in the credentials field `place`.
+    /// Posts a form to the token endpoint in the credentials field `url_field`.
     async fn exchange(
         &self,
         file: &Json,

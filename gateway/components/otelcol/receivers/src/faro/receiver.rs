@@ -490,7 +490,7 @@ impl FaroService {
         bucket.take()
     }
 
-    /// Converts a request to log lines, and charges each line to `share`. Also returns the number of
+    /// Converts a request to log lines, and charges them to `reservation`. Also returns the number of
     /// invalid items.
     async fn lines(
         &self,

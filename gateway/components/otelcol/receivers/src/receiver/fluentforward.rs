@@ -310,7 +310,7 @@ impl ForwardConnection {
 }
 
 /// Translates one event. Unless the event is small and expands little, its output is charged to
-/// `share`.
+/// `reservation`.
 fn translate_event(
     event: &[u8],
     body: RecordBody,

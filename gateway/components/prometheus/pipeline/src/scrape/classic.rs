@@ -90,7 +90,7 @@ impl ClassicHistograms {
         self.parts.insert(slot, part);
     }
 
-    /// Adds a series to the histogram at `place`. Returns the previous histogram if this starts a
+    /// Adds a series to the histogram at `slot`. Returns the previous histogram if this starts a
     /// new one.
     pub(super) fn add(
         &mut self,

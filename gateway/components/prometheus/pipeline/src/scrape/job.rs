@@ -162,7 +162,7 @@ impl JobContext {
         }
     }
 
-    /// Forwards a request, retrying for up to `patience`. Returns its size in bytes.
+    /// Forwards a request, retrying for up to `max_wait`. Returns its size in bytes.
     async fn deliver(
         &self,
         (body, written): (Vec<u8>, Written),
