@@ -35,7 +35,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
     let alone = OwnershipSnapshot::member("a".to_owned(), Ring::new(["a".to_owned()]), true);
     let handovers = Handovers {
         cluster,
-        wal: wal::Wal::open(wal::Options::new(directory.path().join_cluster("wal"))).unwrap(),
+        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
         storage: directory.path().to_owned(),
         clock: Arc::new(std::time::SystemTime::now),
         order_timeout: Duration::from_secs(120),
@@ -88,7 +88,7 @@ async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
     let schedule = watch::Sender::default();
     let handovers = Handovers {
         cluster,
-        wal: wal::Wal::open(wal::Options::new(directory.path().join_cluster("wal"))).unwrap(),
+        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
         storage: directory.path().to_owned(),
         clock: Arc::new(std::time::SystemTime::now),
         order_timeout: Duration::from_secs(120),
