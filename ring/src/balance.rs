@@ -395,11 +395,11 @@ mod tests {
             owners in prop::collection::btree_map(any::<u64>(), "[a-z ,:.-]{1,9}", 0..PINS_MAX),
         ) {
             let key = RingKey::from_hash;
-            let heavy = heavy.into_iter().map(|(hash, rate)| (numbered_key(hash), round_coarsely(rate)));
+            let heavy = heavy.into_iter().map(|(hash, rate)| (key(hash), round_coarsely(rate)));
             let work = ShardWorkload { rate: round_coarsely(rate), heavy: heavy.collect() };
             prop_assert_eq!(work.to_string().parse(), Ok(work));
             prop_assert!(round_coarsely(rate) <= rate && rate - round_coarsely(rate) <= rate / 16);
-            let owners = owners.into_iter().map(|(hash, name)| (numbered_key(hash), name)).collect();
+            let owners = owners.into_iter().map(|(hash, name)| (key(hash), name)).collect();
             let pins = Pins { version: rate, owners };
             prop_assert_eq!(pins.to_string().parse(), Ok(pins));
         }
