@@ -479,7 +479,7 @@ async fn fluentd_udp_packet_is_one_event() {
         socket
             .send_to(b"1 one\npacket\n", ("127.0.0.1", port))
             .unwrap();
-        !backend.documents.lock().unwrap().is_empty()
+        !backend.documents.lock().is_empty()
     })
     .await;
     assert_eq!(backend.receive(1).await[0]["message"], "1 one\npacket");
