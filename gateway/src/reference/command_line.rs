@@ -63,7 +63,7 @@ fn write_arguments(out: &mut String, command: &Command) {
             "| `{}` | {} | {} |",
             argument_syntax(argument),
             argument_help(argument),
-            default(argument)
+            default_value(argument)
         );
     }
 }
