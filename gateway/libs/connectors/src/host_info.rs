@@ -124,10 +124,7 @@ mod tests {
             [("host.id", "a"), ("host.name", "y")],
             [("host.id", "b"), ("host.name", "z")],
         ] {
-            hosts.ingest(
-                &encode_request(&resource, vec![build_span("GET", 1, &[])]),
-                1,
-            );
+            hosts.ingest(&encode_spans(&resource, vec![build_span("GET", 1, &[])]), 1);
         }
         let found = last_values(&hosts.flush(2));
         let host = |name| {
