@@ -292,7 +292,7 @@ mod tests {
             assert_eq!(route.authorization().unwrap(), "Basic bWU6cEBzcw==");
             let debug_output = format!("{route:?} {:?}", route.authorization());
             assert!(
-                !debug_output.contains("p@ss") && !shown.contains("bWU6"),
+                !debug_output.contains("p@ss") && !debug_output.contains("bWU6"),
                 "{debug_output}"
             );
         }
