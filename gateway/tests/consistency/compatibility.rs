@@ -165,15 +165,29 @@ fn routes_stay_in_the_source() {
     for (path, source) in read_sources(&Path::new(ROOT).join("gateway/components")) {
         let path = path.strip_prefix(ROOT).unwrap().to_str().unwrap();
         let is_server = [
-            "otelcol/src/receiver",
+            "otelcol/receivers/src/receiver",
             "loki/src/source",
             "receive_http",
             "faro/receiver",
         ]
         .iter()
         .any(|part| path.contains(part));
-        // The strings in Faro's translation are JSON pointers.
-        if is_server && !path.contains("receiver/faro/") {
+        // The strings in Faro's translation and in polling receivers are JSON pointers or the
+        // routes of other servers.
+        let has_other_paths = [
+            "aws",
+            "docker",
+            "faro/",
+            "hostmetrics",
+            "httpcheck",
+            "k8s",
+            "kubelet",
+            "profiling",
+            "receiver_creator",
+        ]
+        .iter()
+        .any(|name| path.contains(&format!("receiver/{name}")));
+        if is_server && !has_other_paths {
             for route in list_words(&source).filter(|word| is_route(word)) {
                 surface.offer(route, "receiver");
             }
