@@ -4,9 +4,9 @@ use std::fs;
 
 use axum::{Router, http::Uri, routing::get};
 use serde_json::json;
-use test_support::eventually;
+use test_support::{Gateway, eventually, free_address};
 
-use crate::collector::{TestCollector, samples};
+use crate::collector::samples;
 
 const CONFIG: &str = r#"
 extensions: {k8s_observer: {auth_type: kubeConfig}}
@@ -68,17 +68,20 @@ async fn prometheus_templates_scrape_the_pod() {
         "clusters": [{"name": "mock", "cluster": {"server": server}}],
         "users": [{"name": "mock", "user": {}}],
     });
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), kubeconfig.to_string()).unwrap();
+    // The test gateway's `KUBECONFIG` is this file.
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("kubeconfig"), kubeconfig.to_string()).unwrap();
 
-    let flags = ["--config.format=otelcol", "--stability.level=experimental"];
-    let environment = [("KUBECONFIG", file.path().to_str().unwrap())];
-    let collector = TestCollector::start_with(CONFIG, &flags, &environment).await;
+    let exporter = free_address().to_string();
+    let config = CONFIG.replace("$A", &exporter);
+    let _gateway = Gateway::start(directory.path(), &config, &["--config.format=otelcol"])
+        .await
+        .unwrap();
 
     for via in [r#"via="simple""#, r#"via="full""#] {
         let parts = ["orders{", r#"k8s_pod_name="cart""#, via, "} 7"];
         eventually(async || {
-            let lines = samples(&collector.a).await;
+            let lines = samples(&exporter).await;
             lines
                 .iter()
                 .any(|line| parts.iter().all(|part| line.contains(part)))
