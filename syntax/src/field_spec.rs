@@ -39,11 +39,12 @@ pub enum DefaultSpec {
 
 /// One field of a struct.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct FieldSpec {
-    pub name: &'static str,
-    pub doc: &'static str,
-    pub unused: Option<&'static str>,
-    pub kind: KindSpec,
+    name: &'static str,
+    doc: &'static str,
+    unused: Option<&'static str>,
+    kind: KindSpec,
 }
 
 /// The kind of a field. `build` is the constructor of [`Field`] for the field's type.
@@ -68,6 +69,20 @@ pub enum KindSpec {
 }
 
 impl FieldSpec {
+    pub const fn new(
+        name: &'static str,
+        doc: &'static str,
+        unused: Option<&'static str>,
+        kind: KindSpec,
+    ) -> Self {
+        Self {
+            name,
+            doc,
+            unused,
+            kind,
+        }
+    }
+
     fn expand(&self) -> Vec<Field> {
         let Self {
             name,

@@ -140,12 +140,12 @@ fn describe_field(named: &NamedField<'_>) -> syn::Result<TokenStream> {
     };
 
     Ok(quote! {
-        ::syntax::field_spec::FieldSpec {
-            name: #name,
-            doc: #doc,
-            unused: #unused,
-            kind: ::syntax::field_spec::KindSpec::#kind,
-        }
+        ::syntax::field_spec::FieldSpec::new(
+            #name,
+            #doc,
+            #unused,
+            ::syntax::field_spec::KindSpec::#kind,
+        )
     })
 }
 
