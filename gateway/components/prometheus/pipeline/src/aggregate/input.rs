@@ -47,6 +47,14 @@ impl EntryQueues {
         Ok(staged)
     }
 
+    /// Unless a full owner withdraws, its entries fill the outboxes of all other nodes. It returns
+    /// when its WAL has shrunk.
+    pub(super) fn withdraw_if_full(&self, refusal: &Refusal) {
+        if refusal.reason == "log_full" {
+            self.cluster.report_wal_full(true);
+        }
+    }
+
     /// Opens a tenant's queue, which starts its worker.
     pub(super) async fn open(&self, tenant: &Tenant) -> Result<(), Refusal> {
         self.stage(&context_of(tenant), Bytes::new(), 0)
@@ -84,14 +92,10 @@ impl PeerHandler for EntryQueues {
                 payload: Payload::Prometheus(PrometheusPayload::new(request.body, written)),
             };
 
-            // Unless a full owner withdraws, its entries fill the outboxes of all other nodes.
             let result = self.intake.submit(self, batch).await;
-            self.cluster.report_wal_full(
-                result
-                    .as_ref()
-                    .is_err_and(|refusal| refusal.reason == "log_full"),
-            );
-            result.map(|_| PeerAck::default())
+            result
+                .map(|_| PeerAck::default())
+                .inspect_err(|refusal| self.withdraw_if_full(refusal))
         })
     }
 }

@@ -15,6 +15,7 @@ use engine::{
     graph::ComponentError,
     ledger::AGGREGATED,
 };
+use protos::StateCharge;
 use support::clock;
 use tokio::{
     task::yield_now,
@@ -42,6 +43,12 @@ const UNACKED_BYTES_MAX: u64 = 1 << 30;
 /// In a small WAL, the limit is instead its capacity divided by this number.
 const UNACKED_WAL_DIVISOR: u64 = 8;
 
+/// The most memory for samples that are ingested while outputs are refused.
+const BLOCKED_BYTES_MAX: usize = 64 << 20;
+
+/// An entry is about this many times as large as its pending samples.
+const ENTRY_SIZE_RATIO: usize = 8;
+
 /// A record that has been read and not acknowledged.
 #[derive(Default)]
 struct UnackedRecord {
@@ -65,8 +72,11 @@ pub(super) struct TenantWorker {
     /// The fingerprint of the last step's ring.
     ring: Option<u64>,
     next_tick: Instant,
-    /// Whether the last commit was refused. Input then stays in the WAL.
+    /// Whether the last commit was refused.
     is_blocked: bool,
+    /// The estimated memory of the samples that have been ingested since then.
+    blocked_bytes: usize,
+    blocked_charge: StateCharge,
     input_series: GaugeShare,
     output_series: GaugeShare,
 }
@@ -90,6 +100,8 @@ impl TenantWorker {
             ring: None,
             next_tick: Instant::now(),
             is_blocked: false,
+            blocked_bytes: 0,
+            blocked_charge: component.ctx.state_charge(&key.tenant),
             input_series: GaugeShare::new(&component.metrics.input_series),
             output_series: GaugeShare::new(&component.metrics.output_series),
             key,
@@ -168,7 +180,7 @@ impl TenantWorker {
     ) -> Result<(), ComponentError> {
         let mut superseded = Vec::new();
         let mut bytes = 0;
-        while !self.is_blocked
+        while (store.table.is_empty() || self.can_ingest())
             && self.outbox.has_capacity()
             && let Some(entry) = self.next_entry.take()
         {
@@ -211,6 +223,15 @@ impl TenantWorker {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Reading continues for a while if outputs are refused. Otherwise entries for other owners would
+    /// be late, and so would this node's own after it has withdrawn.
+    fn can_ingest(&mut self) -> bool {
+        // The factor leaves memory for new series.
+        let has_memory = self.blocked_charge.resize(2 * self.blocked_bytes);
+        self.blocked_charge.set(self.blocked_bytes);
+        has_memory && self.blocked_bytes < BLOCKED_BYTES_MAX
     }
 
     fn route(
@@ -265,6 +286,9 @@ impl TenantWorker {
             .late_samples
             .inc_by(counts.late_counters + counts.late_gauges);
         record.counts += counts;
+        if self.is_blocked {
+            self.blocked_bytes += entries.len() / ENTRY_SIZE_RATIO;
+        }
     }
 
     async fn tick(
@@ -313,8 +337,17 @@ impl TenantWorker {
 
     fn record_commit(&mut self, result: Result<(), Refusal>) {
         let was_blocked = std::mem::replace(&mut self.is_blocked, result.is_err());
-        if let (Err(refusal), false) = (result, was_blocked) {
-            let component = self.aggregator.component.ctx.id();
+        let Err(refusal) = result else {
+            self.blocked_bytes = 0;
+            return;
+        };
+
+        let component = &self.aggregator.component;
+        if component.transfer.is_some() {
+            component.queues.withdraw_if_full(&refusal);
+        }
+        if !was_blocked {
+            let component = component.ctx.id();
             tracing::warn!(%component, tenant = %self.key.tenant, "failed to store aggregated samples; will retry: {refusal}");
         }
     }
