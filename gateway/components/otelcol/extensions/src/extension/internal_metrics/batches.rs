@@ -17,27 +17,27 @@ impl Arguments {
         exposition: &'a str,
         samples: &mut Vec<InternalSample<'a>>,
     ) {
-        for (source, name, kind, help) in [
+        for (prefix, name, kind, help) in [
             (
-                "corten_batch_size_triggers_total",
+                "corten_batch_size_triggers_total{",
                 "processor_batch_batch_size_trigger_send",
                 MetricKind::Counter,
                 "Batches that reached their size.",
             ),
             (
-                "corten_batch_timeout_triggers_total",
+                "corten_batch_timeout_triggers_total{",
                 "processor_batch_timeout_trigger_send",
                 MetricKind::Counter,
                 "Batches that reached their timeout.",
             ),
             (
-                "corten_batch_metadata_combinations",
+                "corten_batch_metadata_combinations{",
                 "processor_batch_metadata_cardinality",
                 MetricKind::Gauge,
                 "Distinct combinations of metadata values.",
             ),
         ] {
-            for ProcessorSeries { labels, value } in self.sum_batch_series(exposition, source) {
+            for ProcessorSeries { labels, value } in self.sum_batch_series(exposition, prefix) {
                 samples.push(InternalSample {
                     name: self.name(name, "", kind),
                     help,
@@ -52,7 +52,7 @@ impl Arguments {
     pub(super) fn write_batch_sizes(&self, exposition: &str, page: &mut Exposition) {
         for suffix in ["_bucket", "_sum", "_count"] {
             for series in
-                self.sum_batch_series(exposition, &format!("corten_batch_size_items{suffix}"))
+                self.sum_batch_series(exposition, &format!("corten_batch_size_items{suffix}{{"))
             {
                 page.family(
                     "otelcol_processor_batch_batch_send_size",
@@ -65,11 +65,15 @@ impl Arguments {
     }
 
     /// Keeps the order of the series, because buckets must ascend.
-    fn sum_batch_series<'a>(&'a self, exposition: &'a str, name: &str) -> Vec<ProcessorSeries<'a>> {
+    fn sum_batch_series<'a>(
+        &'a self,
+        exposition: &'a str,
+        prefix: &str,
+    ) -> Vec<ProcessorSeries<'a>> {
         let mut totals: Vec<ProcessorSeries<'a>> = Vec::new();
         let lines = exposition
             .lines()
-            .filter_map(|line| line.strip_prefix(name));
+            .filter_map(|line| line.strip_prefix(prefix));
         for series in lines.filter_map(|line| self.parse_batch_series(line)) {
             match totals
                 .iter_mut()
@@ -83,7 +87,7 @@ impl Arguments {
     }
 
     fn parse_batch_series<'a>(&'a self, line: &'a str) -> Option<ProcessorSeries<'a>> {
-        let (labels, value) = line.strip_prefix('{')?.rsplit_once("} ")?;
+        let (labels, value) = line.rsplit_once("} ")?;
         let find_label = |prefix: &str| {
             labels
                 .split(',')
