@@ -16,6 +16,10 @@ use super::{AGREEMENT_TIMEOUT, IDLE_INTERVAL, report::HandoverReport};
 /// After a stall of this length, the other members may have taken over this node's series.
 const STALL_MIN: Duration = Duration::from_secs(4);
 
+/// The increment for a stall. Old reports that wait in the socket's buffer may contain increments
+/// that this node has not seen, and must not reach the new count.
+const STALL_INCREMENT: u64 = 0x1000;
+
 /// Detects stalls from the gaps between the rounds of the handover task.
 pub(in crate::cluster) struct StallDetector {
     round_began: Instant,
@@ -53,7 +57,8 @@ impl StallDetector {
         self.count = counts.fold(self.count, u64::max);
         if has_stalled {
             self.is_stalled = true;
-            self.require_current_reports();
+            self.count = self.count.saturating_add(STALL_INCREMENT);
+            self.awaited = self.count;
         } else if !self.is_stalled {
             self.open_until.send_replace(self.round_began + STALL_MIN);
         }
@@ -130,8 +135,9 @@ mod tests {
         detector.begin_round(&[report("ab - stalls=2")]);
         for (text, expected) in [
             ("ab - stalls=2", false),
-            ("cd - stalls=3", false),
-            ("ab - stalls=3", true),
+            ("ab - stalls=3", false),
+            ("cd - stalls=1002", false),
+            ("ab - stalls=1002", true),
             ("- -", true),
         ] {
             let is_confirmed = detector.is_confirmed(&report(text), 0xab);
