@@ -14,6 +14,10 @@ const IDENTITY: u32 = 1;
 /// Field number of a resource's scopes and of a scope's records.
 const CHILDREN: u32 = 2;
 
+/// The first records of a run predict its size, so that its buffer is not copied each time it doubles.
+const SAMPLED_RECORDS: usize = 16;
+const RESERVED_BYTES_MAX: usize = 2 << 20;
+
 /// Encodes entries as an `ExportLogsServiceRequest`, grouped by resource and scope. Entries without a
 /// scope name get `default_scope`.
 #[must_use]
@@ -26,7 +30,14 @@ pub fn encode(entries: Vec<LogEntry>, default_scope: &InstrumentationScope) -> V
     };
     for run in entries.chunk_by(is_same_group) {
         let scope_logs = request.scope_logs(&run[0], default_scope);
-        for entry in run {
+        let start = scope_logs.len();
+
+        for (index, entry) in run.iter().enumerate() {
+            if index == SAMPLED_RECORDS {
+                let average = (scope_logs.len() - start) / SAMPLED_RECORDS;
+                let estimate = (average + average / 8) * (run.len() - index);
+                scope_logs.reserve(estimate.min(RESERVED_BYTES_MAX));
+            }
             write::nested(scope_logs, CHILDREN, |out| {
                 write_record(out, entry, &mut attributes)
             });
