@@ -52,7 +52,7 @@ use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 const TICK: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of records to reread at once.
-const READ_BYTES_MAX: usize = 8 << 20;
+const READ_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum size of a forwarded batch.
 const BATCH_BYTES: usize = 1 << 20;
