@@ -65,6 +65,9 @@ pub(super) struct Inputs {
     index: HashTable<u32>,
     #[serde(skip)]
     hasher: DefaultHashBuilder,
+    /// Scrapes recur in the same order, so trying this position first saves two cache misses.
+    #[serde(skip)]
+    expected: usize,
 }
 
 impl Inputs {
@@ -78,6 +81,15 @@ impl Inputs {
 
     #[inline]
     pub(super) fn find(&mut self, source: u64, output: u16) -> Option<usize> {
+        let position = match self.list.get(self.expected) {
+            Some(input) if input.key() == (source, output) => self.expected,
+            _ => self.find_in_index(source, output)?,
+        };
+        self.expected = position + 1;
+        Some(position)
+    }
+
+    fn find_in_index(&mut self, source: u64, output: u16) -> Option<usize> {
         let key_at = |position: &u32| self.list[*position as usize].key();
         let hash_at = |position: &u32| self.hasher.hash_one(key_at(position));
         for position in self.index.len() as u32..self.list.len() as u32 {
