@@ -2,13 +2,14 @@
 //! another codec.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashSet,
     num::NonZeroU64,
     ops::Range,
     sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 
 use super::order::OrderKeys;
 use crate::{
