@@ -155,6 +155,8 @@ fn create_cases() -> Vec<CertificateCase> {
         let settings = TlsSettings {
             certificate: Some(PemSource::Text(leaf.pem() + &issuer.pem())),
             key: Some(PemSource::Text(key.serialize_pem())),
+            // With TLS 1.3, the PostgreSQL driver disconnects before its alert is written.
+            max_version: "1.2".to_owned(),
             ..TlsSettings::default()
         };
         cases.push(CertificateCase {
