@@ -97,7 +97,9 @@ def main(program: str, loadtest: str) -> None:
         load = ["--no-tonic", "--items=10", "--repeats=1", "--duration=1s", "--rate=2000"]
         subprocess.run([loadtest, "bench", f"--gateway={gateway}", *load], check=True)
         functions = called(folder)
-        load = ["--items=4000", "--repeats=1", "--rate=2000"]
+        # The adaptive sampler's output depends on a rate that valgrind cannot reach.
+        pipelines = "logs-enrich,logs-to-loki,metrics-forward,metrics-to-remote-write,traces-enrich,traces-sample"
+        load = ["--items=4000", "--repeats=1", "--rate=2000", f"--pipelines={pipelines}"]
         # This benchmark kills the gateway, so callgrind cannot write its file at exit.
         periodic = {**os.environ, "VALGRIND_OPTS": "--dump-every-bb=1000000"}
         subprocess.run([loadtest, "pipelines", f"--gateway={gateway}", *load], check=True, env=periodic)
