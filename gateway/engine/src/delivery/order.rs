@@ -146,7 +146,7 @@ impl RecordOrder {
         let mut is_logged = false;
         loop {
             let blockers = self.blockers(record);
-            if !self.stalls().update(blockers) {
+            if !self.stalls().update(blockers, self.timeout) {
                 return;
             }
 

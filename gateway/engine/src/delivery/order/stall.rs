@@ -17,6 +17,9 @@ pub(super) struct StallTracker {
     /// Since when each head has blocked the queue.
     blockers: BTreeMap<QueueHead, Instant>,
     changed_at: Option<Instant>,
+    /// When a backlog last advanced after all had stood still. An outage may have ended then, and
+    /// the other backlogs have their backoffs to finish.
+    resumed_at: Option<Instant>,
     /// Whether the queue is sending although it has blockers.
     is_overtaking: bool,
     /// The heads that a completed request has passed.
@@ -28,7 +31,7 @@ pub(super) struct StallTracker {
 
 impl StallTracker {
     /// Records the heads that precede the next record, and returns whether any is still awaited.
-    pub(super) fn update(&mut self, mut heads: Vec<QueueHead>) -> bool {
+    pub(super) fn update(&mut self, mut heads: Vec<QueueHead>, timeout: Duration) -> bool {
         heads.retain(|head| !self.overtaken.contains(head));
         heads.sort_unstable();
         heads.dedup();
@@ -37,7 +40,13 @@ impl StallTracker {
             let now = Instant::now();
             let with_time = |head| (head, self.blockers.get(&head).copied().unwrap_or(now));
             self.blockers = heads.into_iter().map(with_time).collect();
-            self.changed_at = Some(now);
+            if self
+                .changed_at
+                .replace(now)
+                .is_some_and(|time| now - time >= timeout / 2)
+            {
+                self.resumed_at = Some(now);
+            }
             self.is_overtaking = false;
             self.failed_attempts = 0;
             self.backoff = None;
@@ -61,6 +70,9 @@ impl StallTracker {
         let is_due = self
             .backoff
             .is_none_or(|(since, wait)| since.elapsed() >= wait)
+            && self
+                .resumed_at
+                .is_none_or(|time| time.elapsed() >= timeout / 2)
             && self.blockers.iter().all(has_stalled);
 
         let was_overtaking = std::mem::replace(&mut self.is_overtaking, is_due);
@@ -89,5 +101,28 @@ impl StallTracker {
             self.backoff = Some((Instant::now(), timeout.saturating_mul(factor)));
             self.failed_attempts += 1;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn backlog_is_awaited_again_when_another_resumes_after_an_outage() {
+        let timeout = Duration::from_secs(120);
+        let [first, second] = [1, 2].map(QueueHead::open_epoch);
+        let mut tracker = StallTracker::default();
+        tracker.update(vec![first, second], timeout);
+        advance(timeout).await;
+        assert!(tracker.try_overtake("queue", timeout));
+        tracker.record_failure(timeout);
+
+        tracker.update(vec![second], timeout);
+        assert!(!tracker.try_overtake("queue", timeout));
+        advance(timeout / 2).await;
+        assert!(tracker.try_overtake("queue", timeout));
     }
 }
