@@ -1,11 +1,10 @@
 //! Keeps the latest data point of each series across requests.
 
-use indexmap::IndexMap;
-use indexmap::map::Entry;
-
 use crate::field::{Field, Fields, write_bytes};
 use crate::metric::{DataPoint, Metric, MetricKind, POINTS};
 use crate::resource::{ENTRIES, RESOURCES, SCOPES, resources};
+use crate::series_map::SeriesMap;
+use crate::temporality::ParsedPoint;
 
 /// Canonical bytes that identify a resource, scope, metric or series.
 pub(crate) type Identity = Box<[u8]>;
@@ -13,7 +12,7 @@ pub(crate) type Identity = Box<[u8]>;
 /// The latest encoded data points, by resource, scope, metric and attributes.
 #[derive(Debug, Default)]
 pub struct LatestPoints {
-    resources: IndexMap<Identity, PointGroup<PointGroup<LatestSeries>>>,
+    resources: SeriesMap<PointGroup<PointGroup<LatestSeries>>>,
 }
 
 /// A resource or scope with its children.
@@ -21,7 +20,7 @@ pub struct LatestPoints {
 struct PointGroup<T> {
     /// The message's fields other than its children.
     head: Vec<u8>,
-    inside: IndexMap<Identity, T>,
+    inside: SeriesMap<T>,
 }
 
 /// A metric.
@@ -31,7 +30,7 @@ struct LatestSeries {
     head: Vec<u8>,
     /// The number of the data field, and its fields other than the points.
     data: (u32, Vec<u8>),
-    points: IndexMap<Identity, LatestPoint>,
+    points: SeriesMap<LatestPoint>,
 }
 
 #[derive(Debug)]
@@ -46,22 +45,31 @@ impl LatestPoints {
     /// Adds the points of metrics request number `request`. Calls `passed` with the request number
     /// of each superseded point.
     pub fn take(&mut self, request: usize, body: &[u8], mut passed: impl FnMut(usize)) {
+        let mut attributes = Vec::new();
+        let mut key = Vec::new();
         for resource in resources(body) {
-            let around = self.resources.entry(identity(resource.identity()));
-            let around = around.or_insert_with(|| PointGroup::new(resource.fields(), SCOPES));
+            let scopes = self
+                .resources
+                .find_or_insert(&identity(resource.identity()), || {
+                    PointGroup::new(resource.fields(), SCOPES)
+                });
             for scope in resource.scopes() {
-                let around = around.inside.entry(identity(scope.identity()));
-                let around = around.or_insert_with(|| PointGroup::new(scope.fields(), ENTRIES));
+                let metrics = scopes
+                    .inside
+                    .find_or_insert(&identity(scope.identity()), || {
+                        PointGroup::new(scope.fields(), ENTRIES)
+                    });
                 for metric in scope.entries().map(Metric::new) {
-                    let Some(series) = LatestSeries::new(metric) else {
+                    let Some(data) = metric.fields().filter(is_data).last() else {
                         continue;
                     };
-                    let series = around
-                        .inside
-                        .entry(metric_identity(metric))
-                        .or_insert(series);
+                    let series = metrics.inside.find_or_insert(&metric_identity(metric), || {
+                        LatestSeries::new(metric, data)
+                    });
                     for point in metric.points() {
-                        if let Some(request) = series.take(request, point) {
+                        let time = write_point_key(point, &mut attributes, &mut key);
+                        if let Some(request) = series.add_point(request, &key, time, point.bytes())
+                        {
                             passed(request);
                         }
                     }
@@ -100,7 +108,7 @@ impl<T> PointGroup<T> {
     fn new(fields: Fields<'_>, inside: u32) -> Self {
         Self {
             head: concat_fields(fields.filter(|field| field.number != inside)),
-            inside: IndexMap::new(),
+            inside: SeriesMap::default(),
         }
     }
 
@@ -114,45 +122,46 @@ impl<T> PointGroup<T> {
 }
 
 impl LatestSeries {
-    /// Copies a metric without its points. Returns `None` if it has no data.
-    fn new(metric: Metric<'_>) -> Option<Self> {
-        let is_data = |field: &Field<'_>| MetricKind::from_field(field.number).is_some();
-        let data = metric.fields().filter(is_data).last()?;
-        let data_fields = Fields::new(data.value.bytes()?);
+    /// Copies a metric without its points.
+    fn new(metric: Metric<'_>, data: Field<'_>) -> Self {
+        let data_fields = Fields::new(data.value.bytes().unwrap_or_default());
         let head = data_fields.filter(|field| field.number != POINTS);
-        Some(Self {
+        Self {
             head: concat_fields(metric.fields().filter(|field| !is_data(field))),
             data: (data.number, concat_fields(head)),
-            points: IndexMap::new(),
-        })
+            points: SeriesMap::default(),
+        }
     }
 
     /// Adds a point. If the series already has one, returns the request number of the superseded
     /// point.
-    fn take(&mut self, request: usize, point: DataPoint<'_>) -> Option<usize> {
-        let number = point.kind().attributes();
-        let attributes = point.fields().filter(|field| field.number == number);
-        let new = LatestPoint {
-            time: point.time_unix_nano(),
-            request,
-            message: point.bytes().into(),
+    fn add_point(
+        &mut self,
+        request: usize,
+        key: &[u8],
+        time: u64,
+        message: &[u8],
+    ) -> Option<usize> {
+        let Some(latest) = self.points.find(key) else {
+            let point = LatestPoint {
+                time,
+                request,
+                message: message.into(),
+            };
+            self.points.insert(key.into(), point);
+            return None;
         };
-        let mut key = sorted(attributes).into_vec();
-        // A new start time is a counter reset. The last point before it must survive, or backends
-        // never see the increase that led up to it.
-        if point.kind() != MetricKind::Gauge {
-            key.extend(point.start_time_unix_nano().to_le_bytes());
+        if latest.time >= time {
+            return Some(request);
         }
-        match self.points.entry(key.into()) {
-            Entry::Vacant(entry) => {
-                entry.insert(new);
-                None
-            }
-            Entry::Occupied(mut entry) if entry.get().time < new.time => {
-                Some(entry.insert(new).request)
-            }
-            Entry::Occupied(_) => Some(request),
+
+        latest.time = time;
+        if latest.message.len() == message.len() {
+            latest.message.copy_from_slice(message);
+        } else {
+            latest.message = message.into();
         }
+        Some(std::mem::replace(&mut latest.request, request))
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -165,6 +174,31 @@ impl LatestSeries {
         write_bytes(&mut out, number, &data);
         out
     }
+}
+
+fn is_data(field: &Field<'_>) -> bool {
+    MetricKind::from_field(field.number).is_some() && field.value.bytes().is_some()
+}
+
+/// Replaces `key` with the identity of a point within its metric, and returns the point's time.
+fn write_point_key<'a>(
+    point: DataPoint<'a>,
+    attributes: &mut Vec<&'a [u8]>,
+    key: &mut Vec<u8>,
+) -> u64 {
+    attributes.clear();
+    let (parsed, _) = ParsedPoint::parse(point, attributes);
+
+    key.clear();
+    for attribute in attributes.iter() {
+        key.extend_from_slice(attribute);
+    }
+    // A new start time is a counter reset. The last point before it must survive, or backends
+    // never see the increase that led up to it.
+    if point.kind() != MetricKind::Gauge {
+        key.extend_from_slice(&parsed.start.to_le_bytes());
+    }
+    parsed.time
 }
 
 fn concat_fields<'a>(fields: impl Iterator<Item = Field<'a>>) -> Vec<u8> {
@@ -185,9 +219,14 @@ pub(crate) fn identity(message: &[u8]) -> Identity {
 
 /// Identity of a metric within its scope, excluding its description.
 pub(crate) fn metric_identity(metric: Metric<'_>) -> Identity {
-    let mut identity = Vec::new();
-    write_bytes(&mut identity, 1, metric.name().as_bytes());
-    write_bytes(&mut identity, 2, metric.unit().as_bytes());
+    // Two tags, two short lengths and three bytes of type.
+    const FIXED_BYTES: usize = 7;
+
+    let name = metric.name();
+    let unit = metric.unit();
+    let mut identity = Vec::with_capacity(name.len() + unit.len() + FIXED_BYTES);
+    write_bytes(&mut identity, 1, name.as_bytes());
+    write_bytes(&mut identity, 2, unit.as_bytes());
     let kind = metric.kind().map_or(0, |kind| kind as u8);
     let temporality = metric.temporality() as u8;
     let is_monotonic = metric.is_monotonic();

@@ -53,6 +53,7 @@ pub mod pyroscope;
 mod resource;
 pub mod response;
 mod schema;
+mod series_map;
 mod signal;
 mod span;
 mod split;

@@ -6,6 +6,7 @@ mod point_value;
 mod starts;
 mod totals;
 mod transfer;
+mod undo_log;
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ pub use starts::{StartTimePolicy, StartTimes};
 pub use totals::{AppliedDeltas, RunningTotals};
 pub use transfer::{KeyedSeries, MovableState};
 
-use self::point::{ParsedPoint, copy_without, write_series_key};
+pub(crate) use self::point::ParsedPoint;
+use self::point::{copy_without, write_series_key};
 use crate::edit::edit;
 use crate::field::{write_bytes, write_varint};
 use crate::latest::{Identity, identity, metric_identity};
@@ -75,6 +77,11 @@ enum PointOutcome {
     /// It is unchanged.
     Kept,
     Changed(Vec<u8>),
+    /// Its start time and its number are overwritten in place.
+    Patched {
+        start: u64,
+        number: [u8; 8],
+    },
     /// A point with the value zero, and the changed point.
     AfterZero(Vec<u8>, Vec<u8>),
     Dropped(&'static str),
@@ -120,13 +127,18 @@ fn convert(
                     points.push(ParsedPoint::parse(point, &mut attributes));
                 }
                 // Some clients send the newest point first.
-                points.sort_by_key(|(point, _)| point.time);
+                if !points.is_sorted_by_key(|(point, _)| point.time) {
+                    points.sort_by_key(|(point, _)| point.time);
+                }
 
                 for (point, range) in points.drain(..) {
                     write_series_key(&mut key, &metric_hash, &attributes[range]);
                     match convert_point(point, &key) {
                         PointOutcome::Kept => write_bytes(&mut data, POINTS, point.encoded.bytes()),
                         PointOutcome::Changed(changed) => write_bytes(&mut data, POINTS, &changed),
+                        PointOutcome::Patched { start, number } => {
+                            point.write_patched(&mut data, start, number)
+                        }
                         PointOutcome::AfterZero(zero, changed) => {
                             write_bytes(&mut data, POINTS, &zero);
                             write_bytes(&mut data, POINTS, &changed);

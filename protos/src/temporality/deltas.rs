@@ -6,14 +6,15 @@ use prost::{DecodeError, Message};
 use super::point::{ParsedPoint, START, copy_without};
 use super::point_value::{Discontinuity, PointValue};
 use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, select_series};
+use super::undo_log::UndoLog;
 use super::{
     Converted, DELTA, ExpiringState, PointOutcome, TOO_MANY_SERIES, UndoableState, charge_series,
     convert, is_total, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
-use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
+use crate::series_map::SeriesMap;
 
 /// How to handle the first point of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub enum FirstPointPolicy {
 /// The cumulative value already sent for each series.
 #[derive(Debug, Default)]
 pub struct DeltaState {
-    series: HashMap<Identity, Box<SentTotal>>,
+    series: SeriesMap<Box<SentTotal>>,
     charge: StateCharge,
     /// The ring key of the current request.
     ring_key: Option<u64>,
@@ -50,11 +51,10 @@ struct SentTotal {
 
 /// The deltas that a request carries, to be undone if it is not accepted.
 #[derive(Debug, Default)]
-pub struct SentDeltas(Vec<SentDelta>);
+pub struct SentDeltas(UndoLog<SentDelta>);
 
 #[derive(Debug)]
 struct SentDelta {
-    series: Identity,
     amount: PointValue,
     /// Times of the previous point and of this one.
     times: (u64, u64),
@@ -75,19 +75,13 @@ impl UndoableState for DeltaState {
 
     /// The deltas of a refused request are added to the next points.
     fn take_back(&mut self, parts: SentDeltas) {
-        for SentDelta {
-            series,
-            amount,
-            times: (before, time),
-        } in parts.0
-        {
-            if let Some(sent) = self.series.get_mut(&series) {
-                sent.total.without(&amount);
-                if sent.time == time {
-                    sent.time = before;
-                }
+        parts.0.undo(&mut self.series, |sent, delta| {
+            let (before, time) = delta.times;
+            sent.total.without(&delta.amount);
+            if sent.time == time {
+                sent.time = before;
             }
-        }
+        });
     }
 }
 
@@ -122,7 +116,7 @@ impl MovableState for DeltaState {
 
         let removed = series
             .iter()
-            .filter_map(|series| self.series.remove(&series.identity));
+            .filter_map(|series| self.series.swap_remove(&series.identity));
         self.charge
             .replace(removed.map(|state| state.bytes).sum(), 0);
     }
@@ -182,17 +176,18 @@ impl DeltaState {
         first: FirstPointPolicy,
         chosen: impl Fn(Metric<'_>) -> bool,
     ) -> (Converted, SentDeltas) {
-        let mut parts = SentDeltas::default();
+        let mut parts = SentDeltas(UndoLog::for_request(body));
+        let mut key = Vec::new();
         let chosen = |metric: Metric<'_>| is_total(metric) && chosen(metric);
         let converted = convert(body, Some(DELTA), chosen, |point, series| {
-            self.point(point, series, first, &mut parts)
+            series.clone_into(&mut key);
+            self.point(point, &mut key, first, &mut parts)
         });
         (converted, parts)
     }
 
     fn retain(&mut self, is_kept: impl Fn(&SentTotal) -> bool) {
-        self.series.retain(|_, sent| is_kept(sent));
-        self.series.shrink_to(2 * self.series.len());
+        self.series.retain_states(|sent| is_kept(sent));
         self.charge
             .set(self.series.values().map(|series| series.bytes).sum());
 
@@ -207,7 +202,7 @@ impl DeltaState {
     fn point(
         &mut self,
         parsed: ParsedPoint<'_>,
-        series: &[u8],
+        key: &mut Vec<u8>,
         first: FirstPointPolicy,
         parts: &mut SentDeltas,
     ) -> PointOutcome {
@@ -216,36 +211,42 @@ impl DeltaState {
             start,
             time,
             has_value,
+            ..
         } = parsed;
         if !has_value {
             return PointOutcome::Dropped("no_value");
         }
-        let Some(mut total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
+        let Some(mut total) = parsed.read_value() else {
             return PointOutcome::Kept;
         };
-        let series = series_key(series, start, &total);
-        let known = self.series.get(&series);
-        if known.is_some_and(|sent| time < sent.time) {
+
+        // A new start time or value type makes a new series.
+        write_fixed64(key, 3, start);
+        key.push(u8::from(matches!(total, PointValue::Int(_))));
+        let key = key.as_slice();
+        let known = self.series.find(key);
+        if known.as_ref().is_some_and(|sent| time < sent.time) {
             return PointOutcome::Dropped("older");
         }
         // A caller that persists the totals holds copies of each point while it compacts them. The
         // rounding leaves space for exemplars, which vary.
         let copies = 3 * point.bytes().len().next_multiple_of(256);
-        let needed = series_bytes::<SentTotal>(&series, &total) + copies;
-        let Some(bytes) = charge_series(&mut self.charge, known.map(|sent| sent.bytes), needed)
-        else {
+        let needed = series_bytes::<SentTotal>(key, &total) + copies;
+        let Some(bytes) = charge_series(
+            &mut self.charge,
+            known.as_ref().map(|sent| sent.bytes),
+            needed,
+        ) else {
             return PointOutcome::Dropped(TOO_MANY_SERIES);
         };
         let ring_key = self.ring_key;
-        let baseline = |total| {
-            Box::new(SentTotal {
-                ring_key,
-                bytes,
-                time,
-                total,
-            })
+        let baseline = |total| SentTotal {
+            ring_key,
+            bytes,
+            time,
+            total,
         };
-        let (before, changed, amount) = match known {
+        let (before, outcome, amount) = match known {
             None => {
                 let counts = match first {
                     FirstPointPolicy::Since(begin) => {
@@ -257,7 +258,7 @@ impl DeltaState {
                     FirstPointPolicy::Dropped => false,
                 };
                 if !counts {
-                    self.series.insert(series, baseline(total));
+                    self.series.insert(key.into(), Box::new(baseline(total)));
                     return PointOutcome::Dropped("initial");
                 }
                 // The Collector reports a start time only if the policy has checked it.
@@ -266,16 +267,24 @@ impl DeltaState {
                 } else {
                     start
                 };
-                (start, first_delta(point, start), total.clone())
+                self.series
+                    .insert(key.into(), Box::new(baseline(total.clone())));
+                (
+                    start,
+                    PointOutcome::Changed(first_delta(point, start)),
+                    total,
+                )
             }
             Some(sent) => match total.since(&sent.total) {
                 Ok(mut amount) => {
                     amount.clear_unknown_sum(&sent.total);
                     total.inherit_sum(&sent.total);
-                    (sent.time, amount.write(point, sent.time), amount)
+                    let before = sent.time;
+                    **sent = baseline(total);
+                    (before, parsed.replace_value(&amount, before), amount)
                 }
                 Err(why) => {
-                    self.series.insert(series, baseline(total));
+                    **sent = baseline(total);
                     return PointOutcome::Dropped(match why {
                         Discontinuity::Reset => "reset",
                         Discontinuity::Buckets => "bucket_mismatch",
@@ -284,24 +293,15 @@ impl DeltaState {
             },
         };
 
-        self.series.insert(series.clone(), baseline(total));
-        parts.0.push(SentDelta {
-            series,
-            amount,
-            times: (before, time),
-        });
-        PointOutcome::Changed(changed)
+        parts.0.push(
+            key,
+            SentDelta {
+                amount,
+                times: (before, time),
+            },
+        );
+        outcome
     }
-}
-
-/// A new start time or value type makes a new series.
-fn series_key(series: &[u8], start: u64, total: &PointValue) -> Identity {
-    const SUFFIX_BYTES: usize = 10;
-    let mut key = Vec::with_capacity(series.len() + SUFFIX_BYTES);
-    key.extend_from_slice(series);
-    write_fixed64(&mut key, 3, start);
-    key.push(u8::from(matches!(total, PointValue::Int(_))));
-    key.into()
 }
 
 /// Encodes the first point of a series as a delta. Like later deltas, it has no minimum or maximum.

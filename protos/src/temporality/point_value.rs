@@ -27,7 +27,7 @@ pub(super) enum PointValue {
     Summary { count: u64, sum: f64 },
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct HistogramValue {
     count: u64,
     values: HistogramStats,
@@ -48,7 +48,7 @@ pub(super) struct ExponentialValue {
 }
 
 /// The optional sum, minimum and maximum of a histogram.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct HistogramStats {
     sum: Option<f64>,
     min: Option<f64>,
@@ -97,12 +97,7 @@ impl PointValue {
                     });
                 values.last()
             }
-            MetricKind::Histogram => Some(Self::Histogram(Box::new(HistogramValue {
-                count: field::fixed64(message, 4),
-                values: HistogramStats::read(message, [5, 11, 12]),
-                bounds: fixed64s(message, 7),
-                buckets: fixed64s(message, 6),
-            }))),
+            MetricKind::Histogram => Some(Self::Histogram(Box::new(HistogramValue::read(message)))),
             MetricKind::ExponentialHistogram => {
                 Some(Self::Exponential(Box::new(ExponentialValue {
                     count: field::fixed64(message, 4),
@@ -141,8 +136,7 @@ impl PointValue {
         let number = match self {
             Self::Int(_) | Self::Double(_) => 7,
             Self::Histogram(histogram) => {
-                let bounds = histogram.bounds.iter().flat_map(|bits| bits.to_le_bytes());
-                write_bytes(&mut point, 7, &bounds.collect::<Vec<u8>>());
+                write_packed_fixed64s(&mut point, 7, &histogram.bounds);
                 9
             }
             Self::Exponential(_) => 10,
@@ -165,8 +159,7 @@ impl PointValue {
             Self::Histogram(found) => {
                 write_fixed64(&mut out, 4, found.count);
                 found.values.write(&mut out, [5, 11, 12]);
-                let buckets = found.buckets.iter().flat_map(|count| count.to_le_bytes());
-                write_bytes(&mut out, 6, &buckets.collect::<Vec<u8>>());
+                write_packed_fixed64s(&mut out, 6, &found.buckets);
             }
             Self::Exponential(found) => {
                 write_fixed64(&mut out, 4, found.count);
@@ -229,19 +222,25 @@ impl PointValue {
 
     /// Adds two values. Returns `None` if their types or buckets are incompatible.
     pub(super) fn with(&self, more: &Self) -> Option<Self> {
-        Some(match (self, more) {
-            (Self::Int(all), Self::Int(more)) => Self::Int(all.saturating_add(*more)),
-            (Self::Int(all), Self::Double(more)) => Self::Double(*all as f64 + more),
-            (Self::Double(all), Self::Int(more)) => Self::Double(all + *more as f64),
-            (Self::Double(all), Self::Double(more)) => Self::Double(all + more),
-            (Self::Histogram(all), Self::Histogram(more)) => {
-                Self::Histogram(Box::new(all.with(more)?))
+        let mut sum = self.clone();
+        sum.add_in_place(more).then_some(sum)
+    }
+
+    /// Returns false, and changes nothing, if the types or buckets are incompatible.
+    #[inline]
+    pub(super) fn add_in_place(&mut self, more: &Self) -> bool {
+        match (&mut *self, more) {
+            (Self::Int(all), Self::Int(more)) => *all = all.saturating_add(*more),
+            (Self::Int(all), Self::Double(more)) => *self = Self::Double(*all as f64 + more),
+            (Self::Double(all), Self::Int(more)) => *all += *more as f64,
+            (Self::Double(all), Self::Double(more)) => *all += more,
+            (Self::Histogram(all), Self::Histogram(more)) if all.has_buckets_of(more) => {
+                all.add_counts(more)
             }
-            (Self::Exponential(all), Self::Exponential(more)) => {
-                Self::Exponential(Box::new(all.with(more)))
-            }
-            _ => return None,
-        })
+            (Self::Exponential(all), Self::Exponential(more)) => **all = all.with(more),
+            _ => return false,
+        }
+        true
     }
 
     /// Keeps the sum of `previous` if this histogram has none, as the base of the next delta.
@@ -284,8 +283,7 @@ impl HistogramStats {
             if let Value::Fixed64(bits) = field.value
                 && let Some(index) = numbers.iter().position(|number| *number == field.number)
             {
-                // NaN is treated as absent.
-                values[index] = Some(f64::from_bits(bits)).filter(|value| !value.is_nan());
+                values[index] = decode_statistic(bits);
             }
         }
 
@@ -323,6 +321,22 @@ impl HistogramStats {
 }
 
 impl HistogramValue {
+    fn read(message: &[u8]) -> Self {
+        let mut histogram = Self::default();
+        for field in Fields::new(message) {
+            match (field.number, field.value) {
+                (4, Value::Fixed64(count)) => histogram.count = count,
+                (5, Value::Fixed64(bits)) => histogram.values.sum = decode_statistic(bits),
+                (6, value) => append_fixed64s(&mut histogram.buckets, value),
+                (7, value) => append_fixed64s(&mut histogram.bounds, value),
+                (11, Value::Fixed64(bits)) => histogram.values.min = decode_statistic(bits),
+                (12, Value::Fixed64(bits)) => histogram.values.max = decode_statistic(bits),
+                _ => {}
+            }
+        }
+        histogram
+    }
+
     fn since(&self, old: &Self) -> Result<Self, Discontinuity> {
         if !self.has_buckets_of(old) {
             return Err(Discontinuity::Buckets);
@@ -340,15 +354,13 @@ impl HistogramValue {
         })
     }
 
-    fn with(&self, more: &Self) -> Option<Self> {
-        let buckets = self.buckets.iter().zip(&more.buckets);
-        let buckets = buckets.map(|(all, more)| all.saturating_add(*more));
-        self.has_buckets_of(more).then(|| Self {
-            count: self.count.saturating_add(more.count),
-            values: self.values.with(more.values),
-            bounds: self.bounds.clone(),
-            buckets: buckets.collect(),
-        })
+    /// Adds a histogram with the same buckets.
+    fn add_counts(&mut self, more: &Self) {
+        self.count = self.count.saturating_add(more.count);
+        self.values = self.values.with(more.values);
+        for (all, more) in self.buckets.iter_mut().zip(&more.buckets) {
+            *all = all.saturating_add(*more);
+        }
     }
 
     fn has_buckets_of(&self, other: &Self) -> bool {
@@ -525,6 +537,10 @@ impl BucketCounts {
 
     /// Halves the resolution `times` times.
     fn merge(&mut self, times: i32) {
+        if times == 0 {
+            return;
+        }
+
         let offset = self.offset >> times;
         let mut counts: Vec<u64> = Vec::new();
         for (index, count) in self.iter() {
@@ -536,20 +552,29 @@ impl BucketCounts {
     }
 }
 
-/// The numbers of a repeated `fixed64` or `double`, packed or not.
-fn fixed64s(message: &[u8], number: u32) -> Vec<u64> {
-    let mut found = Vec::new();
-    for field in Fields::new(message).filter(|field| field.number == number) {
-        match field.value {
-            Value::Fixed64(value) => found.push(value),
-            Value::Bytes(packed) => {
-                let (values, _) = packed.as_chunks::<8>();
-                found.extend(values.iter().map(|value| u64::from_le_bytes(*value)));
-            }
-            _ => {}
+/// Appends the numbers of a repeated `fixed64` or `double`, packed or not.
+fn append_fixed64s(numbers: &mut Vec<u64>, value: Value<'_>) {
+    match value {
+        Value::Fixed64(number) => numbers.push(number),
+        Value::Bytes(packed) => {
+            let (encoded, _) = packed.as_chunks::<8>();
+            numbers.extend(encoded.iter().map(|bytes| u64::from_le_bytes(*bytes)));
         }
+        _ => {}
     }
-    found
+}
+
+fn write_packed_fixed64s(out: &mut Vec<u8>, field: u32, numbers: &[u64]) {
+    field::write_nested(out, field, |out| {
+        for number in numbers {
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+    });
+}
+
+/// NaN is treated as absent.
+fn decode_statistic(bits: u64) -> Option<f64> {
+    Some(f64::from_bits(bits)).filter(|value| !value.is_nan())
 }
 
 /// Decodes a `sint32`.

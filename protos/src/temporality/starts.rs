@@ -1,7 +1,5 @@
 //! Infers start times for cumulative metrics that lack them.
 
-use hashbrown::{HashMap, hash_map::Entry};
-
 use super::point::{ParsedPoint, START, copy_without};
 use super::point_value::PointValue;
 use super::{
@@ -10,8 +8,8 @@ use super::{
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
-use crate::latest::Identity;
 use crate::metric::{DataPoint, Metric, MetricKind};
+use crate::series_map::SeriesMap;
 
 /// A reset is assumed to have happened this many nanoseconds before the point that reveals it.
 const BEFORE: u64 = 1_000_000;
@@ -30,7 +28,7 @@ pub enum StartTimePolicy {
 /// The start time of each series.
 #[derive(Debug, Default)]
 pub struct StartTimes {
-    series: HashMap<Identity, Box<SeriesStart>>,
+    series: SeriesMap<Box<SeriesStart>>,
     charge: StateCharge,
 }
 
@@ -50,8 +48,7 @@ struct SeriesStart {
 
 impl ExpiringState for StartTimes {
     fn forget(&mut self, before: u64) {
-        self.series.retain(|_, series| series.seen >= before);
-        self.series.shrink_to(2 * self.series.len());
+        self.series.retain_states(|series| series.seen >= before);
         self.charge
             .set(self.series.values().map(|series| series.bytes).sum());
     }
@@ -94,6 +91,7 @@ impl StartTimes {
             start,
             time,
             has_value,
+            ..
         } = parsed;
         // A start time equal to the timestamp means unknown.
         if start != 0 && start != time {
@@ -104,10 +102,11 @@ impl StartTimes {
             let known = known.filter(|known| known.start < time);
             return known.map_or(PointOutcome::Kept, |known| started(point, known.start));
         }
-        let Some(total) = PointValue::read(point).filter(|total| !total.is_nan()) else {
+        let Some(total) = parsed.read_value() else {
             return PointOutcome::Kept;
         };
-        let charged = self.series.get(series).map(|known| known.bytes);
+        let existing = self.series.find(series);
+        let charged = existing.as_ref().map(|known| known.bytes);
         let needed = series_bytes::<SeriesStart>(series, &total);
         let Some(bytes) = charge_series(&mut self.charge, charged, needed) else {
             return match begin {
@@ -115,26 +114,27 @@ impl StartTimes {
                 StartTimePolicy::AtFirst | StartTimePolicy::At(_) => PointOutcome::Kept,
             };
         };
-        match self.series.entry(series.into()) {
-            Entry::Occupied(place) => {
-                let known = place.into_mut();
+        match existing {
+            Some(known) => {
                 (known.seen, known.bytes) = (now, bytes);
                 known.update(&total, time);
                 known.outcome(point, &total, time)
             }
-            Entry::Vacant(place) => {
+            None => {
                 let start = match begin {
                     StartTimePolicy::At(start) => start.min(time),
                     StartTimePolicy::AtFirst | StartTimePolicy::BehindFirst => time,
                 };
-                let known = place.insert(Box::new(SeriesStart {
-                    bytes,
-                    start,
-                    first: (begin == StartTimePolicy::BehindFirst).then(|| total.clone()),
-                    last: total.clone(),
-                    time,
-                    seen: now,
-                }));
+                let known = self.series.find_or_insert(series, || {
+                    Box::new(SeriesStart {
+                        bytes,
+                        start,
+                        first: (begin == StartTimePolicy::BehindFirst).then(|| total.clone()),
+                        last: total.clone(),
+                        time,
+                        seen: now,
+                    })
+                });
                 known.outcome(point, &total, time)
             }
         }

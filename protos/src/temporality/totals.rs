@@ -1,22 +1,20 @@
 //! Converts delta metrics to cumulative ones.
 
-use std::ops::Range;
-
-use hashbrown::HashMap;
 use prost::{DecodeError, Message};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::point::{ParsedPoint, TIME, copy_without};
 use super::point_value::PointValue;
 use super::transfer::{EncodedSeries, EncodedState, KeyedSeries, MovableState, select_series};
+use super::undo_log::UndoLog;
 use super::{
     CUMULATIVE, Converted, DELTA, ExpiringState, PointOutcome, TOO_MANY_SERIES, UndoableState,
     charge_series, convert, series_bytes,
 };
 use crate::StateCharge;
 use crate::field::write_fixed64;
-use crate::latest::Identity;
 use crate::metric::{Metric, MetricKind};
+use crate::series_map::SeriesMap;
 
 /// Number of recent points per series that are checked for duplicates.
 const KNOWN: usize = 8;
@@ -28,7 +26,7 @@ const STEP: u64 = 1_000_000;
 /// The running total of each series.
 #[derive(Debug, Default)]
 pub struct RunningTotals {
-    series: HashMap<Identity, Box<SeriesTotal>>,
+    series: SeriesMap<Box<SeriesTotal>>,
     charge: StateCharge,
     requires_order: bool,
     /// The ring key of the current request.
@@ -63,15 +61,10 @@ struct SeriesTotal {
 
 /// The deltas that a request added, to be undone if it is refused.
 #[derive(Debug, Default)]
-pub struct AppliedDeltas {
-    deltas: Vec<AppliedDelta>,
-    /// The concatenated keys of their series.
-    keys: Vec<u8>,
-}
+pub struct AppliedDeltas(UndoLog<AppliedDelta>);
 
 #[derive(Debug)]
 struct AppliedDelta {
-    key: Range<usize>,
     amount: PointValue,
     hash: u64,
     /// The `sent` time before and after this point.
@@ -93,11 +86,7 @@ impl UndoableState for RunningTotals {
 
     /// Totals must not decrease, so refused deltas stay in them and are skipped on retry.
     fn take_back(&mut self, applied: AppliedDeltas) {
-        for part in applied.deltas {
-            if let Some(series) = self.series.get_mut(&applied.keys[part.key.clone()]) {
-                series.refuse(part);
-            }
-        }
+        applied.0.undo(&mut self.series, SeriesTotal::refuse);
     }
 }
 
@@ -133,7 +122,7 @@ impl MovableState for RunningTotals {
     fn remove(&mut self, series: &[KeyedSeries]) {
         let removed = series
             .iter()
-            .filter_map(|series| self.series.remove(&series.identity));
+            .filter_map(|series| self.series.swap_remove(&series.identity));
         self.charge
             .replace(removed.map(|state| state.bytes).sum(), 0);
     }
@@ -205,7 +194,7 @@ impl RunningTotals {
         series_max: usize,
         now: u64,
     ) -> (Converted, AppliedDeltas) {
-        let mut applied = AppliedDeltas::default();
+        let mut applied = AppliedDeltas(UndoLog::for_request(body));
         let is_delta = |metric: Metric<'_>| metric.temporality() == DELTA;
         let converted = convert(body, Some(CUMULATIVE), is_delta, |point, series| {
             self.point(point, series, (series_max, now), &mut applied)
@@ -214,8 +203,7 @@ impl RunningTotals {
     }
 
     fn retain(&mut self, is_kept: impl Fn(&SeriesTotal) -> bool) {
-        self.series.retain(|_, series| is_kept(series));
-        self.series.shrink_to(2 * self.series.len());
+        self.series.retain_states(|series| is_kept(series));
         self.charge
             .set(self.series.values().map(|series| series.bytes).sum());
     }
@@ -227,15 +215,14 @@ impl RunningTotals {
         (series_max, now): (usize, u64),
         applied: &mut AppliedDeltas,
     ) -> PointOutcome {
-        let amount = PointValue::read(point.encoded).filter(|amount| !amount.is_nan());
-        let Some(amount) = amount.filter(|_| point.has_value) else {
-            let known = self.series.get_mut(key);
+        let Some(amount) = point.read_value().filter(|_| point.has_value) else {
+            let known = self.series.find(key);
             let total = known.and_then(|known| known.repeat_sum(point, now));
             return total.map_or(PointOutcome::Dropped("no_value"), PointOutcome::Changed);
         };
 
         let is_full = self.series.len() >= series_max;
-        let existing = self.series.get_mut(key);
+        let existing = self.series.find(key);
         let is_new = existing.is_none();
         if is_new && is_full {
             return PointOutcome::Dropped(TOO_MANY_SERIES);
@@ -250,8 +237,7 @@ impl RunningTotals {
             Some(series) => series,
             None => self
                 .series
-                .entry(key.into())
-                .or_insert(Box::new(SeriesTotal::new(point, &amount))),
+                .find_or_insert(key, || Box::new(SeriesTotal::new(point, &amount))),
         };
         series.seen = now;
         series.bytes = bytes;
@@ -261,7 +247,7 @@ impl RunningTotals {
         if point.is_interval() && series.known.contains(&hash) {
             // A retry after a lost acknowledgement.
             return if point.time == series.latest {
-                PointOutcome::Changed(series.write(point, series.sent))
+                series.replace_point(point)
             } else {
                 PointOutcome::Dropped("repeated")
             };
@@ -274,14 +260,14 @@ impl RunningTotals {
         }
         let before = series.sent;
         let outcome = series.send(point, hash, now);
-        let key_start = applied.keys.len();
-        applied.keys.extend_from_slice(key);
-        applied.deltas.push(AppliedDelta {
-            key: key_start..applied.keys.len(),
-            amount,
-            hash,
-            sent: (before, series.sent),
-        });
+        applied.0.push(
+            key,
+            AppliedDelta {
+                amount,
+                hash,
+                sent: (before, series.sent),
+            },
+        );
         if before == 0
             && let Some(name) = self.zero_attribute
             && point
@@ -325,6 +311,10 @@ impl SeriesTotal {
 
     /// Adds a point. Returns false if its buckets do not match the total.
     fn add(&mut self, point: ParsedPoint<'_>, amount: &PointValue) -> bool {
+        if self.refused.is_none() && self.total.add_in_place(amount) {
+            return true;
+        }
+
         let Some(more) = self.without_refused(amount) else {
             return true;
         };
@@ -364,7 +354,17 @@ impl SeriesTotal {
             }
             self.sent = next;
         }
-        PointOutcome::Changed(self.write(point, self.sent))
+        self.replace_point(point)
+    }
+
+    /// Replaces a point with the last total that was sent.
+    #[inline]
+    fn replace_point(&self, point: ParsedPoint<'_>) -> PointOutcome {
+        if self.sent == point.time {
+            point.replace_value(&self.total, self.start)
+        } else {
+            PointOutcome::Changed(self.write(point, self.sent))
+        }
     }
 
     /// Returns the unchanged total for a sum's point that has no value, as the Collector does.
