@@ -170,6 +170,7 @@ impl Sigv4Signer {
     ///
     /// # Errors
     /// Fails if credentials cannot be obtained.
+    #[boxed]
     pub async fn sign_put(
         &self,
         url: &Uri,
@@ -177,7 +178,7 @@ impl Sigv4Signer {
         body: &[u8],
     ) -> Result<HeaderMap, Sigv4Error> {
         let now = SystemTime::now();
-        let credentials = Box::pin(self.credentials(now)).await?;
+        let credentials = self.credentials(now).await?;
         self.scope
             .sign_with_headers(&credentials, ("PUT", url, body), covered, now)
             .map_err(|error| Sigv4Error::Signature(Box::new(error)))

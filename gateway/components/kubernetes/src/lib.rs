@@ -15,6 +15,7 @@ pub mod pod_object;
 pub mod references;
 mod rejections;
 mod relabeling;
+pub mod requests;
 pub mod ruler;
 mod selector;
 mod server;

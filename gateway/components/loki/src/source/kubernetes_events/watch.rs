@@ -13,7 +13,10 @@ use kube::{
     Api,
     api::{ListParams, WatchEvent, WatchParams},
 };
-use kubernetes::explain;
+use kubernetes::{
+    explain,
+    requests::{list_events, watch_events},
+};
 use tokio::time::{sleep, timeout};
 use transport::backoff::{Backoff, Jitter};
 
@@ -118,7 +121,7 @@ impl NamespaceEventWatch {
         };
         let api = self.api();
         let params = WatchParams::default().timeout(WATCH_SECONDS);
-        let stream = with_timeout(api.watch(&params, &version)).await?;
+        let stream = with_timeout(watch_events(&api, &params, &version)).await?;
         self.events.health.remove(&self.namespace);
         let mut stream = std::pin::pin!(stream.ready_chunks(BATCH_EVENTS));
         while let Ok(Some(found)) = timeout(IDLE_TIMEOUT, stream.next()).await {
@@ -135,7 +138,7 @@ impl NamespaceEventWatch {
         let known = self.position.get();
         let mut last = known.map_or(0, |[time, _]| time);
         loop {
-            let page = with_timeout(api.list(&params)).await?;
+            let page = with_timeout(list_events(&api, &params)).await?;
             let version = page.metadata.resource_version.unwrap_or_default();
             let is_new = |event: &Event| is_new(event, parse_version(&version), known);
             let mut new: Vec<Event> = page.items.into_iter().filter(is_new).collect();

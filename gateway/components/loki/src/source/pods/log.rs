@@ -19,6 +19,7 @@ use kubernetes::{
     explain,
     labels::text,
     lifecycle::{comes_back, status},
+    requests::get_pod,
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use transport::backoff::{Backoff, Jitter};
@@ -187,7 +188,7 @@ impl ContainerTailer {
         let name = &self.container.pod.clone();
         let client = self.pods.client.clone();
         let api: Api<Pod> = Api::namespaced(client, &self.container.namespace);
-        let pod = match api.get_opt(name).await {
+        let pod = match get_pod(&api, name).await {
             Ok(pod) => pod,
             Err(error) => return Err(self.explain(&error)),
         };

@@ -33,16 +33,13 @@ use std::{
     time::Duration,
 };
 
-use ::kubernetes::ServerArguments;
+use ::kubernetes::{ServerArguments, requests::watch_objects};
 use engine::graph::{self, ComponentContext, ComponentError, Health};
 use futures::{FutureExt, StreamExt};
 use kube::{
     Api, ResourceExt,
     core::{ApiResource, DynamicObject, GroupVersionKind},
-    runtime::{
-        WatchStreamExt,
-        watcher::{Config, Event, watcher},
-    },
+    runtime::watcher::{Config, Event},
 };
 use otelcol_shared::OutputBlock;
 use tokio::time::Instant;
@@ -135,7 +132,7 @@ impl Component {
             node => Config::default().fields(&format!("spec.nodeName={node}")),
         };
         let api = Api::<DynamicObject>::all_with(client, &resource);
-        let mut events = watcher(api, config).default_backoff().boxed();
+        let mut events = watch_objects(api, config);
 
         let mut ticks = tokio::time::interval(HEALTH_INTERVAL);
         let mut listed = HashSet::new();
