@@ -11,11 +11,11 @@ mod labels;
 use std::{collections::HashMap, time::Duration};
 
 use bollard::query_parameters::ListContainersOptionsBuilder;
+use docker_client::{DockerHost, unused};
 use engine::{discovery::Target, graph::ComponentError, net::dial::format_error_chain};
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{DockerHost, unused},
 };
 
 use super::source::{PollingDiscovery, TargetSource};

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use docker_client::{DockerHost, unused};
 use engine::{
     discovery::{SOURCE_BYTES_MAX, Target},
     graph::ComponentError,
@@ -24,7 +25,6 @@ use serde_json::{Value, json};
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{DockerHost, unused},
 };
 
 use super::{

@@ -83,7 +83,7 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 25] = [
+const OWN: [&str; 26] = [
     "cloud",
     "collectors",
     "config",
@@ -95,6 +95,7 @@ const OWN: [&str; 25] = [
     "kubernetes",
     "loadtest",
     "loki",
+    "otelcol_detectors",
     "otelcol_exporters",
     "otelcol_extensions",
     "otelcol_processors",

@@ -31,6 +31,7 @@ use std::{
 };
 
 use container::ContainerTailer;
+use docker_client::{DockerHost, unused};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError},
@@ -42,7 +43,6 @@ use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     component_metrics::counter,
-    docker::{DockerHost, unused},
 };
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;

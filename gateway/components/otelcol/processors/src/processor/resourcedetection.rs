@@ -22,17 +22,6 @@
 //! }
 //! ```
 
-mod aws;
-mod blocks;
-mod clouds;
-mod detect;
-mod detected;
-mod gcp;
-mod kubernetes;
-mod local;
-pub(crate) mod system;
-mod toggles;
-
 use std::{sync::Arc, time::Duration};
 
 use engine::{
@@ -41,6 +30,7 @@ use engine::{
         ComponentContext, ComponentError, ComponentPort, Health, Processor, ProcessorComponent,
     },
 };
+use otelcol_detectors::{DetectedAttributes, DetectionSettings, DetectorBlocks, ResourceDetector};
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, ProfilesOutputBlock, host_env::HostEnvironment,
 };
@@ -49,7 +39,6 @@ use support::ArgumentError;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use self::{blocks::DetectorBlocks, detected::DetectedAttributes};
 use super::edited::{EditedRequest, rewrite};
 
 /// The schema URL of the semantic conventions in use.
@@ -84,65 +73,6 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
 }
 
-/// A resource detector.
-#[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResourceDetector {
-    /// Akamai's metadata service.
-    Akamai,
-    /// Azure's metadata service, on AKS.
-    Aks,
-    /// Alibaba Cloud's metadata service.
-    AlibabaEcs,
-    /// Azure's metadata service.
-    Azure,
-    /// A Consul agent.
-    Consul,
-    /// DigitalOcean's metadata service.
-    Digitalocean,
-    /// The Docker daemon.
-    Docker,
-    /// The Dynatrace agent's metadata file.
-    Dynatrace,
-    /// The instance metadata service of EC2.
-    Ec2,
-    /// The task metadata endpoint of ECS.
-    Ecs,
-    /// The Kubernetes API, on EKS.
-    Eks,
-    /// The X-Ray configuration file on Elastic Beanstalk.
-    Elasticbeanstalk,
-    /// `OTEL_RESOURCE_ATTRIBUTES`.
-    Env,
-    /// Google's metadata server.
-    Gcp,
-    /// Heroku's environment variables.
-    Heroku,
-    /// Hetzner's metadata service.
-    Hetzner,
-    /// The kubeadm configuration in the cluster.
-    Kubeadm,
-    /// The Kubernetes node object.
-    KubernetesNode,
-    /// Lambda's environment variables.
-    Lambda,
-    /// OpenStack's metadata service.
-    Nova,
-    /// Detects nothing: the OpenShift API is not supported.
-    Openshift,
-    /// Oracle Cloud's metadata service.
-    Oraclecloud,
-    /// Scaleway's metadata service.
-    Scaleway,
-    /// The operating system.
-    System,
-    /// Tencent Cloud's metadata service.
-    TencentCvm,
-    /// UpCloud's metadata service.
-    Upcloud,
-    /// Vultr's metadata service.
-    Vultr,
-}
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.detectors.is_empty() {
@@ -157,6 +87,16 @@ impl Arguments {
              detector";
         let is_requested = self.detectors.contains(&ResourceDetector::Openshift);
         is_requested.then_some(("detectors", why))
+    }
+
+    async fn detect(&self, host_env: &HostEnvironment) -> (DetectedAttributes, Vec<String>) {
+        let settings = DetectionSettings {
+            detectors: &self.detectors,
+            blocks: &self.blocks,
+            fail_on_missing_metadata: self.fail_on_missing_metadata,
+            timeout: self.timeout,
+        };
+        settings.detect(host_env).await
     }
 }
 
@@ -213,7 +153,7 @@ impl Processor for ResourceDetection {
         };
         let items = batch.items();
         rewrite(batch, ctx, |signal, body, meter| {
-            let body = found.add_to(signal, body, self.arguments.r#override, meter)?;
+            let body = add_attributes(found, signal, body, self.arguments.r#override, meter)?;
             Some(EditedRequest { body, items })
         })
     }
@@ -241,29 +181,27 @@ impl Processor for ResourceDetection {
     }
 }
 
-impl DetectedAttributes {
-    /// Adds the attributes to each resource. Returns `None` if nothing changes.
-    fn add_to(
-        &self,
-        signal: Signal,
-        body: &[u8],
-        replaces: bool,
-        meter: &mut dyn MemoryMeter,
-    ) -> Option<Vec<u8>> {
-        edit_metered(signal, body, meter, |resource| {
-            resource.attributes(|list| {
-                for (name, value) in &self.attributes {
-                    let old = list.get(name);
-                    if old.is_none() || (replaces && old != Some(value)) {
-                        list.set(name, value.lend());
-                    }
+/// Adds the attributes to each resource. Returns `None` if nothing changes.
+fn add_attributes(
+    detected: &DetectedAttributes,
+    signal: Signal,
+    body: &[u8],
+    replaces: bool,
+    meter: &mut dyn MemoryMeter,
+) -> Option<Vec<u8>> {
+    edit_metered(signal, body, meter, |resource| {
+        resource.attributes(|list| {
+            for (name, value) in &detected.attributes {
+                let old = list.get(name);
+                if old.is_none() || (replaces && old != Some(value)) {
+                    list.set(name, value.lend());
                 }
-            });
-            if self.is_conventional && Resource::new(resource.bytes()).schema_url().is_empty() {
-                resource.set_text(SCHEMA_URL, SCHEMA);
             }
-        })
-    }
+        });
+        if detected.is_conventional && Resource::new(resource.bytes()).schema_url().is_empty() {
+            resource.set_text(SCHEMA_URL, SCHEMA);
+        }
+    })
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ mod container;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use docker_client::DockerHost;
 use engine::{
     graph::{ComponentError, ErrorContext},
     relabel::search,
@@ -30,10 +31,7 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use regex::Regex;
 use serde_json::Value;
-use support::{
-    blocks::http_client::{HttpClient, HttpClientArguments},
-    docker::{self, DockerHost},
-};
+use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 use crate::polling::{
     endpoint::{EndpointError, RESPONSE_BYTES_MAX},
@@ -73,7 +71,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
-        docker::unused(&self.endpoint, self.client.set())
+        docker_client::unused(&self.endpoint, self.client.set())
     }
 }
 

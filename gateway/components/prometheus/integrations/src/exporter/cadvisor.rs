@@ -37,6 +37,7 @@ use collectors::{
     },
     unix::HostPaths,
 };
+use docker_client::DockerHost;
 use engine::{
     graph::{ComponentContext, ComponentError},
     net::dial::format_error_chain,
@@ -44,7 +45,7 @@ use engine::{
 };
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
-use support::{ArgumentError, blocks::http_client::HttpClient, docker::DockerHost};
+use support::{ArgumentError, blocks::http_client::HttpClient};
 use tokio::time::Instant;
 
 use super::MetricsSource;

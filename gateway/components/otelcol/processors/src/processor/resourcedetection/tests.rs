@@ -518,9 +518,14 @@ fn detected_attributes_are_added_to_resources() {
     let found = DetectedAttributes::conventional([("host.name", "new"), ("os.type", "linux")]);
     for (replaces, name) in [(true, "new"), (false, "old")] {
         let body = before.encode_to_vec();
-        let after = found
-            .add_to(Signal::Traces, &body, replaces, &mut protos::Unmetered)
-            .unwrap();
+        let after = add_attributes(
+            &found,
+            Signal::Traces,
+            &body,
+            replaces,
+            &mut protos::Unmetered,
+        )
+        .unwrap();
         let expected = ExportTraceServiceRequest {
             resource_spans: vec![
                 resource(
@@ -542,7 +547,13 @@ fn detected_attributes_are_added_to_resources() {
             expected
         );
         assert_eq!(
-            found.add_to(Signal::Traces, &after, replaces, &mut protos::Unmetered),
+            add_attributes(
+                &found,
+                Signal::Traces,
+                &after,
+                replaces,
+                &mut protos::Unmetered
+            ),
             None,
             "nothing to add"
         );

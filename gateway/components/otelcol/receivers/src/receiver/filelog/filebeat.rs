@@ -10,13 +10,14 @@ mod selector;
 
 use std::{fs, time::Duration};
 
+use docker_client::DockerHost;
 use file::FileInput;
 pub(super) use file::FileMetadataSource;
 use otelcol_shared::statements;
 pub(super) use selector::{FileInputs, FileSelector};
 use serde_json::Value;
 use stanza::{Map, beats::ContainerCondition};
-use support::{ArgumentError, docker::DockerHost};
+use support::ArgumentError;
 use syntax::Object;
 
 use crate::receiver::operators::json;

@@ -3,11 +3,11 @@
 use std::{path::Path, sync::Arc};
 
 use bollard::query_parameters::ListContainersOptionsBuilder;
+use docker_client::DockerHost;
 use engine::graph::ComponentError;
 use otelcol_shared::host_env::HostEnvironment;
 use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
-use support::docker::DockerHost;
 
 use super::{array_elements, as_text, dedot_labels, with_prefix, without_empty};
 

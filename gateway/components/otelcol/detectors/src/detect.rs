@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use engine::boxed;
 use futures::future::join_all;
 use otelcol_shared::host_env::HostEnvironment;
 use support::ArgumentError;
@@ -9,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use transport::backoff::Backoff;
 
 use super::{
-    Arguments, ResourceDetector,
+    ResourceDetector,
     aws::{self, RetryPolicy},
     blocks::{DetectorBlocks, compile_patterns},
     clouds,
@@ -20,12 +21,18 @@ use super::{
 /// Initial backoff after a detector fails. It doubles each time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-impl Arguments {
+/// The arguments of the component that control detection.
+pub struct DetectionSettings<'a> {
+    pub detectors: &'a [ResourceDetector],
+    pub blocks: &'a DetectorBlocks,
+    pub fail_on_missing_metadata: bool,
+    pub timeout: Duration,
+}
+
+impl DetectionSettings<'_> {
     /// Runs all detectors. Returns the merged attributes and the errors.
-    pub(super) async fn detect(
-        &self,
-        host_env: &HostEnvironment,
-    ) -> (DetectedAttributes, Vec<String>) {
+    #[boxed]
+    pub async fn detect(&self, host_env: &HostEnvironment) -> (DetectedAttributes, Vec<String>) {
         let until = Instant::now() + self.timeout;
         let detections = self
             .detectors

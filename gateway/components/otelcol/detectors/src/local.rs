@@ -1,9 +1,9 @@
 //! The detectors that read environment variables, local files and local agents.
 
+use docker_client::DockerClient;
 use otelcol_shared::host_env::HostEnvironment;
 use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
-use support::docker::DockerClient;
 
 use super::{
     detected::{DetectedAttributes, DetectionError},

@@ -15,7 +15,7 @@ use super::{
 
 /// One block per detector. A block has no effect unless its detector is listed in `detectors`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-pub(super) struct DetectorBlocks {
+pub struct DetectorBlocks {
     /// Configures the Akamai detector.
     #[block(default)]
     pub(super) akamai: DetectorBlock<clouds::Akamai>,

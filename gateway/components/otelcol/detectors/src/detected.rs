@@ -9,10 +9,10 @@ use super::toggles::{AttributeCatalog, AttributeToggles};
 
 /// Detected attributes, in order of detection.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct DetectedAttributes {
-    pub(super) attributes: Vec<(String, Encoded<'static>)>,
+pub struct DetectedAttributes {
+    pub attributes: Vec<(String, Encoded<'static>)>,
     /// Whether the names follow OpenTelemetry's semantic conventions.
-    pub(super) is_conventional: bool,
+    pub is_conventional: bool,
 }
 
 /// Why a detector found nothing.
@@ -47,7 +47,7 @@ impl DetectionError {
 
 impl DetectedAttributes {
     /// Creates a result whose names follow the semantic conventions.
-    pub(super) fn conventional<'t>(texts: impl IntoIterator<Item = (&'t str, &'t str)>) -> Self {
+    pub fn conventional<'t>(texts: impl IntoIterator<Item = (&'t str, &'t str)>) -> Self {
         let mut found = Self {
             is_conventional: true,
             ..Self::default()

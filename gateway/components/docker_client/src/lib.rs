@@ -1,4 +1,4 @@
-//! Connections to a Docker daemon.
+//! Connections to a Docker daemon. The API's types are large, so this crate is optimised for size.
 
 use std::{io, path::Path, time::Duration};
 
@@ -14,13 +14,12 @@ use http::{HeaderMap, Request, Response, Uri, header::HOST};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use support::blocks::http_client::{HttpClient, RequestError, UrlError, resolve, url};
 use tokio::{
     net::{TcpStream, UnixStream},
     time::timeout,
 };
 use tokio_util::either::Either;
-
-use crate::blocks::http_client::{HttpClient, RequestError, UrlError, resolve, url};
 
 /// Returns warnings for HTTP client arguments that do not apply to `host`.
 pub fn unused(

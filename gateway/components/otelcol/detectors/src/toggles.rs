@@ -30,14 +30,14 @@ macro_rules! attribute_catalog {
         #[derive(Clone, Debug, PartialEq)]
         pub(super) struct $name;
 
-        impl $crate::processor::resourcedetection::toggles::AttributeCatalog
+        impl $crate::toggles::AttributeCatalog
             for $name
         {
             const ATTRIBUTES: &'static [(&'static str, bool)] =
                 &[$(($added, true),)* $(($other, false),)*];
 
             const CAN_FAIL: bool =
-                $crate::processor::resourcedetection::toggles::attribute_catalog!(
+                $crate::toggles::attribute_catalog!(
                     @$($can_fail)?
                 );
 
