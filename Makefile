@@ -156,15 +156,20 @@ kafka-upgrade: tested
 lost-node: tested
 	gateway/tests/kafka/run-log lost_node $(TESTED)
 
-kubernetes: tested
-	gateway/tests/kubernetes/run $(TESTED) $(CHART)
+.PHONY: kubernetes-tools
+KUBERNETES := $(abspath $(CARGO_TARGET_DIR))/tools/kubernetes
+kubernetes-tools:
+	test -d $(KUBERNETES) || micromamba create --quiet --yes --prefix $(KUBERNETES) --channel conda-forge \
+	  etcd kubernetes-client kubernetes-helm kubernetes-server
+
+kubernetes: tested $(if $(CHART),,kubernetes-tools)
+	PATH=$(KUBERNETES)/bin:$$PATH gateway/tests/kubernetes/run $(TESTED) $(CHART)
 
 ui: tested
 	gateway/tests/ui/run $(TESTED) $(PICTURES)
 
-chart: tools
-	helm=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools helm helm.sh/helm/v3/cmd/helm@v3.19.0); \
-	HELM=$$helm $(CARGO) test $(WORKSPACE) --test chart
+chart: tools kubernetes-tools
+	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart
 
 .PHONY: scrapers
 SCRAPED := $(abspath $(CARGO_TARGET_DIR))/tools/scraped
@@ -175,10 +180,7 @@ scrapers: tested
 	KAFKA_JARS=$(abspath $(SCRAPED))/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/scrapers/run $(TESTED)
 
 .PHONY: chart-install
-KUBERNETES := $(CARGO_TARGET_DIR)/tools/kubernetes
-chart-install: tested
-	test -d $(KUBERNETES) || micromamba create --quiet --yes --prefix $(KUBERNETES) --channel conda-forge \
-	  etcd kubernetes-client kubernetes-helm kubernetes-server
+chart-install: tested kubernetes-tools
 	PATH=$(KUBERNETES)/bin:$$PATH python3 -B gateway/tests/kubernetes/install_chart.py $(TESTED)
 
 # Unless CORTEN is set, packages contain a binary that is built to run on older distributions.

@@ -12,7 +12,7 @@ import urllib.parse
 import urllib.request
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from cluster import Cluster, Kubelet, free, until
+from cluster import HOST, Cluster, Kubelet, free, until
 from wire import fields, unsnap
 
 MONITORING = "monitoring.coreos.com"
@@ -32,7 +32,8 @@ RULES = [
     {"apiGroups": ["apps"], "resources": ["replicasets"], "verbs": READ},
     {"apiGroups": [MONITORING, "monitoring.grafana.com"], "resources": ["*"], "verbs": READ},
 ]
-ROLES = {"node": 1, "pod": 2, "service": 1, "endpoints": 1, "endpointslice": 1, "ingress": 1}
+# The API server adds its own service.
+ROLES = {"node": 1, "pod": 2, "service": 2, "endpoints": 2, "endpointslice": 2, "ingress": 1}
 PODS = 500  # that come and go
 
 
@@ -74,7 +75,7 @@ class Backend(BaseHTTPRequestHandler):
         pass
 
 
-def pod(name, address="127.0.0.1", port=80):
+def pod(name, address=HOST, port=80):
     container = {"name": "main", "image": "web:1", "ports": [{"name": "http", "containerPort": port}]}
     running = {
         "name": "main",
@@ -103,14 +104,15 @@ def event(message):
     return {"kind": "Event", "metadata": metadata, "involvedObject": about, "message": message, "lastTimestamp": moment}
 
 
-def objects(port):
+def objects(port, kubelet_port):
     """Returns a service with one pod, and the resources that select its metrics and logs."""
     labels = {"app": "web"}
     of_web = {"name": "web", "namespace": "shop", "labels": labels}
     target = {"kind": "Pod", "name": "web-1", "namespace": "shop"}
     ports = [{"name": "http", "port": port, "protocol": "TCP"}]
     selector = {"matchLabels": labels}
-    rule = {"host": "localhost", "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": {}}]}}
+    backend = {"service": {"name": "web", "port": {"name": "http"}}}
+    rule = {"host": "localhost", "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}
     password = {"username": {"name": "login", "key": "user"}, "password": {"name": "login", "key": "password"}}
     custom = [
         (
@@ -128,25 +130,28 @@ def objects(port):
         ("PrometheusRule", "v1", {"groups": [{"name": "g", "rules": [{"record": "r", "expr": "up"}]}]}),
     ]
     return [
-        *({"kind": "Namespace", "metadata": {"name": name}} for name in ("shop", "kube-system")),
+        {"kind": "Namespace", "metadata": {"name": "shop"}},
         {
             "kind": "Node",
             "metadata": {"name": "one"},
-            "status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]},
+            "status": {
+                "addresses": [{"type": "InternalIP", "address": HOST}],
+                "daemonEndpoints": {"kubeletEndpoint": {"Port": kubelet_port}},
+            },
         },
         pod("web-1", port=port),
-        pod("db-1", "127.0.0.2"),
+        pod("db-1", "192.0.2.2"),
         {"kind": "Service", "metadata": of_web, "spec": {"selector": labels, "ports": ports}},
         {
             "kind": "Endpoints",
             "metadata": of_web,
-            "subsets": [{"addresses": [{"ip": "127.0.0.1", "targetRef": target}], "ports": ports}],
+            "subsets": [{"addresses": [{"ip": HOST, "targetRef": target}], "ports": ports}],
         },
         {
             "kind": "EndpointSlice",
             "metadata": {**of_web, "labels": {"kubernetes.io/service-name": "web"}},
             "addressType": "IPv4",
-            "endpoints": [{"addresses": ["127.0.0.1"], "targetRef": target}],
+            "endpoints": [{"addresses": [HOST], "targetRef": target}],
             "ports": ports,
         },
         {"kind": "Ingress", "metadata": of_web, "spec": {"rules": [rule]}},
@@ -168,7 +173,7 @@ def objects(port):
     ]
 
 
-def configuration(kubeconfig, kubelet, backend, otlp):
+def configuration(kubeconfig, kubelet, ca_file, backend, otlp):
     client = f'client {{\n\t\tkubeconfig_file = "{kubeconfig}"\n\t}}'
     discoveries = "".join(
         f'discovery.kubernetes "{role}" {{\n\trole = "{role}"\n\tkubeconfig_file = "{kubeconfig}"\n}}\n'
@@ -181,6 +186,10 @@ def configuration(kubeconfig, kubelet, backend, otlp):
     return f"""{discoveries}{operator}
 discovery.kubelet "one" {{
 	url = "{kubelet}"
+
+	tls_config {{
+		ca_file = "{ca_file}"
+	}}
 }}
 
 discovery.relabel "web" {{
@@ -228,7 +237,7 @@ mimir.rules.kubernetes "all" {{
 
 otelcol.receiver.otlp "in" {{
 	http {{
-		endpoint = "127.0.0.1:{otlp}"
+		endpoint = "{HOST}:{otlp}"
 	}}
 
 	output {{
@@ -256,12 +265,12 @@ otelcol.exporter.otlphttp "out" {{
 
 
 class Test:
-    def __init__(self, corten, server, etcd, folder):
+    def __init__(self, corten, folder):
         self.folder, self.log = folder, open(f"{folder}/log", "w")
-        self.cluster = Cluster(server, etcd, folder, self.log)
+        self.cluster = Cluster(folder, self.log)
         self.corten, self.running = corten, None
         self.admin, self.otlp = free(), free()
-        self.backend = ThreadingHTTPServer(("127.0.0.1", 0), Backend)
+        self.backend = ThreadingHTTPServer(("", 0), Backend)
         self.backend.daemon_threads = True
         self.backend.handle_error = lambda *_: None
         threading.Thread(target=self.backend.serve_forever, daemon=True).start()
@@ -281,12 +290,12 @@ class Test:
 
     def use(self, token):
         """Rotates the service account token and invalidates the old one."""
-        self.cluster.tokens = {"admin": "admin system:masters", token: "system:serviceaccount:default:corten"}
-        self.cluster.save_tokens()
+        self.cluster.save_token(token)
         with open(f"{self.folder}/token", "w") as file:
             file.write(token)
 
     def start(self):
+        self.use("first")
         self.cluster.start()
         self.cluster.define(MONITORING, "v1", "ServiceMonitor", "PodMonitor", "Probe", "PrometheusRule")
         self.cluster.define(MONITORING, "v1alpha1", "ScrapeConfig")
@@ -296,9 +305,8 @@ class Test:
         self.cluster.create(
             {"kind": "ClusterRole", "metadata": {"name": "corten"}, "rules": RULES},
             {"kind": "ClusterRoleBinding", "metadata": {"name": "corten"}, "roleRef": role, "subjects": [subject]},
-            *objects(self.backend.server_port),
+            *objects(self.backend.server_port, self.cluster.kubelet.server_port),
         )
-        self.use("first")
         kubeconfig = f"{self.folder}/kubeconfig"
         with open(kubeconfig, "w") as file:
             cluster = {"server": self.cluster.url, "certificate-authority": self.cluster.authority}
@@ -309,8 +317,9 @@ class Test:
             }
             json.dump({"apiVersion": "v1", "kind": "Config", "current-context": "c", **named}, file)
         with open(f"{self.folder}/config.alloy", "w") as file:
-            kubelet, backend = (f"http://127.0.0.1:{it.server_port}" for it in (self.cluster.kubelet, self.backend))
-            file.write(configuration(kubeconfig, kubelet, backend, self.otlp))
+            kubelet = f"https://{HOST}:{self.cluster.kubelet.server_port}"
+            backend = f"http://127.0.0.1:{self.backend.server_port}"
+            file.write(configuration(kubeconfig, kubelet, self.cluster.authority, backend, self.otlp))
         command = [self.corten, "run", f"{self.folder}/config.alloy", "--stability.level=experimental"]
         command += [f"--server.http.listen-addr=127.0.0.1:{self.admin}", f"--storage.path={self.folder}/data"]
         environment = {**os.environ, "KUBECONFIG": kubeconfig}
@@ -330,13 +339,12 @@ class Test:
         until("the rules are at the ruler", lambda: Backend.rules)
         self.say("before")
 
-        # Open watches continue, and new requests use the new token.
-        self.use("second")
         self.cluster.stop()
+        self.use("second")
         self.cluster.start()
-        self.cluster.create(pod("new-1", "127.0.0.3"))
+        self.cluster.create(pod("new-1", "192.0.2.3"))
         self.cluster.delete(pod("db-1"))
-        until("pods have changed", lambda: self.targets("kubernetes.pod")[-1].startswith("127.0.0.3"))
+        until("pods have changed", lambda: self.targets("kubernetes.pod")[-1].startswith("192.0.2.3"))
         self.say("after")
 
         for number in range(PODS):
@@ -346,8 +354,7 @@ class Test:
             self.cluster.delete(pod(f"many-{number}"))
         until("all pods are gone", lambda: len(self.targets("kubernetes.pod")) == 2)
 
-        with open(f"{self.folder}/log") as file:
-            forbidden = [line for line in file if line.startswith("FORBIDDEN")]
+        forbidden = self.cluster.find_forbidden_requests()
         assert not forbidden, forbidden
         twice = [line for line in set(Backend.lines) if Backend.lines.count(line) > 1]
         assert not twice, twice
@@ -363,7 +370,7 @@ class Test:
         until(f"a log is read, {text}", lambda: f"web {text}" in Backend.lines)
         until(f"an event is read, {text}", lambda: any(f'msg="{text}"' in line for line in Backend.lines))
         logs = {"resourceLogs": [{"resource": {}, "scopeLogs": [{"logRecords": [{"body": {"stringValue": text}}]}]}]}
-        request = urllib.request.Request(f"http://127.0.0.1:{self.otlp}/v1/logs", json.dumps(logs).encode())
+        request = urllib.request.Request(f"http://{HOST}:{self.otlp}/v1/logs", json.dumps(logs).encode())
         request.add_header("Content-Type", "application/json")
         urllib.request.urlopen(request, timeout=10).read()
         until(f"a pod is known, {text}", lambda: any(text in it and "web-1" in it for it in Backend.resources))
@@ -390,5 +397,5 @@ def main():
 
 
 if __name__ == "__main__":
-    os.environ["NO_PROXY"] = "127.0.0.1"
+    os.environ["NO_PROXY"] = f"127.0.0.1,{HOST}"
     main()

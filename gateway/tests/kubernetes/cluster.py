@@ -1,4 +1,4 @@
-"""Runs a local API server and a mock kubelet that serves logs and pods."""
+"""Runs kube-apiserver, etcd and a mock kubelet that serves logs and pods."""
 
 import contextlib
 import datetime
@@ -14,6 +14,9 @@ import urllib.parse
 import urllib.request
 
 PATIENCE = 60  # seconds
+# Endpoints cannot have loopback addresses, so `run` adds this one to its network namespace.
+HOST = "192.0.2.1"
+ACCOUNT = "system:serviceaccount:default:corten"
 GROUPS = {
     "apps/v1": ("DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"),
     "batch/v1": ("Job",),
@@ -108,18 +111,29 @@ class Kubelet(http.server.BaseHTTPRequestHandler):
 class Cluster:
     """A cluster that can be stopped and restarted with its data."""
 
-    def __init__(self, program, etcd, folder, log):
-        self.program, self.folder, self.log = program, folder, log
+    def __init__(self, folder, log):
+        self.folder, self.log = folder, log
         self.port, self.storage = free(), f"http://127.0.0.1:{free()}"
         self.running = None
         peers = f"http://127.0.0.1:{free()}"
-        command = [etcd, f"--data-dir={folder}/etcd", f"--listen-client-urls={self.storage}"]
+        command = ["etcd", f"--data-dir={folder}/etcd", f"--listen-client-urls={self.storage}"]
         command += [f"--advertise-client-urls={self.storage}", f"--listen-peer-urls={peers}", "--log-level=error"]
         command += [f"--initial-advertise-peer-urls={peers}", f"--initial-cluster=default={peers}"]
         self.etcd = subprocess.Popen(command, stdout=log, stderr=log)
-        self.tokens = {"admin": "admin system:masters"}
-        self.save_tokens()
-        self.kubelet = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Kubelet)
+
+        self.key = f"{folder}/tls.key"
+        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=cluster"]
+        command += ["-addext", f"subjectAltName=IP:127.0.0.1,IP:{HOST}", "-keyout", self.key, "-out", self.authority]
+        subprocess.run(command, stderr=log, check=True)
+
+        with open(f"{folder}/audit-policy", "w") as file:
+            rules = [{"level": "Metadata", "users": [ACCOUNT]}]
+            json.dump({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": rules}, file)
+
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.authority, self.key)
+        self.kubelet = http.server.ThreadingHTTPServer((HOST, 0), Kubelet)
+        self.kubelet.socket = tls.wrap_socket(self.kubelet.socket, server_side=True)
         self.kubelet.daemon_threads = True
         threading.Thread(target=self.kubelet.serve_forever, daemon=True).start()
         self.context = ssl._create_unverified_context()
@@ -130,16 +144,30 @@ class Cluster:
 
     @property
     def authority(self):
-        return f"{self.folder}/certificates/apiserver.crt"
+        return f"{self.folder}/tls.crt"
 
-    def save_tokens(self):
+    def save_token(self, token):
+        """Sets the only token of ACCOUNT, from the next start."""
         with open(f"{self.folder}/tokens", "w") as file:
-            file.writelines(f"{token} {user}\n" for token, user in self.tokens.items())
+            file.write(f"admin,admin,1,system:masters\n{token},{ACCOUNT},2\n")
 
-    def start(self, *arguments):
-        command = [self.program, f"--folder={self.folder}", f"--port={self.port}", f"--etcd={self.storage}"]
-        command += [f"--tokens={self.folder}/tokens", f"--kubelet=http://127.0.0.1:{self.kubelet.server_port}"]
-        self.running = subprocess.Popen([*command, *arguments], stdout=self.log, stderr=self.log)
+    def find_forbidden_requests(self):
+        with open(f"{self.folder}/audit-log") as file:
+            events = [json.loads(line) for line in file if line.endswith("\n")]
+        assert events, "the audit log is empty"
+        return [event["requestURI"] for event in events if event.get("responseStatus", {}).get("code") == 403]
+
+    def start(self):
+        command = [
+            "kube-apiserver", f"--etcd-servers={self.storage}", f"--secure-port={self.port}",
+            f"--advertise-address={HOST}", f"--tls-cert-file={self.authority}", f"--tls-private-key-file={self.key}",
+            f"--token-auth-file={self.folder}/tokens", "--authorization-mode=RBAC",
+            f"--audit-policy-file={self.folder}/audit-policy", f"--audit-log-path={self.folder}/audit-log",
+            "--service-cluster-ip-range=10.96.0.0/24", "--disable-admission-plugins=ServiceAccount",
+            "--service-account-issuer=test", f"--service-account-key-file={self.key}",
+            f"--service-account-signing-key-file={self.key}",
+        ]
+        self.running = subprocess.Popen(command, stdout=self.log, stderr=self.log)
         until("the API server is ready", self.is_ready)
 
     def is_ready(self):
@@ -168,7 +196,7 @@ class Cluster:
             with urllib.request.urlopen(request, timeout=30, context=self.context) as answer:
                 text = answer.read()
         except urllib.error.HTTPError as error:
-            if error.code in (404, 409, 500, 503) and method == "GET":
+            if error.code in (404, 409, 429, 500, 503) and method == "GET":
                 return None
             raise SystemExit(f"{method} {path}: {error.code} {error.read().decode()[:2000]}") from None
         return json.loads(text) if text.startswith(b"{") else text.decode()
@@ -188,12 +216,16 @@ class Cluster:
     def create(self, *things):
         for thing in things:
             self.ask("POST", self.path(thing), thing)
+            if thing["kind"] == "Pod":
+                # The API server ignores the status of a new pod.
+                path = f"{self.path(thing)}/{thing['metadata']['name']}/status"
+                self.ask("PATCH", path, {"status": thing["status"]}, "application/merge-patch+json")
 
     def replace(self, thing):
         self.ask("PUT", f"{self.path(thing)}/{thing['metadata']['name']}", thing)
 
     def delete(self, thing):
-        self.ask("DELETE", f"{self.path(thing)}/{thing['metadata']['name']}")
+        self.ask("DELETE", f"{self.path(thing)}/{thing['metadata']['name']}?gracePeriodSeconds=0")
 
     def define(self, group, version, *kinds):
         """Creates custom resource definitions that accept any content."""
