@@ -9,13 +9,19 @@ mod huffman;
 mod matcher;
 #[cfg(test)]
 mod tests;
+mod window;
 
-use self::{block::BlockWriter, matcher::MatchFinder};
+use libdeflater::Crc;
+
+use self::{
+    block::BlockWriter,
+    matcher::{CHUNK_BYTES, MatchFinder},
+};
 
 /// Deflate, with no name, time or operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// Holds about 400 KiB of tables and buffers, and is meant to be reused.
+/// Holds up to 640 KiB of tables and buffers, and is meant to be reused.
 pub struct GzipEncoder {
     finder: Box<MatchFinder>,
     block: BlockWriter,
@@ -33,22 +39,56 @@ impl Default for GzipEncoder {
 impl GzipEncoder {
     /// Compresses the input into one gzip member.
     pub fn compress(&mut self, input: &[u8]) -> Vec<u8> {
-        let mut output = Vec::with_capacity(input.len() / 4);
-        output.extend_from_slice(&HEADER);
+        let mut member = self.start_member(input.len());
+        member.write(input);
+        member.finish()
+    }
 
+    /// Starts a gzip member for about `input_bytes` of input, which may arrive in parts.
+    pub fn start_member(&mut self, input_bytes: usize) -> MemberWriter<'_> {
         self.finder.reset();
-        let mut position = 0;
-        loop {
-            position = self.finder.fill_block(input, position, &mut self.block);
-            let is_last = position == input.len();
-            self.block.write_block(is_last, &mut output);
-            if is_last {
-                break;
+        self.block.reset();
+
+        let mut output = Vec::with_capacity(input_bytes / 4);
+        output.extend_from_slice(&HEADER);
+        MemberWriter {
+            encoder: self,
+            checksum: Crc::new(),
+            output,
+        }
+    }
+}
+
+/// An unfinished gzip member.
+pub struct MemberWriter<'a> {
+    encoder: &'a mut GzipEncoder,
+    checksum: Crc,
+    output: Vec<u8>,
+}
+
+impl MemberWriter<'_> {
+    /// Appends input.
+    pub fn write(&mut self, input: &[u8]) {
+        let GzipEncoder { finder, block } = self.encoder;
+        for chunk in input.chunks(CHUNK_BYTES) {
+            self.checksum.update(chunk);
+            finder.add_input(chunk, block);
+            if block.is_full() {
+                block.write_block(false, &mut self.output);
             }
         }
+    }
 
-        output.extend_from_slice(&libdeflater::crc32(input).to_le_bytes());
-        output.extend_from_slice(&(input.len() as u32).to_le_bytes());
-        output
+    /// Returns the complete member.
+    pub fn finish(mut self) -> Vec<u8> {
+        let GzipEncoder { finder, block } = self.encoder;
+        let input_bytes = finder.finish(block);
+        block.write_block(true, &mut self.output);
+
+        self.output
+            .extend_from_slice(&self.checksum.sum().to_le_bytes());
+        self.output
+            .extend_from_slice(&(input_bytes as u32).to_le_bytes());
+        self.output
     }
 }

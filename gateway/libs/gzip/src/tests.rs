@@ -14,10 +14,12 @@ fn random_bytes(length: usize, mut state: u64) -> Vec<u8> {
     std::iter::repeat_with(next_byte).take(length).collect()
 }
 
-/// Checks the output with two independent decoders, and returns it.
 fn round_trip(encoder: &mut GzipEncoder, input: &[u8]) -> Vec<u8> {
-    let compressed = encoder.compress(input);
+    assert_decodes(encoder.compress(input), input)
+}
 
+/// Checks the output with two independent decoders, and returns it.
+fn assert_decodes(compressed: Vec<u8>, input: &[u8]) -> Vec<u8> {
     let mut decoded = Vec::new();
     flate2::read::MultiGzDecoder::new(&compressed[..])
         .read_to_end(&mut decoded)
@@ -82,6 +84,7 @@ proptest! {
     fn literals_and_copies_round_trip_whatever_was_compressed_before(
         steps in vec((1..200_usize, any::<u64>(), 0..17_u32, 0..600_usize), 0..400),
         alphabet: u8,
+        part_bytes in prop_oneof![1..400_usize, 1..70_000_usize],
     ) {
         let mut input = Vec::new();
         for (literals, seed, distance_bits, copied) in steps {
@@ -95,5 +98,10 @@ proptest! {
         let mut encoder = GzipEncoder::default();
         let first = round_trip(&mut encoder, &input);
         prop_assert!(encoder.compress(&input) == first);
+
+        encoder.start_member(0).write(&input);
+        let mut member = encoder.start_member(0);
+        input.chunks(part_bytes).for_each(|part| member.write(part));
+        assert_decodes(member.finish(), &input);
     }
 }
