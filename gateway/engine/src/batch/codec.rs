@@ -11,7 +11,7 @@ use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
 
-use super::BudgetExhausted;
+use super::{BudgetExhausted, OtlpFrame};
 
 /// First bytes of every framed snappy stream.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
@@ -136,6 +136,11 @@ impl Codec {
     /// by codecs without levels.
     pub fn compress_at(self, plain: &[u8], level: i32) -> Bytes {
         compress::compress(self, plain, Some(level))
+    }
+
+    /// Compresses the concatenated contents of frames at the default level.
+    pub(crate) fn recompress(self, frames: &[OtlpFrame]) -> Result<Bytes, CodecError> {
+        compress::recompress(self, frames)
     }
 
     /// Joins compressed bodies without decompressing them. Returns `None` if the codec does not
@@ -299,6 +304,34 @@ mod tests {
         assert_eq!(Codec::Gzip.join(compressed.iter()), None);
         let broken = Bytes::from_static(&[0xff; 12]);
         assert_eq!(Codec::Snappy.join([&broken].into_iter()), None);
+    }
+
+    #[test]
+    fn frames_of_any_codec_are_recompressed_as_one_member() {
+        for length in [0, 50, 30_000] {
+            let plain = sample_text(length);
+            let frames = Codec::ALL.map(|codec| OtlpFrame {
+                codec,
+                bytes: codec.compress(&plain),
+                plain_length: length as u64,
+            });
+            for codec in Codec::ALL {
+                let merged = codec.recompress(&frames).unwrap();
+                let body = codec.inflate(&merged, 1 << 20, &mut |_| Ok(())).unwrap();
+                assert!(body.is_usual && body.bytes == plain.repeat(frames.len()));
+            }
+        }
+    }
+
+    #[test]
+    fn data_after_a_gzip_member_is_read_even_if_it_ends_like_that_member() {
+        let plain = sample_text(5000);
+        let member = Codec::Gzip.compress(&plain);
+        let inflate = |body: Vec<u8>| Codec::Gzip.inflate(&body.into(), 1 << 20, &mut |_| Ok(()));
+
+        let twice = inflate(member.repeat(2)).unwrap();
+        assert!(!twice.is_usual && twice.bytes == plain.repeat(2));
+        assert!(inflate([&member[..], &member[member.len() - 8..]].concat()).is_err());
     }
 
     #[test]

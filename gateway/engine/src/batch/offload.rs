@@ -4,9 +4,9 @@ use std::{sync::LazyLock, thread::available_parallelism};
 
 use tokio::{sync::Semaphore, task::JoinError};
 
-/// The body size from which a blocking thread is used. For smaller bodies, the handoff costs more
-/// than the work.
-const BYTES_MIN: usize = 32 << 10;
+/// The body size from which a blocking thread is used. For smaller bodies, the handoff and the
+/// cold cache cost about as much as the work.
+const BYTES_MIN: usize = 128 << 10;
 
 /// Limits offloaded work to one task per CPU. More threads would not be faster, and each retains
 /// its own buffers.
@@ -16,7 +16,7 @@ static PERMITS: LazyLock<Semaphore> =
 /// The size to pass to [`offload`] for work that is about as fast as copying or Snappy. Up to 1 MiB,
 /// it takes about a millisecond, and another CPU would first have to load the body into its cache.
 pub fn copy_cost(bytes: usize) -> usize {
-    bytes / 32
+    bytes / 8
 }
 
 /// Runs `work`, on a blocking thread if `bytes` is large.

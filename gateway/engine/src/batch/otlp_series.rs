@@ -3,6 +3,8 @@
 //! Those backends also derive one `target_info` sample per request from a resource. All series of
 //! such a resource share that series, so they are ordered together.
 
+use std::ops::RangeInclusive;
+
 use protos::{Attribute, DataPoint, Metric, Resource};
 use xxhash_rust::xxh64::xxh64;
 
@@ -33,6 +35,20 @@ pub(crate) fn order_keys(body: &[u8]) -> Vec<u64> {
         }
     }
     keys
+}
+
+/// The identity of each resource that has points, with their oldest and newest time.
+pub(crate) fn time_ranges(body: &[u8]) -> impl Iterator<Item = (u64, RangeInclusive<u64>)> {
+    protos::resources(body).filter_map(|resource| {
+        let metrics = resource.scopes().flat_map(|scope| scope.entries());
+        let points = metrics.flat_map(|metric| Metric::new(metric).points());
+        let (oldest, newest) = points
+            .map(DataPoint::time_unix_nano)
+            .fold((u64::MAX, 0), |(oldest, newest), time| {
+                (oldest.min(time), newest.max(time))
+            });
+        (oldest <= newest).then(|| (hash_resource(resource), oldest..=newest))
+    })
 }
 
 /// The key that two series share if their samples must not overtake each other.

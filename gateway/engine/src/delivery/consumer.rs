@@ -28,6 +28,7 @@ mod response;
 pub(super) mod retry;
 mod sizing;
 pub(super) mod task;
+mod time_order;
 
 use std::{
     sync::Arc,

@@ -8,7 +8,8 @@ use gzip::GzipEncoder;
 use libdeflater::{CompressionLvl, Compressor};
 use zstd::zstd_safe::{self, CCtx, CParameter};
 
-use super::Codec;
+use super::{Codec, CodecError};
+use crate::batch::OtlpFrame;
 
 /// The cheapest level at public cloud prices for CPU and traffic.
 const DEFLATE_LEVEL: i32 = 6;
@@ -129,6 +130,28 @@ fn compress_gzip(plain: &[u8]) -> Bytes {
     let mut compressed = GZIP.with_borrow_mut(|encoder| encoder.compress(plain));
     compressed.shrink_to_fit();
     compressed.into()
+}
+
+/// Compresses the contents of several frames as one body.
+pub(super) fn recompress(codec: Codec, frames: &[OtlpFrame]) -> Result<Bytes, CodecError> {
+    let plain_bytes = frames.iter().map(|frame| frame.plain_length).sum::<u64>() as usize;
+    let parts = frames.iter().map(|frame| match frame.codec {
+        Codec::Identity => Ok(frame.bytes.clone()),
+        stored => stored.decompress(&frame.bytes, frame.plain_length),
+    });
+    if codec != Codec::Gzip || plain_bytes < SMALL_BODY_BYTES {
+        let plain = protos::merge(&parts.collect::<Result<Vec<_>, _>>()?);
+        return Ok(compress(codec, &plain, None));
+    }
+
+    // Only one part is uncompressed at a time, so it stays in the CPU's cache.
+    GZIP.with_borrow_mut(|encoder| {
+        let mut member = encoder.start_member(plain_bytes);
+        for part in parts {
+            member.write(&part?);
+        }
+        Ok(member.finish().into())
+    })
 }
 
 fn compress_deflate(codec: Codec, plain: &[u8], level: i32) -> Bytes {

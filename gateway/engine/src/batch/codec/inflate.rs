@@ -4,6 +4,7 @@ use std::{cell::RefCell, io::Read};
 
 use bytes::Bytes;
 use flate2::{Decompress, FlushDecompress, Status};
+use libdeflater::Decompressor;
 use zstd::zstd_safe::{self, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 use super::{Codec, CodecError, DecompressedBody};
@@ -39,7 +40,11 @@ const TRUSTED_RATIO_MAX: u64 = 100;
 /// The highest ratio that Snappy can reach: 64 bytes take at least 3.
 const SNAPPY_RATIO_MAX: u64 = 22;
 
+/// The start of a gzip header without optional fields.
+const PLAIN_GZIP_HEADER: &[u8] = b"\x1f\x8b\x08\x00";
+
 thread_local! {
+    static WHOLE_GZIP: RefCell<Decompressor> = RefCell::new(Decompressor::new());
     static GZIP: RefCell<Decompress> = RefCell::new(Decompress::new_gzip(DEFLATE_WINDOW_LOG));
     static ZLIB: RefCell<Decompress> = RefCell::new(Decompress::new(true));
     static ZSTD: RefCell<DCtx<'static>> = RefCell::new(zstd_context());
@@ -69,6 +74,7 @@ pub(super) fn inflate_body(
     let mut output = OutputBuffer::new(codec, body.len() as u64, limit, admit);
     let has_header = codec != Codec::Deflate || has_zlib_header(body);
     let members = match codec {
+        Codec::Gzip if inflate_single_member(body, &mut output)? => Ok(1),
         Codec::Gzip => GZIP.with_borrow_mut(|context| inflate_gzip(context, body, &mut output)),
         Codec::Deflate => {
             ZLIB.with_borrow_mut(|context| inflate_deflate(context, has_header, body, &mut output))
@@ -195,6 +201,38 @@ impl<'a> OutputBuffer<'a> {
     fn too_large(&self) -> CodecError {
         CodecError::TooLarge { limit: self.limit }
     }
+}
+
+/// Decompresses the usual gzip body with libdeflate, which takes about half as long as a streaming
+/// decoder. Returns `false` unless the body is exactly one valid member of a plausible length.
+fn inflate_single_member(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<bool, CodecError> {
+    let Some(length_field) = body
+        .last_chunk()
+        .filter(|_| body.starts_with(PLAIN_GZIP_HEADER))
+    else {
+        return Ok(false);
+    };
+    let length = u32::from_le_bytes(*length_field);
+    if u64::from(length) > out.guess_max.min(out.limit) {
+        return Ok(false);
+    }
+
+    // libdeflate ignores whatever follows the first member. A member ends with its length, so one
+    // of this length is the whole body if these bytes occur nowhere else.
+    if memchr::memmem::find(&body[..body.len() - 1], length_field).is_some() {
+        return Ok(false);
+    }
+
+    out.guess = length.into();
+    out.ensure_capacity()?;
+    out.bytes.resize(length as usize, 0);
+    let written =
+        WHOLE_GZIP.with_borrow_mut(|context| context.gzip_decompress(body, &mut out.bytes));
+    let is_complete = written.is_ok_and(|written| written == out.bytes.len());
+    if !is_complete {
+        out.bytes.clear();
+    }
+    Ok(is_complete)
 }
 
 fn inflate_gzip(

@@ -9,9 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
-use super::order::OrderKeys;
+use super::{order::OrderKeys, time_order::TimeOrderCheck};
 use crate::{
     batch::{Codec, CodecError, MergeSettings, OtlpFrame, SeriesIndex, offload},
     delivery::{
@@ -38,11 +37,7 @@ pub(crate) struct MergedRequest {
     bytes_max: u64,
     /// The HA replica of the records, once it has been read from the first one's body.
     replica: Option<String>,
-    /// The newest timestamp of each series. It is filled only when records are merged.
-    newest: HashMap<u64, i64>,
-    /// The newest timestamp of all records, while `newest` is empty because none of them overlap in
-    /// time.
-    latest: Option<i64>,
+    time_order: TimeOrderCheck,
     /// Whether a record has a sample that is older than one of its series in an earlier record.
     has_late_samples: bool,
     /// The items per part and the bodies of the parts, if it exceeds the maximum number of items.
@@ -68,8 +63,7 @@ impl MergedRequest {
             plain_bytes,
             bytes_max,
             replica: None,
-            newest: HashMap::new(),
-            latest: None,
+            time_order: TimeOrderCheck::default(),
             has_late_samples: false,
             chunks: OnceLock::new(),
         })
@@ -152,7 +146,10 @@ impl MergedRequest {
             }
         }
 
-        self.has_late_samples = self.has_late_samples || !self.keeps_time_order(&inspected);
+        self.has_late_samples = self.has_late_samples
+            || !self
+                .time_order
+                .is_kept(self.payload_format, &self.records, &inspected);
         self.push(entry, next);
         true
     }
@@ -169,63 +166,6 @@ impl MergedRequest {
                 .and_then(|first| find_replica(&first));
         }
         self.replica.is_some() && self.replica == find_replica(body)
-    }
-
-    /// Whether no sample of the next record is older than one of its series in the request.
-    fn keeps_time_order(&mut self, next: &StoredRecord) -> bool {
-        let format = self.payload_format;
-        if !format.has_series() || self.follows_all_samples(next) {
-            return true;
-        }
-
-        let samples = |record: &StoredRecord| {
-            record
-                .plain()
-                .map(|plain| format.samples(&plain))
-                .unwrap_or_default()
-        };
-        let record_newest = |newest: &mut HashMap<u64, i64>, samples: Vec<Sample>| {
-            newest.reserve(samples.len());
-            for Sample { series, time, .. } in samples {
-                let newest = newest.entry(series).or_insert(time);
-                *newest = time.max(*newest);
-            }
-        };
-
-        if self.newest.is_empty() {
-            for earlier in &self.records {
-                record_newest(&mut self.newest, samples(earlier));
-            }
-        }
-
-        let samples = samples(next);
-        let is_late = |sample: &Sample| {
-            self.newest
-                .get(&sample.series)
-                .is_some_and(|newest| sample.time < *newest)
-        };
-        if samples.iter().any(is_late) {
-            return false;
-        }
-
-        record_newest(&mut self.newest, samples);
-        true
-    }
-
-    /// Whether the indexes show that no sample of the next record is older than any in the request.
-    fn follows_all_samples(&mut self, next: &StoredRecord) -> bool {
-        if self.payload_format != PayloadFormat::Prometheus || !self.newest.is_empty() {
-            return false;
-        }
-        if let [first] = self.records.as_slice() {
-            self.latest = SeriesIndex::for_frame(&first.frame).and_then(|index| index.latest);
-        }
-        let Some(next) = SeriesIndex::for_frame(&next.frame) else {
-            return false;
-        };
-        let follows = next.earliest.is_none() || next.earliest >= self.latest;
-        self.latest = self.latest.max(next.latest);
-        follows
     }
 
     /// Moves the samples that merging put out of order into a sub-request of their own. Prometheus
@@ -350,10 +290,31 @@ impl MergedRequest {
         if let Some((record, _)) = whole {
             return Ok(record.frame.clone());
         }
-        match self.joined(items, codec) {
-            Some(frame) => Ok(frame),
-            None => Ok(compress(self.body(items)?, codec).await),
+        if let Some(frame) = self.joined(items, codec) {
+            return Ok(frame);
         }
+        if codec == Codec::Identity
+            || *items != (0..self.items)
+            || !self.payload_format.is_concatenable()
+        {
+            return Ok(compress(self.body(items)?, codec).await);
+        }
+
+        let frames: Vec<_> = self
+            .records
+            .iter()
+            .map(|record| record.frame.clone())
+            .collect();
+        let bytes =
+            match offload(self.plain_bytes as usize, move || codec.recompress(&frames)).await {
+                Ok(bytes) => bytes?,
+                Err(error) => interrupted(error).await,
+            };
+        Ok(OtlpFrame {
+            codec,
+            bytes,
+            plain_length: self.plain_bytes,
+        })
     }
 
     /// Builds the order for bisection. An unreadable record becomes one run with identity 0.
@@ -567,57 +528,5 @@ pub(crate) async fn compress(plain: Bytes, codec: Codec) -> OtlpFrame {
         codec,
         bytes,
         plain_length,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use protos::prometheus::SeriesWriter;
-
-    use super::*;
-    use crate::batch::{BatchContext, RequestMetadata};
-
-    fn sample_record((name, time): (u8, i64)) -> StoredRecord {
-        let mut writer = SeriesWriter::new();
-        writer.sample(&[0x0a, 3, 0x0a, 1, name], 1.0, time, None);
-        let frame = OtlpFrame {
-            codec: Codec::Snappy,
-            bytes: Codec::Snappy.compress(writer.bytes()),
-            plain_length: writer.len() as u64,
-        };
-        let metadata = RequestMetadata::default();
-        let context = BatchContext::default();
-        record::decode(&record::encode(&frame, 1, &metadata, &context)).unwrap()
-    }
-
-    #[test]
-    fn late_sample_is_found_whichever_record_has_the_newer_one() {
-        for (samples, is_in_order) in [
-            ([(b'a', 1), (b'b', 2), (b'a', 3), (b'b', 3)], true),
-            ([(b'a', 1), (b'b', 5), (b'a', 2), (b'a', 3)], true),
-            ([(b'a', 1), (b'b', 5), (b'a', 6), (b'b', 4)], false),
-            ([(b'a', 5), (b'b', 1), (b'b', 9), (b'b', 8)], false),
-        ] {
-            let [first, rest @ ..] = samples.map(sample_record);
-            let mut request = MergedRequest {
-                payload_format: PayloadFormat::Prometheus,
-                entries: Vec::new(),
-                records: vec![first],
-                items: 1,
-                plain_bytes: 0,
-                bytes_max: u64::MAX,
-                replica: None,
-                newest: HashMap::new(),
-                latest: None,
-                has_late_samples: false,
-                chunks: OnceLock::new(),
-            };
-            let found = rest.map(|next| {
-                let keeps_order = request.keeps_time_order(&next);
-                request.records.push(next);
-                keeps_order
-            });
-            assert_eq!(found, [true, true, is_in_order], "{samples:?}");
-        }
     }
 }

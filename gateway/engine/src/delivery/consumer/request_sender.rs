@@ -322,7 +322,8 @@ impl RequestSender {
             }))
         };
         let Some(order) = &options.order else {
-            if let Some(bytes_max) = options.bytes_max {
+            let may_exceed = |bytes_max: &NonZeroU64| request.plain_bytes() > bytes_max.get();
+            if let Some(bytes_max) = options.bytes_max.filter(may_exceed) {
                 let plain = request.body(&sub.range)?;
                 if plain.len() as u64 > bytes_max.get() {
                     let boundaries = request.split_points(&sub.range, &plain, bytes_max);
