@@ -152,6 +152,7 @@ pub(super) async fn query_member(app: &App, member: &str, query: &PeerQuery) -> 
         metadata: RequestMetadata::default(),
         client: None,
         ring: None,
+        otlp: None,
         body: serde_json::to_vec(query).ok()?.into(),
     };
     match app.services().cluster().send(member, peer_request).await {

@@ -38,8 +38,23 @@ pub struct OtlpPayload {
     items: u64,
     frame: OtlpFrame,
     plain: Arc<OnceLock<Bytes>>,
-    /// Set for shards. All destinations share the frame, so that the WAL stores it once.
-    compressed_shard: Option<Arc<OnceCell<OtlpFrame>>>,
+    /// Set for shards that are worth compressing.
+    shard: Option<Arc<ShardCompression>>,
+}
+
+/// How a shard is compressed for queues.
+#[derive(Debug, Default)]
+pub(crate) struct ShardCompression {
+    /// All destinations share the frame, so that the WAL stores it once.
+    frame: OnceCell<OtlpFrame>,
+    queue_codec: OnceLock<Codec>,
+}
+
+impl ShardCompression {
+    /// The codec for large shards in the first compressed queue that this one reached unmodified.
+    pub(crate) fn queue_codec(&self) -> Codec {
+        self.queue_codec.get().copied().unwrap_or_default()
+    }
 }
 
 impl OtlpPayload {
@@ -54,7 +69,7 @@ impl OtlpPayload {
             items,
             frame,
             plain: Arc::new(cell),
-            compressed_shard: None,
+            shard: None,
         }
     }
 
@@ -73,8 +88,36 @@ impl OtlpPayload {
     /// again if it reaches a queue unmodified.
     pub fn shard(signal: Signal, items: u64, bytes: Bytes) -> Self {
         Self {
-            compressed_shard: (bytes.len() >= COMPRESSED_SHARD_BYTES_MIN).then(Arc::default),
+            shard: (bytes.len() >= COMPRESSED_SHARD_BYTES_MIN).then(Arc::default),
             ..Self::plain(signal, items, bytes)
+        }
+    }
+
+    /// Creates a shard from a frame that may already be compressed.
+    pub(crate) fn shard_from_frame(signal: Signal, items: u64, frame: OtlpFrame) -> Self {
+        if frame.codec == Codec::Identity {
+            return Self::shard(signal, items, frame.bytes);
+        }
+        Self {
+            shard: Some(Arc::default()),
+            ..Self::new(signal, items, frame, None)
+        }
+    }
+
+    /// Returns `None` unless this is a shard that is worth compressing.
+    pub(crate) fn shard_compression(&self) -> Option<&Arc<ShardCompression>> {
+        self.shard.as_ref()
+    }
+
+    /// Lets a shard that is the whole of a compressed request use that request's frame.
+    pub(crate) fn reuse_frame_of(&self, request: &Self) {
+        if let Some(shard) = &self.shard
+            && let Some(plain) = request.plain.get()
+            && request.frame.codec != Codec::Identity
+            && plain.as_ptr_range() == self.frame.bytes.as_ptr_range()
+        {
+            // A frame that is already there is just as valid.
+            let _ = shard.frame.set(request.frame.clone());
         }
     }
 
@@ -83,16 +126,18 @@ impl OtlpPayload {
     /// A large shard gets that codec, so it is compressed only once. A shard that will be merged
     /// with others gets zstd, which reaches the size of gzip in half the time.
     pub(crate) async fn frame_for_queue(&self, codec: Codec, is_batched: bool) -> OtlpFrame {
-        let Some(cell) = self
-            .compressed_shard
-            .as_ref()
-            .filter(|_| codec != Codec::Identity)
-        else {
+        let Some(shard) = self.shard.as_ref().filter(|_| codec != Codec::Identity) else {
             return self.frame.clone();
         };
 
+        let codec = if is_batched { Codec::Zstd } else { codec };
+        shard.queue_codec.get_or_init(|| codec);
+        if self.frame.codec != Codec::Identity {
+            return self.frame.clone();
+        }
+
         let plain = self.frame.bytes.clone();
-        let is_merged = is_batched || plain.len() < UNMERGED_SHARD_BYTES_MIN;
+        let is_merged = plain.len() < UNMERGED_SHARD_BYTES_MIN;
         let codec = if is_merged { Codec::Zstd } else { codec };
         let compress = move || {
             offload(plain.len(), move || OtlpFrame {
@@ -103,7 +148,7 @@ impl OtlpPayload {
         };
 
         // Boxed to keep the future small for requests that are not shards.
-        let compressed = Box::pin(cell.get_or_try_init(compress)).await;
+        let compressed = Box::pin(shard.frame.get_or_try_init(compress)).await;
         compressed.unwrap_or(&self.frame).clone()
     }
 
@@ -154,6 +199,24 @@ impl OtlpPayload {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_shard_that_is_the_whole_request_reuses_its_frame() {
+        let frame = OtlpFrame {
+            codec: Codec::Gzip,
+            bytes: Codec::Gzip.compress(&vec![7; 10_000]),
+            plain_length: 10_000,
+        };
+        let request = OtlpPayload::new(Signal::Logs, 1, frame.clone(), None);
+
+        for (length, is_reused) in [(10_000, true), (9_999, false)] {
+            let body = request.bytes().unwrap().slice(..length);
+            let shard = OtlpPayload::shard(Signal::Logs, 1, body);
+            shard.reuse_frame_of(&request);
+            let queued = shard.frame_for_queue(Codec::Gzip, false).await;
+            assert_eq!(queued == frame, is_reused);
+        }
+    }
 
     #[tokio::test]
     async fn shards_are_compressed_once_for_all_queues() {

@@ -18,10 +18,10 @@ use super::{
     PeerAck, PeerRequest,
     batcher::{Batchable, RequestBatcher},
     handlers::PeerHandlers,
-    wire::{self, METHOD},
+    wire::{self, CallResponse, METHOD},
 };
 use crate::{
-    batch::{Codec, MemoryBudget, MemoryReservation, Refusal, Signal, Tenant},
+    batch::{Codec, MemoryBudget, OtlpPayload, Refusal, Signal, Tenant},
     error::ComponentError,
     net::{
         Listener, ServerConfig,
@@ -96,6 +96,9 @@ struct PeerConnection {
 struct PeerChannel {
     channel: GrpcChannel,
     batcher: RequestBatcher<PendingRequest>,
+    /// The codec in which the member queues these shards. Compressing them here instead is the same
+    /// work, and saves traffic. A restarted member has a new certificate, and so a new channel.
+    shard_codec: Mutex<Codec>,
 }
 
 /// A queued request and the channel for its response.
@@ -120,12 +123,13 @@ impl PeerClient {
     pub(super) async fn send(
         &self,
         member: &str,
-        request: PeerRequest,
+        mut request: PeerRequest,
     ) -> Result<PeerAck, PeerError> {
         let queue = self
             .queue(member, &request)
             .map_err(PeerError::Unreachable)?;
 
+        queue.compress_shard(&mut request).await;
         let response = queue.send(request);
         match timeout(REQUEST_TIMEOUT, response).await {
             Ok(Ok(result)) => result,
@@ -211,6 +215,7 @@ impl PeerConnection {
             Arc::new(PeerChannel {
                 channel: self.channel.clone(),
                 batcher: RequestBatcher::default(),
+                shard_codec: Mutex::default(),
             })
         });
         queue.clone()
@@ -220,6 +225,13 @@ impl PeerConnection {
 // === impl PeerChannel ===
 
 impl PeerChannel {
+    async fn compress_shard(&self, request: &mut PeerRequest) {
+        let codec = *self.shard_codec.lock();
+        if codec != Codec::Identity {
+            request.compress_shard(codec).await;
+        }
+    }
+
     /// Sends a request now, or with the next batch. The receiver yields its individual result.
     fn send(
         self: Arc<Self>,
@@ -269,8 +281,11 @@ impl PeerChannel {
         };
         let error = match self.channel.unary(call).await {
             Ok(response) => match wire::decode_responses(response, count) {
-                Some(results) => {
-                    let results = results.into_iter();
+                Some(response) => {
+                    if let Some(codec) = response.shard_codec {
+                        *self.shard_codec.lock() = codec;
+                    }
+                    let results = response.results.into_iter();
                     return results
                         .map(|result| result.map_err(PeerError::Refused))
                         .collect();
@@ -286,7 +301,7 @@ impl PeerChannel {
 
 impl Batchable for PendingRequest {
     fn bytes(&self) -> usize {
-        self.request.body.len()
+        self.request.plain_length() as usize
     }
 
     fn is_cancelled(&self) -> bool {
@@ -343,9 +358,9 @@ impl grpc_server::GrpcMethodService for PeerServer {
             return response;
         }
         match self.handle(call.body()).await {
-            Ok(results) => grpc::succeed(grpc::frame(&GrpcMessage {
+            Ok(response) => grpc::succeed(grpc::frame(&GrpcMessage {
                 compressed: false,
-                bytes: wire::encode_responses(results),
+                bytes: wire::encode_responses(response),
             })),
             Err(refusal) => grpc::refuse(grpc::status(&refusal)),
         }
@@ -354,13 +369,28 @@ impl grpc_server::GrpcMethodService for PeerServer {
 
 impl PeerServer {
     /// Handles the requests of a batch concurrently and independently.
-    async fn handle(
-        &self,
-        body: PacedBodyReader<&mut CallBody>,
-    ) -> Result<Vec<Result<PeerAck, Refusal>>, Refusal> {
-        let (bytes, reservation) = self.read(body).await?;
-        let requests = wire::decode_requests(bytes)?.into_iter();
-        let tasks = requests.map(|request| {
+    async fn handle(&self, body: PacedBodyReader<&mut CallBody>) -> Result<CallResponse, Refusal> {
+        let (bytes, mut share) = self.read(body).await?;
+        let requests = wire::decode_requests(bytes)?;
+
+        // Any component may decompress a shard.
+        for request in requests.iter().flatten() {
+            let growth = request
+                .plain_length()
+                .saturating_sub(request.body.len() as u64);
+            if growth > 0 {
+                share.reserve(growth)?;
+            }
+        }
+        let reservation = share.keep();
+
+        let first_shard = requests
+            .iter()
+            .flatten()
+            .filter_map(|request| request.otlp.as_ref())
+            .find_map(OtlpPayload::shard_compression)
+            .cloned();
+        let tasks = requests.into_iter().map(|request| {
             let reservation = reservation.clone();
             async move {
                 let request = request?;
@@ -368,14 +398,18 @@ impl PeerServer {
                 handler.handle(request, reservation).await
             }
         });
-        Ok(join_all(tasks).await)
+        let results = join_all(tasks).await;
+        Ok(CallResponse {
+            results,
+            shard_codec: first_shard.map(|shard| shard.queue_codec()),
+        })
     }
 
     /// Reads a message within the process's memory budget.
     async fn read(
         &self,
         mut body: PacedBodyReader<&mut CallBody>,
-    ) -> Result<(Bytes, Option<Arc<MemoryReservation>>), Refusal> {
+    ) -> Result<(Bytes, RequestReservation), Refusal> {
         let mut share = RequestReservation::new(self.memory.clone());
         let message = {
             let mut admit = |bytes| share.try_grow(bytes);
@@ -387,8 +421,8 @@ impl PeerServer {
                 Refusal::unavailable("peer", error.to_string())
             }
         })?;
-        let bytes = message.bytes.len() as u64;
-        Ok((message.bytes, share.settle(bytes)))
+        share.shrink_to(message.bytes.len() as u64);
+        Ok((message.bytes, share))
     }
 }
 
@@ -396,7 +430,7 @@ impl PeerServer {
 mod tests {
     use super::*;
     use crate::{
-        batch::RequestMetadata,
+        batch::{MemoryReservation, RequestMetadata},
         cluster::handlers::{PeerFuture, PeerHandler},
         net::{ListenAddress, listener::ListenerRegistry},
         telemetry::MetricsRegistry,
@@ -420,6 +454,35 @@ mod tests {
         }
     }
 
+    /// Queues shards with a codec, and responds with the codec in which they arrived.
+    #[derive(Default)]
+    struct QueueingHandler(Mutex<Codec>);
+
+    impl PeerHandler for QueueingHandler {
+        fn handle(
+            &self,
+            request: PeerRequest,
+            reservation: Option<Arc<MemoryReservation>>,
+        ) -> PeerFuture<'_> {
+            let codec = *self.0.lock();
+            Box::pin(async move {
+                let shard = request.otlp.unwrap();
+                assert_eq!((shard.items(), shard.bytes().unwrap()), (3, shard_body()));
+                assert!(reservation.unwrap().bytes() >= shard.frame().plain_length);
+
+                shard.frame_for_queue(codec, false).await;
+                Ok(PeerAck {
+                    rejected: 0,
+                    message: Some(shard.frame().codec.to_string()),
+                })
+            })
+        }
+    }
+
+    fn shard_body() -> Bytes {
+        vec![7; 100_000].into()
+    }
+
     fn peer_request(tenant: &str) -> PeerRequest {
         PeerRequest {
             component: "receiver".to_owned(),
@@ -428,6 +491,7 @@ mod tests {
             metadata: RequestMetadata::default(),
             client: None,
             ring: None,
+            otlp: None,
             body: Bytes::new(),
         }
     }
@@ -459,6 +523,36 @@ mod tests {
             queues: HashMap::new(),
         };
         (connection, listeners)
+    }
+
+    #[tokio::test]
+    async fn shards_travel_in_the_codec_that_the_owner_last_queued() {
+        let handlers = PeerHandlers::default();
+        let handler = Arc::new(QueueingHandler::default());
+        let _guard = handlers.open("receiver", handler.clone());
+        let (mut connection, _listeners) = connect_peer(handlers).await;
+
+        let mut previous = Codec::Identity;
+        for codec in [
+            Codec::Gzip,
+            Codec::Gzip,
+            Codec::Zstd,
+            Codec::Identity,
+            Codec::Gzip,
+        ] {
+            *handler.0.lock() = codec;
+            let mut request = PeerRequest {
+                otlp: Some(OtlpPayload::shard(protos::Signal::Logs, 3, shard_body())),
+                body: shard_body(),
+                ..peer_request("a")
+            };
+
+            let queue = connection.queue(&request);
+            queue.compress_shard(&mut request).await;
+            let ack = queue.send(request).await.unwrap().unwrap();
+            assert_eq!(ack.message.unwrap(), previous.as_str());
+            previous = codec;
+        }
     }
 
     #[tokio::test]

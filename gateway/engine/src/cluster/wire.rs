@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 use crate::{
-    batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant},
+    batch::{Codec, OtlpFrame, OtlpPayload, Refusal, RefusalKind, RequestMetadata, Signal, Tenant},
     net::grpc,
 };
 
@@ -34,7 +34,10 @@ pub struct PeerRequest {
     pub client: Option<IpAddr>,
     /// The [fingerprint](super::OwnershipSnapshot::fingerprint) of the agreed ring by which metrics were routed.
     pub ring: Option<u64>,
-    /// The uncompressed payload, in a format defined by the component.
+    /// Set if the body is the frame of this validated request. The owner then need not validate it
+    /// again, and may receive it compressed.
+    pub otlp: Option<OtlpPayload>,
+    /// The payload, in a format defined by the component.
     pub body: Bytes,
 }
 
@@ -79,9 +82,22 @@ struct WireRequest {
     client: String,
     #[prost(fixed64, optional, tag = "7")]
     ring: Option<u64>,
+    #[prost(message, optional, tag = "8")]
+    otlp: Option<WireOtlp>,
     /// Replaces `tenant`; see [`Tenant::local_name`].
     #[prost(string, optional, tag = "15")]
     local_tenant: Option<String>,
+}
+
+/// Describes a body of validated OTLP. Older versions ignore it.
+#[derive(Clone, PartialEq, Message)]
+struct WireOtlp {
+    #[prost(uint64, tag = "1")]
+    items: u64,
+    #[prost(string, tag = "2")]
+    codec: String,
+    #[prost(uint64, tag = "3")]
+    plain_length: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -97,6 +113,17 @@ struct WireHeader {
 struct WireResponses {
     #[prost(message, repeated, tag = "1")]
     responses: Vec<WireResponse>,
+    #[prost(string, optional, tag = "2")]
+    shard_codec: Option<String>,
+}
+
+/// An owner's response to one call.
+#[derive(Debug, PartialEq)]
+pub(super) struct CallResponse {
+    pub(super) results: Vec<Result<PeerAck, Refusal>>,
+    /// The codec in which the owner queues shards like these, if the call revealed it. Versions
+    /// that cannot read compressed shards never set it.
+    pub(super) shard_codec: Option<Codec>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -141,7 +168,44 @@ fn decode_refusal(cause: String) -> Refusal {
     Refusal::unavailable("peer", message)
 }
 
+impl WireOtlp {
+    fn read(self, signal: Signal, bytes: Bytes) -> Result<OtlpPayload, Refusal> {
+        let (Some(otlp_signal), Ok(codec)) = (signal.otlp(), self.codec.parse::<Codec>()) else {
+            let cause = format!(
+                "unsupported shard of {signal} with compression {:?}",
+                self.codec
+            );
+            return Err(decode_refusal(cause));
+        };
+        let frame = OtlpFrame {
+            codec,
+            bytes,
+            plain_length: self.plain_length,
+        };
+        Ok(OtlpPayload::shard_from_frame(
+            otlp_signal,
+            self.items,
+            frame,
+        ))
+    }
+}
+
 impl PeerRequest {
+    /// Compresses an OTLP shard as a queue with this codec would.
+    pub(super) async fn compress_shard(&mut self, codec: Codec) {
+        if let Some(otlp) = &mut self.otlp {
+            let frame = otlp.frame_for_queue(codec, false).await;
+            self.body = frame.bytes.clone();
+            *otlp = OtlpPayload::shard_from_frame(otlp.signal(), otlp.items(), frame);
+        }
+    }
+
+    /// The uncompressed size of the body.
+    pub(super) fn plain_length(&self) -> u64 {
+        let otlp = self.otlp.as_ref();
+        otlp.map_or(self.body.len() as u64, |otlp| otlp.frame().plain_length)
+    }
+
     /// Returns the encoded fields before the body, and the body.
     fn encode(self) -> (Vec<u8>, Bytes) {
         let header = |(name, value): (&str, &str)| WireHeader {
@@ -155,6 +219,11 @@ impl PeerRequest {
             local_tenant: self.tenant.local_name(),
             metadata: self.metadata.iter().map(header).collect(),
             ring: self.ring,
+            otlp: self.otlp.map(|otlp| WireOtlp {
+                items: otlp.items(),
+                codec: otlp.frame().codec.as_str().to_owned(),
+                plain_length: otlp.frame().plain_length,
+            }),
             // prost omits an empty field.
             body: Bytes::new(),
             client: self
@@ -169,37 +238,48 @@ impl PeerRequest {
     }
 
     fn read(wire: WireRequest) -> Result<Self, Refusal> {
+        let signal = wire.signal.parse::<Signal>();
+        let signal = signal.map_err(|error| decode_refusal(error.to_string()))?;
+        let otlp = wire.otlp.map(|otlp| otlp.read(signal, wire.body.clone()));
         let pairs = wire.metadata.into_iter();
+
         Ok(Self {
             component: wire.component,
-            signal: wire
-                .signal
-                .parse()
-                .map_err(|error| decode_refusal(format!("{error}")))?,
+            signal,
             tenant: Tenant::new(&wire.local_tenant.unwrap_or(wire.tenant))
                 .map_err(|error| decode_refusal(error.to_string()))?,
             metadata: RequestMetadata::new(pairs.map(|header| (header.name, header.value))),
             client: wire.client.parse().ok(),
             ring: wire.ring,
+            otlp: otlp.transpose()?,
             body: wire.body,
         })
     }
 }
 
 /// Encodes the results of a batch.
-pub(super) fn encode_responses(results: Vec<Result<PeerAck, Refusal>>) -> Bytes {
-    let responses = results.into_iter().map(WireResponse::from).collect();
-    WireResponses { responses }.encode_to_vec().into()
+pub(super) fn encode_responses(response: CallResponse) -> Bytes {
+    let wire = WireResponses {
+        responses: response
+            .results
+            .into_iter()
+            .map(WireResponse::from)
+            .collect(),
+        shard_codec: response.shard_codec.map(|codec| codec.as_str().to_owned()),
+    };
+    wire.encode_to_vec().into()
 }
 
 /// Decodes the results of a batch. Returns `None` unless there is one per request.
-pub(super) fn decode_responses(
-    bytes: Bytes,
-    requests: usize,
-) -> Option<Vec<Result<PeerAck, Refusal>>> {
-    let responses = WireResponses::decode(bytes).ok()?.responses;
-    let is_complete = responses.len() == requests;
-    is_complete.then(|| responses.into_iter().map(WireResponse::read).collect())
+pub(super) fn decode_responses(bytes: Bytes, requests: usize) -> Option<CallResponse> {
+    let wire = WireResponses::decode(bytes).ok()?;
+    let is_complete = wire.responses.len() == requests;
+    is_complete.then(|| CallResponse {
+        results: wire.responses.into_iter().map(WireResponse::read).collect(),
+        shard_codec: wire
+            .shard_codec
+            .map(|name| name.parse::<Codec>().unwrap_or_default()),
+    })
 }
 
 impl From<Result<PeerAck, Refusal>> for WireResponse {
@@ -276,6 +356,7 @@ mod tests {
             metadata: RequestMetadata::new([("x-a".to_owned(), "1".to_owned())]),
             client: Some([192, 0, 2, 1].into()),
             ring: Some(7),
+            otlp: None,
             body: Bytes::from_static(body),
         }
     }
@@ -336,10 +417,13 @@ mod tests {
         let mut results = vec![Ok(ack.clone()), Ok(PeerAck::default())];
         results.extend(kinds.map(refused));
         let count = results.len();
-        let bytes = encode_responses(results);
+        let bytes = encode_responses(CallResponse {
+            results,
+            shard_codec: None,
+        });
         assert_eq!(decode_responses(bytes.clone(), count + 1), None);
 
-        let decoded = decode_responses(bytes, count).unwrap();
+        let decoded = decode_responses(bytes, count).unwrap().results;
         assert_eq!(decoded[..2], [Ok(ack), Ok(PeerAck::default())]);
         let decoded: Vec<RefusalKind> = decoded
             .into_iter()

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    batch::{Batch, LabeledProfile, Payload, ProfileContent, RequestMetadata},
+    batch::{Batch, Codec, LabeledProfile, Payload, ProfileContent, RequestMetadata},
     net::forwarding::REQUEST_ID,
 };
 
@@ -84,6 +84,11 @@ pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::Request
     }
 
     match &batch.payload {
+        // The retry of a shard may come through another node, and be compressed differently.
+        Payload::Otlp(otlp) if otlp.shard_compression().is_some() => {
+            add(Codec::Identity.as_str().as_bytes());
+            add(&otlp.bytes().ok()?);
+        }
         Payload::Otlp(otlp) => {
             let frame = otlp.frame();
             add(frame.codec.as_str().as_bytes());
@@ -128,6 +133,23 @@ mod tests {
         let otlp = OtlpPayload::plain(signal, 1, Bytes::from_static(body.as_bytes()));
         let payload = Payload::Otlp(otlp);
         Batch { context, payload }
+    }
+
+    #[tokio::test]
+    async fn key_of_a_shard_does_not_depend_on_its_compression() {
+        let signal = protos::Signal::Logs;
+        let plain = OtlpPayload::shard(signal, 1, vec![7; 10_000].into());
+        let frame = plain.frame_for_queue(Codec::Gzip, false).await;
+        let compressed = OtlpPayload::shard_from_frame(signal, 1, frame);
+
+        let [first, retry] = [plain, compressed].map(|shard| {
+            let batch = Batch {
+                context: BatchContext::default(),
+                payload: shard.into(),
+            };
+            request_key("receiver", &batch).unwrap().0
+        });
+        assert_eq!(first, retry);
     }
 
     #[test]

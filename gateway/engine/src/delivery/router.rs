@@ -12,7 +12,7 @@ use tokio::{sync::watch, task::yield_now, time::timeout};
 
 use super::{AcceptedBatch, Intake};
 use crate::{
-    batch::{Batch, BatchContext, Consumer, MemoryReservation, Payload, Refusal, Signal},
+    batch::{Batch, BatchContext, Codec, Consumer, MemoryReservation, Payload, Refusal, Signal},
     cluster::{
         ClusterNode, HandlerGuard, KeyTenure, NO_HANDLER, OwnershipLease, OwnershipSnapshot,
         PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
@@ -194,6 +194,9 @@ impl ShardRouter {
             .format
             .split(&batch.payload, ring, self.cluster.workload())?;
         let shards = shards.into_iter().map(|(index, payload)| {
+            if let (Payload::Otlp(shard), Payload::Otlp(request)) = (&payload, &batch.payload) {
+                shard.reuse_frame_of(request);
+            }
             let owner = ring.members().get(index).map_or(me, String::as_str);
             let context = batch.context.clone();
             (owner, Batch { context, payload })
@@ -359,6 +362,10 @@ impl ShardRouter {
             .format
             .encode(&batch.payload)
             .map_err(PeerError::Refused)?;
+        let otlp = match &batch.payload {
+            Payload::Otlp(otlp) if otlp.frame().codec == Codec::Identity => Some(otlp.clone()),
+            _ => None,
+        };
         let request = PeerRequest {
             component: self.component.to_string(),
             signal,
@@ -366,6 +373,7 @@ impl ShardRouter {
             metadata: batch.context.metadata.clone(),
             client: batch.context.client,
             ring: ring.filter(|_| signal == Signal::Metrics),
+            otlp,
             body,
         };
         let PeerAck { rejected, message } = self.cluster.send(member, request).await?;
@@ -392,7 +400,14 @@ impl ShardRouter {
         }
 
         // The peer has validated the request, so a failure here is not the client's fault.
-        let payload = self.format.decode(signal, request.body);
+        let payload = match request.otlp {
+            Some(otlp) => {
+                // The WAL copies a buffer that has another user.
+                drop(request.body);
+                Ok(Payload::Otlp(otlp))
+            }
+            None => self.format.decode(signal, request.body),
+        };
         let payload = payload.map_err(|error| Refusal::unavailable("peer", error.to_string()))?;
         // Lets the other shards of the call be validated first. Their commits then follow each other
         // closely enough to share an fsync.

@@ -110,6 +110,7 @@ impl TenantRegistry {
                 metadata: RequestMetadata::default(),
                 client: None,
                 ring: None,
+                otlp: None,
                 body: serde_json::to_vec(&transfer)?.into(),
             };
 

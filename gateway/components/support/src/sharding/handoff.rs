@@ -31,6 +31,7 @@ pub fn peer_request(component: &str, signal: Signal, item: u64, text: &[u8]) -> 
         metadata: RequestMetadata::default(),
         client: None,
         ring: None,
+        otlp: None,
         body: body.freeze(),
     }
 }

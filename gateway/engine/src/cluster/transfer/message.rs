@@ -49,6 +49,7 @@ impl ComponentTransfer {
             metadata: chunk.metadata,
             client: None,
             ring: Some(ring),
+            otlp: None,
             body: message.encode_to_vec().into(),
         }
     }

@@ -107,6 +107,7 @@ impl PeerReachability {
             metadata: RequestMetadata::default(),
             client: None,
             ring: None,
+            otlp: None,
             body: Bytes::new(),
         };
         if let Err(_) | Ok(Err(PeerError::Unreachable(_))) =

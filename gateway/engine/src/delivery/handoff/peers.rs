@@ -41,6 +41,7 @@ impl HandoffTarget for ClusterNode {
             metadata: RequestMetadata::default(),
             client: None,
             ring: None,
+            otlp: None,
             body: chunk,
         };
         Box::pin(async move { Self::send(self, node, request).await.map(drop) })

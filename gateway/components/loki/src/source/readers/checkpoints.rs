@@ -63,6 +63,7 @@ pub(super) async fn send_to_peers(cluster: ClusterNode, component: Arc<str>, bod
         metadata: RequestMetadata::default(),
         client: None,
         ring: None,
+        otlp: None,
         body,
     };
     let peers = cluster.active_peers();

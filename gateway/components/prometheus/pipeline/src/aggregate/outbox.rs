@@ -113,6 +113,7 @@ impl Outbox {
                 metadata: RequestMetadata::default(),
                 client: None,
                 ring: None,
+                otlp: None,
                 body: body.into(),
             };
             let cluster = self.ctx.services().cluster().clone();

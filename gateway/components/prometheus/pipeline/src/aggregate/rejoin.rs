@@ -120,6 +120,7 @@ impl Aggregator {
             metadata: RequestMetadata::default(),
             client: None,
             ring: None,
+            otlp: None,
             body: me.to_owned().into(),
         };
         let cluster = self.component.ctx.services().cluster();
