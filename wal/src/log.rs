@@ -434,6 +434,11 @@ impl Wal {
         Ok(receiver)
     }
 
+    /// The bytes that are pending for at least one queue.
+    pub fn pending_bytes(&self) -> u64 {
+        self.inner.shared.index().live_bytes()
+    }
+
     /// The pending bytes, and the remaining capacity or `None` if it is unlimited.
     /// The space of [expendable](Queue::make_expendable) queues counts as remaining.
     pub fn room(&self) -> (u64, Option<u64>) {

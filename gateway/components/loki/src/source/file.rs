@@ -306,7 +306,7 @@ impl TailerContext {
         ];
         let charset = arguments.charset()?;
         Ok(Self {
-            work: TailContext::new(positions, poll_intervals),
+            work: TailContext::new(positions, poll_intervals, ctx.services().clone()),
             output: SourceOutput::new(ctx, &arguments.forward_to),
             metrics: FileSourceMetrics::new(ctx),
             options: tail::TailOptions {

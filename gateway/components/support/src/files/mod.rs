@@ -6,6 +6,7 @@
 mod file_positions;
 mod glob;
 mod logs;
+mod pacing;
 mod pattern;
 mod reader;
 mod search;
@@ -22,7 +23,7 @@ pub use logs::TailedFiles;
 pub use pattern::LabeledPattern;
 pub use search::GlobSearch;
 
-use engine::batch::Labels;
+use engine::{batch::Labels, services::Services};
 
 use crate::positions::TargetPosition;
 
@@ -112,15 +113,17 @@ pub struct TailContext {
     pauses: [Duration; 2],
     turns: Semaphore,
     reads: Semaphore,
+    services: Services,
 }
 
 impl TailContext {
-    pub fn new(positions: FilePositions, pauses: [Duration; 2]) -> Self {
+    pub fn new(positions: FilePositions, pauses: [Duration; 2], services: Services) -> Self {
         Self {
             positions,
             pauses,
             turns: Semaphore::new(TURNS),
             reads: Semaphore::new(READS),
+            services,
         }
     }
 }

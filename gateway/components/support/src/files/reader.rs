@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::{
     LineForwarder, TailContext,
     file_positions::{FilePositions, TailerKey, numbers},
+    pacing::ReadPacer,
 };
 use crate::clock;
 
@@ -93,6 +94,7 @@ impl<L: LineForwarder> TailedFile<L> {
     }
 
     async fn read_all(&mut self, work: &TailContext) {
+        let mut pacer = ReadPacer::new();
         loop {
             if self.unprocessed.as_slice().is_empty() {
                 self.unprocessed = self.read(work).await.into_iter();
@@ -106,6 +108,9 @@ impl<L: LineForwarder> TailedFile<L> {
             // Save progress as we go, because catching up may span many rotated files.
             if self.lines.forward_full().await {
                 self.save_position(&work.positions);
+                pacer
+                    .wait_for_exporters(|| work.services.wal().pending_bytes())
+                    .await;
             }
         }
     }

@@ -610,7 +610,7 @@ impl FilelogSource {
             arguments.poll_interval.max(QUIET_PAUSE),
         ];
         Ok(Self {
-            work: TailContext::new(file_positions, pauses),
+            work: TailContext::new(file_positions, pauses, ctx.services().clone()),
             settings: Arc::new(FilelogSettings {
                 pinned_resource: pinned_resource.clone(),
                 ..FilelogSettings::new(arguments)?
