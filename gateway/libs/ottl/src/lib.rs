@@ -11,6 +11,7 @@
 //! are preserved.
 #![warn(missing_docs)]
 
+mod captures;
 mod clock;
 mod coerce;
 mod compile;
@@ -33,6 +34,7 @@ mod tree;
 mod value;
 mod walk;
 
+pub use captures::GroupExtractor;
 pub use clock::{now, set_clock};
 pub use context::{ClientInfo, ContextLevel};
 pub use error::{CompileError, CsvError, EvalError, RegexError, TimeFormatError, TimeParseError};

@@ -1,7 +1,7 @@
 //! `stage.regex`: extracts values with the named groups of a regular expression.
 
 use engine::graph::ComponentError;
-use regex::{CaptureLocations, Regex};
+use ottl::GroupExtractor;
 use support::ArgumentError;
 
 use super::{
@@ -25,9 +25,7 @@ pub struct RegexStage {
 }
 
 pub(super) struct RegexExtractor {
-    expression: Regex,
-    /// Index and name of each named group.
-    groups: Vec<(usize, String)>,
+    groups: GroupExtractor,
     labels_from_groups: bool,
     source: Option<String>,
 }
@@ -48,14 +46,8 @@ impl RegexStage {
     /// # Errors
     /// Fails if the regular expression is invalid.
     pub(super) fn build(&self) -> Result<RegexExtractor, ComponentError> {
-        let expression = compile_regex(&self.expression)?;
-        let names = expression.capture_names().enumerate();
-        let groups = names.filter_map(|(group, name)| {
-            Some((group, syntax::pattern::group_name(name?).to_owned()))
-        });
         Ok(RegexExtractor {
-            groups: groups.collect(),
-            expression,
+            groups: GroupExtractor::new(compile_regex(&self.expression)?),
             labels_from_groups: self.labels_from_groups,
             source: self.source.clone(),
         })
@@ -64,16 +56,9 @@ impl RegexStage {
 
 impl super::stage::PipelineStage for RegexExtractor {
     fn run(&self, mut lines: Vec<PipelineLine>, _: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
-        let mut locations = self.expression.capture_locations();
         for line in &mut lines {
             line.read(self.source.as_deref(), |line, text| {
-                if self
-                    .expression
-                    .captures_read(&mut locations, text)
-                    .is_some()
-                {
-                    self.set(line, text, &locations);
-                }
+                self.store_groups(line, text)
             });
         }
         lines
@@ -82,10 +67,9 @@ impl super::stage::PipelineStage for RegexExtractor {
 
 impl RegexExtractor {
     /// Stores the captured groups as extracted values.
-    fn set(&self, line: &mut PipelineLine, text: &str, locations: &CaptureLocations) {
-        for (group, name) in &self.groups {
-            let span = locations.get(*group);
-            let value = span.map_or("", |(start, end)| &text[start..end]);
+    fn store_groups(&self, line: &mut PipelineLine, text: &str) {
+        for (name, value) in self.groups.extract(text).into_iter().flatten() {
+            let value = value.unwrap_or_default();
             if self.labels_from_groups {
                 line.set_label(name, value);
             }

@@ -5,8 +5,6 @@ mod template;
 
 use std::collections::HashMap;
 
-use regex::Regex;
-
 use super::text::NO_GROUP;
 use super::{
     Compile, CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, optional,
@@ -14,7 +12,7 @@ use super::{
 };
 use crate::error::CheckError;
 use crate::value::OrderedMap;
-use crate::{EvalError, Value, coerce};
+use crate::{EvalError, GroupExtractor, Value, coerce};
 
 pub(super) const TABLE: &[OttlFunction] = &[converter(
     "ExtractGrokPatterns",
@@ -36,7 +34,7 @@ const NAMED_LEVELS_MAX: usize = 50;
 /// A compiled grok pattern.
 #[derive(Debug)]
 struct GrokPattern {
-    regex: Regex,
+    extractor: GroupExtractor,
     /// The output key and type of each capture group.
     fields: HashMap<String, (String, CaptureType)>,
 }
@@ -99,21 +97,18 @@ fn extract_fields(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 
     let text = inputs.text(0)?;
     let mut found = OrderedMap::default();
-    let Some(groups) = grok.regex.captures(&text) else {
+    let Some(groups) = grok.extractor.extract(&text) else {
         return Ok(found.into());
     };
-    for name in grok.regex.capture_names().flatten() {
-        let part = groups.name(name).map_or("", |part| part.as_str());
+    for (name, part) in groups {
+        let part = part.unwrap_or_default();
         if part.is_empty() {
             continue;
         }
         match grok.fields.get(name) {
             Some((key, kind)) => found.set(key.clone(), kind.read(part)?),
             // The Collector's spelling of a dot in the name of a capture group.
-            None => found.set(
-                syntax::pattern::group_name(name).replace("___", "."),
-                part.to_owned().into(),
-            ),
+            None => found.set(name.replace("___", "."), part.to_owned().into()),
         }
     }
     Ok(found.into())
@@ -170,11 +165,12 @@ impl GrokPattern {
         };
         expansion.add(pattern, 0)?;
         let regex = compile(&expansion.out).map_err(|error| error.to_string())?;
-        if names_only && regex.capture_names().flatten().count() == 0 {
+        let extractor = GroupExtractor::new(regex);
+        if names_only && !extractor.has_names() {
             return Err(NO_GROUP.to_owned());
         }
         let fields = expansion.fields;
-        Ok(Self { regex, fields })
+        Ok(Self { extractor, fields })
     }
 }
 
@@ -238,17 +234,14 @@ mod tests {
             let ascii = source
                 .replace(r"\w", "[[:word:]]")
                 .replace(r"\b", r"(?-u:\b)");
-            Regex::new(&ascii).map_err(crate::RegexError::new)
+            regex::Regex::new(&ascii).map_err(crate::RegexError::new)
         };
         let grok = GrokPattern::new(pattern, true, &[], compile).unwrap();
-        let Some(groups) = grok.regex.captures(line) else {
+        let Some(groups) = grok.extractor.extract(line) else {
             return "no match".to_owned();
         };
-        let found = grok.regex.capture_names().flatten().filter_map(|name| {
-            let text = groups
-                .name(name)
-                .filter(|found| !found.is_empty())?
-                .as_str();
+        let found = groups.filter_map(|(name, text)| {
+            let text = text.filter(|text| !text.is_empty())?;
             let (key, kind) = &grok.fields[name];
             let mark = if matches!(kind.read(text).unwrap(), Value::Text(_)) {
                 ""

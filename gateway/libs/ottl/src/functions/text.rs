@@ -2,10 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::{FunctionInputs, OttlFunction, ParameterKind, converter, optional, required};
+use super::{
+    CompiledArgument, FunctionInputs, OttlFunction, ParameterKind, converter, optional, required,
+};
 use crate::error::CheckError;
 use crate::value::OrderedMap;
-use crate::{EvalError, Value};
+use crate::{EvalError, GroupExtractor, Value};
 
 pub(super) const TABLE: &[OttlFunction] = &[
     converter(
@@ -88,13 +90,15 @@ pub(super) const TABLE: &[OttlFunction] = &[
         ],
         extract_patterns,
     )
-    .checked(|arguments, _| match arguments.get(1) {
-        Some(super::CompiledArgument::Pattern(pattern))
-            if pattern.capture_names().flatten().count() == 0 =>
-        {
-            Err(CheckError::invalid(NO_GROUP))
+    .checked(|arguments, _| {
+        if let Some(CompiledArgument::Pattern(pattern)) = arguments.get(1) {
+            let extractor = GroupExtractor::new(pattern.clone());
+            if !extractor.has_names() {
+                return Err(CheckError::invalid(NO_GROUP));
+            }
+            arguments[1] = CompiledArgument::ready(extractor);
         }
-        _ => Ok(()),
+        Ok(())
     }),
     converter(
         "Split",
@@ -181,25 +185,33 @@ fn concat(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
 }
 
 fn extract_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
-    let pattern = inputs.pattern(1)?;
-    if pattern.capture_names().flatten().count() == 0 {
-        return Err(EvalError::new(NO_GROUP));
-    }
-    let text = inputs.text(0)?;
-    let mut found = OrderedMap::default();
-    if let Some(groups) = pattern.captures(&text) {
-        for (name, group) in pattern.capture_names().zip(groups.iter()) {
-            let Some(name) = name else { continue };
-            let group = match group {
-                Some(group) => group.as_str(),
-                None if inputs.bool_or(2, false)? => continue,
-                None => "",
-            };
-            let name = syntax::pattern::group_name(name);
-            found.set(name.to_owned(), group.to_owned().into());
+    let omits_unmatched = inputs.bool_or(2, false)?;
+    let Ok(extractor) = inputs.ready::<GroupExtractor>(1) else {
+        let extractor = GroupExtractor::for_single_use(inputs.pattern(1)?.into_owned());
+        if !extractor.has_names() {
+            return Err(EvalError::new(NO_GROUP));
+        }
+        return Ok(collect_groups(&extractor, &inputs.text(0)?, omits_unmatched).into_owned());
+    };
+
+    Ok(match inputs.text(0)? {
+        Cow::Borrowed(text) => collect_groups(extractor, text, omits_unmatched),
+        Cow::Owned(text) => collect_groups(extractor, &text, omits_unmatched).into_owned(),
+    })
+}
+
+fn collect_groups<'v>(
+    extractor: &'v GroupExtractor,
+    text: &'v str,
+    omits_unmatched: bool,
+) -> Value<'v> {
+    let mut map = OrderedMap::default();
+    for (name, group) in extractor.extract(text).into_iter().flatten() {
+        if group.is_some() || !omits_unmatched {
+            map.set(name, group.unwrap_or_default().into());
         }
     }
-    Ok(found.into())
+    map.into()
 }
 
 fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {

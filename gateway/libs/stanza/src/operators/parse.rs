@@ -1,7 +1,7 @@
 //! Parser operators, which extract fields from a string.
 
 use data_encoding::HEXLOWER_PERMISSIVE;
-use ottl::{Compile, csv_fields, split_pairs};
+use ottl::{Compile, GroupExtractor, csv_fields, split_pairs};
 
 use super::{
     container::{ContainerFormat, ContainerParser},
@@ -193,11 +193,8 @@ pub(crate) fn regex(
     let pattern = compile(OperatorSettings::required("regex", source)?)?;
     // The `cache` setting has no effect, because matching is fast enough without one.
     settings.value("cache");
-    let names = pattern.capture_names().enumerate();
-    let names: Vec<(usize, String)> = names
-        .filter_map(|(at, name)| Some((at, syntax::pattern::group_name(name?).to_owned())))
-        .collect();
-    if names.is_empty() {
+    let extractor = GroupExtractor::new(pattern);
+    if !extractor.has_names() {
         return Err(SettingError::invalid(
             "no named capture groups in regex pattern: use one such as '^(?P<my_key>.*)$'",
         ));
@@ -206,13 +203,11 @@ pub(crate) fn regex(
     build_parser(
         settings,
         Box::new(move |text, _| {
-            let found = pattern
-                .captures(text)
+            let groups = extractor
+                .extract(text)
                 .ok_or_else(|| EntryError::invalid("regex pattern does not match"))?;
-            let fields = names.iter().map(|(at, name)| {
-                let value = found.get(*at).map_or("", |group| group.as_str());
-                (name.clone(), Value::from(value))
-            });
+            let fields =
+                groups.map(|(name, text)| (name.to_owned(), Value::from(text.unwrap_or_default())));
             Ok(ParserOutput::Fields(fields.collect()))
         }),
     )
