@@ -14,38 +14,20 @@ const IDENTITY: u32 = 1;
 /// Field number of a resource's scopes and of a scope's records.
 const CHILDREN: u32 = 2;
 
-/// The first records of a run predict its size, so that its buffer is not copied each time it doubles.
-const SAMPLED_RECORDS: usize = 16;
-const RESERVED_BYTES_MAX: usize = 2 << 20;
+/// Records are collected in chunks, because a single buffer would be copied each time it doubles.
+const CHUNK_BYTES: usize = 32 << 10;
+/// A chunk with less free space than this is full.
+const CHUNK_SPARE_BYTES: usize = 2 << 10;
 
 /// Encodes entries as an `ExportLogsServiceRequest`, grouped by resource and scope. Entries without a
 /// scope name get `default_scope`.
 #[must_use]
 pub fn encode(entries: Vec<LogEntry>, default_scope: &InstrumentationScope) -> Vec<u8> {
-    let mut request = RequestBuilder::default();
-    let mut attributes = AttributeEncoder::default();
-
-    let is_same_group = |left: &LogEntry, right: &LogEntry| {
-        left.resource.is_clone_of(&right.resource) && left.scope_name == right.scope_name
-    };
-    for run in entries.chunk_by(is_same_group) {
-        let scope_logs = request.scope_logs(&run[0], default_scope);
-        let start = scope_logs.len();
-
-        for (index, entry) in run.iter().enumerate() {
-            if index == SAMPLED_RECORDS {
-                let average = (scope_logs.len() - start) / SAMPLED_RECORDS;
-                let estimate = (average + average / 8) * (run.len() - index);
-                scope_logs.reserve(estimate.min(RESERVED_BYTES_MAX));
-            }
-            write::nested(scope_logs, CHILDREN, |out| {
-                write_record(out, entry, &mut attributes)
-            });
-        }
+    let mut encoder = LogsEncoder::default();
+    for entry in entries {
+        encoder.push(&entry);
     }
-
-    drop(entries);
-    request.finish()
+    encoder.finish(default_scope)
 }
 
 /// Encodes one entry as a `LogRecord`.
@@ -55,50 +37,70 @@ pub(crate) fn encode_record(entry: &LogEntry) -> Vec<u8> {
     record
 }
 
+/// Builds the same request as [`encode`] one entry at a time, so that entries can be freed early.
 #[derive(Default)]
-struct RequestBuilder {
+pub struct LogsEncoder {
     groups: Vec<ResourceGroup>,
     /// Indexes in `groups`, by encoded resource.
     group_indexes: HashMap<Vec<u8>, usize>,
     resource_buffer: Vec<u8>,
+    /// The previous entry's resource, and its index in `groups`.
+    previous: Option<(SharedMap, usize)>,
+    attributes: AttributeEncoder,
+    records: usize,
+    bytes: usize,
 }
 
 #[derive(Default)]
 struct ResourceGroup {
     resource: Vec<u8>,
-    /// Encoded `ScopeLogs` messages.
-    scopes: Vec<Vec<u8>>,
+    scopes: Vec<ScopeGroup>,
     /// Indexes in `scopes`, by scope name.
     scope_indexes: HashMap<String, usize>,
 }
 
-impl RequestBuilder {
-    /// Returns the encoded `ScopeLogs` that an entry belongs in.
-    fn scope_logs(
-        &mut self,
-        entry: &LogEntry,
-        default_scope: &InstrumentationScope,
-    ) -> &mut Vec<u8> {
-        let group = self.resource_group(&entry.resource);
-        let index = *group
-            .scope_indexes
-            .entry(entry.scope_name.clone())
-            .or_insert(group.scopes.len());
+#[derive(Default)]
+struct ScopeGroup {
+    name: String,
+    full_chunks: Vec<Vec<u8>>,
+    chunk: Vec<u8>,
+}
 
-        if index == group.scopes.len() {
-            let mut scope_logs = Vec::new();
-            write::nested(&mut scope_logs, IDENTITY, |out| {
-                match entry.scope_name.as_str() {
-                    "" => out.extend(default_scope.encode_to_vec()),
-                    name => write::bytes(out, 1, name.as_bytes()),
-                }
-            });
-            group.scopes.push(scope_logs);
+impl LogsEncoder {
+    /// Adds an entry to the request.
+    pub fn push(&mut self, entry: &LogEntry) {
+        let index = match &self.previous {
+            Some((resource, index)) if resource.is_clone_of(&entry.resource) => *index,
+            _ => self.select_resource(&entry.resource),
+        };
+        let scope = self.groups[index].select_scope(&entry.scope_name);
+        if scope.chunk.len() + CHUNK_SPARE_BYTES > CHUNK_BYTES {
+            let full = std::mem::replace(&mut scope.chunk, Vec::with_capacity(CHUNK_BYTES));
+            scope.full_chunks.push(full);
         }
-        &mut group.scopes[index]
+
+        let start = scope.chunk.len();
+        write::nested(&mut scope.chunk, CHILDREN, |out| {
+            write_record(out, entry, &mut self.attributes)
+        });
+        self.bytes += scope.chunk.len() - start;
+        self.records += 1;
     }
 
-    fn resource_group(&mut self, attributes: &Value) -> &mut ResourceGroup {
+    /// The number of entries so far.
+    #[must_use]
+    pub fn records(&self) -> usize {
+        self.records
+    }
+
+    /// The approximate size of the request so far.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the index of a resource in `groups`, and adds it if it is new.
+    fn select_resource(&mut self, attributes: &SharedMap) -> usize {
         let resource = &mut self.resource_buffer;
         resource.clear();
         write_key_values(resource, 1, attributes);
@@ -109,27 +111,46 @@ impl RequestBuilder {
             .copied()
             .unwrap_or(self.groups.len());
         if index == self.groups.len() {
+            self.bytes += resource.len();
             self.group_indexes.insert(resource.clone(), index);
             self.groups.push(ResourceGroup {
                 resource: resource.clone(),
                 ..ResourceGroup::default()
             });
         }
-        &mut self.groups[index]
+        self.previous = Some((attributes.clone(), index));
+        index
     }
 
-    fn finish(self) -> Vec<u8> {
-        /// The tag of `resource_logs`.
-        const TAG: u8 = 0x0a;
-        let lengths = self.groups.iter().map(ResourceGroup::encoded_len);
+    /// Returns the request. Entries without a scope name get `default_scope`.
+    #[must_use]
+    pub fn finish(self, default_scope: &InstrumentationScope) -> Vec<u8> {
+        /// The tags of `resource_logs` and `scope_logs`.
+        const RESOURCE_TAG: u8 = 0x0a;
+        const SCOPE_TAG: u8 = 0x12;
+
+        let default_scope = default_scope.encode_to_vec();
+        let lengths = self
+            .groups
+            .iter()
+            .map(|group| group.encoded_len(&default_scope));
         let mut request = Vec::with_capacity(lengths.map(field_len).sum());
 
         for group in self.groups {
-            request.push(TAG);
-            write::number(&mut request, group.encoded_len() as u64);
+            request.push(RESOURCE_TAG);
+            write::number(&mut request, group.encoded_len(&default_scope) as u64);
             write::bytes(&mut request, IDENTITY, &group.resource);
-            for scope_logs in group.scopes {
-                write::bytes(&mut request, CHILDREN, &scope_logs);
+
+            for scope in group.scopes {
+                request.push(SCOPE_TAG);
+                write::number(&mut request, scope.encoded_len(&default_scope) as u64);
+                write::nested(&mut request, IDENTITY, |out| match scope.name.as_str() {
+                    "" => out.extend_from_slice(&default_scope),
+                    name => write::bytes(out, 1, name.as_bytes()),
+                });
+                for chunk in scope.full_chunks.into_iter().chain([scope.chunk]) {
+                    request.extend_from_slice(&chunk);
+                }
             }
         }
         request
@@ -137,9 +158,42 @@ impl RequestBuilder {
 }
 
 impl ResourceGroup {
-    fn encoded_len(&self) -> usize {
-        let messages = self.scopes.iter().chain([&self.resource]);
-        messages.map(|message| field_len(message.len())).sum()
+    fn select_scope(&mut self, name: &str) -> &mut ScopeGroup {
+        // Most resources have one scope, which needs no hashing.
+        if self.scopes.first().is_some_and(|scope| scope.name == name) {
+            return &mut self.scopes[0];
+        }
+
+        let index = *self
+            .scope_indexes
+            .entry(name.to_owned())
+            .or_insert(self.scopes.len());
+        if index == self.scopes.len() {
+            self.scopes.push(ScopeGroup {
+                name: name.to_owned(),
+                ..ScopeGroup::default()
+            });
+        }
+        &mut self.scopes[index]
+    }
+
+    fn encoded_len(&self, default_scope: &[u8]) -> usize {
+        let scopes = self
+            .scopes
+            .iter()
+            .map(|scope| scope.encoded_len(default_scope));
+        scopes.chain([self.resource.len()]).map(field_len).sum()
+    }
+}
+
+impl ScopeGroup {
+    fn encoded_len(&self, default_scope: &[u8]) -> usize {
+        let identity = match self.name.len() {
+            0 => default_scope.len(),
+            length => field_len(length),
+        };
+        let full_chunks: usize = self.full_chunks.iter().map(Vec::len).sum();
+        field_len(identity) + full_chunks + self.chunk.len()
     }
 }
 

@@ -89,7 +89,9 @@ impl EntryField {
     #[must_use]
     pub fn get<'e>(&self, entry: &'e LogEntry) -> Option<&'e Value> {
         let root = self.root.value_in(entry);
-        self.keys.iter().try_fold(root, |value, key| value.get(key))
+        self.keys
+            .iter()
+            .try_fold(root, |value, key| find_field(value, key))
     }
 
     /// Sets the field. An object is merged into an existing one, and any other value on the path is
@@ -153,6 +155,18 @@ impl EntryField {
             keys,
         }
     }
+}
+
+/// Looks up a field of an object. Comparing a few keys is faster than hashing one.
+pub(crate) fn find_field<'v>(object: &'v Value, key: &str) -> Option<&'v Value> {
+    const LINEAR_SEARCH_MAX: usize = 16;
+
+    let map = object.as_object()?;
+    if map.len() > LINEAR_SEARCH_MAX {
+        return map.get(key);
+    }
+    map.iter()
+        .find_map(|(name, value)| (name == key).then_some(value))
 }
 
 /// Returns the value as an object, replacing it with an empty one if necessary.

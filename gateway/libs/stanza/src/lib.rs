@@ -30,7 +30,7 @@ pub mod syslog;
 mod template;
 mod variable_expression;
 
-pub use encode::encode;
+pub use encode::{LogsEncoder, encode};
 pub use entry::{LogEntry, Severity};
 pub use error::{
     ConfigError, EntryError, ExpressionError, FieldError, LabelError, OperatorError, SettingError,

@@ -305,12 +305,6 @@ impl PipelineState {
         bytes + added
     }
 
-    /// Whether the latest fully processed entry has a map as its body.
-    #[must_use]
-    pub fn has_map_body(&self) -> bool {
-        self.done.last().is_some_and(|entry| entry.body.is_object())
-    }
-
     /// Removes and returns the errors since the last call.
     pub fn take_failures(&mut self) -> Vec<OperatorError> {
         std::mem::take(&mut self.failures)
@@ -325,6 +319,30 @@ impl PipelineState {
     /// `next`, or an earlier line that is still in the pipeline. Entries that include that line or
     /// a later one are held back, because they would be read again after a crash.
     pub fn ready(&mut self, next: u64) -> (Vec<LogEntry>, u64) {
+        let bound = self.first_incomplete_line(next);
+        let is_held = |entry: &mut LogEntry| entry.lines.1 >= bound;
+        let held_back = self.done.extract_if(.., is_held).collect();
+        // The buffer leaves with the entries, so an idle file does not keep its capacity.
+        let ready = std::mem::replace(&mut self.done, held_back);
+        self.measured = (0, 0);
+        (ready, bound)
+    }
+
+    /// Passes the entries that [`ready`](Self::ready) would return to `deliver`, and keeps the
+    /// buffer for the next ones.
+    pub fn drain_ready(&mut self, next: u64, mut deliver: impl FnMut(&mut LogEntry)) {
+        let bound = self.first_incomplete_line(next);
+        self.measured = (0, 0);
+        self.done.retain_mut(|entry| {
+            let is_held = entry.lines.1 >= bound;
+            if !is_held {
+                deliver(entry);
+            }
+            is_held
+        });
+    }
+
+    fn first_incomplete_line(&self, next: u64) -> u64 {
         let held = self.held.values().map(PendingBatch::first_line);
         let held = held.chain(self.partial.values().map(PartialEvent::first_line));
         let mut bound = held.min().unwrap_or(next).min(next);
@@ -336,11 +354,6 @@ impl PipelineState {
                 None => break,
             }
         }
-        let is_held = |entry: &mut LogEntry| entry.lines.1 >= bound;
-        let held_back = self.done.extract_if(.., is_held).collect();
-        // The buffer leaves with the entries, so an idle file does not keep its capacity.
-        let ready = std::mem::replace(&mut self.done, held_back);
-        self.measured = (0, 0);
-        (ready, bound)
+        bound
     }
 }

@@ -200,3 +200,12 @@ proptest! {
         prop_assert_eq!(encode(entries, &InstrumentationScope::default()), expected);
     }
 }
+
+#[test]
+fn records_keep_their_order_across_chunks() {
+    let entries: Vec<_> = (0..500)
+        .map(|length| LogEntry::new("x".repeat(length), 1, (0, 0)))
+        .collect();
+    let expected = to_request(entries.clone()).encode_to_vec();
+    assert!(encode(entries, &InstrumentationScope::default()) == expected);
+}

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use crate::{EntryError, EntryField, FILE_PATH, LogEntry, SharedMap, Value};
+use crate::{EntryError, EntryField, FILE_PATH, LogEntry, SharedMap, Value, field::find_field};
 
 /// The attribute that holds the output stream, `stdout` or `stderr`.
 pub(crate) const STREAM: &str = "log.iostream";
@@ -143,7 +143,7 @@ impl ContainerCache {
     /// Adds the metadata in the kubelet's log path,
     /// `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
     fn add_metadata(&mut self, entry: &mut LogEntry) -> Result<(), EntryError> {
-        let path = entry.attributes.get(FILE_PATH).and_then(Value::as_str);
+        let path = find_field(&entry.attributes, FILE_PATH).and_then(Value::as_str);
         let path = path.or(entry.path.as_deref()).unwrap_or_default();
         if let Some(cached) = &self.resource
             && cached.input.is_clone_of(&entry.resource)

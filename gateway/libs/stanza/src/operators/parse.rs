@@ -545,7 +545,7 @@ pub(crate) fn syslog(settings: &OperatorSettings<'_>) -> Result<Change, SettingE
         let message = SyslogMessage::read(&text, None);
         syslog.check(&text, &message)?;
         let fields = fields(&message);
-        to.set(entry, fields);
+        to.merge(entry, fields);
         let now = jiff::Timestamp::from_nanosecond(entry.observed.into()).ok();
         entry.timestamp = message
             .time
@@ -578,8 +578,10 @@ impl SyslogParser {
     }
 }
 
-fn fields(message: &SyslogMessage<'_>) -> Value {
-    let mut fields = Map::new();
+fn fields(message: &SyslogMessage<'_>) -> Vec<(String, Value)> {
+    const FIELDS_MAX: usize = 10;
+
+    let mut fields = Vec::with_capacity(FIELDS_MAX);
     for (name, value) in [
         ("hostname", message.hostname),
         ("appname", message.app_name),
@@ -588,20 +590,20 @@ fn fields(message: &SyslogMessage<'_>) -> Value {
         ("message", message.text),
     ] {
         if !value.is_empty() {
-            fields.insert(name.to_owned(), value.into());
+            fields.push((name.to_owned(), value.into()));
         }
     }
 
     if let Some(priority) = message.priority {
-        fields.insert(
+        fields.push((
             "priority".to_owned(),
             SyslogPriority::number(priority).into(),
-        );
-        fields.insert("facility".to_owned(), priority.facility_number().into());
-        fields.insert("facility_text".to_owned(), priority.facility().into());
+        ));
+        fields.push(("facility".to_owned(), priority.facility_number().into()));
+        fields.push(("facility_text".to_owned(), priority.facility().into()));
     }
     if let Some(version) = message.version {
-        fields.insert("version".to_owned(), version.into());
+        fields.push(("version".to_owned(), version.into()));
     }
 
     let mut data = Map::new();
@@ -612,7 +614,7 @@ fn fields(message: &SyslogMessage<'_>) -> Value {
         }
     }
     if !data.is_empty() {
-        fields.insert("structured_data".to_owned(), data.into());
+        fields.push(("structured_data".to_owned(), data.into()));
     }
-    fields.into()
+    fields
 }

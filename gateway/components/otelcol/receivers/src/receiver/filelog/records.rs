@@ -2,9 +2,11 @@
 
 use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
-use protos::StateCharge;
+use engine::batch::OtlpPayload;
+use protos::{Signal, StateCharge};
 use stanza::{
-    EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState, SharedMap, Value,
+    EntrySplitter, LogEntry, LogsEncoder, Map, OperatorPipeline, Piece, PipelineState, SharedMap,
+    Value,
 };
 use support::{
     clock,
@@ -17,14 +19,14 @@ use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, Ta
 use tokio::time::Instant;
 
 use super::{FilelogSettings, FilelogSource, filebeat::FileMetadataSource};
-use crate::receiver::operators::{log_failures, payload};
+use crate::receiver::operators::log_failures;
 
 /// Maximum number of records per batch.
 const BATCH_RECORDS: usize = 2000;
 
-/// Replaces [`BATCH_RECORDS`] for bodies that are maps. Each takes kilobytes until it is encoded, and
-/// many files hold their records while they wait for the next read.
-const BATCH_MAP_RECORDS: usize = 32;
+/// Entries are encoded in groups of this size. Until then each can take kilobytes, and a small group
+/// stays in the CPU's cache.
+const DECODED_RECORDS: usize = 16;
 
 /// The most lines that are processed at once if each gets kilobytes of Filebeat metadata.
 const ENRICHED_LINES: usize = 256;
@@ -58,6 +60,7 @@ pub(super) struct PendingRecords {
     is_truncating: bool,
     splitter: EntrySplitter,
     state: PipelineState,
+    encoder: LogsEncoder,
     /// The number of lines read. `ends` has the offsets after the lines that are not yet accepted.
     line: u64,
     ends: VecDeque<(u64, [u64; 5])>,
@@ -95,6 +98,7 @@ impl PendingRecords {
             initial_maps: None,
             splitter: EntrySplitter::default(),
             state: PipelineState::default(),
+            encoder: LogsEncoder::default(),
             line: 0,
             ends: VecDeque::new(),
             starts: VecDeque::new(),
@@ -271,11 +275,31 @@ impl PendingRecords {
         }
     }
 
+    /// The first line that has not entered the pipeline in full.
+    fn next_line(&self) -> u64 {
+        self.splitter.first_line().unwrap_or(self.line + 1)
+    }
+
+    /// Moves the complete entries from the pipeline into the next request.
+    fn encode_ready(&mut self) {
+        let next = self.next_line();
+        self.state.drain_ready(next, |entry| {
+            for (name, value) in &self.settings.pinned_resource {
+                // An assignment would copy a shared resource.
+                if entry.resource[name] != *value {
+                    entry.resource[name] = value.as_str().into();
+                }
+            }
+            self.encoder.push(entry);
+        });
+    }
+
     /// Forwards all complete records, and commits their offset together with them.
     async fn offer(&mut self) {
         log_failures(&self.failures, &self.component, &mut self.state);
-        let next = self.splitter.first_line().unwrap_or(self.line + 1);
-        let (mut entries, bound) = self.state.ready(next);
+        self.encode_ready();
+        let next = self.next_line();
+        let (_, bound) = self.state.ready(next);
         let count = self.ends.partition_point(|(line, _)| *line < bound);
         self.starts.drain(..count);
         let Some((_, end)) = self.ends.drain(..count).next_back() else {
@@ -283,7 +307,7 @@ impl PendingRecords {
         };
         self.bytes = 0;
         let held_bytes = self.state.done_bytes();
-        if entries.is_empty() {
+        if self.encoder.records() == 0 {
             self.charge.set(held_bytes);
             self.output.dropped(self.state.take_dropped());
             return self.position.set(end);
@@ -293,18 +317,11 @@ impl PendingRecords {
             drops: self.state.take_dropped(),
             ..AttachedState::default()
         };
-        for (name, value) in &self.settings.pinned_resource {
-            for entry in &mut entries {
-                // An assignment would copy a shared resource.
-                if entry.resource[name] != *value {
-                    entry.resource[name] = value.as_str().into();
-                }
-            }
-        }
 
-        let payload = payload(entries, &self.settings.scope);
-        self.charge
-            .set(held_bytes + payload.uncompressed_bytes() as usize);
+        let records = self.encoder.records() as u64;
+        let request = std::mem::take(&mut self.encoder).finish(&self.settings.scope.to_otlp());
+        self.charge.set(held_bytes + request.len());
+        let payload = OtlpPayload::plain(Signal::Logs, records, request.into());
         let forwarded = self.output.forward(payload, attached).await;
         self.charge.set(held_bytes);
         forwarded.unwrap_or_else(PipelineRefused::skip);
@@ -342,6 +359,7 @@ impl LineForwarder for PendingRecords {
             self.news = Instant::now();
         }
 
+        let mut encode_at = DECODED_RECORDS;
         let mut pieces = Vec::new();
         for mut line in lines {
             if let Some(metadata) = &mut self.metadata {
@@ -350,6 +368,12 @@ impl LineForwarder for PendingRecords {
             line.text = self.settings.text.charset.text(line.text);
             self.split(line, &mut pieces);
             self.add_pieces(pieces.drain(..));
+
+            if self.state.done() >= encode_at {
+                self.encode_ready();
+                // Entries behind an incomplete one stay, and must not be visited for every line.
+                encode_at = 2 * self.state.done() + DECODED_RECORDS;
+            }
         }
     }
 
@@ -360,15 +384,12 @@ impl LineForwarder for PendingRecords {
     }
 
     async fn forward_full(&mut self) -> bool {
-        let records_max = if self.state.has_map_body() {
-            BATCH_MAP_RECORDS
-        } else {
-            BATCH_RECORDS
-        };
-        let is_full = self.state.done() >= records_max
-            || self.bytes >= BATCH_BYTES
+        let is_full = self.encoder.records() + self.state.done() >= BATCH_RECORDS
+            || self.bytes.max(self.encoder.bytes()) >= BATCH_BYTES
             || self.state.done_bytes() >= DECODED_BYTES_MAX
-            || !self.charge.resize(self.state.done_bytes());
+            || !self
+                .charge
+                .resize(self.encoder.bytes() + self.state.done_bytes());
         if is_full {
             self.offer().await;
         }
