@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
-use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric, write};
+use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric};
 
 use crate::EvalError;
 use crate::item_memory::ItemMemory;
@@ -164,7 +164,7 @@ impl<'a> EvalContext<'a> {
         let number = self.kind.map_or(u32::MAX, data_field);
         item.encode(out, |field| field < number && !is_data(field));
         if self.kind.is_some() {
-            write::bytes(out, number, &self.frame(ContextFrame::Data).encoded());
+            self.frame(ContextFrame::Data).write_field(out, number);
         }
         item.encode(out, |field| field > number && !is_data(field));
     }

@@ -178,8 +178,12 @@ impl<'a> EncodedRecord<'a> {
 
     /// The value of field `number`. If it is repeated, the last one wins.
     pub(crate) fn get(&self, number: u32) -> Option<Wire<'_>> {
-        let last = self.named(number).last()?;
-        Fields::new(last.raw).next().map(|field| field.value)
+        let raw = if self.is_apart && self.children.is_none() {
+            self.raw(self.parts.iter().rfind(|part| part.number == number)?)
+        } else {
+            self.named(number).last()?.raw
+        };
+        Fields::new(raw).next().map(|field| field.value)
     }
 
     /// All occurrences of a field.
@@ -302,23 +306,30 @@ impl<'a> EncodedRecord<'a> {
         }
     }
 
-    /// Replaces or removes elements of a repeated field. `changes` is sorted by index.
-    pub(crate) fn revise(&mut self, number: u32, changes: Vec<(usize, Option<Vec<u8>>)>) {
+    /// Replaces elements of a repeated field with ranges of `fields`, or removes them. `changes` is
+    /// sorted by index.
+    pub(crate) fn revise(
+        &mut self,
+        number: u32,
+        fields: &[u8],
+        changes: Vec<(usize, Option<Range<usize>>)>,
+    ) {
         if changes.is_empty() {
             return;
         }
         self.change();
         let mut changes = changes.into_iter().peekable();
         let mut index = 0;
-        let new = &mut self.new;
+        let base = self.new.len();
+        self.new.extend_from_slice(fields);
         self.parts.retain_mut(|part| {
             if part.number != number {
                 return true;
             }
             index += 1;
             match changes.next_if(|(changed, _)| *changed == index - 1) {
-                Some((_, Some(message))) => {
-                    *part = append_field(new, number, |out| write::bytes(out, number, &message));
+                Some((_, Some(range))) => {
+                    *part = FieldLocation::new(number, true, ByteRange::new(range).shifted(base));
                     true
                 }
                 Some((_, None)) => false,
@@ -377,6 +388,16 @@ impl<'a> EncodedRecord<'a> {
         }
         self.change();
         let first = self.parts.iter().position(|part| part.number == number);
+        if let Some(at) = first
+            && !is_empty
+            && self.parts[at + 1..]
+                .iter()
+                .all(|part| part.number != number)
+        {
+            self.parts[at] = part;
+            return;
+        }
+
         let shifted = || {
             let found = self.parts.iter().position(|part| part.number > number);
             found.unwrap_or(self.parts.len())
@@ -398,6 +419,7 @@ impl<'a> EncodedRecord<'a> {
                 let at = self.position(attributes, key)?;
                 Some(self.attribute_of(&self.parts[at]).1)
             }
+            _ if !self.is_apart => find_attribute(&self.source, number, key),
             _ => {
                 let mut attributes = self.all(number).map(attribute);
                 let found = attributes.find(|(found, _)| *found == key);
@@ -407,6 +429,7 @@ impl<'a> EncodedRecord<'a> {
     }
 
     /// The index in `parts` of the attribute with this key.
+    #[inline]
     fn position(&self, attributes: AttributeIndex, key: &[u8]) -> Option<usize> {
         let AttributeIndex { start, end, .. } = attributes;
         let mark = fingerprint_key(key);
@@ -422,17 +445,6 @@ impl<'a> EncodedRecord<'a> {
         attributes.map(|(key, value)| (text(key), value))
     }
 
-    /// Inserts or replaces an attribute.
-    pub(crate) fn set_attribute(&mut self, number: u32, key: &str, value: &[u8]) {
-        let attributes = self.find_attributes(number);
-        self.set_attribute_at(
-            self.position(attributes, key.as_bytes()),
-            number,
-            key,
-            value,
-        );
-    }
-
     /// Sets each of `entries` for which `is_wanted`, given whether the key exists, returns true.
     pub(crate) fn merge_attributes(
         &mut self,
@@ -443,13 +455,12 @@ impl<'a> EncodedRecord<'a> {
         /// A search mostly compares key lengths, while an index copies every key.
         const LINEAR_SEARCH_MAX: usize = 48;
 
-        let entries = entries.iter();
-        if entries.len() == 0 {
+        if entries.locations.is_empty() {
             return Ok(());
         }
         let AttributeIndex { start, end, .. } = self.find_attributes(number);
         let mut index: Option<HashMap<Vec<u8>, usize>> =
-            (entries.len() > LINEAR_SEARCH_MAX).then(|| {
+            (entries.locations.len() > LINEAR_SEARCH_MAX).then(|| {
                 // In reverse, so that the first of duplicate keys wins.
                 let positions = (start..end)
                     .rev()
@@ -458,23 +469,45 @@ impl<'a> EncodedRecord<'a> {
                     .map(|at| (self.attribute_of(&self.parts[at]).0.to_vec(), at))
                     .collect()
             });
-        for (key, value) in entries {
+
+        let base = self.new.len();
+        self.new.extend_from_slice(&entries.fields);
+        for entry in &entries.locations {
+            let (key_at, value_at) =
+                attribute_ranges(entry.field.end, entry.key_length, entry.value_length);
+            let key = key_at.slice(&entries.fields);
             let attributes = self.find_attributes(number);
             let found = match &index {
-                Some(index) => index.get(key.as_bytes()).copied(),
-                None => self.position(attributes, key.as_bytes()),
+                Some(index) => index.get(key).copied(),
+                None => self.position(attributes, key),
             };
-            if is_wanted(found.is_some()) {
-                self.set_attribute_at(found, number, key, value?);
-                if let (None, Some(index)) = (found, &mut index) {
-                    index.insert(key.as_bytes().to_vec(), attributes.end);
-                }
+            if !is_wanted(found.is_some()) {
+                continue;
+            }
+            if let Some(error) = &entry.error {
+                return Err(error.clone());
+            }
+            let value = value_at.slice(&entries.fields);
+            if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == value) {
+                continue;
+            }
+
+            self.new[base + entry.field.start] = (number as u8) << 3 | 2;
+            let raw = ByteRange::new(entry.field.clone()).shifted(base);
+            let mut part = FieldLocation::new(number, true, raw);
+            part.name(key, (key_at.shifted(base), value_at.shifted(base)));
+            self.put(found, part);
+            if let (None, Some(index)) = (found, &mut index) {
+                index.insert(key.to_vec(), attributes.end);
             }
         }
         Ok(())
     }
 
-    fn set_attribute_at(&mut self, found: Option<usize>, number: u32, key: &str, value: &[u8]) {
+    /// Inserts or replaces an attribute.
+    pub(crate) fn set_attribute(&mut self, number: u32, key: &str, value: &[u8]) {
+        let attributes = self.find_attributes(number);
+        let found = self.position(attributes, key.as_bytes());
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == value) {
             return;
         }
@@ -540,6 +573,7 @@ impl<'a> EncodedRecord<'a> {
     }
 
     /// Replaces the attribute at index `found`, or appends a new one.
+    #[inline(always)]
     fn put(&mut self, found: Option<usize>, part: FieldLocation) {
         self.is_changed = true;
         match (found, &mut self.attributes) {
@@ -594,6 +628,13 @@ impl<'a> EncodedRecord<'a> {
                 out.extend_from_slice(field.raw);
             }
         }
+    }
+
+    /// Appends the message as field `number`.
+    pub(crate) fn write_field(&self, out: &mut Vec<u8>, number: u32) {
+        write::number(out, u64::from(number) << 3 | 2);
+        write::number(out, self.length() as u64);
+        self.encode(out, |_| true);
     }
 
     /// The current encoding of the message.
@@ -767,6 +808,9 @@ fn scan_field(message: &[u8]) -> Option<RawField<'_>> {
     let [key, second] = *message.first_chunk()?;
     let (header, length) = match key & 0x87 {
         2 if second < 0x80 => (2, usize::from(second)),
+        2 if *message.get(2)? < 0x80 => {
+            (3, usize::from(second & 0x7f) | usize::from(message[2]) << 7)
+        }
         0 if second < 0x80 => (2, 0),
         1 => (9, 0),
         5 => (5, 0),
@@ -787,6 +831,20 @@ fn measure_long(message: &[u8]) -> Option<RawField<'_>> {
         raw: field.raw,
         content: field.value.bytes().unwrap_or_default(),
     })
+}
+
+/// Returns the encoded value of the first attribute with this key in field `number`.
+fn find_attribute<'m>(mut message: &'m [u8], number: u32, key: &[u8]) -> Option<&'m [u8]> {
+    loop {
+        let field = scan_field(message)?;
+        if field.number == number && field.has_length() {
+            let (name, value) = attribute(field.content);
+            if name == key {
+                return Some(value);
+            }
+        }
+        message = &message[field.raw.len()..];
+    }
 }
 
 /// The payload of a length-delimited field.

@@ -69,6 +69,8 @@ struct RequestWalker<'a, 'v> {
     visitor: &'v mut dyn ItemVisitor,
     /// The size of the current item's changed events or data points, which are not written yet.
     changed_bytes: usize,
+    /// A reusable buffer for them.
+    changed_fields: Vec<u8>,
 }
 
 /// Passes the items of a request to `visitor`, and returns the new request if anything changed. The
@@ -85,6 +87,7 @@ pub(crate) fn walk<'a>(
         context: EvalContext::new(client),
         visitor,
         changed_bytes: 0,
+        changed_fields: Vec::new(),
     };
     if !walk.wants_below(ContextLevel::Resource) {
         // Resources grow little, and the WAL keeps a nearly full buffer without copying it.
@@ -279,15 +282,9 @@ impl<'a> RequestWalker<'a, '_> {
                 return Ok(VisitOutcome::Same);
             }
             _ if level == ContextLevel::Metric => self.output.add(|out| {
-                let mut metric = Vec::new();
-                context.write_metric(&mut metric);
-                write::bytes(out, INNER, &metric);
+                write::nested(out, INNER, |out| context.write_metric(out));
             }),
-            _ => self.output.add(|out| {
-                write::number(out, u64::from(INNER) << 3 | 2);
-                write::number(out, item.length() as u64);
-                item.encode(out, |_| true);
-            }),
+            _ => self.output.add(|out| item.write_field(out, INNER)),
         }
         Ok(VisitOutcome::Changed)
     }
@@ -336,7 +333,10 @@ impl<'a> RequestWalker<'a, '_> {
         }
 
         let mut left = messages.len();
-        let mut changes = Vec::new();
+        let mut changes = Vec::with_capacity(messages.len());
+        let mut fields = std::mem::take(&mut self.changed_fields);
+        fields.clear();
+
         for (index, message) in messages.into_iter().enumerate() {
             self.context.frame_mut(part).reset(message);
             if level == ContextLevel::SpanEvent {
@@ -360,13 +360,17 @@ impl<'a> RequestWalker<'a, '_> {
             }
             let record = self.context.frame(part);
             if record.is_changed() {
-                let encoded = record.encoded().into_owned();
-                self.changed_bytes += encoded.len();
-                changes.push((index, Some(encoded)));
+                let start = fields.len();
+                record.write_field(&mut fields, number);
+                self.changed_bytes += fields.len() - start;
+                changes.push((index, Some(start..fields.len())));
             }
         }
 
-        self.context.frame_mut(whole).revise(number, changes);
+        self.context
+            .frame_mut(whole)
+            .revise(number, &fields, changes);
+        self.changed_fields = fields;
         Ok(left)
     }
 }

@@ -21,11 +21,17 @@ pub(crate) struct MapBuilder<'v> {
 
 impl<'v> MapBuilder<'v> {
     /// The position of the first entry with this key.
+    #[inline(always)]
     fn position(&mut self, key: &str) -> Option<usize> {
         let entries = &self.map.0;
         if entries.len() <= LINEAR_SEARCH_MAX {
             return entries.iter().position(|(found, _)| found == key);
         }
+        self.indexed_position(key)
+    }
+
+    fn indexed_position(&mut self, key: &str) -> Option<usize> {
+        let entries = &self.map.0;
         let hash = |at: &usize| self.hasher.hash_one(&*entries[*at].0);
         for at in self.indexed..entries.len() {
             let is_same = |other: &usize| entries[*other].0 == entries[at].0;
@@ -37,11 +43,13 @@ impl<'v> MapBuilder<'v> {
             .copied()
     }
 
+    #[inline]
     pub(crate) fn get(&mut self, key: &str) -> Option<&mut Value<'v>> {
         self.position(key).map(|at| &mut self.map.0[at].1)
     }
 
     /// Inserts or replaces an entry.
+    #[inline]
     pub(crate) fn set(&mut self, key: impl Into<Cow<'v, str>>, value: Value<'v>) {
         let key = key.into();
         match self.get(&key) {

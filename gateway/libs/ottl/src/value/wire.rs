@@ -74,46 +74,54 @@ impl OrderedMap<'_> {
 /// Map entries in reusable buffers. They do not borrow from the record that they are merged into.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedEntries {
-    keys: String,
-    values: Vec<u8>,
-    locations: Vec<EntryLocation>,
+    /// Each entry as a `KeyValue` field with a one-byte tag.
+    pub(crate) fields: Vec<u8>,
+    pub(crate) locations: Vec<EntryLocation>,
+    value_buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
-struct EntryLocation {
-    key: Range<usize>,
+pub(crate) struct EntryLocation {
+    pub(crate) field: Range<usize>,
+    pub(crate) key_length: usize,
+    pub(crate) value_length: usize,
     /// An error matters only if the merge does not skip the entry.
-    value: Result<Range<usize>, EvalError>,
+    pub(crate) error: Option<EvalError>,
 }
 
 impl EncodedEntries {
     pub(crate) fn clear(&mut self) {
-        self.keys.clear();
-        self.values.clear();
+        self.fields.clear();
         self.locations.clear();
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, key: &str, value: &Value<'_>) {
-        let key_start = self.keys.len();
-        let value_start = self.values.len();
-        self.keys.push_str(key);
-        let result = value.encode(&mut self.values);
+        let start = self.fields.len();
+        let mut error = None;
+        let value_length = if let Value::Text(text) = value {
+            let length = 1 + write::number_len(text.len() as u64) + text.len();
+            write_key(&mut self.fields, 1, key, length);
+            write::bytes(&mut self.fields, 1, text.as_bytes());
+            length
+        } else {
+            self.value_buffer.clear();
+            error = value.encode(&mut self.value_buffer).err();
+            write_attribute(&mut self.fields, 1, key, &self.value_buffer);
+            self.value_buffer.len()
+        };
 
         self.locations.push(EntryLocation {
-            key: key_start..self.keys.len(),
-            value: result.map(|()| value_start..self.values.len()),
+            field: start..self.fields.len(),
+            key_length: key.len(),
+            value_length,
+            error,
         });
-    }
-
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&str, Result<&[u8], EvalError>)> {
-        self.locations.iter().map(|location| {
-            let value = location.value.clone().map(|range| &self.values[range]);
-            (&self.keys[location.key.clone()], value)
-        })
     }
 }
 
 impl<'v> From<AttributeValue<'v>> for Value<'v> {
+    #[inline]
     fn from(value: AttributeValue<'v>) -> Self {
         match value {
             AttributeValue::Empty => Self::Nil,
@@ -143,17 +151,22 @@ pub(crate) fn write_attribute(out: &mut Vec<u8>, number: u32, key: &str, value: 
 }
 
 /// Appends a `KeyValue` up to, but not including, the bytes of its value.
+#[inline(always)]
 pub(crate) fn write_key(out: &mut Vec<u8>, number: u32, key: &str, value: usize) {
-    let field = |length: usize| 1 + write::number_len(length as u64) + length;
-    // The inner field numbers are below 16, so each tag takes one byte.
-    let length = field(key.len()) + field(value);
-    out.reserve(length + 8);
-    if number < 16 && length < 0x80 {
-        out.extend_from_slice(&[(number as u8) << 3 | 2, length as u8, KEY, key.len() as u8]);
-        out.extend_from_slice(key.as_bytes());
-        out.extend_from_slice(&[VALUE, value as u8]);
-        return;
+    // The key and the value each have a tag and a length.
+    let length = key.len() + value + 4;
+    if number >= 16 || length >= 0x80 {
+        return write_long_key(out, number, key, value);
     }
+
+    out.extend_from_slice(&[(number as u8) << 3 | 2, length as u8, KEY, key.len() as u8]);
+    out.extend_from_slice(key.as_bytes());
+    out.extend_from_slice(&[VALUE, value as u8]);
+}
+
+fn write_long_key(out: &mut Vec<u8>, number: u32, key: &str, value: usize) {
+    let field = |length: usize| 1 + write::number_len(length as u64) + length;
+    let length = field(key.len()) + field(value);
     write::number(out, u64::from(number) << 3 | 2);
     write::number(out, length as u64);
     write::bytes(out, 1, key.as_bytes());
