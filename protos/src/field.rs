@@ -3,8 +3,6 @@
 //! All zero-copy readers are built on it. It is meant for bodies that passed
 //! [`check`](crate::check), and stops at the first malformed field.
 
-use std::str;
-
 use crate::error::{RawError, WireErrorKind};
 use crate::{WireError, varint};
 
@@ -261,7 +259,7 @@ pub fn write_nested<T>(
 }
 
 /// Writes the length of `out[start..]` into the byte that was reserved before it.
-#[inline]
+#[inline(always)]
 pub(crate) fn patch_length(out: &mut Vec<u8>, start: usize) {
     match u8::try_from(out.len() - start) {
         Ok(length @ 0..0x80) => out[start - 1] = length,
@@ -269,6 +267,7 @@ pub(crate) fn patch_length(out: &mut Vec<u8>, start: usize) {
     }
 }
 
+#[inline(never)]
 fn patch_long_length(out: &mut Vec<u8>, start: usize) {
     let end = out.len();
     let mut length = end - start;
@@ -300,7 +299,7 @@ pub fn write_fixed32(out: &mut Vec<u8>, number: u32, value: u32) {
 /// Converts a string from a validated body. Returns an empty string for invalid UTF-8.
 #[inline]
 pub(crate) fn utf8(bytes: &[u8]) -> &str {
-    str::from_utf8(bytes).unwrap_or_default()
+    simdutf8::basic::from_utf8(bytes).unwrap_or_default()
 }
 
 #[cfg(test)]

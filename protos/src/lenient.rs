@@ -76,7 +76,7 @@ pub fn replace_lone_surrogates(json: &str) -> Cow<'_, str> {
 
 /// Like [`String::from_utf8_lossy`], but several times faster for valid input.
 pub(crate) fn decode_utf8(bytes: &[u8]) -> Cow<'_, str> {
-    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
+    simdutf8::basic::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 #[cfg(test)]

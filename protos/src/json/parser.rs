@@ -3,7 +3,6 @@
 //! Strings without escapes are borrowed from the input. Skipped values are not materialised.
 
 use std::borrow::Cow;
-use std::str;
 
 use super::error::{JsonError, Problem};
 
@@ -18,7 +17,7 @@ pub(crate) struct JsonParser<'a> {
 
 impl<'a> JsonParser<'a> {
     pub(crate) fn new(json: &'a [u8]) -> Result<Self, JsonError> {
-        let text = str::from_utf8(json)
+        let text = simdutf8::compat::from_utf8(json)
             .map_err(|error| JsonError::new(error.valid_up_to(), Problem::Utf8))?;
         Ok(Self { text, at: 0 })
     }
@@ -55,6 +54,14 @@ impl<'a> JsonParser<'a> {
 
         let mut value = 0u64;
         let mut length = 0;
+        while let Some(digits) = rest[length..]
+            .first_chunk()
+            .copied()
+            .and_then(parse_eight_digits)
+        {
+            value = value.wrapping_mul(100_000_000).wrapping_add(digits);
+            length += 8;
+        }
         while let Some(digit @ b'0'..=b'9') = rest.get(length).copied() {
             value = value.wrapping_mul(10).wrapping_add(u64::from(digit & 0xf));
             length += 1;
@@ -94,7 +101,7 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Returns the next key of an object, or `None` at its end. `first` is true for the first call.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn key(&mut self, first: bool) -> Result<Option<Cow<'a, str>>, JsonError> {
         if !self.more(b'}', first, "a comma or the end of the object")? {
             return Ok(None);
@@ -162,7 +169,7 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Consumes a string.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>, JsonError> {
         self.expect(b'"', "a string")?;
         let start = self.at;
@@ -176,9 +183,26 @@ impl<'a> JsonParser<'a> {
     }
 
     /// Consumes a string and appends its unescaped content to `out`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn append_string(&mut self, out: &mut Vec<u8>) -> Result<(), JsonError> {
         self.expect(b'"', "a string")?;
+
+        // A copy of constant size needs no function call.
+        if let Some(window) = self.text.as_bytes()[self.at..].first_chunk::<32>() {
+            let length = plain_len(window);
+            if window.get(length) == Some(&b'"') {
+                let end = out.len() + length;
+                out.extend_from_slice(window);
+                out.truncate(end);
+                self.at += length + 1;
+                return Ok(());
+            }
+        }
+        self.append_unescaped(out)
+    }
+
+    #[inline(never)]
+    fn append_unescaped(&mut self, out: &mut Vec<u8>) -> Result<(), JsonError> {
         self.unescape(|part| out.extend_from_slice(part.as_bytes()))
     }
 
@@ -312,6 +336,19 @@ impl<'a> JsonParser<'a> {
     }
 }
 
+/// Parses eight decimal digits as one word. Returns `None` if any byte is not a digit.
+#[inline(always)]
+fn parse_eight_digits(bytes: [u8; 8]) -> Option<u64> {
+    let digits = u64::from_le_bytes(bytes) ^ 0x3030_3030_3030_3030;
+    if (digits | digits.wrapping_add(0x0606_0606_0606_0606)) & 0xf0f0_f0f0_f0f0_f0f0 != 0 {
+        return None;
+    }
+
+    let pairs = (digits * 10 + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
+    let quads = (pairs * 100 + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
+    Some((quads * 10_000 + (quads >> 32)) & 0xffff_ffff)
+}
+
 fn is_special(byte: &u8) -> bool {
     matches!(byte, b'"' | b'\\' | 0..0x20)
 }
@@ -372,6 +409,12 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn eight_digits_equal_the_standard_parser(text in "[0-9]{8}|[/-:]{8}|[0-9]{6}é|9{8}") {
+            let bytes = *text.as_bytes().first_chunk().unwrap();
+            prop_assert_eq!(parse_eight_digits(bytes), text.parse::<u64>().ok());
+        }
+
         #[test]
         fn word_scan_equals_byte_scan(text in prop::collection::vec(any::<u8>(), 0..40)) {
             let expected = text.iter().position(is_special).unwrap_or(text.len());

@@ -13,7 +13,7 @@ use super::error::{JsonError, Problem};
 use super::parser::JsonParser;
 use super::scalar;
 use crate::Budget;
-use crate::field::{patch_length, write_bytes};
+use crate::field::patch_length;
 use crate::schema::{FieldDescriptor, FieldKind, FieldLabel, MessageName};
 use crate::varint;
 
@@ -271,14 +271,17 @@ impl OtlpJsonReader<'_> {
     fn append_scalar_attribute(&mut self, number: u32) -> Option<()> {
         self.parser.take_token("{")?;
         self.parser.take_token(r#""key":"#)?;
-        let key = self.parser.string().ok().filter(|key| !key.is_empty())?;
+        self.key(number, 2);
+        let attribute_start = self.begin();
+        self.key(1, 2);
+        let is_key_empty = self.append_string().ok()?;
+        if is_key_empty {
+            return None;
+        }
+
         self.parser.take_token(",")?;
         self.parser.take_token(r#""value":"#)?;
         self.parser.take_token("{")?;
-
-        self.key(number, 2);
-        let attribute_start = self.begin();
-        write_bytes(&mut self.out, 1, key.as_bytes());
         self.key(2, 2);
         let value_start = self.begin();
 
@@ -304,7 +307,7 @@ impl OtlpJsonReader<'_> {
     }
 
     /// Appends a length-prefixed string. Returns whether it is empty.
-    #[inline]
+    #[inline(always)]
     fn append_string(&mut self) -> Result<bool, JsonError> {
         let start = self.begin();
         self.parser.append_string(&mut self.out)?;
@@ -406,20 +409,20 @@ impl OtlpJsonReader<'_> {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn key(&mut self, number: u32, wire_type: u8) {
         varint::write(&mut self.out, u64::from(number) << 3 | u64::from(wire_type));
     }
 
     /// Reserves one byte for a length prefix.
-    #[inline]
+    #[inline(always)]
     fn begin(&mut self) -> usize {
         self.out.push(0);
         self.out.len()
     }
 
     /// Writes the length of the content that starts at `start`.
-    #[inline]
+    #[inline(always)]
     fn finish(&mut self, start: usize) {
         patch_length(&mut self.out, start);
     }

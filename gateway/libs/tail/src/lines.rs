@@ -359,7 +359,7 @@ fn guess_encoding(default_encoding: &'static Encoding, head: &[u8]) -> &'static 
 /// Decodes UTF-8 with replacement characters, so that an invalid byte does not lose the line.
 fn decode_utf8(bytes: &[u8]) -> String {
     // Strict validation is much faster, and almost all lines are valid.
-    match str::from_utf8(bytes) {
+    match simdutf8::basic::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(_) => String::from_utf8_lossy(bytes).into_owned(),
     }
