@@ -63,6 +63,7 @@ pub fn edit_metered<'a>(
         attributes: 0,
         content: body,
         fields: Vec::new(),
+        field_bits: u64::MAX,
         is_removed: false,
     };
     request.each(&mut visit);
@@ -87,6 +88,8 @@ pub struct Message<'r, 'a> {
     content: &'a [u8],
     /// Replacement field contents by field number, written last.
     fields: Vec<(u32, Cow<'a, [u8]>)>,
+    /// A bit for each field number that may be present. Reading the attributes narrows it down.
+    field_bits: u64,
     is_removed: bool,
 }
 
@@ -94,6 +97,14 @@ impl<'a> Message<'_, 'a> {
     /// The original encoded message.
     pub fn bytes(&self) -> &'a [u8] {
         self.content
+    }
+
+    /// Returns false if editing the attributes of this span showed that it has no events or links.
+    #[inline]
+    pub fn may_have_events_or_links(&self) -> bool {
+        PARTS_OF_SPANS
+            .iter()
+            .any(|(number, _)| self.field_bits & (1u64 << *number) != 0)
     }
 
     /// Removes the message, along with any parent that becomes empty.
@@ -216,6 +227,7 @@ impl<'a> Message<'_, 'a> {
             attributes,
             content,
             fields: Vec::new(),
+            field_bits: u64::MAX,
             is_removed: false,
         };
         visit(&mut message);
@@ -237,7 +249,7 @@ impl<'a> Message<'_, 'a> {
     }
 
     fn change(&mut self, change: impl FnOnce(&mut AttributeList<'a>)) {
-        self.list.read(self.content, self.attributes);
+        self.field_bits = self.list.read(self.content, self.attributes);
         change(self.list);
         self.list.write(self.splice, self.content, self.attributes);
     }

@@ -160,6 +160,20 @@ impl<'a> AttributeList<'a> {
         }
     }
 
+    /// Like [`Self::update`], but saves validating the keys as UTF-8.
+    pub fn update_values(
+        &mut self,
+        mut change: impl FnMut(AttributeValue<'_>) -> Option<Encoded<'a>>,
+    ) {
+        for entry in &mut self.entries {
+            if entry.state != EntryState::Removed
+                && let Some(value) = change(entry.value.view())
+            {
+                entry.change(value);
+            }
+        }
+    }
+
     /// Removes a key.
     pub fn remove(&mut self, key: &str) {
         if let Some(index) = self.position(key) {
@@ -180,10 +194,13 @@ impl<'a> AttributeList<'a> {
         self.entries.clear();
     }
 
-    /// Reads the attributes in field `number` of a message.
-    pub(super) fn read(&mut self, message: &'a [u8], number: u32) {
+    /// Reads the attributes in field `number` of a message. Returns a bit for each field number
+    /// in the message, modulo 64.
+    pub(super) fn read(&mut self, message: &'a [u8], number: u32) -> u64 {
         self.clear();
+        let mut field_bits = 0;
         for field in Fields::new(message) {
+            field_bits |= 1u64 << (field.number % 64);
             let Some(attribute) = field.value.bytes().filter(|_| field.number == number) else {
                 continue;
             };
@@ -195,6 +212,7 @@ impl<'a> AttributeList<'a> {
                 state: EntryState::Kept,
             });
         }
+        field_bits
     }
 
     /// Writes the changes. New attributes follow the existing ones.
@@ -231,6 +249,7 @@ impl<'a> AttributeList<'a> {
 }
 
 impl<'a> AttributeEntry<'a> {
+    #[inline]
     fn change(&mut self, value: Encoded<'a>) {
         self.value = value;
         self.state = EntryState::Changed;
@@ -240,6 +259,16 @@ impl<'a> AttributeEntry<'a> {
         let field = |length: usize| 1 + varint::len(length as u64) + length;
         let key = self.key;
         let value = &self.value.0;
+
+        // Usually each tag and each length takes one byte.
+        if let (..16, Ok(length @ ..0x80)) = (number, u8::try_from(key.len() + value.len() + 4)) {
+            out.extend_from_slice(&[(number as u8) << 3 | 2, length, 0x0a, key.len() as u8]);
+            out.extend_from_slice(key);
+            out.extend_from_slice(&[0x12, value.len() as u8]);
+            out.extend_from_slice(value);
+            return;
+        }
+
         varint::write(out, u64::from(number) << 3 | 2);
         varint::write(out, (field(key.len()) + field(value.len())) as u64);
         write_bytes(out, 1, key);

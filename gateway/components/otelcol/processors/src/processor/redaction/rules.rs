@@ -42,6 +42,8 @@ pub(super) struct RedactionRules {
     mask: MaskFunction,
     sanitizers: Sanitizers,
     summary: SummaryLevel,
+    /// Whether the treatment of a value depends on its key.
+    needs_keys: bool,
 }
 
 /// One pass over a request. Separate passes are needed because fields may be encoded in any order,
@@ -101,6 +103,12 @@ impl RedactionRules {
                 arguments.db_sanitizer.as_ref(),
             ),
             summary: arguments.summary,
+            needs_keys: !arguments.ignored_keys.is_empty()
+                || !arguments.ignored_key_patterns.is_empty()
+                || !arguments.blocked_key_patterns.is_empty()
+                || arguments.url_sanitizer.is_some()
+                || arguments.db_sanitizer.is_some()
+                || arguments.summary == SummaryLevel::Debug,
         })
     }
 
@@ -112,15 +120,18 @@ impl RedactionRules {
         meter: &mut dyn MemoryMeter,
     ) -> Option<Vec<u8>> {
         let mut edited = None;
+        let mut has_span_parts = false;
         for step in [
             RedactionPass::Resources,
             RedactionPass::Scopes,
             RedactionPass::Items,
             RedactionPass::PartsOfSpans,
         ] {
-            if step != RedactionPass::PartsOfSpans || signal == Signal::Traces {
+            if step != RedactionPass::PartsOfSpans || has_span_parts {
                 let before = edited.as_deref().unwrap_or(body);
-                edited = self.run_pass(step, signal, before, meter).or(edited);
+                edited = self
+                    .run_pass(step, signal, before, meter, &mut has_span_parts)
+                    .or(edited);
             }
         }
         edited
@@ -132,6 +143,7 @@ impl RedactionRules {
         signal: Signal,
         body: &[u8],
         meter: &mut dyn MemoryMeter,
+        has_span_parts: &mut bool,
     ) -> Option<Vec<u8>> {
         edit_metered(signal, body, meter, |resource| match step {
             RedactionPass::Resources => self.attributes(resource),
@@ -139,7 +151,10 @@ impl RedactionRules {
                 RedactionPass::Scopes => self.attributes(scope),
                 _ => scope.each(&mut |entry| match (step, signal) {
                     (RedactionPass::Items, Signal::Logs) => self.log_record(entry),
-                    (RedactionPass::Items, Signal::Traces) => self.span(entry),
+                    (RedactionPass::Items, Signal::Traces) => {
+                        self.span(entry);
+                        *has_span_parts |= entry.may_have_events_or_links();
+                    }
                     _ => entry.each(&mut |part| self.attributes(part)),
                 }),
             }),
@@ -176,7 +191,7 @@ impl RedactionRules {
             });
         }
 
-        list.update(|key, value| {
+        let mut mask_value = |key: &str, value: AttributeValue<'_>| {
             if self.ignores(key) {
                 report.ignored.record(key);
                 return None;
@@ -199,7 +214,12 @@ impl RedactionRules {
             };
             report.masked.record(key);
             Some(Encoded::from(&*masked))
-        });
+        };
+        if self.needs_keys {
+            list.update(mask_value);
+        } else {
+            list.update_values(|value| mask_value("", value));
+        }
 
         report.write_summary(list, ATTRIBUTES);
     }
