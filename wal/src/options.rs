@@ -100,7 +100,7 @@ pub struct Options {
     /// disk.
     pub waiting_bytes_max: usize,
     /// How long a group may wait for the callers of the previous group, if there were several. An
-    /// idle WAL never waits. 1 ms is about one sync on a network disk.
+    /// idle WAL never waits. 2 ms covers a round trip to another availability zone.
     pub linger: Duration,
     /// The size at which a group is closed. At 8 MiB the syncs cost less than writing the group.
     pub group_bytes_max: usize,
@@ -189,7 +189,7 @@ impl Options {
             tails_bytes: 64 << 20,
             chunks_bytes: 64 << 20,
             waiting_bytes_max: 128 << 20,
-            linger: Duration::from_millis(1),
+            linger: Duration::from_millis(2),
             group_bytes_max: 8 << 20,
             bulk_bytes_min: 4 << 20,
             behind_bytes: 32 << 20,

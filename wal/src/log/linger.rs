@@ -15,7 +15,7 @@ const ENOUGH_BYTES: usize = 1 << 20;
 
 /// One in this many groups waits for more callers than the previous one had. Callers that are
 /// slower than the disk would otherwise never meet in one group.
-const PROBE_INTERVAL: u64 = 8;
+const PROBE_INTERVAL: u64 = 16;
 
 /// A larger group gains too little from more callers.
 const PROBE_CALLERS: usize = 8;
@@ -107,8 +107,9 @@ mod tests {
     #[test]
     fn small_groups_sometimes_wait_for_new_callers() {
         let arrivals = CommitCounter::default();
-        let expected = [2; 9].map(|callers| arrivals.expect(callers, VERY_LONG).unwrap().count);
-        assert_eq!(expected, [2, 2, 2, 2, 2, 2, 2, 8, 2]);
+        let expected = [2; 17].map(|callers| arrivals.expect(callers, VERY_LONG).unwrap().count);
+        assert_eq!(expected[..15], [2; 15]);
+        assert_eq!(expected[15..], [8, 2]);
     }
 
     #[test]
