@@ -10,6 +10,7 @@ use engine::{
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
+use url::Url;
 
 use super::{
     CredentialsError, HttpClientArguments, HttpClientError, RequestError,
@@ -397,9 +398,9 @@ fn redirect_target(
         .headers()
         .get(header::LOCATION)
         .filter(|_| is_redirect)?;
-    let location_value = location_value.to_str().unwrap_or_default();
+    let location_value = String::from_utf8_lossy(location_value.as_bytes());
     Some(
-        resolve(url, location_value).ok_or_else(|| RequestError::InvalidRedirect {
+        resolve(url, &location_value).ok_or_else(|| RequestError::InvalidRedirect {
             url: url.to_string(),
         }),
     )
@@ -407,26 +408,12 @@ fn redirect_target(
 
 /// Resolves `location_value` relative to `url`. Returns `None` unless the result is an HTTP or HTTPS URL.
 pub fn resolve(url: &Uri, location_value: &str) -> Option<Uri> {
+    let base = Url::parse(&url.to_string()).ok()?;
+    let mut absolute = base.join(location_value).ok()?;
     // Fragments are never sent to the server.
-    let location_value = location_value.split('#').next().unwrap_or_default();
-    let scheme = url.scheme_str()?;
-    let authority = url.authority()?;
-    let absolute = match location_value {
-        _ if location_value.contains("://") => location_value.to_owned(),
-        _ if location_value.starts_with("//") => format!("{scheme}:{location_value}"),
-        _ if location_value.starts_with('/') => format!("{scheme}://{authority}{location_value}"),
-        _ if location_value.starts_with('?') || location_value.is_empty() => {
-            format!("{scheme}://{authority}{}{location_value}", url.path())
-        }
-        _ => {
-            let directory = url
-                .path()
-                .rsplit_once('/')
-                .map_or("", |(directory, _)| directory);
-            format!("{scheme}://{authority}{directory}/{location_value}")
-        }
-    };
-    let next: Uri = absolute.parse().ok()?;
+    absolute.set_fragment(None);
+
+    let next: Uri = absolute.as_str().parse().ok()?;
     let is_web = matches!(next.scheme_str(), Some("http" | "https"));
     (is_web && next.host().is_some()).then_some(next)
 }
@@ -444,6 +431,10 @@ mod tests {
             ("/y?z#f", Some("http://a:1/y?z")),
             ("y", Some("http://a:1/b/y")),
             ("?q", Some("http://a:1/b/c?q")),
+            ("../y", Some("http://a:1/y")),
+            ("./y", Some("http://a:1/b/y")),
+            ("/y?next=http://x/", Some("http://a:1/y?next=http://x/")),
+            ("/y ö", Some("http://a:1/y%20%C3%B6")),
             ("ftp://x/", None),
             ("http://", None),
         ];
