@@ -65,8 +65,8 @@ pub(crate) fn read_current_context(
         insecure_skip_verify: cluster.text("insecure-skip-tls-verify") == "true",
         key_file,
         key_pem: Some(Secret::new(key_pem)).filter(|key| !key.expose().is_empty()),
-        min_version: String::new(),
         server_name: cluster.text("tls-server-name"),
+        ..TlsConfig::default()
     };
 
     let proxy_url = cluster.text("proxy-url");

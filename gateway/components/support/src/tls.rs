@@ -39,7 +39,8 @@ pub struct ServerTlsBlock {
     /// are refused, also on open connections. It is reloaded when it changes.
     #[attr(file)]
     pub client_crl_file: Option<String>,
-    /// Key exchange groups in order of preference: `X25519`, `P256` or `P384`. If empty, all are
+    /// Key exchange groups in order of preference: `X25519MLKEM768`, `X25519`, `P256` or
+    /// `P384`. If empty, all are
     /// offered.
     #[attr(default)]
     pub curve_preferences: Vec<String>,

@@ -20,10 +20,7 @@ pub(crate) const TLS: &[FieldMapping] = &[
     text("server_name"),
     boolean("insecure_skip_verify"),
     text("min_version"),
-    unsupported(
-        "max_version",
-        "the highest version that both sides support is used",
-    ),
+    text("max_version"),
 ];
 
 const PROXY: &[FieldMapping] = &[

@@ -214,6 +214,7 @@ pub struct ClientTls {
     skip_verify: bool,
     protocols: &'static [&'static str],
     resumes_sessions: bool,
+    verifies_name: bool,
 }
 
 impl ClientTls {
@@ -233,6 +234,7 @@ impl ClientTls {
             skip_verify,
             protocols,
             resumes_sessions: true,
+            verifies_name: true,
         };
         tls.config()?;
         Ok(tls)
@@ -257,6 +259,7 @@ impl ClientTls {
             skip_verify,
             protocols,
             resumes_sessions: true,
+            verifies_name: true,
         })
     }
 
@@ -268,6 +271,7 @@ impl ClientTls {
             skip_verify: false,
             protocols: &[],
             resumes_sessions: true,
+            verifies_name: true,
         }
     }
 
@@ -278,6 +282,17 @@ impl ClientTls {
             loaded: OnceLock::new(),
             settings: self.settings.clone(),
             resumes_sessions: false,
+            ..*self
+        }
+    }
+
+    /// The same settings, but a trusted certificate is accepted for any host name.
+    #[must_use]
+    pub fn without_name_verification(&self) -> Self {
+        Self {
+            loaded: OnceLock::new(),
+            settings: self.settings.clone(),
+            verifies_name: false,
             ..*self
         }
     }
@@ -307,8 +322,9 @@ impl ClientTls {
         let interval = settings.reload_interval;
         let files = settings.files().collect();
         let resumes_sessions = self.resumes_sessions;
+        let verifies_name = self.verifies_name;
         let build = move || {
-            client_config(&settings, skip_verify, protocols).map(|mut config| {
+            client_config(&settings, skip_verify, verifies_name, protocols).map(|mut config| {
                 if !resumes_sessions {
                     config.resumption = rustls::client::Resumption::disabled();
                 }
@@ -448,6 +464,7 @@ fn server_config(
 fn client_config(
     settings: &TlsSettings,
     skip_verify: bool,
+    verifies_name: bool,
     protocols: &[&str],
 ) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(build_provider(settings)?);
@@ -463,6 +480,10 @@ fn client_config(
         }
         Some(ca) => VerifyMode::Full(TrustedRoots::from_pem(ca)?),
         None => VerifyMode::Full(TrustedRoots::system()?),
+    };
+    let mode = match mode {
+        VerifyMode::Full(roots) if !verifies_name => VerifyMode::ChainOnly(roots),
+        mode => mode,
     };
     let builder = builder
         .dangerous()
@@ -615,8 +636,8 @@ fn parse_version(argument: &'static str, name: &str, default: u8) -> Result<u8, 
         "" => Ok(default),
         "1.0" | "TLS10" => Ok(0),
         "1.1" | "TLS11" => Ok(1),
-        "1.2" => Ok(2),
-        "1.3" => Ok(3),
+        "1.2" | "TLS12" => Ok(2),
+        "1.3" | "TLS13" => Ok(3),
         _ => Err(TlsError::UnknownVersion {
             argument,
             name: name.to_owned(),
@@ -683,6 +704,7 @@ fn find_cipher_suite(
 fn find_curve(name: &str) -> Result<&'static dyn SupportedKxGroup, TlsError> {
     match name {
         "X25519" => Ok(aws_lc_rs::kx_group::X25519),
+        "X25519MLKEM768" => Ok(aws_lc_rs::kx_group::X25519MLKEM768),
         "P256" => Ok(aws_lc_rs::kx_group::SECP256R1),
         "P384" => Ok(aws_lc_rs::kx_group::SECP384R1),
         _ => Err(TlsError::UnsupportedCurve(name.to_owned())),
@@ -745,6 +767,7 @@ mod tests {
             );
         }
         assert_eq!(refusal(|_| {}), "");
+        assert_eq!(refusal(|s| s.curves = vec!["X25519MLKEM768".into()]), "");
         assert_eq!(refusal(|s| s.min_version = "1.0".into()), "");
     }
 

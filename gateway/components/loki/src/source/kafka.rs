@@ -215,7 +215,12 @@ impl Arguments {
 
     fn warnings(&self) -> Vec<ArgumentWarning> {
         let mut warnings = self.authentication.tls().map_or_else(Vec::new, |tls| {
-            tls_warnings("authentication", &tls.server_name, &tls.min_version, "")
+            tls_warnings(
+                "authentication",
+                &tls.server_name,
+                &tls.min_version,
+                &tls.max_version,
+            )
         });
         if let Ok(strategy) = parse_assignor(&self.assignor) {
             warnings.extend(strategy_warning("assignor", &[strategy]));

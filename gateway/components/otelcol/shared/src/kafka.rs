@@ -225,7 +225,7 @@ pub fn access(
     idle_timeout: Duration,
 ) -> Result<ClusterSettings, ComponentError> {
     let tls = tls.or(authentication.tls.as_ref());
-    let tls = tls.filter(|tls| !tls.insecure);
+    let tls = tls.filter(|tls| !tls.is_disabled());
     let tls =
         tls.map(|tls| Ok::<_, ComponentError>(tls_provider(tls.client(&[])?, &tls.server_name)));
     Ok(ClusterSettings {
@@ -248,7 +248,7 @@ pub fn tls_warnings(
     };
     let tls = tls
         .or(authentication.tls.as_ref())
-        .filter(|tls| !tls.insecure);
+        .filter(|tls| !tls.is_disabled());
     tls.map_or_else(Vec::new, |tls| {
         support::kafka::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
     })

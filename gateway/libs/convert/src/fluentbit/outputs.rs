@@ -575,6 +575,8 @@ fn convert_otlp(
     convert_headers(converter, settings, &mut client);
     let mut tls = converter.part(TLS, settings);
     if grpc && !is_on(settings, "tls") {
+        // A CA would override `insecure`.
+        tls = BlockBody::default();
         tls.set("insecure", "true");
     }
     if !tls.is_empty() {

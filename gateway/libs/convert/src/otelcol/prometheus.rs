@@ -247,16 +247,11 @@ pub(super) fn tls(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
         text("key_file"),
         boolean("insecure_skip_verify"),
         text("server_name_override").named("server_name"),
-        inexact(
-            "min_version",
-            "set `min_version` in the generated `tls_config` block",
-        ),
-        inexact("max_version", "the highest common TLS version is used"),
-        inexact("cipher_suites", "the default cipher suites are used"),
-        inexact(
-            "include_system_ca_certs_pool",
-            "only the configured CAs are trusted",
-        ),
+        text("min_version"),
+        text("max_version"),
+        texts("cipher_suites"),
+        texts("curve_preferences"),
+        boolean("include_system_ca_certs_pool"),
     ];
     if let Some(tls) = exporter.get("tls") {
         let arguments = converter.part(TLS, tls);

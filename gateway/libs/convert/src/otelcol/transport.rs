@@ -25,7 +25,11 @@ const CERTIFICATES: &[FieldMapping] = &[
     boolean("include_insecure_cipher_suites"),
 ];
 
-pub(super) const SERVER_TLS: &[FieldMapping] = &[also(CERTIFICATES), text("client_ca_file")];
+pub(super) const SERVER_TLS: &[FieldMapping] = &[
+    also(CERTIFICATES),
+    text("client_ca_file"),
+    ignored("client_ca_file_reload", "the file is always reloaded"),
+];
 
 pub(super) const CLIENT_TLS: &[FieldMapping] = &[
     also(CERTIFICATES),

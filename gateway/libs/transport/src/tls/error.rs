@@ -79,7 +79,9 @@ pub enum TlsError {
     )]
     UnsupportedSuite { name: String, offered: Vec<String> },
     /// A key exchange group is unknown.
-    #[error("curve {0:?} is not supported, use \"X25519\", \"P256\" or \"P384\"")]
+    #[error(
+        "curve {0:?} is not supported, use \"X25519MLKEM768\", \"X25519\", \"P256\" or \"P384\""
+    )]
     UnsupportedCurve(String),
     /// A self-signed certificate cannot be generated.
     #[error("failed to generate a certificate: {0}")]

@@ -712,4 +712,15 @@ mod tests {
             assert!(warnings(text)[0].1.contains(part), "{text}");
         }
     }
+
+    #[test]
+    fn ca_overrides_insecure() {
+        for (ca_file, is_encrypted) in [("", false), ("ca.pem", true)] {
+            let text = format!("insecure = true\nca_file = {ca_file:?}");
+            let tls = decode::<ClientTlsBlock>(&text).unwrap();
+            let authentication = AuthenticationBlock::default();
+            let cluster = access(&[], "", &authentication, Some(&tls), IDLE_TIMEOUT).unwrap();
+            assert_eq!(cluster.tls.is_some(), is_encrypted);
+        }
+    }
 }

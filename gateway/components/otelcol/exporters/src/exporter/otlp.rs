@@ -283,7 +283,7 @@ impl GrpcBackend {
         } else {
             endpoint
         };
-        let destination = parse_destination(address, client.tls.insecure)?;
+        let destination = parse_destination(address, client.tls.is_disabled())?;
         let is_encrypted = destination.scheme_str() == Some("https");
 
         let auth = client.auth.as_ref().map(AuthHandler::client).transpose()?;
@@ -479,7 +479,7 @@ impl GrpcClientBlock {
         let path = has_path.then_some(("endpoint", why));
         let ConnectionSettings { auth, tls, .. } = &self.connection;
         let auth = auth.as_ref().and_then(|auth| auth.client().ok());
-        let destination = parse_destination(&self.endpoint, tls.insecure);
+        let destination = parse_destination(&self.endpoint, tls.is_disabled());
         let is_encrypted = destination.is_ok_and(|address| address.scheme_str() == Some("https"));
         let auth = auth.and_then(|auth| auth_problem(&*auth, is_encrypted));
         path.into_iter()

@@ -139,8 +139,7 @@ impl ExporterArguments for Arguments {
     }
 
     fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
-        let has_ca = !self.tls.ca_file.is_empty() || !self.tls.ca_pem.is_empty();
-        let is_encrypted = self.network == SyslogNetwork::Tcp && (has_ca || !self.tls.insecure);
+        let is_encrypted = self.network == SyslogNetwork::Tcp && !self.tls.is_disabled();
         let tls = is_encrypted.then(|| self.tls.client(&[])).transpose()?;
         // The dialer selects TLS by the scheme.
         let scheme = if is_encrypted { "https" } else { "http" };

@@ -185,7 +185,6 @@ impl Arguments {
 }
 
 fn tls_config(tls: &ClientTlsBlock) -> TlsConfig {
-    let version = tls.min_version.trim_start_matches("TLS ").replace('.', "");
     TlsConfig {
         ca_file: tls.ca_file.clone(),
         ca_pem: tls.ca_pem.clone(),
@@ -194,10 +193,11 @@ fn tls_config(tls: &ClientTlsBlock) -> TlsConfig {
         insecure_skip_verify: tls.insecure_skip_verify,
         key_file: tls.key_file.clone(),
         key_pem: tls.key_pem.clone(),
-        min_version: match version.as_str() {
-            "" => version,
-            version => format!("TLS{version}"),
-        },
+        min_version: tls.min_version.clone(),
+        max_version: tls.max_version.clone(),
+        cipher_suites: tls.cipher_suites.clone(),
+        curve_preferences: tls.curve_preferences.clone(),
+        include_system_ca_certs_pool: tls.include_system_ca_certs_pool,
         server_name: tls.server_name.clone(),
     }
 }

@@ -31,7 +31,8 @@ pub struct ClientTlsBlock {
     /// TLS 1.2 cipher suites to offer. If empty, all secure suites are offered.
     #[attr(default)]
     pub cipher_suites: Vec<String>,
-    /// Key exchange groups in order of preference: `X25519`, `P256` or `P384`.
+    /// Key exchange groups in order of preference: `X25519MLKEM768`, `X25519`, `P256` or
+    /// `P384`.
     #[attr(default)]
     pub curve_preferences: Vec<String>,
     /// Whether `cipher_suites` may include insecure suites.
@@ -40,7 +41,8 @@ pub struct ClientTlsBlock {
     /// Whether to trust the system's CA certificates in addition to `ca_file` or `ca_pem`.
     #[attr(default = false)]
     pub include_system_ca_certs_pool: bool,
-    /// Disables TLS. For HTTP, the URL scheme decides instead.
+    /// Disables TLS. gRPC, Kafka and syslog receivers and exporters still use TLS if a CA is set.
+    /// For HTTP, the URL scheme decides instead.
     #[attr(default = false)]
     pub insecure: bool,
     /// Disables verification of the server certificate. Anyone on the network path can then read
@@ -106,6 +108,11 @@ impl ClientTlsBlock {
             ClientTls::awaiting_files(settings, self.insecure_skip_verify, protocols)
                 .map(Arc::new)?,
         )
+    }
+
+    /// Whether TLS is off. As in the Collector, a CA takes precedence over `insecure`.
+    pub fn is_disabled(&self) -> bool {
+        self.insecure && self.ca_file.is_empty() && self.ca_pem.is_empty()
     }
 
     /// Returns `server_name`, if it is set.

@@ -74,6 +74,8 @@ struct TlsFields {
     cert_file: String,
     key_file: String,
     server_name: Option<String>,
+    min_version: Option<String>,
+    max_version: Option<String>,
     insecure_skip_verify: Option<bool>,
 }
 
@@ -249,8 +251,10 @@ impl TlsFields {
             insecure_skip_verify: self.insecure_skip_verify.unwrap_or_default(),
             key_file: self.key_file.clone(),
             key_pem: key.transpose()?,
-            min_version: String::new(),
+            min_version: self.min_version.clone().unwrap_or_default(),
+            max_version: self.max_version.clone().unwrap_or_default(),
             server_name: self.server_name.clone().unwrap_or_default(),
+            ..TlsConfig::default()
         })
     }
 }

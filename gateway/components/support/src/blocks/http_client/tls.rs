@@ -43,6 +43,15 @@ pub struct TlsConfig {
     /// PEM-encoded client certificate.
     #[attr(default)]
     pub cert_pem: String,
+    /// TLS 1.2 cipher suites to offer. If empty, all secure suites are offered.
+    #[attr(default)]
+    pub cipher_suites: Vec<String>,
+    /// Key exchange groups in order of preference: `X25519MLKEM768`, `X25519`, `P256` or `P384`.
+    #[attr(default)]
+    pub curve_preferences: Vec<String>,
+    /// Whether to trust the system's CA certificates in addition to `ca_file` or `ca_pem`.
+    #[attr(default = false)]
+    pub include_system_ca_certs_pool: bool,
     /// Disables verification of the server certificate. This allows man-in-the-middle attacks.
     #[attr(default = false)]
     pub insecure_skip_verify: bool,
@@ -52,6 +61,9 @@ pub struct TlsConfig {
     /// PEM-encoded private key of the client certificate.
     #[attr]
     pub key_pem: Option<Secret>,
+    /// Maximum TLS version: `TLS12` or `TLS13`.
+    #[attr(default)]
+    pub max_version: String,
     /// Minimum TLS version: `TLS12` or `TLS13`. Older versions are treated as `TLS12`.
     #[attr(default)]
     pub min_version: String,
@@ -94,6 +106,10 @@ impl TlsConfig {
     /// Returns the arguments that are set but apply only to clients.
     pub fn unused_by_servers(&self) -> impl Iterator<Item = &'static str> {
         let of_clients = [
+            (
+                "include_system_ca_certs_pool",
+                self.include_system_ca_certs_pool,
+            ),
             ("insecure_skip_verify", self.insecure_skip_verify),
             ("server_name", !self.server_name.is_empty()),
         ];
@@ -102,7 +118,11 @@ impl TlsConfig {
     }
 
     fn warnings(&self) -> Vec<(&'static str, String)> {
-        list_ignored_settings(&self.min_version, &[], &[])
+        list_ignored_settings(
+            &self.min_version,
+            &self.cipher_suites,
+            &self.curve_preferences,
+        )
     }
 
     fn settings(&self) -> TlsSettings {
@@ -110,12 +130,12 @@ impl TlsConfig {
             ca: pem((&self.ca_file, &self.ca_pem)),
             certificate: pem((&self.cert_file, &self.cert_pem)),
             key: pem((&self.key_file, self.key())),
-            min_version: match self.min_version.as_str() {
-                "TLS13" => "1.3".to_owned(),
-                _ => "1.2".to_owned(),
-            },
+            system_ca: self.include_system_ca_certs_pool,
+            min_version: self.min_version.clone(),
+            max_version: self.max_version.clone(),
+            cipher_suites: self.cipher_suites.clone(),
+            curves: self.curve_preferences.clone(),
             reload_interval: RELOAD_INTERVAL,
-            ..TlsSettings::default()
         }
     }
 
@@ -156,10 +176,16 @@ impl TlsConfig {
             _ => {}
         }
 
-        match self.min_version.as_str() {
-            "" | "TLS10" | "TLS11" | "TLS12" | "TLS13" => Ok(()),
-            _ => Err(ArgumentError::new("min_version", "must be TLS12 or TLS13")),
-        }
+        check_version("min_version", &self.min_version)?;
+        check_version("max_version", &self.max_version)
+    }
+}
+
+/// Accepts the Collector's spellings too, because its exporters are converted to this block.
+fn check_version(argument: &'static str, version: &str) -> Result<(), ArgumentError> {
+    match version {
+        "" | "TLS10" | "TLS11" | "TLS12" | "TLS13" | "1.0" | "1.1" | "1.2" | "1.3" => Ok(()),
+        _ => Err(ArgumentError::new(argument, "must be TLS12 or TLS13")),
     }
 }
 
@@ -179,5 +205,20 @@ mod tests {
             let why = decode::<TlsConfig>(&format!("{name} = \"x\"")).unwrap_err();
             assert!(why.contains(&format!("{name} requires ")), "{why}");
         }
+    }
+
+    #[test]
+    fn versions_and_curves_reach_the_client() {
+        let build_client = |text: &str| {
+            let text = format!("insecure_skip_verify = true\n{text}");
+            decode::<TlsConfig>(&text).unwrap().client(&[])
+        };
+
+        let client = build_client("max_version = \"TLS12\"\ncurve_preferences = [\"P384\"]");
+        let config = client.unwrap().config().unwrap();
+        assert_eq!(config.crypto_provider().kx_groups.len(), 1);
+
+        let error = build_client("min_version = \"1.3\"\nmax_version = \"TLS12\"").unwrap_err();
+        assert!(error.to_string().contains("above max_version"), "{error}");
     }
 }
