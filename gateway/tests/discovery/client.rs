@@ -304,3 +304,59 @@ async fn proxy_is_used_except_for_no_proxy_hosts() {
     let _other = discover_over_http("around", &server.url, &around).await;
     assert!(!server.requests().is_empty() && before > 0);
 }
+
+#[tokio::test]
+async fn username_and_headers_are_read_from_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("name");
+    std::fs::write(&file, "\u{feff}me\r\n").unwrap();
+    let server = MockServer::start(|_| json(TARGETS)).await;
+    let arguments = format!(
+        "http_header_files = {{team = [{file:?}]}}\nbasic_auth {{ username_file = {file:?} }}"
+    );
+
+    let _graph = discover_over_http("namefile", &server.url, &arguments).await;
+    let expected = format!("Basic {}", STANDARD.encode("me:"));
+    assert_eq!(server.requests()[0].header("authorization"), expected);
+    assert_eq!(server.requests()[0].header("team"), "me");
+
+    std::fs::write(&file, "you").unwrap();
+    let is_new = |request: &ReceivedRequest| request.header("team") == "you";
+    eventually(async || server.requests().iter().any(is_new)).await;
+}
+
+#[tokio::test]
+async fn jwt_bearer_grant_sends_a_signed_assertion() {
+    use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+    let tokens = MockServer::start(|_| json(r#"{"access_token": "t"}"#)).await;
+    let server = MockServer::start(|_| json(TARGETS)).await;
+    let arguments = format!(
+        r#"oauth2 {{
+            client_id = "me"
+            token_url = "{}"
+            grant_type = "urn:ietf:params:oauth:grant-type:jwt-bearer"
+            client_certificate_key = {:?}
+            claims = {{roles = ["writer", 1]}}
+        }}"#,
+        tokens.url,
+        key.serialize_pem()
+    );
+
+    let _graph = discover_over_http("assertion", &server.url, &arguments).await;
+    assert_eq!(server.requests()[0].header("authorization"), "Bearer t");
+
+    let requests = tokens.requests();
+    let (assertion, grant_type) = requests[0].body.split_once('&').unwrap();
+    assert!(grant_type.ends_with("jwt-bearer"), "{grant_type}");
+
+    let assertion = assertion.strip_prefix("assertion=").unwrap();
+    let public_key = DecodingKey::from_rsa_pem(key.public_key_pem().as_bytes()).unwrap();
+    let mut validation = Validation::new(Algorithm::RS256);
+    validation.set_audience(&[&tokens.url]);
+    let token = jsonwebtoken::decode::<serde_json::Value>(assertion, &public_key, &validation);
+    let claims = token.unwrap().claims;
+    assert_eq!(claims["iss"], "me");
+    assert_eq!(claims["roles"], serde_json::json!(["writer", 1]));
+}

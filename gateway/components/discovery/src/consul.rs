@@ -186,6 +186,7 @@ impl TargetSource for ConsulDiscovery {
             client.basic_auth = Some(BasicAuth {
                 password: arguments.password.clone(),
                 password_file: String::new(),
+                username_file: String::new(),
                 username: arguments.username.clone(),
             });
         }

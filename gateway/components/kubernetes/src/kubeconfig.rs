@@ -76,6 +76,7 @@ pub(crate) fn read_current_context(
     let basic = BasicAuth {
         password: Some(Secret::new(user.text("password"))),
         password_file: String::new(),
+        username_file: String::new(),
         username: user.text("username"),
     };
     let has_token = !token.is_empty() || !token_file.is_empty();

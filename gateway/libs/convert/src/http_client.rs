@@ -3,8 +3,8 @@
 use crate::{
     body::{BlockBody, list, quote},
     table::{
-        Converter, FieldMapping, also, block, boolean, custom, elsewhere, map, sorted_object, text,
-        texts, texts_map, unsupported,
+        Converter, FieldKind, FieldMapping, also, any, block, boolean, custom, elsewhere, map,
+        sorted_object, text, texts, texts_map,
     },
     yaml::YamlNode,
 };
@@ -32,10 +32,7 @@ const PROXY: &[FieldMapping] = &[
 
 const BASIC_AUTH: &[FieldMapping] = &[
     text("username"),
-    unsupported(
-        "username_file",
-        "read the file with a `local.file` and set `username = local.file.NAME.content`",
-    ),
+    text("username_file"),
     text("password"),
     text("password_file"),
 ];
@@ -48,8 +45,16 @@ const AUTHORIZATION: &[FieldMapping] = &[
 
 const OAUTH2: &[FieldMapping] = &[
     text("client_id"),
-    text("client_secret"),
+    custom("client_secret", convert_client_secret).absent("none"),
     text("client_secret_file"),
+    text("grant_type"),
+    text("client_certificate_key"),
+    text("client_certificate_key_file"),
+    text("client_certificate_key_id"),
+    text("signature_algorithm"),
+    text("iss"),
+    text("audience"),
+    any("claims"),
     texts("scopes"),
     text("token_url"),
     map("endpoint_params"),
@@ -103,25 +108,40 @@ fn convert_bearer(
     }
 }
 
+/// Prometheus allows a client without a secret, which the `oauth2` block requires to be explicit.
+fn convert_client_secret(converter: &mut Converter, oauth2: &YamlNode, body: &mut BlockBody) {
+    if let Some(secret) = oauth2.get("client_secret") {
+        body.set("client_secret", converter.text(secret));
+    } else if oauth2.get("client_secret_file").is_none() {
+        body.set("client_secret", quote(""));
+    }
+}
+
 fn convert_headers(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     const HEADER: &[FieldMapping] = &[
         elsewhere("values"),
         elsewhere("secrets"),
-        unsupported(
-            "files",
-            "read the file with a `local.file` and add `local.file.NAME.content` to the values",
-        ),
+        elsewhere("files"),
     ];
     let Some(headers) = client.get("http_headers") else {
         return;
     };
     let mut found = Vec::new();
+    let mut header_files = Vec::new();
     for header in headers.entries() {
         converter.convert(HEADER, &header.value);
         let values = ["values", "secrets"].map(|key| header.value.get(key));
         let values = values.into_iter().flatten().flat_map(YamlNode::elements);
         let values: Vec<_> = values.map(|value| converter.text(value)).collect();
         found.push((header.key.clone(), list(&values)));
+
+        if let Some(files) = header.value.get("files") {
+            let paths = converter.collection(FieldKind::Texts, files);
+            header_files.push((header.key.clone(), paths));
+        }
     }
     body.set("http_headers", sorted_object(found));
+    if !header_files.is_empty() {
+        body.set("http_header_files", sorted_object(header_files));
+    }
 }

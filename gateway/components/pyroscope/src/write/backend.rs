@@ -56,7 +56,7 @@ impl PyroscopeBackend {
         metrics: WriteMetrics,
     ) -> Result<Self, ComponentError> {
         let headers = endpoint.headers.keys();
-        let private = endpoint.client.http_headers.keys();
+        let private = endpoint.client.header_names();
         let is_tenant = |name: &String| name.eq_ignore_ascii_case(TENANT_HEADER.as_str());
         Ok(Self {
             pusher: PushClient::new(endpoint)?,

@@ -4,6 +4,7 @@
 //! As in Alloy, password and token files are read on every request, so changes take effect
 //! immediately.
 
+mod assertion;
 mod authorization;
 mod client;
 mod credential;
@@ -12,6 +13,7 @@ mod oauth2;
 mod tls;
 mod url;
 
+pub use assertion::OAuth2Grant;
 pub use authorization::{Authorization, BasicAuth};
 pub use client::{HttpClient, resolve};
 pub use error::{CredentialsError, HttpClientError, RequestError, TokenError};
@@ -21,7 +23,7 @@ pub use url::{UrlError, url};
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use credential::non_empty;
+use credential::{CredentialSource, non_empty};
 use engine::net::{
     client::{ClientSettings, PooledClient},
     dial,
@@ -51,6 +53,10 @@ pub struct HttpClientArguments {
     /// original host and its subdomains, and never after a redirect from HTTPS to HTTP.
     #[attr(default = true)]
     pub follow_redirects: bool,
+    /// Additional headers, each with the files that contain its values. The files are read on every
+    /// request.
+    #[attr(file, default)]
+    pub http_header_files: BTreeMap<String, Vec<String>>,
     /// Additional headers to send with every request.
     #[attr(default)]
     pub http_headers: BTreeMap<String, Vec<Secret>>,
@@ -74,7 +80,7 @@ pub struct HttpClientArguments {
     /// Configures HTTP basic authentication.
     #[block]
     pub basic_auth: Option<BasicAuth>,
-    /// Configures OAuth 2.0 authentication with the client credentials grant.
+    /// Configures OAuth 2.0 authentication.
     #[block]
     pub oauth2: Option<OAuth2>,
     /// Configures TLS: trusted CAs and the client certificate.
@@ -99,6 +105,7 @@ impl Default for HttpClientArguments {
             bearer_token_file: String::new(),
             enable_http2: None,
             follow_redirects: true,
+            http_header_files: BTreeMap::new(),
             http_headers: BTreeMap::new(),
             no_proxy: String::new(),
             proxy_connect_header: BTreeMap::new(),
@@ -126,6 +133,7 @@ impl HttpClientArguments {
         let others = [
             ("enable_http2", enable_http2.is_some()),
             ("follow_redirects", !follow_redirects),
+            ("http_header_files", !self.http_header_files.is_empty()),
             ("http_headers", !http_headers.is_empty()),
             ("proxy_from_environment", self.proxy_from_environment),
             ("proxy_url", !self.proxy_url.is_empty()),
@@ -191,7 +199,26 @@ impl HttpClientArguments {
             ));
         }
         self.proxy().check()?;
+        self.parse_header_files()?;
         parse_headers("http_headers", &self.http_headers).map(drop)
+    }
+
+    /// Returns the names of the additional headers.
+    pub fn header_names(&self) -> impl Iterator<Item = &String> {
+        self.http_headers
+            .keys()
+            .chain(self.http_header_files.keys())
+    }
+
+    fn parse_header_files(&self) -> Result<Vec<(HeaderName, CredentialSource)>, ArgumentError> {
+        let mut headers = Vec::new();
+        for (name, files) in &self.http_header_files {
+            let name = parse_header_name("http_header_files", name)?;
+            for file in files {
+                headers.push((name.clone(), CredentialSource::new(None, file)));
+            }
+        }
+        Ok(headers)
     }
 
     fn proxy(&self) -> ProxyArguments<'_> {
@@ -317,14 +344,7 @@ fn parse_headers(
     let mut headers = HeaderMap::new();
     for (name, values) in given {
         let invalid = |why: &str| ArgumentError::new(argument, format!("contains {name:?}, {why}"));
-        let header = HeaderName::from_bytes(name.as_bytes())
-            .map_err(|_| invalid("which is not a valid HTTP header name"))?;
-        if argument == "http_headers" && RESERVED.contains(&header) {
-            return Err(invalid(
-                "which is reserved and set by the client; use the authentication blocks for \
-                 credentials",
-            ));
-        }
+        let header = parse_header_name(argument, name)?;
         for value in values {
             let mut value = HeaderValue::from_str(value.expose())
                 .map_err(|_| invalid("whose value is not a valid HTTP header value"))?;
@@ -333,4 +353,17 @@ fn parse_headers(
         }
     }
     Ok(headers)
+}
+
+fn parse_header_name(argument: &'static str, name: &str) -> Result<HeaderName, ArgumentError> {
+    let invalid = |why: &str| ArgumentError::new(argument, format!("contains {name:?}, {why}"));
+    let header = HeaderName::from_bytes(name.as_bytes())
+        .map_err(|_| invalid("which is not a valid HTTP header name"))?;
+    if argument != "proxy_connect_header" && RESERVED.contains(&header) {
+        return Err(invalid(
+            "which is reserved and set by the client; use the authentication blocks for \
+                 credentials",
+        ));
+    }
+    Ok(header)
 }

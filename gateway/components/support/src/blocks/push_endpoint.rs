@@ -307,7 +307,7 @@ pub fn endpoints<'e>(
         .map(|(endpoint, tenant)| match endpoint.name.as_str() {
             "" => {
                 let account = endpoint.client().basic_auth;
-                let account = account.map(|account| account.username);
+                let account = account.map(|account| account.into_account_name());
                 let rest = format!("{tenant} {account:?} {:?}", endpoint.headers);
                 (short_hash(&endpoint.identity()), rest)
             }
@@ -325,7 +325,10 @@ pub fn endpoints<'e>(
         key,
         is_named: !endpoint.name.is_empty(),
         target: {
-            let account = endpoint.client().basic_auth.map(|account| account.username);
+            let account = endpoint
+                .client()
+                .basic_auth
+                .map(|account| account.into_account_name());
             format!(
                 "{} {tenant} {account:?} {:?}",
                 endpoint.url, endpoint.headers

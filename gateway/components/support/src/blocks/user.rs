@@ -24,6 +24,7 @@ pub fn split(url: &str) -> (String, Option<BasicAuth>) {
         username: decoded(username),
         password: Some(Secret::new(decoded(password))),
         password_file: String::new(),
+        username_file: String::new(),
     };
     let url = format!("{scheme}://{}", &rest[user.len() + 1..]);
     (url, Some(account))

@@ -320,10 +320,7 @@ fn convert_credentials(
         text("username"),
         text("password"),
         text("password_file"),
-        inexact(
-            "username_file",
-            "set `username` in the generated `basic_auth` block",
-        ),
+        text("username_file"),
     ];
     const BEARER: &[FieldMapping] = &[
         text("scheme").named("type"),

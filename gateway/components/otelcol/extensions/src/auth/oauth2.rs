@@ -1,5 +1,4 @@
-//! Authenticates exporters with an OAuth 2.0 client credentials token, which is renewed before it
-//! expires.
+//! Authenticates exporters with an OAuth 2.0 token, which is renewed before it expires.
 //!
 //! ```alloy
 //! otelcol.auth.oauth2 "backend" {
@@ -29,8 +28,8 @@ use otelcol_shared::{
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports},
 };
 use support::{
-    ArgumentError,
-    blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, TlsConfig},
+    ArgumentError, ArgumentWarning,
+    blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, OAuth2Grant, TlsConfig},
 };
 use syntax::Secret;
 use tokio::time::{sleep, timeout};
@@ -41,12 +40,9 @@ use super::CachedToken;
 /// How often the token's expiry is checked. The HTTP client renews it 10 s before it expires.
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The only supported grant type.
-const CLIENT_CREDENTIALS: &str = "client_credentials";
-
 /// The arguments of `otelcol.auth.oauth2`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
     /// The client ID.
     #[attr(default)]
@@ -61,34 +57,9 @@ pub struct Arguments {
     /// precedence over `client_secret`.
     #[attr(file, default)]
     client_secret_file: String,
-    /// The ID of the key that signs the JWT assertion.
-    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
-    client_certificate_key_id: String,
-    /// The PEM-encoded key that signs the JWT assertion.
-    #[attr(unused = "the client_credentials grant uses no JWT assertion")]
-    client_certificate_key: Option<Secret>,
-    /// Path of the key that signs the JWT assertion.
-    #[attr(
-        file,
-        default,
-        unused = "the client_credentials grant uses no JWT assertion"
-    )]
-    client_certificate_key_file: String,
-    /// The OAuth grant type. Only `client_credentials` is supported.
-    #[attr(default = "client_credentials")]
-    grant_type: String,
-    /// The signature algorithm of the JWT assertion.
-    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
-    signature_algorithm: String,
-    /// The issuer of the JWT assertion.
-    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
-    iss: String,
-    /// The audience of the JWT assertion.
-    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
-    audience: String,
-    /// Additional claims of the JWT assertion.
-    #[attr(default, unused = "the client_credentials grant uses no JWT assertion")]
-    claims: BTreeMap<String, syntax::Value>,
+    /// The grant type and its settings.
+    #[squash]
+    grant: OAuth2Grant,
     /// The URL of the token endpoint.
     #[attr]
     token_url: String,
@@ -123,16 +94,10 @@ impl Arguments {
                 "or client_id_file must be set",
             ));
         }
-        if !matches!(&*self.grant_type, "" | CLIENT_CREDENTIALS) {
-            let reason = format!(
-                "is {:?}, and only {CLIENT_CREDENTIALS:?} is supported",
-                self.grant_type
-            );
-            return Err(ArgumentError::new("grant_type", reason));
-        }
+        self.grant.check()?;
         let has_secret = self.client_secret.as_ref();
         let has_secret = has_secret.is_some_and(|secret| !secret.expose().is_empty());
-        if !has_secret && self.client_secret_file.is_empty() {
+        if !has_secret && self.client_secret_file.is_empty() && !self.grant.uses_assertion() {
             return Err(ArgumentError::new(
                 "client_secret",
                 "or client_secret_file must be set",
@@ -145,6 +110,10 @@ impl Arguments {
             ));
         }
         Ok(())
+    }
+
+    fn warnings(&self) -> Vec<ArgumentWarning> {
+        self.grant.warnings()
     }
 
     /// Converts the arguments to those of the Prometheus-style HTTP client.
@@ -175,6 +144,7 @@ impl Arguments {
             proxy_url: String::new(),
             scopes: self.scopes.clone(),
             token_url: self.token_url.clone(),
+            grant: self.grant.clone(),
             tls_config: self.tls.as_ref().map(tls_config),
         };
         Ok(HttpClientArguments {

@@ -89,6 +89,7 @@ impl Arguments {
                 username: self.username.clone(),
                 password: Some(self.password.clone()),
                 password_file: String::new(),
+                username_file: String::new(),
             }),
             ..HttpClientArguments::default()
         }

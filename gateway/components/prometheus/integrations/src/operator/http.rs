@@ -6,7 +6,7 @@ use engine::graph::ComponentError;
 use kubernetes::references::{KeySelector, ReferenceResolver, SecretOrConfigMapKey};
 use serde::Deserialize;
 use support::blocks::http_client::{
-    Authorization, BasicAuth, HttpClientArguments, OAuth2, TlsConfig,
+    Authorization, BasicAuth, HttpClientArguments, OAuth2, OAuth2Grant, TlsConfig,
 };
 use syntax::Secret;
 
@@ -208,6 +208,7 @@ impl BasicAuthFields {
             username: reader.secret(&self.username)?.expose().to_owned(),
             password: Some(reader.secret(&self.password)?),
             password_file: String::new(),
+            username_file: String::new(),
         })
     }
 }
@@ -229,6 +230,7 @@ impl OAuth2Fields {
             proxy_url: proxy.url,
             scopes: self.scopes.clone(),
             token_url: self.token_url.clone(),
+            grant: OAuth2Grant::default(),
             tls_config: tls.transpose()?,
         })
     }

@@ -237,7 +237,7 @@ impl EndpointBlock {
             return (self.name.clone(), String::new());
         }
         let account = self.client().basic_auth;
-        let account = account.map(|account| account.username);
+        let account = account.map(|account| account.into_account_name());
         let rules = &self.write_relabel_configs;
         let rest = format!("{account:?} {:?} {rules:?}", self.headers);
         (self.address(), rest)
@@ -245,7 +245,10 @@ impl EndpointBlock {
 
     /// Where its data ends up, whatever its name is.
     pub(super) fn target(&self) -> String {
-        let account = self.client().basic_auth.map(|account| account.username);
+        let account = self
+            .client()
+            .basic_auth
+            .map(|account| account.into_account_name());
         format!("{} {account:?} {:?}", self.address(), self.headers)
     }
 

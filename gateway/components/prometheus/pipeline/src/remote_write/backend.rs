@@ -102,8 +102,7 @@ impl RemoteWriteBackend {
         let headers = endpoint.header_map()?;
         let names_tenant = headers.contains_key(TENANT_HEADER)
             || client
-                .http_headers
-                .keys()
+                .header_names()
                 .any(|name| name.eq_ignore_ascii_case(TENANT_HEADER.as_str()));
         let age = endpoint.queue_config.sample_age_limit;
         let url = endpoint.uri();

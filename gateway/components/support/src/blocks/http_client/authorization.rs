@@ -42,6 +42,9 @@ pub struct BasicAuth {
     /// Username for basic authentication.
     #[attr(default)]
     pub username: String,
+    /// File containing the username. It is read on every request.
+    #[attr(file, default)]
+    pub username_file: String,
 }
 
 impl Authorization {
@@ -68,7 +71,18 @@ impl Authorization {
 }
 
 impl BasicAuth {
+    /// Returns the username or its file, which distinguishes accounts at the same URL.
+    pub fn into_account_name(self) -> String {
+        if self.username.is_empty() {
+            self.username_file
+        } else {
+            self.username
+        }
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
+        let username = Secret::new(self.username.as_str());
+        check_exclusive("username", Some(&username), &self.username_file)?;
         check_exclusive("password", self.password.as_ref(), &self.password_file)
     }
 }
@@ -78,7 +92,7 @@ pub(super) enum AuthorizationSource {
     None,
     /// A scheme name followed by credentials.
     Word(String, CredentialSource),
-    Basic(String, CredentialSource),
+    Basic(CredentialSource, CredentialSource),
     Token(Box<OAuth2TokenSource>),
 }
 
@@ -100,7 +114,9 @@ impl AuthorizationSource {
         }
         if let Some(block) = &arguments.basic_auth {
             let credential = CredentialSource::new(block.password.as_ref(), &block.password_file);
-            return Ok(Self::Basic(block.username.clone(), credential));
+            let username = Secret::new(block.username.as_str());
+            let username = CredentialSource::new(Some(&username), &block.username_file);
+            return Ok(Self::Basic(username, credential));
         }
         if let Some(block) = &arguments.oauth2 {
             return Ok(Self::Token(Box::new(OAuth2TokenSource::new(block)?)));
@@ -126,10 +142,11 @@ impl AuthorizationSource {
                 format!("{word} {}", secret.expose()).trim_end().to_owned()
             }
             Self::Basic(name, credential) => {
+                let name = name.read().await?;
                 let password = credential.read().await?;
                 format!(
                     "Basic {}",
-                    STANDARD.encode(format!("{name}:{}", password.expose()))
+                    STANDARD.encode(format!("{}:{}", name.expose(), password.expose()))
                 )
             }
             Self::Token(token) => token.get().await?.expose().to_owned(),

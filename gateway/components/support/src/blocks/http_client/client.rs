@@ -7,14 +7,17 @@ use engine::{
     boxed,
     net::client::{PooledBody, PooledClient, USER_AGENT},
 };
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri,
+};
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 use url::Url;
 
 use super::{
     CredentialsError, HttpClientArguments, HttpClientError, RequestError,
-    authorization::AuthorizationSource, client_settings, parse_headers,
+    authorization::AuthorizationSource, client_settings, credential::CredentialSource,
+    parse_headers,
 };
 use crate::response_memory::ResponseCharge;
 
@@ -31,6 +34,7 @@ struct HttpClientInner {
     client: PooledClient,
     scheme: AuthorizationSource,
     headers: HeaderMap,
+    header_files: Vec<(HeaderName, CredentialSource)>,
     follow_redirects: bool,
 }
 
@@ -88,6 +92,7 @@ impl HttpClient {
             client: PooledClient::new(settings),
             scheme: AuthorizationSource::new(arguments)?,
             headers: parse_headers("http_headers", &arguments.http_headers)?,
+            header_files: arguments.parse_header_files()?,
             follow_redirects: arguments.follow_redirects,
         };
         Ok(Self {
@@ -102,7 +107,19 @@ impl HttpClient {
     /// Fails if the credentials are missing or invalid.
     #[boxed]
     pub async fn check_credentials(&self) -> Result<(), CredentialsError> {
+        self.append_file_headers(&mut HeaderMap::new()).await?;
         self.shared.scheme.header().await.map(drop)
+    }
+
+    async fn append_file_headers(&self, headers: &mut HeaderMap) -> Result<(), CredentialsError> {
+        for (name, file) in &self.shared.header_files {
+            let content = file.read().await?;
+            let mut value = HeaderValue::from_str(content.expose())
+                .map_err(|_| CredentialsError::InvalidHeaderValue)?;
+            value.set_sensitive(true);
+            headers.append(name.clone(), value);
+        }
+        Ok(())
     }
 
     /// Sends a GET request and returns the response with a streaming body. The caller applies the
@@ -319,6 +336,7 @@ impl HttpClient {
             for (name, value) in &self.shared.headers {
                 all.append(name.clone(), value.clone());
             }
+            self.append_file_headers(all).await?;
             if let Some(value) = self.shared.scheme.header().await? {
                 all.insert(header::AUTHORIZATION, value);
             }

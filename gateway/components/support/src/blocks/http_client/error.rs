@@ -20,7 +20,7 @@ pub enum HttpClientError {
     /// `proxy_url` is invalid.
     #[error(transparent)]
     Proxy(#[from] ProxyUrlError),
-    /// A configured header is invalid.
+    /// A configured header or claim is invalid.
     #[error(transparent)]
     Header(#[from] ArgumentError),
     /// The TLS or proxy settings of the `oauth2` block are invalid.
@@ -95,6 +95,9 @@ pub enum TokenError {
     /// The client secret cannot be read.
     #[error(transparent)]
     Secret(#[from] CredentialsError),
+    /// The key of the JWT bearer grant is unusable.
+    #[error("failed to sign the JWT assertion: {0}; expected an RSA private key in PEM format")]
+    Assertion(#[from] jsonwebtoken::errors::Error),
     /// The client secret contains characters that a header cannot carry.
     #[error("client secret is not a valid HTTP header value")]
     InvalidSecret,

@@ -1,5 +1,5 @@
 //! The `oauth2` block: fetches a token with the client credentials grant (RFC 6749, section 4.4)
-//! and caches it until it expires.
+//! or the JWT bearer grant, and caches it until it expires.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -14,11 +14,13 @@ use syntax::Secret;
 use tokio::time::Instant;
 
 use super::{
-    CredentialsError, HttpClientError, ProxyArguments, TlsConfig, TokenError, client_settings,
-    credential::{CredentialSource, check_exclusive, non_empty},
+    CredentialsError, HttpClientError, ProxyArguments, TlsConfig, TokenError,
+    assertion::{AssertionSigner, JWT_BEARER, OAuth2Grant},
+    client_settings,
+    credential::{CredentialSource, check_exclusive},
     url,
 };
-use crate::ArgumentError;
+use crate::{ArgumentError, ArgumentWarning};
 
 /// Timeout for token requests.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,14 +48,14 @@ const FORM: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// OAuth 2.0 authentication with the client credentials grant.
+/// OAuth 2.0 authentication.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct OAuth2 {
     /// OAuth 2.0 client ID.
     #[attr(default)]
     pub client_id: String,
-    /// OAuth 2.0 client secret.
+    /// OAuth 2.0 client secret. Set it to `""` for a client that has none.
     #[attr]
     pub client_secret: Option<Secret>,
     /// File containing the client secret. It is read on every token request.
@@ -82,6 +84,9 @@ pub struct OAuth2 {
     /// URL of the token endpoint.
     #[attr(default)]
     pub token_url: String,
+    /// The grant type and its settings.
+    #[squash]
+    pub grant: OAuth2Grant,
     /// Configures TLS for the token endpoint.
     #[block]
     pub tls_config: Option<TlsConfig>,
@@ -93,7 +98,9 @@ impl OAuth2 {
         if self.client_id.is_empty() {
             return missing("client_id");
         }
-        if non_empty(self.client_secret.as_ref()).is_none() && self.client_secret_file.is_empty() {
+        self.grant.check()?;
+        let has_secret = self.client_secret.is_some() || !self.client_secret_file.is_empty();
+        if !has_secret && !self.grant.uses_assertion() {
             return missing("client_secret");
         }
         if self.token_url.is_empty() {
@@ -106,6 +113,10 @@ impl OAuth2 {
             &self.client_secret_file,
         )?;
         self.proxy().check()
+    }
+
+    fn warnings(&self) -> Vec<ArgumentWarning> {
+        self.grant.warnings()
     }
 
     fn proxy(&self) -> ProxyArguments<'_> {
@@ -124,6 +135,7 @@ pub(super) struct OAuth2TokenSource {
     url: Uri,
     id: String,
     secret: CredentialSource,
+    signer: Option<AssertionSigner>,
     /// Parameters of the token request.
     form: BTreeMap<String, String>,
     /// The authentication style that the server accepts. `None` until a request succeeds.
@@ -140,6 +152,8 @@ enum ClientAuthMethod {
     Header,
     /// Form parameters, the only style that some servers support.
     Form,
+    /// A signed JWT instead of both.
+    Assertion,
 }
 
 /// A cached `Authorization` header value.
@@ -175,12 +189,20 @@ impl OAuth2TokenSource {
         if !block.scopes.is_empty() {
             form.insert("scope".to_owned(), block.scopes.join(" "));
         }
+        let signer = if block.grant.uses_assertion() {
+            form.insert("grant_type".to_owned(), JWT_BEARER.to_owned());
+            Some(AssertionSigner::new(block)?)
+        } else {
+            None
+        };
         form.extend(block.endpoint_params.clone());
+
         Ok(Self {
             client: PooledClient::new(settings),
             url: url(&block.token_url).map_err(HttpClientError::TokenUrl)?,
             id: block.client_id.clone(),
             secret: CredentialSource::new(block.client_secret.as_ref(), &block.client_secret_file),
+            signer,
             form,
             style: Mutex::default(),
             cached: Mutex::default(),
@@ -232,6 +254,11 @@ impl OAuth2TokenSource {
 
     /// Requests a token, detecting which authentication style the server accepts.
     async fn request_token(&self) -> Result<TokenResponse, TokenError> {
+        if let Some(signer) = &self.signer {
+            let assertion = signer.sign().await?;
+            return self.post(&assertion, ClientAuthMethod::Assertion).await;
+        }
+
         let secret = self.secret.read().await?;
         let known = *self.style.lock();
         let first = known.unwrap_or(ClientAuthMethod::Header);
@@ -265,7 +292,12 @@ impl OAuth2TokenSource {
         match style {
             ClientAuthMethod::Form => {
                 form.insert("client_id".to_owned(), self.id.clone());
-                form.insert("client_secret".to_owned(), secret.expose().to_owned());
+                if !secret.expose().is_empty() {
+                    form.insert("client_secret".to_owned(), secret.expose().to_owned());
+                }
+            }
+            ClientAuthMethod::Assertion => {
+                form.insert("assertion".to_owned(), secret.expose().to_owned());
             }
             ClientAuthMethod::Header => {
                 let name = form_encode(&self.id);

@@ -62,6 +62,7 @@ impl HttpClientArguments {
             arguments.basic_auth = Some(BasicAuth {
                 password: Some(account.password),
                 password_file: String::new(),
+                username_file: String::new(),
                 username: account.name,
             });
         }
