@@ -53,6 +53,8 @@ class MongoDbTest(ProcessTest):
             f"req -x509 {key} server.key -out server.crt -subj /O=servers/CN=server -addext subjectAltName=IP:127.0.0.1",
             f"req {key} client.key -out client.csr -subj /CN=client",
             "x509 -req -in client.csr -CA server.crt -CAkey server.key -set_serial 2 -out client.crt",
+            "pkey -in client.key -aes256 -passout pass:sesame -out pkcs8.key",
+            "pkey -in client.key -aes256 -passout pass:sesame -traditional -out traditional.key",
         ):
             subprocess.run(["openssl", *command.split()], cwd=self.directory, check=True, capture_output=True)
         for name in "server", "client":
@@ -74,6 +76,8 @@ class MongoDbTest(ProcessTest):
         root.admin.pbmAgents.insert_many([{"n": f"agent{n}"} for n in range(150)])
         socket = quote(str(next(self.directory.glob("mongodb-*.sock"))), safe="")
         tls = "tlsCertificateKeyFile=client.pem"
+        encrypted = "tlsCertificateKeyFilePassword=sesame&tlsCAFile=server.crt&tlsCertificateFile=client.crt"
+        any_name = f"root:root@{host.replace('127.0.0.1', 'localhost')}/?tlsAllowInvalidHostnames=true&{tls}"
         valid = {
             "sha256": f"new:p%40ss/%C3%BC@{host}",
             "sha1": f"old:old@{host}/shop",
@@ -82,13 +86,17 @@ class MongoDbTest(ProcessTest):
             "socket": f"root:root@{socket}",
             "x509": f"{host}/?authMechanism=MONGODB-X509&tlsCAFile=server.crt&{tls}",
             "insecure": f"root:root@{host}/?tlsInsecure=true&{tls}",
+            "pkcs8": f"root:root@{host}/?{encrypted}&tlsPrivateKeyFile=pkcs8.key",
+            "traditional": f"root:root@{host}/?{encrypted}&tlsPrivateKeyFile=traditional.key",
+            "alias": f"{any_name}&tlsCAFile=server.crt",
         }
-        self.exporters(**valid, password=f"root:incorrect@{host}", untrusted=f"{host}/?{tls}")
+        self.exporters(**valid, password=f"root:incorrect@{host}", untrusted=f"{host}/?{tls}", forged=any_name)
         for name in valid:
             self.expect(name, UP, AUTHENTICATED)
         self.expect("socket", r'collstats_storageStats_count\{.*"orders".*\} 7', r'pbm_agent_status\{host="agent149".*')
         self.expect("password", DOWN)
         self.expect("untrusted", DOWN)
+        self.expect("forged", DOWN)
         self.wait_until(lambda: all(cause in self.log.read_text() for cause in ("Authentication failed", "certificate")))
         self.assertNotIn("incorrect", self.log.read_text())
 

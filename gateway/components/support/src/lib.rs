@@ -8,6 +8,7 @@ pub mod clock;
 pub mod component_metrics;
 pub mod docker;
 pub mod duration;
+pub mod encrypted_key;
 pub mod enrich;
 pub mod files;
 pub mod handler;

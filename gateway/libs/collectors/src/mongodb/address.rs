@@ -83,6 +83,10 @@ pub struct TlsOptions {
     pub key_file: String,
     /// Whether to skip verification of the server certificate.
     pub is_insecure: bool,
+    /// Whether a trusted certificate is accepted for any host name.
+    pub allows_any_name: bool,
+    /// The password of an encrypted client key.
+    pub key_password: Option<Secret>,
 }
 
 impl ConnectionString {
@@ -159,6 +163,9 @@ impl ConnectionString {
     /// Applies options such as `authSource=admin&tls=true`. Write concern and pool options are
     /// irrelevant and ignored.
     fn parse_options(&mut self, options: &str) {
+        let mut key_password = None;
+        let mut is_tls_off = false;
+
         for option in options.split(['&', ';']) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             let (value, is_set) = (percent_decode(value), value == "true");
@@ -183,11 +190,11 @@ impl ConnectionString {
                 "directconnection" => self.is_direct = is_set,
                 "tls" | "ssl" => {
                     // A misspelled value must not send the password in clear text.
-                    let is_off = matches!(
+                    is_tls_off = matches!(
                         &*value.to_ascii_lowercase(),
                         "" | "0" | "false" | "no" | "off"
                     );
-                    self.tls = (!is_off).then(|| self.tls.take().unwrap_or_default());
+                    self.tls = (!is_tls_off).then(|| self.tls.take().unwrap_or_default());
                 }
                 "connect" => self.is_direct = value == "direct",
                 "tlscafile" | "sslcertificateauthorityfile" => {
@@ -200,16 +207,26 @@ impl ConnectionString {
                 }
                 "tlscertificatefile" => self.tls.get_or_insert_default().certificate_file = value,
                 "tlsprivatekeyfile" => self.tls.get_or_insert_default().key_file = value,
-                "tlsinsecure"
-                | "sslinsecure"
-                | "tlsallowinvalidcertificates"
-                | "tlsallowinvalidhostnames"
-                    if is_set =>
+                "tlscertificatekeyfilepassword" | "sslclientcertificatekeypassword" => {
+                    key_password = Some(Secret::new(value));
+                }
+                "tlsdisableocspendpointcheck" if !is_tls_off => {
+                    self.tls.get_or_insert_default();
+                }
+                "tlsinsecure" | "sslinsecure" | "tlsallowinvalidcertificates"
+                    if is_set && !is_tls_off =>
                 {
                     self.tls.get_or_insert_default().is_insecure = true;
                 }
+                "tlsallowinvalidhostnames" if is_set && !is_tls_off => {
+                    self.tls.get_or_insert_default().allows_any_name = true;
+                }
                 _ => {}
             }
+        }
+
+        if let Some(tls) = &mut self.tls {
+            tls.key_password = key_password;
         }
     }
 
@@ -304,5 +321,18 @@ mod tests {
         let uri = "mongodb://a/?tlsCertificateFile=/cert;tlsPrivateKeyFile=/key";
         let tls = ConnectionString::parse(uri).unwrap().tls.unwrap();
         assert_eq!([tls.certificate_file, tls.key_file], ["/cert", "/key"]);
+    }
+
+    #[test]
+    fn relaxed_verification_changes_nothing_else() {
+        let parse_tls = |options: &str| {
+            ConnectionString::parse(&format!("mongodb://a/?{options}"))
+                .unwrap()
+                .tls
+        };
+
+        assert_eq!(parse_tls("tls=false&tlsInsecure=true"), None);
+        let tls = parse_tls("tls=true&tlsAllowInvalidHostnames=true").unwrap();
+        assert!(tls.allows_any_name && !tls.is_insecure);
     }
 }

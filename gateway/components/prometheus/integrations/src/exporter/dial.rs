@@ -17,13 +17,23 @@ use tokio::net::UnixStream;
 /// # Errors
 /// Fails if a TLS argument or file is invalid.
 pub(super) fn build_dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentError> {
-    let scheme = if tls.is_some() { "https" } else { "http" };
-    let dialer = Arc::new(dial::Dialer::new(DialSettings {
+    Ok(create_dialer(DialSettings {
         tls: tls.map(|tls| tls.client(&[])).transpose()?,
         server_name: tls.and_then(TlsConfig::server_name),
         ..DialSettings::default()
-    }));
-    Ok(Dialer::new(move |address| {
+    }))
+}
+
+/// Like [`build_dialer`], for certificates that are already loaded.
+pub(super) fn create_dialer(settings: DialSettings) -> Dialer {
+    let scheme = if settings.tls.is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    let dialer = Arc::new(dial::Dialer::new(settings));
+
+    Dialer::new(move |address| {
         let address = address.to_owned();
         let dialer = dialer.clone();
         Box::pin(async move {
@@ -38,5 +48,5 @@ pub(super) fn build_dialer(tls: Option<&TlsConfig>) -> Result<Dialer, ComponentE
                 .map_err(|_| format!("invalid address {address:?}: expected host:port"))?;
             Ok(Box::new(dialer.dial(&uri, None).await?) as Stream)
         })
-    }))
+    })
 }

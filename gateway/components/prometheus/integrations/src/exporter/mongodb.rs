@@ -31,18 +31,21 @@
 //! per-collection metrics are the first to be omitted. Connections are reused across scrapes.
 //! MongoDB 3.6 or later is required.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use collectors::mongodb::{ConnectionString, MongoDb, MongoDbOptions};
+use collectors::mongodb::{ConnectionString, MongoDb, MongoDbOptions, TlsOptions};
 use engine::{
     graph::{ComponentContext, ComponentError},
+    net::{dial::DialSettings, tls::ClientTls},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
-use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
+use support::{
+    ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig, encrypted_key::decrypt_pem,
+};
 use syntax::Secret;
 
-use super::{MetricsSource, dial::build_dialer};
+use super::{MetricsSource, dial::create_dialer};
 
 /// Time limit for a collection, shorter than the default scrape timeout.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -172,14 +175,10 @@ impl MetricsSource for MongoDbSource {
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         let text = arguments.mongodb_uri.expose();
         let address = ConnectionString::parse(text).map_err(|why| format!("mongodb_uri {why}"))?;
-        let tls = address.tls.as_ref().map(|tls| TlsConfig {
-            ca_file: tls.ca_file.clone(),
-            cert_file: tls.certificate_file.clone(),
-            key_file: tls.key_file.clone(),
-            insecure_skip_verify: tls.is_insecure,
-            ..TlsConfig::default()
+        let dialer = create_dialer(DialSettings {
+            tls: address.tls.as_ref().map(load_tls).transpose()?,
+            ..DialSettings::default()
         });
-        let dialer = build_dialer(tls.as_ref())?;
         Ok(Self {
             instance: ConnectionString::host_list(text),
             mongodb: MongoDb::new(address, dialer, arguments.options()),
@@ -194,4 +193,37 @@ impl MetricsSource for MongoDbSource {
         self.mongodb.collect(page).await;
         Ok(())
     }
+}
+
+fn load_tls(options: &TlsOptions) -> Result<Arc<ClientTls>, ComponentError> {
+    let mut config = TlsConfig {
+        ca_file: options.ca_file.clone(),
+        insecure_skip_verify: options.is_insecure,
+        ..TlsConfig::default()
+    };
+    match &options.key_password {
+        Some(password) if !options.key_file.is_empty() => {
+            // The certificate's file can contain the key too.
+            config.cert_pem = decrypt_file(&options.certificate_file, password)?;
+            config.key_pem = Some(Secret::new(decrypt_file(&options.key_file, password)?));
+        }
+        _ => {
+            config.cert_file.clone_from(&options.certificate_file);
+            config.key_file.clone_from(&options.key_file);
+        }
+    }
+
+    let client = config.client(&[])?;
+    if options.allows_any_name {
+        return Ok(Arc::new(client.without_name_verification()));
+    }
+    Ok(client)
+}
+
+fn decrypt_file(path: &str, password: &Secret) -> Result<String, ComponentError> {
+    let text =
+        std::fs::read_to_string(path).map_err(|error| format!("cannot read {path:?}: {error}"))?;
+    let advice = "check tlsCertificateKeyFilePassword, and that the cipher is AES";
+    decrypt_pem(&text, password.expose())
+        .ok_or_else(|| format!("failed to decrypt {path:?}: {advice}").into())
 }
