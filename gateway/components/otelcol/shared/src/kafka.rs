@@ -83,12 +83,12 @@ pub struct SaslBlock {
     /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `AWS_MSK_IAM_OAUTHBEARER`.
     #[attr]
     mechanism: String,
-    /// The password.
+    /// The password. Required, except for Amazon MSK.
     #[attr]
-    password: Secret,
-    /// The username.
+    password: Option<Secret>,
+    /// The username. Required, except for Amazon MSK.
     #[attr]
-    username: String,
+    username: Option<String>,
     /// The SASL handshake version.
     #[attr(
         default = 0,
@@ -180,6 +180,9 @@ impl SaslBlock {
         match (&*self.mechanism, &self.aws_msk) {
             (AWS, None) => Err(format!("mechanism {AWS:?} needs an aws_msk block")),
             (AWS, Some(_)) => Ok(()),
+            (mechanism, _) if self.username.is_none() || self.password.is_none() => Err(format!(
+                "mechanism {mechanism:?} needs a username and a password"
+            )),
             (mechanism, _) => with_password(mechanism, "", "")
                 .map(drop)
                 .map_err(|why| format!("mechanism {why}, or {AWS:?}")),
@@ -191,8 +194,8 @@ impl SaslBlock {
         else {
             return Ok(with_password(
                 &self.mechanism,
-                &self.username,
-                self.password.expose(),
+                self.username.as_deref().unwrap_or_default(),
+                self.password.as_ref().map_or("", Secret::expose),
             )?);
         };
         let signer = Arc::new(Sigv4Signer::for_service(region, "kafka-cluster", None)?);
@@ -211,6 +214,18 @@ impl SaslBlock {
             })
         })))
     }
+}
+
+/// Adds Kafka's default port to each broker that is only a host, as the Collector does.
+pub fn add_default_ports(brokers: &[String]) -> Vec<String> {
+    let add_port = |broker: &String| {
+        if broker.ends_with(']') || !(broker.is_empty() || broker.contains(':')) {
+            format!("{broker}:9092")
+        } else {
+            broker.clone()
+        }
+    };
+    brokers.iter().map(add_port).collect()
 }
 
 /// Builds the connection settings for a cluster.

@@ -2,10 +2,18 @@
 
 use super::transport::{CLIENT_TLS, QUEUE, RETRY};
 use crate::table::{
-    FieldMapping, also, block, boolean, custom, duration, number, section, text, texts, unsupported,
+    FieldMapping, also, block, blocks, boolean, custom, duration, ignored, moved, number, section,
+    text, texts, unsupported,
 };
 
 pub(super) const RECEIVER: &[FieldMapping] = &[
+    custom("brokers", |converter, receiver, body| {
+        match receiver.get("brokers") {
+            Some(_) => body.append(converter.part(&[texts("brokers")], receiver)),
+            None => body.set("brokers", r#"["localhost:9092"]"#),
+        }
+    })
+    .absent("localhost:9092"),
     also(CLIENT),
     duration("session_timeout").default("10s"),
     duration("heartbeat_interval").default("3s"),
@@ -15,6 +23,11 @@ pub(super) const RECEIVER: &[FieldMapping] = &[
     number("max_fetch_size").default("1048576"),
     number("max_partition_fetch_size").default("1048576"),
     duration("max_fetch_wait").default("250ms"),
+    ignored("default_fetch_size", "`max_partition_fetch_size` applies"),
+    moved(
+        "telemetry",
+        "use `prometheus.exporter.kafka` to monitor the lag",
+    ),
     text("rack_id"),
     boolean("use_leader_epoch").default("true"),
     custom("group_rebalance_strategy", |converter, receiver, body| {
@@ -45,6 +58,7 @@ pub(super) const RECEIVER: &[FieldMapping] = &[
         &[
             boolean("after").named("after_execution"),
             boolean("on_error").named("include_unsuccessful"),
+            ignored("on_permanent_error", "invalid records are always skipped"),
         ],
     ),
     block(
@@ -69,10 +83,19 @@ const TOPICS: &[FieldMapping] = &[
     texts("topics"),
     text("encoding"),
     texts("exclude_topics"),
+    custom("exclude_topic", |converter, topics, body| {
+        if let Some(pattern) = topics.get("exclude_topic") {
+            body.set("exclude_topics", format!("[{}]", converter.text(pattern)));
+        }
+    }),
 ];
 
 pub(super) const EXPORTER: &[FieldMapping] = &[
+    texts("brokers"),
     also(CLIENT),
+    ignored("rack_id", "it applies only to consumers"),
+    ignored("use_leader_epoch", "it applies only to consumers"),
+    blocks("record_headers", &[text("name"), text("value")]).named("record_header"),
     text("topic_from_attribute"),
     boolean("partition_traces_by_id"),
     boolean("partition_metrics_by_resource_attributes"),
@@ -94,7 +117,12 @@ pub(super) const EXPORTER: &[FieldMapping] = &[
             number("max_broker_write_bytes"),
             text("compression").default("none"),
             block("compression_params", &[number("level")]),
-            number("required_acks").default("1"),
+            custom("required_acks", |converter, producer, body| {
+                const ACKS: &[FieldMapping] = &[number("required_acks").default("-1")];
+                if producer.text_of("required_acks") != "all" {
+                    body.append(converter.part(ACKS, producer));
+                }
+            }),
             number("flush_max_messages").default("10000"),
             boolean("allow_auto_topic_creation").default("true"),
             duration("linger").default("10ms"),
@@ -120,7 +148,6 @@ const TOPIC: &[FieldMapping] = &[
 ];
 
 const CLIENT: &[FieldMapping] = &[
-    texts("brokers"),
     text("protocol_version").required().absent("2.1.0"),
     boolean("resolve_canonical_bootstrap_servers_only"),
     text("client_id").default("otel-collector"),
@@ -151,8 +178,8 @@ pub(super) const SECURITY: &[FieldMapping] = &[
             block(
                 "sasl",
                 &[
-                    text("username").required().absent(""),
-                    text("password").required().absent(""),
+                    text("username").required(),
+                    text("password").required(),
                     text("mechanism"),
                     number("version"),
                     block("aws_msk", &[text("region")]),

@@ -159,13 +159,9 @@ impl RecordConverter {
                     }
 
                     let tenant = record_tenant(&record, header);
+                    let incoming_time = incoming_time(&line, &record).filter(|_| self.keeps_time);
                     let entry = LokiEntry {
-                        timestamp_nanoseconds: if self.keeps_time {
-                            line.timestamp
-                                .unwrap_or(record.timestamp.saturating_mul(1_000_000))
-                        } else {
-                            state.times.next()
-                        },
+                        timestamp_nanoseconds: incoming_time.unwrap_or_else(|| state.times.next()),
                         line: line.text,
                         metadata: Vec::new(),
                     };
@@ -179,6 +175,12 @@ impl RecordConverter {
             .map(|(tenant, lines)| (tenant, LokiPayload::gather(lines)));
         (payloads.collect(), drops)
     }
+}
+
+/// Returns a line's time in Unix nanoseconds. Old producers write records without a timestamp.
+fn incoming_time(line: &RecordLine, record: &ConsumedRecord) -> Option<i64> {
+    let record_time = record.timestamp.saturating_mul(1_000_000);
+    line.timestamp.or((record_time >= 0).then_some(record_time))
 }
 
 /// Returns an entry's labels, or `None` if relabeling drops it.
@@ -345,6 +347,17 @@ mod tests {
                 expected,
                 "{committed:?} {position:?}"
             );
+        }
+    }
+
+    #[test]
+    fn missing_timestamp_is_not_a_time() {
+        for (timestamp, expected) in [(-1, None), (2, Some(2_000_000))] {
+            let record = ConsumedRecord {
+                timestamp,
+                ..ConsumedRecord::default()
+            };
+            assert_eq!(incoming_time(&RecordLine::plain(b""), &record), expected);
         }
     }
 }

@@ -11,7 +11,7 @@
 //! }
 //! ```
 
-mod span;
+pub(super) mod span;
 
 use std::time::Duration;
 
@@ -100,7 +100,12 @@ impl RecordStore for JaegerStore {
         out: &mut RecordWriter<'_>,
     ) -> Result<(), EncodeError> {
         match item {
-            OtlpItem::Span(span) => out.push(span::encode_span(span, context)?),
+            OtlpItem::Span(span) => {
+                // Each span has its own process, so batches of different resources can be concatenated.
+                let mut batch = Vec::new();
+                protos::write::bytes(&mut batch, 1, &span::encode_span(span, context)?);
+                out.push(batch)
+            }
             _ => Err(EncodeError::SIGNAL),
         }
     }

@@ -11,11 +11,13 @@
 //! ```
 
 mod messages;
+mod resource_key;
+mod spans;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Codec, Consumer, offload},
+    batch::{Codec, Consumer, MemoryBudget, offload},
     delivery::{
         DeliverySettings, DeliveryVerdict, Destination, ExportRequest, QueueSender, RetryCause,
         SendFuture, admit,
@@ -33,12 +35,16 @@ use messages::{MessageEncoding, RecordEncoder, SignalRoute};
 use otelcol_shared::{
     DebugMetrics,
     blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue},
-    kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
+    kafka::{AuthenticationBlock, MetadataBlock, access, add_default_ports, tls_warnings},
     storage::queue_import::QueueImporter,
 };
 use protos::Signal;
+use spans::SpanEncoding;
 use support::{ArgumentError, ArgumentWarning, kafka::check_brokers};
+use syntax::Secret;
 use tokio_util::sync::CancellationToken;
+
+use crate::item::working_memory;
 
 /// Arguments of `otelcol.exporter.kafka`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -50,7 +56,7 @@ pub struct Arguments {
         unused = "the protocol version is negotiated with each broker"
     )]
     protocol_version: String,
-    /// Bootstrap brokers, as `host:port`.
+    /// Bootstrap brokers, as `host:port`. The default port is 9092.
     #[attr(default = vec!["localhost:9092".to_owned()])]
     brokers: Vec<String>,
     /// The client ID, which brokers use in logs and quotas.
@@ -110,6 +116,9 @@ pub struct Arguments {
     /// Producer settings.
     #[block(default)]
     producer: ProducerBlock,
+    /// A header to add to every record.
+    #[block]
+    record_header: Vec<RecordHeaderBlock>,
     /// How records are assigned to partitions.
     #[block(default)]
     record_partitioner: RecordPartitioner,
@@ -127,11 +136,23 @@ pub struct Arguments {
     traces: Option<SignalTopicBlock>,
 }
 
+/// A header with a fixed value.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct RecordHeaderBlock {
+    /// The name of the header.
+    #[attr]
+    name: String,
+    /// The value of the header.
+    #[attr]
+    value: Option<Secret>,
+}
+
 /// The topic and encoding for one signal.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
 pub struct SignalTopicBlock {
     /// Message encoding: `otlp_proto` or `otlp_json`. Logs also support `raw`, which writes only
-    /// the body of each log record.
+    /// the body of each log record. Traces also support `zipkin_json`, `zipkin_proto` and
+    /// `jaeger_proto`, which writes each span with its trace ID as the key.
     #[attr(default)]
     encoding: String,
     /// A client request header whose value becomes the record key.
@@ -154,7 +175,7 @@ pub struct ProducerBlock {
     /// `none`, `gzip`, `snappy`, `lz4` or `zstd`.
     #[attr(default = "none")]
     compression: String,
-    /// Maximum number of records per produce request.
+    /// Maximum number of records per produce request. 0 means no limit.
     #[attr(default = 10000)]
     flush_max_messages: u64,
     /// How long to wait for more records.
@@ -298,7 +319,8 @@ impl ProducerBlock {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.brokers).map_err(|why| ArgumentError::new("brokers", why))?;
+        check_brokers(&add_default_ports(&self.brokers))
+            .map_err(|why| ArgumentError::new("brokers", why))?;
         let exclusive = |one: bool, other: bool, name, why: &str| {
             if one && other {
                 Err(ArgumentError::new(name, why))
@@ -368,6 +390,8 @@ impl Arguments {
         };
         let block = block.as_ref().unwrap_or(&old);
 
+        let encoding = MessageEncoding::named(signal, &block.encoding)?;
+        let is_jaeger = encoding == MessageEncoding::Spans(SpanEncoding::JaegerProto);
         let partition = match signal {
             Signal::Logs if self.partition_logs_by_trace_id => Some(messages::PartitionKey::Trace),
             Signal::Logs if self.partition_logs_by_resource_attributes => {
@@ -377,11 +401,19 @@ impl Arguments {
                 Some(messages::PartitionKey::Resource)
             }
             Signal::Traces if self.partition_traces_by_id => Some(messages::PartitionKey::Trace),
+            Signal::Traces if is_jaeger && block.message_key_from_metadata_key.is_empty() => {
+                Some(messages::PartitionKey::JaegerTrace)
+            }
             _ => None,
         };
+        let fixed_headers = self.record_header.iter().map(|header| {
+            let value = header.value.as_ref().map_or("", Secret::expose);
+            (header.name.clone(), bytes::Bytes::from(value.to_owned()))
+        });
 
         Ok(SignalRoute {
-            encoding: MessageEncoding::named(signal, &block.encoding)?,
+            encoding,
+            fixed_headers: fixed_headers.collect(),
             topic: match block.topic.as_str() {
                 "" => default_topic.to_owned(),
                 topic => topic.to_owned(),
@@ -398,7 +430,7 @@ impl Arguments {
     fn writer(&self) -> Result<Producer, ComponentError> {
         let invalid = |error: ArgumentError| format!("producer.{error}");
         let access = access(
-            &self.brokers,
+            &add_default_ports(&self.brokers),
             &self.client_id,
             &self.authentication,
             self.tls.as_ref(),
@@ -420,7 +452,10 @@ impl Arguments {
                 bytes_max: usize::try_from(producer.max_message_bytes).unwrap_or(usize::MAX),
                 creates_topics: producer.allow_auto_topic_creation,
                 refresh_interval: refresh_interval.unwrap_or(Duration::from_secs(600)),
-                records_max: usize::try_from(producer.flush_max_messages).unwrap_or(usize::MAX),
+                records_max: match producer.flush_max_messages {
+                    0 => usize::MAX,
+                    count => usize::try_from(count).unwrap_or(usize::MAX),
+                },
             },
         ))
     }
@@ -470,6 +505,7 @@ impl graph::Component for Component {
 
         let cluster = KafkaDestination {
             writer: arguments.writer()?,
+            budget: ctx.services().memory().clone(),
             has_retry_limit: !arguments.retry_on_failure.max_elapsed_time.is_zero(),
             has_dynamic_topics: routes.iter().any(|route| {
                 !route.topic_from_attribute.is_empty() || !route.topic_from_metadata.is_empty()
@@ -530,6 +566,7 @@ impl graph::Component for Component {
 /// The Kafka cluster as a delivery destination.
 struct KafkaDestination {
     writer: Producer,
+    budget: MemoryBudget,
     /// Whether the data selects the topic.
     has_dynamic_topics: bool,
     /// Whether `max_elapsed_time` is set.
@@ -540,9 +577,14 @@ struct KafkaDestination {
 impl KafkaDestination {
     async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let encoder = self.encoder.clone();
-        let records = offload(request.frame.bytes.len(), move || encoder.record(request)).await;
-        let records = match records {
-            Ok(Ok(records)) => records,
+        let mut memory = working_memory(&self.budget, &request);
+        let records = offload(request.frame.bytes.len(), move || {
+            let records = encoder.record(&request, &mut memory);
+            records.map(|records| (records, memory))
+        })
+        .await;
+        let (records, _memory) = match records {
+            Ok(Ok(encoded)) => encoded,
             Ok(Err(verdict)) => return verdict,
             // The process is shutting down. The request stays queued for the next run.
             Err(error) => {
@@ -635,7 +677,7 @@ mod tests {
         for (bad, part) in [
             ("brokers = []", "at least one broker"),
             ("metrics {\nencoding = \"raw\"\n}", "otlp_json"),
-            ("traces {\nencoding = \"jaeger_proto\"\n}", "not supported"),
+            ("traces {\nencoding = \"jaeger_json\"\n}", "not supported"),
             ("producer {\ncompression = \"brotli\"\n}", "snappy"),
             ("producer {\nrequired_acks = 2\n}", "must be 0, 1 or -1"),
             (

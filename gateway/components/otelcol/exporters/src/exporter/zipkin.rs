@@ -11,7 +11,7 @@
 //! }
 //! ```
 
-mod span;
+pub(super) mod span;
 
 use std::time::Duration;
 

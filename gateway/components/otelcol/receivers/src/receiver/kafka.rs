@@ -52,7 +52,7 @@ use kafka::{
 use otelcol_shared::{
     DebugMetrics, OutputBlock,
     blocks::ClientTlsBlock,
-    kafka::{AuthenticationBlock, MetadataBlock, access, tls_warnings},
+    kafka::{AuthenticationBlock, MetadataBlock, access, add_default_ports, tls_warnings},
 };
 use protos::{
     Budget, Signal,
@@ -77,7 +77,8 @@ const METADATA_BYTES: usize = 256;
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct Arguments {
-    /// Bootstrap brokers, as `host:port`. The other brokers are discovered through them.
+    /// Bootstrap brokers, as `host:port`. The default port is 9092. The other brokers are
+    /// discovered through them.
     #[attr]
     brokers: Vec<String>,
     /// Kafka protocol version.
@@ -309,7 +310,12 @@ impl TopicsBlock {
         if wanted.names.is_some() || self.exclude_topics.is_empty() {
             return Ok(wanted);
         }
-        let patterns = self.exclude_topics.iter().map(|pattern| {
+        // An empty pattern, as from an unset variable, would exclude every topic.
+        let patterns = self
+            .exclude_topics
+            .iter()
+            .filter(|pattern| !pattern.is_empty());
+        let patterns = patterns.map(|pattern| {
             let compiled = engine::relabel::search(pattern);
             compiled.map_err(|why| format!("exclude_topics {pattern:?}: {why}"))
         });
@@ -326,7 +332,8 @@ impl TopicsBlock {
 
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
-        check_brokers(&self.brokers).map_err(|why| ArgumentError::new("brokers", why))?;
+        check_brokers(&add_default_ports(&self.brokers))
+            .map_err(|why| ArgumentError::new("brokers", why))?;
         if !self.group_rebalance_strategy.is_empty() && !self.group_rebalance_strategies.is_empty()
         {
             let why = "and group_rebalance_strategies are both set; use only \
@@ -411,7 +418,7 @@ impl Arguments {
 
     fn access(&self) -> Result<ClusterSettings, ComponentError> {
         access(
-            &self.brokers,
+            &add_default_ports(&self.brokers),
             &self.client_id,
             &self.authentication,
             self.tls.as_ref(),
@@ -608,10 +615,7 @@ impl RecordForwarder {
         record: &ConsumedRecord,
         resources: u32,
     ) -> Result<(), batch::Refusal> {
-        let extracted = record
-            .headers
-            .iter()
-            .filter(|(name, _)| self.headers.contains(name));
+        let extracted = select_headers(record, &self.headers);
         let sizes =
             extracted.map(|(name, value)| name.len() + String::from_utf8_lossy(value).len());
         let bytes = sizes.sum::<usize>() as u64 * u64::from(resources);
@@ -654,8 +658,7 @@ impl RecordForwarder {
             }
         };
 
-        let headers = record.headers.iter();
-        let headers = headers.filter(|(name, _)| self.headers.contains(name));
+        let headers = select_headers(record, &self.headers);
         let headers = headers.map(|(name, value)| {
             let value = String::from_utf8_lossy(value);
             (format!("kafka.header.{name}"), Encoded::from(&*value))
@@ -730,6 +733,16 @@ impl RecordForwarder {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
+}
+
+/// Returns the first header with each of the names.
+fn select_headers<'a>(
+    record: &'a ConsumedRecord,
+    names: &'a [String],
+) -> impl Iterator<Item = &'a (String, bytes::Bytes)> {
+    names
+        .iter()
+        .filter_map(|wanted| record.headers.iter().find(|(name, _)| name == wanted))
 }
 
 impl RecordHandler for RecordForwarder {
@@ -827,11 +840,27 @@ mod tests {
     fn exclude_topics_filters_pattern_matches() {
         let block = TopicsBlock {
             topics: vec!["^log-.*".to_owned()],
-            exclude_topics: vec!["^log-test".to_owned()],
+            exclude_topics: vec!["^log-test".to_owned(), String::new()],
             ..TopicsBlock::default()
         };
         let wanted = block.wanted("otlp_logs").unwrap();
         let found = ["log-a", "log-test-b", "a"].map(|name| (wanted.matches)(name));
         assert_eq!(found, [true, false, false]);
+    }
+
+    #[test]
+    fn first_value_of_a_repeated_header_is_extracted() {
+        let headers = [("other", "a"), ("team", "b"), ("team", "c")];
+        let record = ConsumedRecord {
+            headers: headers
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value.into()))
+                .collect(),
+            ..ConsumedRecord::default()
+        };
+
+        let names = ["team".to_owned(), "absent".to_owned()];
+        let selected: Vec<_> = select_headers(&record, &names).collect();
+        assert_eq!(selected, [&record.headers[1]]);
     }
 }

@@ -15,9 +15,8 @@ use crate::{
 const CHILD_OF: u64 = 0;
 const FOLLOWS_FROM: u64 = 1;
 
-/// Encodes a `jaeger.api_v2.Batch` with one span. The span has its own process, so batches of
-/// different resources can be concatenated.
-pub(super) fn encode_span(span: &Span, context: &ItemContext<'_>) -> Result<Vec<u8>, EncodeError> {
+/// Encodes a `jaeger.api_v2.Span` with its own process.
+pub(crate) fn encode_span(span: &Span, context: &ItemContext<'_>) -> Result<Vec<u8>, EncodeError> {
     if !are_valid(&span.trace_id, &span.span_id) {
         return Err(EncodeError::Invalid(
             "the span has no valid trace ID or span ID",
@@ -46,10 +45,7 @@ pub(super) fn encode_span(span: &Span, context: &ItemContext<'_>) -> Result<Vec<
         write::bytes(&mut out, 9, &encode_log(event));
     }
     write::bytes(&mut out, 10, &encode_process(&context.resource));
-
-    let mut batch = Vec::new();
-    write::bytes(&mut batch, 1, &out);
-    Ok(batch)
+    Ok(out)
 }
 
 fn are_valid(trace_id: &[u8], span_id: &[u8]) -> bool {

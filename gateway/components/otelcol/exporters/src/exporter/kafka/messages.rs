@@ -5,13 +5,15 @@ use std::collections::{HashMap, HashSet};
 use ::kafka::producer::ProducerMessage;
 use bytes::Bytes;
 use engine::{
-    batch::RequestMetadata,
+    batch::{RequestMetadata, WorkingMemory},
     delivery::{DeliveryVerdict, ExportRequest},
 };
 use protos::{
     AttributeValue, LogRecord, Resource, Signal, Span, SplitGranularity, resources, split,
 };
-use xxhash_rust::xxh3::xxh3_128;
+
+use super::{resource_key::hash_resource, spans::SpanEncoding};
+use crate::value::hex_id;
 
 /// A request is split if partitioning it by trace would add more than this many bytes.
 const COPIED_BYTES_MAX: usize = 8 << 20;
@@ -40,6 +42,8 @@ pub(super) enum MessageEncoding {
     Json,
     /// The body of each log record.
     Raw,
+    /// Jaeger or Zipkin spans.
+    Spans(SpanEncoding),
 }
 
 /// What to partition by.
@@ -49,6 +53,8 @@ pub(super) enum PartitionKey {
     Resource,
     /// The trace ID.
     Trace,
+    /// The trace ID, without its upper half if that is zero.
+    JaegerTrace,
 }
 
 /// The routing settings for one signal.
@@ -61,6 +67,8 @@ pub(super) struct SignalRoute {
     pub(super) key_from_metadata: String,
     /// Client request headers to copy to records.
     pub(super) headers: Vec<String>,
+    /// Headers that every record gets.
+    pub(super) fixed_headers: Vec<(String, Bytes)>,
     pub(super) partition: Option<PartitionKey>,
 }
 
@@ -83,6 +91,13 @@ impl MessageEncoding {
             "" | "otlp_proto" => Ok(Self::Protobuf),
             "otlp_json" => Ok(Self::Json),
             "raw" if signal == Signal::Logs => Ok(Self::Raw),
+            "jaeger_proto" if signal == Signal::Traces => {
+                Ok(Self::Spans(SpanEncoding::JaegerProto))
+            }
+            "zipkin_json" if signal == Signal::Traces => Ok(Self::Spans(SpanEncoding::ZipkinJson)),
+            "zipkin_proto" if signal == Signal::Traces => {
+                Ok(Self::Spans(SpanEncoding::ZipkinProto))
+            }
             "jaeger_proto" | "jaeger_json" | "zipkin_proto" | "zipkin_json" => {
                 Err(EncodingError::Unsupported(name.to_owned()))
             }
@@ -105,7 +120,11 @@ impl RecordEncoder {
     ///
     /// # Errors
     /// Returns the delivery result if the request is unreadable or a record is too large.
-    pub(super) fn record(&self, request: ExportRequest) -> Result<Records, DeliveryVerdict> {
+    pub(super) fn record(
+        &self,
+        request: &ExportRequest,
+        memory: &mut WorkingMemory,
+    ) -> Result<Records, DeliveryVerdict> {
         let signal = request.otlp()?;
         let route = match signal {
             Signal::Logs => &self.routes[0],
@@ -113,12 +132,14 @@ impl RecordEncoder {
             Signal::Traces => &self.routes[2],
         };
 
-        let frame = request.frame;
+        let frame = &request.frame;
         let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let body =
             body.map_err(|error| DeliveryVerdict::refused("unreadable", error.to_string()))?;
-        if route.partition == Some(PartitionKey::Trace)
-            && copied_bytes(signal, &body) > COPIED_BYTES_MAX
+        if matches!(
+            route.partition,
+            Some(PartitionKey::Trace | PartitionKey::JaegerTrace)
+        ) && copied_bytes(signal, &body) > COPIED_BYTES_MAX
         {
             let message =
                 format!("copying resources to each trace needs more than {COPIED_BYTES_MAX} bytes");
@@ -129,13 +150,14 @@ impl RecordEncoder {
             let values = request.metadata.values(name);
             values.map(|value| (name.clone(), Bytes::copy_from_slice(value.as_bytes())))
         });
-        let headers: Vec<(String, Bytes)> = headers.collect();
+        let headers: Vec<(String, Bytes)> =
+            route.fixed_headers.iter().cloned().chain(headers).collect();
 
         let mut records = Records::new();
         for (topic, body) in route.by_topic(signal, &request.metadata, body) {
             let mut messages = Vec::new();
             for (key, body) in route.by_key(signal, &request.metadata, body) {
-                for value in route.encode(signal, body)? {
+                for value in route.encode(request, body, memory)? {
                     if value.len() > self.bytes_max {
                         let length = value.len();
                         let most = self.bytes_max;
@@ -226,23 +248,18 @@ impl SignalRoute {
         let parts = match partition {
             PartitionKey::Resource => {
                 split(signal, &body, SplitGranularity::Resource, |resource| {
-                    let mut attributes: Vec<_> = Resource::new(resource)
-                        .attributes()
-                        .map(|attribute| format!("{}={:?}", attribute.key, attribute.value))
-                        .collect();
-                    attributes.sort_unstable();
-                    keys.intern(
-                        xxh3_128(attributes.join(",").as_bytes())
-                            .to_be_bytes()
-                            .to_vec(),
-                    )
+                    keys.intern(hash_resource(Resource::new(resource)))
                 })
             }
-            PartitionKey::Trace => split(signal, &body, SplitGranularity::Item, |item| {
-                let trace = trace_id(signal, item);
-                let digits = trace.iter().map(|byte| format!("{byte:02x}"));
-                keys.intern(digits.collect::<String>().into_bytes())
-            }),
+            PartitionKey::Trace | PartitionKey::JaegerTrace => {
+                split(signal, &body, SplitGranularity::Item, |item| {
+                    let trace = trace_id(signal, item);
+                    let short_id = trace
+                        .strip_prefix(&[0; 8])
+                        .filter(|_| partition == PartitionKey::JaegerTrace);
+                    keys.intern(hex_id(short_id.unwrap_or(trace)).into_bytes())
+                })
+            }
         };
 
         let parts = parts.into_iter().map(|part| {
@@ -252,15 +269,25 @@ impl SignalRoute {
         parts.collect()
     }
 
-    fn encode(&self, signal: Signal, body: Bytes) -> Result<Vec<Bytes>, DeliveryVerdict> {
+    fn encode(
+        &self,
+        request: &ExportRequest,
+        body: Bytes,
+        memory: &mut WorkingMemory,
+    ) -> Result<Vec<Bytes>, DeliveryVerdict> {
         let unreadable = |why: String| DeliveryVerdict::refused("unreadable", why);
         match self.encoding {
             MessageEncoding::Protobuf => Ok(vec![body]),
             MessageEncoding::Json => {
-                let json = protos::json::from_protobuf(signal, &body);
+                let json = protos::json::from_protobuf(request.otlp()?, &body);
                 Ok(vec![
                     json.map_err(|error| unreadable(error.to_string()))?.into(),
                 ])
+            }
+            MessageEncoding::Spans(encoding) => {
+                let mut part = request.clone();
+                part.frame.bytes = body;
+                encoding.encode_request(&part, memory)
             }
             MessageEncoding::Raw => {
                 let records = resources(&body)
@@ -270,10 +297,10 @@ impl SignalRoute {
                     AttributeValue::Bytes(bytes) => Bytes::copy_from_slice(bytes),
                     AttributeValue::Empty => Bytes::new(),
                     // String bodies are JSON-encoded too.
-                    AttributeValue::Text(text) => serde_json::Value::from(text).to_string().into(),
+                    AttributeValue::Text(text) => gocompat::go_json::write(&text.into()).into(),
                     other => other.to_text().into_owned().into(),
                 });
-                Ok(bodies.collect())
+                Ok(bodies.filter(|body| !body.is_empty()).collect())
             }
         }
     }
@@ -314,7 +341,7 @@ impl<T: Clone + Default + Eq + std::hash::Hash> ValueInterner<T> {
 mod tests {
     use std::time::SystemTime;
 
-    use engine::batch::{Codec, OtlpFrame, Tenant};
+    use engine::batch::{Codec, MemoryBudget, OtlpFrame, Tenant};
     use protos::Budget;
 
     use super::*;
@@ -327,6 +354,7 @@ mod tests {
             topic_from_attribute: String::new(),
             key_from_metadata: String::new(),
             headers: Vec::new(),
+            fixed_headers: Vec::new(),
             partition: None,
         }
     }
@@ -357,13 +385,23 @@ mod tests {
             resource("a", &[one.clone(), two]),
             resource("", &[one])
         );
-        let body = protos::json::to_protobuf(Signal::Logs, json.as_bytes(), &Budget::default());
+        encode_json(Signal::Logs, &json, route, metadata, bytes_max)
+    }
+
+    fn encode_json(
+        signal: Signal,
+        json: &str,
+        route: SignalRoute,
+        metadata: &[(&str, &str)],
+        bytes_max: usize,
+    ) -> Result<Records, DeliveryVerdict> {
+        let body = protos::json::to_protobuf(signal, json.as_bytes(), &Budget::default());
         let body = Bytes::from(body.unwrap());
 
         let pairs = metadata.iter();
         let pairs = pairs.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let request = ExportRequest {
-            signal: Signal::Logs.into(),
+            signal: signal.into(),
             frame: OtlpFrame {
                 codec: Codec::Identity,
                 plain_length: body.len() as u64,
@@ -377,8 +415,9 @@ mod tests {
             again: false,
             attempt: 0,
         };
-        let routes = vec![route];
-        RecordEncoder { routes, bytes_max }.record(request)
+        let routes = vec![route; 3];
+        let mut memory = crate::item::working_memory(&MemoryBudget::new(16 << 20), &request);
+        RecordEncoder { routes, bytes_max }.record(&request, &mut memory)
     }
 
     fn topics_and_keys(records: &Records) -> Vec<(&str, Vec<String>)> {
@@ -457,5 +496,64 @@ mod tests {
             matches!(large, Err(DeliveryVerdict::TooLarge { .. })),
             "{large:?}"
         );
+    }
+
+    #[test]
+    fn raw_records_match_those_of_the_collector() {
+        let json = r#"{"resourceLogs": [{
+            "resource": {"attributes": [
+                {"key": "b", "value": {"boolValue": true}},
+                {"key": "a", "value": {"stringValue": "x"}}]},
+            "scopeLogs": [{"logRecords": [{}, {"body": {"stringValue": "<"}}]}]}]}"#;
+        let route = SignalRoute {
+            encoding: MessageEncoding::Raw,
+            partition: Some(PartitionKey::Resource),
+            fixed_headers: vec![("team".to_owned(), "shop".into())],
+            ..default_route()
+        };
+
+        let records = encode_json(Signal::Logs, json, route, &[], 1 << 20).unwrap();
+        let messages = &records[0].1;
+        assert_eq!(messages.len(), 1);
+        assert_eq!(messages[0].value, r#""\u003c""#);
+        assert_eq!(messages[0].headers[0].1, "shop");
+
+        let hash = xxhash_rust::xxh64::xxh64(b"\xf4a\xf7x\xf4b\xf8", 0);
+        assert!(
+            messages[0]
+                .key
+                .as_ref()
+                .unwrap()
+                .starts_with(&hash.to_le_bytes())
+        );
+    }
+
+    #[test]
+    fn jaeger_has_a_record_per_span_and_zipkin_a_list() {
+        let span = r#"{"traceId": "0000000000000000ab00000000000001", "spanId": "0000000000000002", "name": "get"}"#;
+        let json =
+            format!(r#"{{"resourceSpans": [{{"scopeSpans": [{{"spans": [{span}, {span}]}}]}}]}}"#);
+        let encode_as = |name: &str, partition| {
+            let encoding = MessageEncoding::named(Signal::Traces, name).unwrap();
+            let route = SignalRoute {
+                encoding,
+                partition,
+                ..default_route()
+            };
+            encode_json(Signal::Traces, &json, route, &[], 1 << 20)
+                .unwrap()
+                .remove(0)
+                .1
+        };
+
+        let messages = encode_as("jaeger_proto", Some(PartitionKey::JaegerTrace));
+        assert_eq!(messages.len(), 2);
+        assert_eq!(messages[0].key, Some(Bytes::from("ab00000000000001")));
+        // A bare span starts with its trace ID.
+        assert!(messages[0].value.starts_with(b"\x0a\x10"));
+
+        let messages = encode_as("zipkin_json", None);
+        let spans: serde_json::Value = serde_json::from_slice(&messages[0].value).unwrap();
+        assert_eq!(spans[1]["name"], "get");
     }
 }

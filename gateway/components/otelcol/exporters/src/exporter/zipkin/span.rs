@@ -27,7 +27,7 @@ const KINDS: [&str; 5] = ["", "CLIENT", "SERVER", "PRODUCER", "CONSUMER"];
 
 type Tags = BTreeMap<String, String>;
 
-pub(super) struct ZipkinSpan<'a> {
+pub(crate) struct ZipkinSpan<'a> {
     span: &'a Span,
     kind: usize,
     /// In microseconds. Zero means unknown, so shorter spans are rounded up.
@@ -44,7 +44,7 @@ struct ZipkinEndpoint {
 }
 
 impl<'a> ZipkinSpan<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         span: &'a Span,
         context: &ItemContext<'_>,
         default_service: &str,
@@ -97,7 +97,7 @@ impl<'a> ZipkinSpan<'a> {
         })
     }
 
-    pub(super) fn to_json(&self) -> Json {
+    pub(crate) fn to_json(&self) -> Json {
         let span = self.span;
         let event = |event: &Event| json!({ "timestamp": self.time_of(event), "value": event_annotation(event) });
         without_empty(json!({
@@ -116,7 +116,7 @@ impl<'a> ZipkinSpan<'a> {
     }
 
     /// Encodes a `zipkin.proto3.ListOfSpans` with this span.
-    pub(super) fn to_protobuf(&self) -> Vec<u8> {
+    pub(crate) fn to_protobuf(&self) -> Vec<u8> {
         let span = self.span;
         let mut out = Vec::new();
         write::bytes(&mut out, 1, &span.trace_id);

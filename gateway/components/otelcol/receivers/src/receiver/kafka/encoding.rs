@@ -1,6 +1,5 @@
 //! Kafka message encodings, and their translation to OTLP.
 
-use encoding_rs::Encoding as Charset;
 use engine::{batch::Refusal, net::reservation::RequestReservation};
 use protos::{
     Budget, FormatError, Signal, Translated,
@@ -15,9 +14,9 @@ use protos::{
     zipkin::{self, Format},
 };
 use serde_json::Value as Json;
-use support::clock;
+use support::{charset::Charset, clock};
 
-use super::super::admission::complete;
+use super::super::{admission::complete, operators::TextEncoding};
 
 /// Estimated memory for one parsed JSON value and its OTLP copy.
 const JSON_VALUE_BYTES: u64 = 256;
@@ -32,7 +31,7 @@ pub(super) enum EncodingError {
 }
 
 /// The encoding of record values.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum RecordEncoding {
     /// OTLP protobuf.
     Protobuf,
@@ -45,7 +44,7 @@ pub(super) enum RecordEncoding {
     /// Raw bytes, used as the body of a log record.
     Raw,
     /// Text, used as the body of a log record.
-    Text(&'static Charset),
+    Text(Charset),
     /// JSON, used as the body of a log record.
     Body,
 }
@@ -57,7 +56,10 @@ impl RecordEncoding {
     /// If the signal does not support it.
     pub(super) fn named(signal: Signal, name: &str) -> Result<Self, EncodingError> {
         let text = name.strip_prefix("text_");
-        let charset = text.and_then(|label| Charset::for_label(label.as_bytes()));
+        let charset = text.and_then(|label| TextEncoding::new(label).ok());
+        let charset = charset
+            .filter(|encoding| !encoding.is_bytes)
+            .map(|encoding| encoding.charset);
 
         Ok(match (signal, name) {
             (_, "" | "otlp_proto") => Self::Protobuf,
@@ -67,7 +69,7 @@ impl RecordEncoding {
             (Signal::Traces, "zipkin_json") => Self::Zipkin(Format::V2Json),
             (Signal::Traces, "zipkin_thrift") => Self::Zipkin(Format::V1Thrift),
             (Signal::Logs, "raw") => Self::Raw,
-            (Signal::Logs, "text") => Self::Text(encoding_rs::UTF_8),
+            (Signal::Logs, "text" | "text_nop") => Self::Text(encoding_rs::UTF_8.into()),
             (Signal::Logs, "json") => Self::Body,
             (Signal::Logs, _) if text.is_some() => {
                 Self::Text(charset.ok_or_else(|| EncodingError::Charset(name.to_owned()))?)
@@ -95,13 +97,13 @@ impl RecordEncoding {
     /// # Errors
     /// If the value is invalid, or if not enough memory is available.
     pub(super) fn request(
-        self,
+        &self,
         signal: Signal,
         value: &[u8],
         time: i64,
         mut share: RequestReservation,
     ) -> Result<Translated, Refusal> {
-        if self == Self::Body {
+        if *self == Self::Body {
             let values = value.iter().filter(|byte| b",[{".contains(byte));
             share.reserve(values.count() as u64 * JSON_VALUE_BYTES)?;
         }
@@ -111,7 +113,7 @@ impl RecordEncoding {
     }
 
     fn translate(
-        self,
+        &self,
         signal: Signal,
         value: &[u8],
         time: i64,
@@ -133,12 +135,15 @@ impl RecordEncoding {
                     parse_string_tags: false,
                     now: clock::nanoseconds(),
                 };
-                return zipkin::translate(format, value, options, budget);
+                return zipkin::translate(*format, value, options, budget);
             }
             Self::Raw => log_request(Some(Value::BytesValue(value.to_vec())), time),
             Self::Text(charset) => {
-                let (text, _, _) = charset.decode(value);
-                log_request(Some(Value::StringValue(text.into_owned())), time)
+                let (text, _, _) = charset.encoding.decode(value);
+                log_request(
+                    Some(Value::StringValue(charset.text(text.into_owned()))),
+                    time,
+                )
             }
             Self::Body => {
                 let body = serde_json::from_str::<Json>(&protos::lenient::repair_json(value));
@@ -219,6 +224,9 @@ mod tests {
     fn decodes_each_encoding() {
         for (encoding, value, body) in [
             ("raw", &b"a"[..], r#""body":{"bytesValue":"YQ=="}"#),
+            ("text_utf16", b"a\0", r#""stringValue":"a""#),
+            ("text_ascii", b"\xc3\xbc", r#""stringValue":"ü""#),
+            ("text_ibm850", b"\x81", r#""stringValue":"ü""#),
             ("text", b"a\xff", "\"body\":{\"stringValue\":\"a\u{fffd}\"}"),
             (
                 "text_shift_jis",
