@@ -17,6 +17,7 @@ pub(crate) mod reopen;
 pub(crate) mod reservation;
 pub(crate) mod shared;
 pub(crate) mod stats;
+mod watermark_writer;
 pub(crate) mod writer;
 
 use std::fmt;

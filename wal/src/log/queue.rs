@@ -367,10 +367,8 @@ impl Queue {
         }
 
         self.shared.schedule_progress_write();
-        let shared = self.shared.clone();
-        let id = self.id;
-        // It does not panic, and is cancelled only when the runtime shuts down.
-        let _ = crate::spawn_blocking(move || shared.read_watermark.record(id, position.0)).await;
+        // It fails only when the runtime shuts down.
+        let _ = self.shared.write_watermark(self.id, position.0).await;
     }
 
     /// A close lower bound of the time at which the oldest pending record was accepted.

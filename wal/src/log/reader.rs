@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::task::JoinHandle;
 
 use crate::error::Error;
 use crate::format::record::Record;
@@ -40,7 +39,7 @@ pub struct Reader {
     is_draining: bool,
     /// A read watermark that has not been persisted yet.
     unpersisted_watermark: Option<u64>,
-    watermark_write: Option<JoinHandle<()>>,
+    watermark_write: Option<oneshot::Receiver<()>>,
 }
 
 impl Reader {
@@ -95,7 +94,7 @@ impl Reader {
     pub async fn persist_watermark(&mut self) {
         loop {
             if let Some(watermark_write) = &mut self.watermark_write {
-                // It does not panic, and is cancelled only when the runtime shuts down.
+                // It fails only when the runtime shuts down.
                 let _ = watermark_write.await;
                 self.watermark_write = None;
             }
@@ -103,11 +102,7 @@ impl Reader {
             let Some(end) = self.unpersisted_watermark.take() else {
                 return;
             };
-            let shared = self.queue.shared.clone();
-            let id = self.queue.id;
-            self.watermark_write = Some(crate::spawn_blocking(move || {
-                shared.read_watermark.record(id, end)
-            }));
+            self.watermark_write = Some(self.queue.shared.write_watermark(self.queue.id, end));
         }
     }
 

@@ -12,6 +12,7 @@ use crate::index::WalIndex;
 use crate::log::fetch::RecordFetcher;
 use crate::log::linger::CommitCounter;
 use crate::log::metrics::WalMetrics;
+use crate::log::watermark_writer::PendingWatermarks;
 use crate::log::writer::WriterJob;
 use crate::options::{COUNTS_DELAY, Options, PROGRESS_DELAY};
 use crate::store::RocksStore;
@@ -30,6 +31,7 @@ pub(crate) struct SharedState {
     pub(crate) arrivals: CommitCounter,
     pub(crate) fetcher: RecordFetcher,
     pub(crate) read_watermark: ReadWatermark,
+    pub(crate) pending_watermarks: PendingWatermarks,
     pub(crate) metrics: WalMetrics,
     /// Bytes that readers have read from disk but not yet dispatched.
     pub(crate) chunks: Arc<AtomicUsize>,
@@ -67,6 +69,7 @@ impl SharedState {
             arrivals: CommitCounter::default(),
             fetcher: RecordFetcher::default(),
             read_watermark,
+            pending_watermarks: PendingWatermarks::default(),
             metrics: WalMetrics::default(),
             chunks: Arc::default(),
             waiting: Arc::default(),
