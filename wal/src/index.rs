@@ -64,7 +64,7 @@ pub(crate) struct WalIndex {
     /// The destinations that have a share even without a queue.
     pub(crate) reserved_shares: Vec<Weak<Pool>>,
     names: HashMap<Arc<str>, u32>,
-    sets: HashMap<Vec<u32>, u32>,
+    sets: HashMap<Box<[u32]>, u32>,
     /// The first sequence number that readers may not see yet. Everything below it is durable.
     pub(crate) visible: u64,
     /// Queues whose progress has not been written yet.
@@ -117,7 +117,9 @@ impl WalIndex {
                 queue.join(id);
             }
         }
-        self.sets.entry(stream.members.clone()).or_insert(id);
+        self.sets
+            .entry(stream.members.as_slice().into())
+            .or_insert(id);
         self.streams.insert(id, stream);
         self.untrimmed.insert(id);
     }
@@ -164,15 +166,15 @@ impl WalIndex {
             let previous_members = entry.members.clone();
             entry.members.retain(|member| *member != id);
             let members = entry.members.clone();
-            if self.sets.get(&previous_members) == Some(stream) {
-                self.sets.remove(&previous_members);
+            if self.sets.get(previous_members.as_slice()) == Some(stream) {
+                self.sets.remove(previous_members.as_slice());
             }
 
             if members.is_empty() {
                 self.streams.remove(stream);
                 orphans.push(*stream);
             } else {
-                self.sets.entry(members).or_insert(*stream);
+                self.sets.entry(members.into()).or_insert(*stream);
             }
         }
         Some((state, orphans))

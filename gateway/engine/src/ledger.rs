@@ -365,6 +365,8 @@ impl LedgerState {
         add_unread: fn(UnreadData, &mut wal::QueueStats),
     ) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
+        // Most queues may belong to these few accounts, which are found without building labels.
+        let mut overflow: Vec<(QueueLabels, wal::QueueStats)> = Vec::new();
         let open = self.wal.get().into_iter().flat_map(wal::Wal::iter_queues);
         let open = open.filter(|stats| !retiring.contains_key(&stats.name));
         for mut stats in open.chain(retiring.values().cloned()) {
@@ -381,16 +383,32 @@ impl LedgerState {
                 0 => self.tenants.label_for(&key.tenant),
                 _ => key.tenant,
             };
+            let is_overflow = tenant.as_str() == Tenant::OVERFLOW_NAME;
+            if is_overflow
+                && let Some((_, account)) = overflow.iter_mut().find(|(labels, _)| {
+                    labels.signal == key.signal.as_str() && labels.component == component
+                })
+            {
+                account.add(&stats);
+                continue;
+            }
+
             let labels = QueueLabels {
                 component: component.to_owned(),
                 signal: key.signal.as_str(),
                 tenant: tenant.to_string(),
             };
+            if is_overflow {
+                overflow.push((labels, stats));
+                continue;
+            }
             match accounts.entry(labels) {
                 Entry::Vacant(entry) => drop(entry.insert(stats)),
                 Entry::Occupied(mut entry) => entry.get_mut().add(&stats),
             }
         }
+
+        accounts.extend(overflow);
         accounts
     }
 

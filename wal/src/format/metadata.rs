@@ -16,7 +16,7 @@ pub(crate) const FORMAT: u32 = 2;
 pub(crate) const KEYS: u8 = b'k';
 
 /// The key of a metadata entry. Each variant documents its value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum MetadataKey {
     /// `u32`: the format version.
     Format,
@@ -56,9 +56,7 @@ impl MetadataKey {
             }
         };
 
-        let mut bytes = vec![kind];
-        bytes.extend_from_slice(&number.to_be_bytes());
-        bytes
+        std::iter::once(kind).chain(number.to_be_bytes()).collect()
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
@@ -155,7 +153,7 @@ impl IdAllocator {
 
 impl StreamHead {
     pub(crate) fn encode(self) -> Vec<u8> {
-        let mut writer = FieldWriter::default();
+        let mut writer = FieldWriter(Vec::with_capacity(size_of::<Self>()));
         writer.u64(self.sequence).counts(self.total);
         writer.0
     }
@@ -171,7 +169,7 @@ impl StreamHead {
 
 impl QueueProgress {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut writer = FieldWriter::default();
+        let mut writer = FieldWriter(Vec::with_capacity(size_of::<Self>()));
         writer.u64(self.cursor).u64(self.dispatched);
         writer.u64(self.ledger.accepted).u64(self.ledger.delivered);
         writer.u32(self.ledger.dropped.len() as u32);

@@ -4,7 +4,7 @@
 //! that keeps up never reach RocksDB. For metadata, each segment keeps the latest value of every
 //! key.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use crate::format::frame::AtomicWriteBatch;
 use crate::format::metadata::MetadataKey;
@@ -27,8 +27,8 @@ pub(crate) struct WriteBuffer {
 /// The combined changes of a segment's frames, without the records.
 #[derive(Default)]
 struct SegmentDelta {
-    /// `None` marks a deleted entry.
-    metadata: BTreeMap<MetadataKey, Option<Vec<u8>>>,
+    /// `None` marks a deleted entry. Ascending keys would leave half of a `BTreeMap` empty.
+    metadata: HashMap<MetadataKey, Option<Box<[u8]>>>,
     trims: BTreeMap<u32, (u64, u64)>,
     keys_below: Option<u64>,
     /// The segment's records are below this sequence number.
@@ -46,14 +46,21 @@ impl WriteBuffer {
     /// Applies the contents of a frame.
     pub(crate) fn apply(&mut self, changes: &AtomicWriteBatch) {
         for stored in &changes.records {
-            let records = self.records.entry(stored.key.stream).or_default();
+            // With many tenants, most streams have a single record here.
+            let records = self
+                .records
+                .entry(stored.key.stream)
+                .or_insert_with(|| VecDeque::with_capacity(1));
             records.push_back(stored.clone());
             self.bytes += stored.counts.bytes + OVERHEAD;
             self.open.end = stored.key.sequence + 1;
         }
 
         for (key, value) in &changes.metadata {
-            self.open.metadata.insert(*key, Some(value.clone()));
+            match self.open.metadata.entry(*key).or_default() {
+                Some(buffered) if buffered.len() == value.len() => buffered.copy_from_slice(value),
+                buffered => *buffered = Some(value.as_slice().into()),
+            }
         }
         for key in &changes.deleted_keys {
             self.open.metadata.insert(*key, None);
@@ -99,7 +106,7 @@ impl WriteBuffer {
 
         for (key, value) in &delta.metadata {
             match value {
-                Some(value) => changes.metadata.push((*key, value.clone())),
+                Some(value) => changes.metadata.push((*key, value.to_vec())),
                 None => changes.deleted_keys.push(*key),
             }
         }
@@ -135,7 +142,7 @@ impl WriteBuffer {
         for delta in self.deltas() {
             for (key, value) in delta.metadata.iter().filter(|(key, _)| is_wanted(**key)) {
                 match value {
-                    Some(value) => metadata.insert(*key, value.clone()),
+                    Some(value) => metadata.insert(*key, value.to_vec()),
                     None => metadata.remove(key),
                 };
             }

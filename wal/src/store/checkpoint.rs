@@ -38,6 +38,8 @@ impl RocksStore {
             }
         }
 
+        // RocksDB inserts ascending keys faster.
+        changes.metadata.sort_unstable_by_key(|(key, _)| *key);
         changes.metadata.extend(next.map(encode_position));
         self.write(&changes, true)?;
         self.buffer().remove_oldest();

@@ -123,11 +123,16 @@ impl QueueKey {
             QueueLocation::Inherited(origin) => format!("{INHERITED}{origin:016x}/"),
             QueueLocation::Parked(level) => format!("{PARKED}{level}/"),
         };
-        format!(
-            "{prefix}{component}/{}/{}",
-            self.signal.as_str(),
-            self.tenant
-        )
+        let signal = self.signal.as_str();
+        [
+            prefix.as_str(),
+            component,
+            "/",
+            signal,
+            "/",
+            self.tenant.as_str(),
+        ]
+        .concat()
     }
 
     /// Parses the name of a queue in any location into its component and key.

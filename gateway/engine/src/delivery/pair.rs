@@ -58,10 +58,11 @@ enum QueueRole {
 /// The queues of a signal and a tenant.
 #[derive(Debug)]
 pub(super) struct QueuePair {
-    component: Arc<str>,
-    key: QueueKey,
+    pub(super) component: Arc<str>,
+    pub(super) key: QueueKey,
     payload_format: PayloadFormat,
-    limits: wal::QueueLimits,
+    /// `None` for the default. Every idle tenant has a pair, so rare fields are boxed.
+    limits: Option<Box<wal::QueueLimits>>,
     catch_up: CatchUp,
     /// Records before this position were queued before a restart or a reload.
     pub(super) end_at_open: wal::Position,
@@ -78,7 +79,7 @@ pub(super) struct QueuePair {
 #[derive(Debug)]
 struct PairState {
     first: wal::Queue,
-    second: Option<wal::Queue>,
+    second: Option<Box<wal::Queue>>,
     /// The queues that other nodes have handed off.
     inherited: Vec<(QueueLocation, wal::Queue)>,
     /// The queue that receives new data.
@@ -168,13 +169,13 @@ impl QueuePair {
             component: component.clone(),
             key: key.clone(),
             payload_format,
-            limits,
+            limits: (limits != wal::QueueLimits::default()).then(|| Box::new(limits)),
             catch_up: settings.map_or(CatchUp::InOrder, |settings| settings.catch_up),
             end_at_open: first.end(),
             charge,
             state: Mutex::new(PairState {
                 first,
-                second,
+                second: second.map(Box::new),
                 inherited: Vec::new(),
                 current,
             }),
@@ -183,6 +184,10 @@ impl QueuePair {
             opened,
             predecessors: Mutex::default(),
         })
+    }
+
+    fn limits(&self) -> wal::QueueLimits {
+        self.limits.as_deref().copied().unwrap_or_default()
     }
 
     /// Makes this pair wait until `predecessor` is empty, if the payload format is ordered.
@@ -220,8 +225,8 @@ impl QueuePair {
         }
 
         // A limit that refuses would let parked data block the queue that it has to leave.
-        let limits = match self.limits.policy {
-            wal::Policy::DropOldest => self.limits,
+        let limits = match self.limits().policy {
+            wal::Policy::DropOldest => self.limits(),
             wal::Policy::Refuse => wal::QueueLimits::default(),
         };
         let location = QueueLocation::Parked(level);
@@ -314,7 +319,7 @@ impl QueuePair {
         let parked = parked.map(|(level, queue)| (QueueLocation::Parked(level), queue));
         let state = self.state.lock();
         let first = (QueueLocation::First, state.first.clone());
-        let second = state.second.clone();
+        let second = state.second.as_deref().cloned();
         let second = second.map(|queue| (QueueLocation::Second, queue));
         let inherited = state.inherited.iter().cloned();
         std::iter::once(first)
@@ -391,13 +396,13 @@ impl QueuePair {
                 &self.component,
                 &self.key,
                 QueueLocation::Second,
-                self.limits,
+                self.limits(),
             )?);
         }
         let mut state = self.state.lock();
         if let Some(second) = opened {
             state.first.share_budget(&second)?;
-            state.second = Some(second);
+            state.second = Some(Box::new(second));
             self.opened.push((self.component.clone(), self.key.clone()));
         }
         state.current = location.other();
@@ -409,7 +414,7 @@ impl PairState {
     fn queue(&self, location: QueueLocation) -> Option<&wal::Queue> {
         match location {
             QueueLocation::First => Some(&self.first),
-            QueueLocation::Second => self.second.as_ref(),
+            QueueLocation::Second => self.second.as_deref(),
             QueueLocation::Inherited(_) | QueueLocation::Parked(_) => None,
         }
     }

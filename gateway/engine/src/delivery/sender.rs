@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::{sync::Semaphore, time::sleep};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
 
@@ -49,6 +49,10 @@ use crate::{
 /// tenant names. Idle queues are removed long before this limit is reached.
 pub(super) const QUEUES_MAX: usize = 40_000;
 
+/// The queues that requests may open concurrently. Each occupies a blocking thread, and the WAL
+/// creates only one at a time.
+const CONCURRENT_OPENS: usize = 4;
+
 /// How often a component looks for queues that another instance of it has opened.
 pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -70,6 +74,7 @@ pub struct QueueSender {
     queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
     /// Notified when a queue is opened.
     opened: Arc<OpenedQueues>,
+    open_permits: Semaphore,
     pauses: Arc<BlockedQueues>,
 }
 
@@ -103,6 +108,7 @@ impl QueueSender {
             destination,
             queues,
             opened,
+            open_permits: Semaphore::new(CONCURRENT_OPENS),
             pauses,
         }
     }
@@ -338,6 +344,8 @@ impl QueueSender {
             .services()
             .queue_memory()
             .admit_queue(owner, tenant)?;
+        // The semaphore is never closed.
+        let _permit = self.open_permits.acquire().await;
         self.open_pair(owned, charge)
             .await
             .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))

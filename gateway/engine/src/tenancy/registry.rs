@@ -330,7 +330,10 @@ impl TenantRegistry {
     /// A copy of the table, so that visiting all tenants does not block new ones.
     pub(super) fn states(&self) -> Vec<(Tenant, Arc<Mutex<TenantState>>)> {
         let tenants = self.0.tenants.read();
-        tenants.clone().into_iter().collect()
+        tenants
+            .iter()
+            .map(|(tenant, state)| (tenant.clone(), state.clone()))
+            .collect()
     }
 
     fn state(&self, tenant: &Tenant) -> Arc<Mutex<TenantState>> {

@@ -17,7 +17,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
-    task::JoinSet,
+    task::{JoinError, JoinSet},
     time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
@@ -97,7 +97,6 @@ pub(super) struct ConsumerSupervisor<'a> {
 
 /// An empty queue without a consumer.
 struct SuspendedQueue {
-    owned: Owned,
     slot: QueueSlot,
     queue: wal::Queue,
     /// Whether it was last suspended for at least [`SPARSE_GAP`].
@@ -105,6 +104,10 @@ struct SuspendedQueue {
 }
 
 impl SuspendedQueue {
+    fn pair_key(&self) -> Owned {
+        (self.slot.pair.component.clone(), self.slot.pair.key.clone())
+    }
+
     fn until_pending(mut self) -> BoxFuture<'static, Self> {
         Box::pin(async move {
             let since = Instant::now();
@@ -175,15 +178,18 @@ impl<'a> ConsumerSupervisor<'a> {
                     self.start_consumers(opened);
                 }
                 Some(ended) = self.tasks.join_next() => {
-                    if let Ok(Some(idle)) = ended {
-                        self.release_limit(&idle.owned.1);
-                        if let Some(running) = self.running.get(&idle.owned) {
-                            running.update_charge();
-                        }
-                        self.suspended.push(idle.until_pending());
+                    self.suspend_queue(ended);
+                    while let Some(ended) = self.tasks.try_join_next() {
+                        self.suspend_queue(ended);
                     }
                 }
-                Some(suspended) = self.suspended.next() => self.start_consumer(suspended),
+                Some(suspended) = self.suspended.next() => {
+                    // One group of the WAL wakes many queues.
+                    self.start_consumer(suspended);
+                    while let Some(Some(suspended)) = self.suspended.next().now_or_never() {
+                        self.start_consumer(suspended);
+                    }
+                }
                 () = rescan.notified() => sender.open_leftovers().await?,
                 () = stop.cancelled() => break,
                 () = sleep_until(next_round) => {
@@ -208,6 +214,16 @@ impl<'a> ConsumerSupervisor<'a> {
         Ok(())
     }
 
+    /// Suspends the queue of a consumer that ended because it was idle.
+    fn suspend_queue(&mut self, ended: Result<Option<SuspendedQueue>, JoinError>) {
+        let Ok(Some(idle)) = ended else { return };
+        self.release_limit(&idle.slot.pair.key);
+        if let Some(running) = self.running.get(&idle.pair_key()) {
+            running.update_charge();
+        }
+        self.suspended.push(idle.until_pending());
+    }
+
     fn start_consumers(&mut self, pairs: Vec<Owned>) {
         let sender = self.sender;
         for owned in pairs {
@@ -219,7 +235,7 @@ impl<'a> ConsumerSupervisor<'a> {
                 .entry(owned.clone())
                 .or_insert_with(|| RunningConsumers {
                     pair: pair.clone(),
-                    locations: Vec::new(),
+                    locations: Vec::with_capacity(1),
                     stop: Weak::new(),
                     last_use: (0, Instant::now()),
                 });
@@ -236,16 +252,14 @@ impl<'a> ConsumerSupervisor<'a> {
                     .services()
                     .tenants()
                     .attach_queue(&owned.1.tenant, &queue);
-                let owned = owned.clone();
                 let pair = pair.clone();
                 let slot = QueueSlot { pair, location };
                 let opened = SuspendedQueue {
-                    owned,
                     slot,
                     queue,
                     is_sparse: false,
                 };
-                if self.may_suspend(&opened.owned) {
+                if self.may_suspend(&owned) {
                     self.suspended.push(opened.until_pending());
                 } else {
                     self.start_consumer(opened);
@@ -261,11 +275,12 @@ impl<'a> ConsumerSupervisor<'a> {
 
     fn start_consumer(&mut self, suspended: SuspendedQueue) {
         let sender = self.sender;
-        let may_suspend = self.may_suspend(&suspended.owned);
+        let owned = suspended.pair_key();
+        let may_suspend = self.may_suspend(&owned);
         let pair = suspended.slot.pair.clone();
         let location = suspended.slot.location;
         // The pair may have been closed, and even opened again, while the queue was suspended.
-        let running = self.running.get_mut(&suspended.owned);
+        let running = self.running.get_mut(&owned);
         let running = running.filter(|running| Arc::ptr_eq(&running.pair, &pair));
         let Some(running) = running.filter(|_| !suspended.queue.is_removed()) else {
             return;
@@ -276,7 +291,7 @@ impl<'a> ConsumerSupervisor<'a> {
         running.stop = Arc::downgrade(&stop);
         running.update_charge();
 
-        let key = &suspended.owned.1;
+        let key = &owned.1;
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
             let services = sender.ctx.services();
             let ceiling = self.settings.consumers;
