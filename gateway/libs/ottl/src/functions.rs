@@ -6,6 +6,7 @@ mod digest;
 mod editors;
 mod flatten;
 mod fluent;
+mod fluent_influx;
 mod fluent_parser;
 mod format;
 mod grok;
@@ -37,6 +38,7 @@ use crate::path::{PathKey, ResolvedPath, pick};
 use crate::{EvalError, RegexError, Value};
 
 pub use fluent::fluent_time_formats;
+pub use fluent_parser::RubyRegex;
 pub(crate) use inputs::FunctionInputs;
 pub use metrics::{aggregate_points, attributes_mut as point_attributes};
 pub use parse::{csv_fields, split_pairs};
@@ -277,6 +279,7 @@ const COMMON: &[&[OttlFunction]] = &[
     grok::TABLE,
     xml::TABLE,
     fluent::TABLE,
+    fluent_influx::TABLE,
     fluent_parser::TABLE,
     ruby::TABLE,
 ];

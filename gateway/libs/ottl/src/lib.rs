@@ -39,8 +39,8 @@ pub use clock::{now, set_clock};
 pub use context::{ClientInfo, ContextLevel};
 pub use error::{CompileError, CsvError, EvalError, RegexError, TimeFormatError, TimeParseError};
 pub use functions::{
-    Compile, aggregate_points, csv_fields, fluent_time_formats, parse_duration, point_attributes,
-    ruby_time_format, split_pairs,
+    Compile, RubyRegex, aggregate_points, csv_fields, fluent_time_formats, parse_duration,
+    point_attributes, ruby_time_format, split_pairs,
 };
 pub use measure::{AttributeLevel, MeasuredItem, MeasuredNumber, NumericExpressions, measure};
 pub use parser::{NESTING_MAX, STATEMENT_BYTES_MAX};

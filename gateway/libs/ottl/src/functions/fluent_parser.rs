@@ -3,7 +3,9 @@
 mod casts;
 mod formats;
 mod quoted;
+mod ruby_regex;
 
+pub use self::ruby_regex::RubyRegex;
 use self::{casts::cast_field, formats::RecordFormat};
 use super::{
     CompiledArgument, FunctionInputs, OttlFunction,
@@ -33,11 +35,18 @@ pub(super) const TABLE: &[OttlFunction] = &[
             optional("zone", WrittenText),
             optional("keep_time", WrittenBool),
             optional("null_pattern", Pattern),
+            optional("ruby_pattern", WrittenText),
         ],
         parse_record,
     )
     .checked(|arguments, _| {
         arguments[FORMAT] = CompiledArgument::ready(RecordParser::new(arguments)?);
+        if let Some(pattern) = literal_text(arguments, RUBY_PATTERN) {
+            let regex = RubyRegex::new(pattern).ok_or_else(|| {
+                CheckError::invalid("ruby_pattern is invalid or has unsupported syntax")
+            })?;
+            arguments[RUBY_PATTERN] = CompiledArgument::ready(regex);
+        }
         Ok(())
     }),
     editor("report_unparsed", &[], |_, _| Err(EvalError::UNPARSED)),
@@ -59,6 +68,7 @@ const TIME_FORMAT: usize = 11;
 const ZONE: usize = 12;
 const KEEP_TIME: usize = 13;
 const NULL_PATTERN: usize = 14;
+const RUBY_PATTERN: usize = 15;
 
 /// Selects the behaviour where the two agents differ.
 #[derive(Clone, Copy, PartialEq, Eq)]

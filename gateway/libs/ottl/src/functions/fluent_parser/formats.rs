@@ -1,7 +1,8 @@
 //! Splits a line into the fields of a record.
 
 use super::{
-    DELIMITER, FluentAgent, KEYS, LABEL_DELIMITER, PATTERN, SKIP_EMPTY, TARGET, TYPES,
+    DELIMITER, FluentAgent, KEYS, LABEL_DELIMITER, PATTERN, RUBY_PATTERN, RubyRegex, SKIP_EMPTY,
+    TARGET, TYPES,
     casts::parse_integer,
     decode_json,
     quoted::{split_csv, split_logfmt},
@@ -87,8 +88,13 @@ fn capture_groups(
     agent: FluentAgent,
     inputs: FunctionInputs<'_>,
 ) -> Result<Option<OrderedMap<'static>>, EvalError> {
-    let pattern = inputs.pattern(PATTERN)?;
     let skips_empty = inputs.bool_or(SKIP_EMPTY, false)?;
+    if inputs.has(RUBY_PATTERN) {
+        let regex = inputs.ready::<RubyRegex>(RUBY_PATTERN)?;
+        return Ok(regex.capture_fields(text, agent, skips_empty));
+    }
+
+    let pattern = inputs.pattern(PATTERN)?;
     let Some(groups) = pattern.captures(text) else {
         return Ok(None);
     };
