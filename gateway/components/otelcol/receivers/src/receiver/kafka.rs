@@ -196,7 +196,8 @@ pub struct Arguments {
 pub struct TopicsBlock {
     /// The message encoding: `otlp_proto` or `otlp_json`. Traces also support `jaeger_proto`,
     /// `zipkin_proto`, `zipkin_json` and `zipkin_thrift`. Logs also support `raw`, `json`, and
-    /// `text` with an optional character set, as in `text_shift_jis`.
+    /// `text` with an optional character set, as in `text_shift_jis`. With `key_value`, which is
+    /// specific to Corten, the body is a map with the `key` and the `value`, each a string or null.
     #[attr(default = "otlp_proto")]
     encoding: String,
     /// Regular expressions for topics to skip even though a pattern in `topics` matches them.
@@ -584,11 +585,16 @@ impl RecordForwarder {
         tenant: &Tenant,
         record: &ConsumedRecord,
     ) -> Result<(Vec<u8>, u64), batch::Refusal> {
-        let value = record.value.clone().unwrap_or_default();
         let time = record.timestamp.saturating_mul(1_000_000);
         let translated = loop {
             let share = self.admission.share(tenant);
-            match self.encoding.request(self.signal, &value, time, share) {
+            match self.encoding.request(
+                self.signal,
+                record.key.as_deref(),
+                record.value.as_deref(),
+                time,
+                share,
+            ) {
                 Err(refusal) if refusal.is_retryable() => {
                     tokio::time::sleep(batch::Refusal::RETRY_AFTER).await
                 }

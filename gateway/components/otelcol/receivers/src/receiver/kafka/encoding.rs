@@ -47,6 +47,8 @@ pub(super) enum RecordEncoding {
     Text(Charset),
     /// JSON, used as the body of a log record.
     Body,
+    /// The key and the value as text, used as a map in the body of a log record.
+    KeyValue,
 }
 
 impl RecordEncoding {
@@ -71,12 +73,13 @@ impl RecordEncoding {
             (Signal::Logs, "raw") => Self::Raw,
             (Signal::Logs, "text" | "text_nop") => Self::Text(encoding_rs::UTF_8.into()),
             (Signal::Logs, "json") => Self::Body,
+            (Signal::Logs, "key_value") => Self::KeyValue,
             (Signal::Logs, _) if text.is_some() => {
                 Self::Text(charset.ok_or_else(|| EncodingError::Charset(name.to_owned()))?)
             }
             _ => {
                 let others = match signal {
-                    Signal::Logs => ", \"raw\", \"text\" or \"json\"",
+                    Signal::Logs => ", \"key_value\", \"raw\", \"text\" or \"json\"",
                     Signal::Metrics => "",
                     Signal::Traces => {
                         ", \"jaeger_proto\", \"zipkin_proto\", \"zipkin_json\" or \"zipkin_thrift\""
@@ -99,26 +102,32 @@ impl RecordEncoding {
     pub(super) fn request(
         &self,
         signal: Signal,
-        value: &[u8],
+        key: Option<&[u8]>,
+        payload: Option<&[u8]>,
         time: i64,
         mut share: RequestReservation,
     ) -> Result<Translated, Refusal> {
+        let value = payload.unwrap_or_default();
         if *self == Self::Body {
             let values = value.iter().filter(|byte| b",[{".contains(byte));
             share.reserve(values.count() as u64 * JSON_VALUE_BYTES)?;
         }
-        share.translate(value.len(), |budget| {
-            self.translate(signal, value, time, budget)
+
+        let key = key.filter(|_| *self == Self::KeyValue);
+        share.translate(value.len() + key.unwrap_or_default().len(), |budget| {
+            self.translate(signal, key, payload, time, budget)
         })
     }
 
     fn translate(
         &self,
         signal: Signal,
-        value: &[u8],
+        key: Option<&[u8]>,
+        payload: Option<&[u8]>,
         time: i64,
         budget: &Budget,
     ) -> Result<Translated, FormatError> {
+        let value = payload.unwrap_or_default();
         Ok(complete(match self {
             Self::Protobuf => value.to_vec(),
             Self::Json => return Ok(json::translate(signal, value, budget)?),
@@ -142,6 +151,13 @@ impl RecordEncoding {
                 let (text, _, _) = charset.encoding.decode(value);
                 log_request(
                     Some(Value::StringValue(charset.text(text.into_owned()))),
+                    time,
+                )
+            }
+            Self::KeyValue => {
+                let [key, value] = [key, payload].map(|part| part.map(String::from_utf8_lossy));
+                log_request(
+                    to_otlp_value(serde_json::json!({ "key": key, "value": value })),
                     time,
                 )
             }
@@ -213,7 +229,7 @@ mod tests {
     fn decode_record(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
         let share = RequestReservation::new(engine::batch::MemoryBudget::new(1 << 20));
         let named = RecordEncoding::named(signal, encoding).map_err(|error| error.to_string())?;
-        let request = named.request(signal, value, 7, share);
+        let request = named.request(signal, None, Some(value), 7, share);
         let request = request.map_err(|refusal| refusal.to_string())?.body;
         protos::check(signal, &request, &Budget::default()).map_err(|error| error.to_string())?;
         assert_eq!(protos::count_items(signal, &request), 1, "{encoding}");
