@@ -533,3 +533,31 @@ async fn the_system_module_joins_indented_lines() {
     assert_eq!(found[0]["message"], "a\n\tb");
     assert_eq!(found[0]["event"]["dataset"], "system.syslog");
 }
+
+#[tokio::test]
+async fn modules_join_lines_and_add_their_fields() {
+    for (module, fileset, entry, has_timezone) in [
+        ("auditd", "log", "type=SYSCALL", false),
+        (
+            "kafka",
+            "log",
+            "[2009-02-13] ERROR\njava.io.IOException",
+            true,
+        ),
+        ("postgresql", "log", "2009-02-13 LOG: SELECT\n1", false),
+        ("wazuh", "alerts", "{}", false),
+    ] {
+        let source =
+            format!("filebeat.modules: [{{module: {module}, {fileset}.var.paths: [DIR/a.txt]}}]");
+        let lines = format!("{entry}\n{entry}\n");
+        let events = run_on(&[("a.txt", lines.as_str())], &source, 1).await;
+
+        assert_eq!(events[0]["message"], entry);
+        assert_eq!(events[0]["event"]["dataset"], format!("{module}.{fileset}"));
+        assert_eq!(events[0]["event"]["timezone"].is_string(), has_timezone);
+        assert_eq!(
+            events[0]["fields"]["index_prefix"].as_str(),
+            (module == "wazuh").then_some("wazuh-alerts-4.x-")
+        );
+    }
+}

@@ -1,6 +1,6 @@
 //! Expands modules into inputs. The ingest pipelines that Filebeat has installed do the parsing.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     convert_section,
@@ -9,15 +9,22 @@ use super::{
     settings::{at, flag, read_at_line},
 };
 use crate::{
-    table::{Converter, FieldMapping, elsewhere, unsupported},
+    table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
     yaml::{MapEntry, YamlNode},
 };
 
 const FILESET: &[FieldMapping] = &[elsewhere("enabled"), elsewhere("input"), elsewhere("var")];
 
+const VARIABLES: &[FieldMapping] = &[
+    elsewhere("paths"),
+    unsupported("kafka_home", "set `var.paths`"),
+    unsupported("index_prefix", "set `input.fields.index_prefix`"),
+];
+
 const SYSTEM_VARIABLES: &[FieldMapping] = &[
     elsewhere("paths"),
     elsewhere("use_journald"),
+    ignored("convert_timezone", "Filebeat 8 always adds the time zone"),
     unsupported("tags", "use `input.tags`"),
 ];
 
@@ -29,10 +36,23 @@ fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
             "/var/log/httpd/access_log*",
         ]),
         "apache.error" => Some(&["/var/log/apache2/error.log*", "/var/log/httpd/error_log*"]),
+        "auditd.log" => Some(&["/var/log/audit/audit.log*"]),
+        "kafka.log" => Some(&[
+            "/opt/kafka*/logs/controller.log*",
+            "/opt/kafka*/logs/server.log*",
+            "/opt/kafka*/logs/state-change.log*",
+            "/opt/kafka*/logs/kafka-*.log*",
+        ]),
         "nginx.access" => Some(&["/var/log/nginx/access.log*"]),
         "nginx.error" => Some(&["/var/log/nginx/error.log*"]),
+        "postgresql.log" => Some(&[
+            "/var/log/postgresql/postgresql-*-*.log*",
+            "/var/log/postgresql/postgresql-*-*.csv*",
+        ]),
         "system.auth" => Some(&["/var/log/auth.log*", "/var/log/secure*"]),
         "system.syslog" => Some(&["/var/log/messages*", "/var/log/syslog*"]),
+        "wazuh.alerts" => Some(&["/var/ossec/logs/alerts/alerts.json"]),
+        "wazuh.archives" => Some(&["/var/ossec/logs/archives/archives.json"]),
         _ => None,
     }
 }
@@ -80,39 +100,28 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
                 "add a `loki.source.journal`",
             );
         } else {
-            convert_section(converter, &[elsewhere("paths")], variables);
+            convert_section(converter, VARIABLES, variables);
         }
     }
     if at(settings, "input.processors").is_some() {
         let message = "the `processors` of a fileset are not converted: make them global, with a condition on `event.dataset`";
         converter.report.error(line, message);
     }
-    let is_ecs_8 = dataset == "system.auth" && release().is_none_or(|it| it >= (8, 4));
-    let ecs = if is_ecs_8 { "8.0.0" } else { "1.12.0" };
-    let fields = json!({
-        "ecs": { "version": ecs },
-        "event": { "module": module, "dataset": dataset },
-        "fileset": { "name": name },
-        "service": { "type": module },
-    });
-    let mut processors = vec![json!({ "add_fields": { "target": "", "fields": fields } })];
-    if dataset != "apache.access" {
-        processors.push(json!({ "add_locale": {} }));
-    }
+
     let pipeline = first_pipeline(converter, module, line);
-    let mut defaults = json!({
-        "id": dataset,
-        "paths": paths,
-        "exclude_files": [".gz$"],
-        "pipeline": format!("filebeat-{VERSION}-{module}-{name}-{pipeline}"),
-        "processors": processors,
-    });
-    if dataset == "nginx.error" {
-        defaults["multiline"] =
-            json!({ "pattern": r"^\d{4}/\d\d/\d\d ", "negate": true, "match": "after" });
-    } else if module == "system" {
-        defaults["multiline"] = json!({ "pattern": r"^\s", "match": "after" });
+    let mut defaults = build_defaults(module, name);
+    defaults["paths"] = json!(paths);
+    defaults["pipeline"] = format!("filebeat-{VERSION}-{module}-{name}-{pipeline}").into();
+    if module == "wazuh"
+        && at(settings, "input.fields").is_some()
+        && at(settings, "input.fields.index_prefix").is_none()
+    {
+        converter.report.error(
+            line,
+            "`input.fields` replaces the fields of the module: add `index_prefix` to it",
+        );
     }
+
     let defaults = read_at_line(&format!("{defaults:#}"), line).ok()?;
     let mut input = YamlNode::empty(line);
     let own_paths = YamlNode::map(
@@ -126,6 +135,40 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
         }
     }
     Some(input)
+}
+
+/// Returns the settings that a fileset gives its input.
+fn build_defaults(module: &str, name: &str) -> Value {
+    let dataset = format!("{module}.{name}");
+    let mut defaults = json!({ "id": dataset });
+    let mut fields = json!({
+        "event": { "module": module, "dataset": dataset },
+        "fileset": { "name": name },
+        "service": { "type": module },
+    });
+    if module == "wazuh" {
+        defaults["fields"] = json!({ "index_prefix": format!("wazuh-{name}-4.x-") });
+    } else {
+        let is_ecs_8 = dataset == "system.auth" && release().is_none_or(|it| it >= (8, 4));
+        fields["ecs"] = json!({ "version": if is_ecs_8 { "8.0.0" } else { "1.12.0" } });
+        defaults["exclude_files"] = json!([".gz$"]);
+    }
+
+    let mut processors = vec![json!({ "add_fields": { "target": "", "fields": fields } })];
+    if matches!(module, "kafka" | "nginx" | "system") || dataset == "apache.error" {
+        processors.push(json!({ "add_locale": {} }));
+    }
+    defaults["processors"] = processors.into();
+
+    let start_at = |pattern: &str| json!({ "pattern": pattern, "negate": true, "match": "after" });
+    defaults["multiline"] = match (module, name) {
+        ("kafka", _) => start_at(r"^\["),
+        ("nginx", "error") => start_at(r"^\d{4}/\d\d/\d\d "),
+        ("postgresql", _) => start_at(r"^\d{4}-\d\d-\d\d "),
+        ("system", _) => json!({ "pattern": r"^\s", "match": "after" }),
+        _ => return defaults,
+    };
+    defaults
 }
 
 /// The end of the ingest pipeline's name, which changed when `system` gained support for journald.

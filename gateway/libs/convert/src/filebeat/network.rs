@@ -26,8 +26,13 @@ const EVENT: &[FieldMapping] = &[
     elsewhere("index"),
     elsewhere("pipeline"),
     elsewhere("keep_null"),
+    ignored("encoding", FILES_ONLY),
+    ignored("ignore_older", FILES_ONLY),
+    ignored("scan_frequency", FILES_ONLY),
+    ignored("close_inactive", FILES_ONLY),
 ];
 
+const FILES_ONLY: &str = "Filebeat applies it only to files";
 const TUNING: &str = "it only tunes Filebeat's server";
 
 const LISTENER: &[FieldMapping] = &[
