@@ -1,5 +1,9 @@
 //! Runs the files of Fluent Bit, Fluentd and Filebeat, across edits and a switch of agents.
 
+#[cfg(feature = "kafka")]
+mod kafka;
+mod plugins;
+
 use std::{
     fs,
     io::{self, Read, Write},

@@ -10,11 +10,13 @@ mod elasticsearch;
 mod filters;
 mod formatters;
 mod forward;
+mod grok;
 mod http;
 pub(crate) mod http_output;
 pub(crate) mod includes;
+mod influxdb;
 mod inputs;
-mod kafka;
+pub(crate) mod kafka;
 pub(crate) mod kubernetes;
 pub(crate) mod loki;
 pub(crate) mod parse_call;
@@ -23,6 +25,7 @@ pub(crate) mod patterns;
 mod placeholders;
 mod reader;
 mod retag;
+mod splunk;
 pub(crate) mod statements;
 pub(crate) mod strings;
 pub(crate) mod time;
@@ -190,7 +193,12 @@ impl ComponentList {
     }
 
     /// Adds a processor that moves attributes to the resource.
-    fn add_grouping(&mut self, label: &str, keys: &[&str], next: &[String]) -> NextInputs {
+    pub(crate) fn add_grouping(
+        &mut self,
+        label: &str,
+        keys: &[&str],
+        next: &[String],
+    ) -> NextInputs {
         let mut body = BlockBody::default();
         body.set(
             "keys",
@@ -408,9 +416,11 @@ impl<'a> EventRouter<'a> {
             "file" => archives::file(directive, &mut self.components),
             "forward" => forward::convert(directive, &mut self.components),
             "http" => http_output::convert(directive, &mut self.components),
+            "influxdb" => influxdb::convert(directive, &mut self.components),
             "kafka2" => kafka::convert(directive, &mut self.components),
             "loki" => loki::convert(directive, &mut self.components),
             "s3" => archives::s3(directive, &mut self.components),
+            "splunk_hec" => splunk::convert(directive, &mut self.components),
             "stdout" => {
                 directive.skip(
                     DiagnosticLevel::Warning,
@@ -424,7 +434,6 @@ impl<'a> EventRouter<'a> {
             plugin => {
                 directive.unsupported(match plugin {
                     "kafka" | "kafka_buffered" | "rdkafka" | "rdkafka2" => "change it to `kafka2`",
-                    "splunk_hec" => "add an `otelcol.exporter.splunkhec`",
                     _ => {
                         "keep it in a Fluentd, and replace it here with a `forward` output to that"
                     }

@@ -557,7 +557,15 @@ fn fluentd_directives() {
         (grep("/(?m)a.b/"), "specific to Ruby"),
         (grep("/[a-z&&[^b]]/"), "specific to Ruby"),
         (grep(r"/\ba/"), "only ASCII"),
-        (parser("@type grok"), "of the type"),
+        (parser("@type msgpack"), "of the type"),
+        (parser("@type grok"), "`grok_pattern`"),
+        (parser("@type grok;grok_pattern %{OTHER:a}"), "`OTHER`"),
+        (parser("@type grok;grok_pattern %{INT:a:array}"), "`types`"),
+        (
+            parser(r"@type regexp;expression /(?<a>.)\k<a>/"),
+            "specific to Ruby",
+        ),
+        (output("@type influxdb;sequence_tag a"), "`sequence_tag`"),
         (
             parser("@type regexp;expression /(?<time>.*)/"),
             "`time_format`",

@@ -24,3 +24,6 @@ pipeline:
     - {name: s3, match: '*', bucket: logs}
     - {name: splunk, match: '*', splunk_token: token}
     - {name: 'null', match: '*'}
+    - {name: kafka, match: '*', brokers: 'kafka:9093', topic_key: topic, dynamic_topic: on, rdkafka.security.protocol: SASL_SSL, rdkafka.sasl.mechanisms: SCRAM-SHA-512, rdkafka.sasl.username: a, rdkafka.sasl.password: b}
+    - {name: opensearch, match: '*', aws_auth: on, aws_region: eu-west-1}
+    - {name: forward}

@@ -6,6 +6,7 @@ mod filters;
 mod grafana_loki;
 mod http;
 mod inputs;
+mod kafka;
 mod kubernetes;
 mod loki;
 mod modify;
@@ -55,6 +56,12 @@ pub(crate) fn convert(
         plugin.ignore("log_level log_suppress_interval retry_limit buffer_* emitter_* mem_buf_limit net.* storage.* thread* workers tls.debug", super::QUEUED_IN_WAL);
     }
     check_service(&root);
+    for section in root.sections(&["storage"]) {
+        section.skip(
+            DiagnosticLevel::Warning,
+            "`[STORAGE]` is ignored: Fluent Bit has no such section",
+        );
+    }
 
     let mut components = ComponentList::default();
     let mut exporters = Vec::new();

@@ -21,7 +21,7 @@ pub(super) fn convert(filter: &Directive) -> StatementGroup {
             filter.unsupported("join the lines in the `tail` input, with the `multiline` parser")
         }
         "prometheus" => filter.unsupported("count the events with `otelcol.connector.count`"),
-        "record_modifier" => filter.unsupported("replace it with `record_transformer`"),
+        "record_modifier" => transformer::convert_modifier(filter, &mut group),
         _ => filter.unsupported("rewrite it as an `otelcol.processor.transform`"),
     }
     group.condition = tag_condition(filter);

@@ -31,6 +31,21 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
             "otelcol.receiver.fluenthttp",
             super::http::convert(source, &mut group),
         ),
+        "kafka_group" => (
+            "otelcol.receiver.kafka",
+            super::kafka::convert_input(source, &mut group),
+        ),
+        "kafka" => {
+            return source.unsupported(
+                "it reads one partition without a consumer group; change it to `kafka_group`",
+            );
+        }
+        "debug_agent" => {
+            return source.skip(
+                DiagnosticLevel::Warning,
+                "`debug_agent` is ignored: it emits no events, and only serves `fluent-debug`",
+            );
+        }
         "syslog" => (
             "otelcol.receiver.syslog",
             convert_syslog(source, &mut group),
@@ -48,6 +63,9 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
                 "Fluentd's own metrics do not exist; scrape `/metrics` on the admin port",
             );
         }
+        "dummy" | "sample" => return source.unsupported(
+            "Corten generates no test events; remove it, and check the pipeline with `corten test`",
+        ),
         "systemd" => return source.unsupported("add a `loki.source.journal`"),
         _ => return source.unsupported("keep it in a Fluentd that forwards to Corten"),
     };
@@ -260,6 +278,9 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     body.set("include_file_path", "true");
     preserve_whitespace(&mut body);
     let parser = ParserSettings::from_plugin(source, "");
+    if parser.kind == "multiline_grok" {
+        parser.section.skip(DiagnosticLevel::Error, "`multiline_grok` is converted only in a `parser` filter; join the lines with the `multiline` parser first");
+    }
     let flush = source
         .duration("multiline_flush_interval")
         .filter(|_| parser.kind == "multiline");

@@ -1,4 +1,4 @@
-//! Converts the `kafka2` output.
+//! Converts the `kafka_group` input and the `kafka2` output.
 
 use super::{
     ComponentList, NextInputs,
@@ -13,7 +13,76 @@ use crate::{
     report::DiagnosticLevel,
 };
 
-const TOPIC: &str = "fluent.topic";
+pub(crate) const TOPIC: &str = "fluent.topic";
+
+/// The OTTL expression for the `topic`, `partition` or `offset` of a consumed message.
+pub(crate) fn read_position(name: &str) -> String {
+    format!(r#"otelcol.client.metadata["kafka.{name}"][0]"#)
+}
+
+/// The expression for a list of brokers or topics. A variable can hold several.
+pub(crate) fn split_commas(text: &str) -> String {
+    format!(
+        r#"string.split(string.replace({}, " ", ""), ",")"#,
+        expression(text)
+    )
+}
+
+pub(super) fn convert_input(source: &Directive, group: &mut StatementGroup) -> BlockBody {
+    source.ignore("get_kafka_client_log connect_timeout socket_timeout retry_* disable_retry_limit max_bytes min_bytes max_wait_time offset_commit_* fetcher_max_queue_size", "it only tunes Fluentd's client");
+    build_event(source, group);
+
+    let topics = source.required_text("topics");
+    if topics.contains('/') {
+        source.reject("topics", "list the topics instead of a regular expression");
+    }
+    let mut logs = BlockBody::default();
+    logs.set("topics", split_commas(topics));
+    logs.set("encoding", quote("key_value"));
+
+    let mut body = build_client(source, "kafka");
+    body.set(
+        "group_id",
+        expression(source.required_text("consumer_group")),
+    );
+    if source.flag("start_from_beginning", true) {
+        body.set("initial_offset", quote("earliest"));
+    }
+    if let Some(timeout) = source.duration("session_timeout") {
+        body.set("session_timeout", timeout);
+    }
+    body.block("logs", logs);
+    body
+}
+
+fn build_event(source: &Directive, group: &mut StatementGroup) {
+    let mut tag = Vec::from_iter(source.text("add_prefix").map(literal));
+    tag.push(read_position("topic"));
+    tag.extend(source.text("add_suffix").map(literal));
+    group.set(TAG, &format!(r#"Concat({}, ".")"#, list(&tag)));
+
+    match source.constant("time_source") {
+        None | Some("now") => group.set("time_unix_nano", "observed_time_unix_nano"),
+        Some("kafka") => {}
+        Some(_) => source.reject("time_source", "expected `now` or `kafka`"),
+    }
+
+    let record = group.variable(&[]);
+    let message_key = literal(source.text("message_key").unwrap_or("message"));
+    match source.constant("format") {
+        None | Some("json") => group.set(&record, r#"ParseJSON(body["value"], parse_ints=true)"#),
+        Some("text") => group.set(&record, &format!(r#"{{{message_key}: body["value"]}}"#)),
+        Some(_) => source.reject("format", "expected `json` or `text`"),
+    }
+    group.fail_if(&format!("not IsMap({record})"));
+    if let Some(key) = source.text("kafka_message_key") {
+        group.push(format!(
+            r#"merge_maps({record}, {{{}: body["key"]}}, "upsert")"#,
+            literal(key)
+        ));
+    }
+    group.set("body", &record);
+}
 
 pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> NextInputs {
     output.ignore("get_kafka_client_log max_send_retries ack_timeout connect_timeout socket_timeout share_producer", "it only tunes Fluentd's client");
@@ -76,26 +145,8 @@ fn set_topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
 }
 
 fn build_producer(output: &Directive) -> BlockBody {
-    let mut body = BlockBody::default();
+    let mut body = build_client(output, "fluentd");
     let mut logs = BlockBody::default();
-    let brokers = match output.text("brokers").unwrap_or("localhost:9092") {
-        array if array.starts_with('[') => list(
-            &output
-                .array("brokers")
-                .iter()
-                .map(|it| quote(it))
-                .collect::<Vec<_>>(),
-        ),
-        text => format!(
-            r#"string.split(string.replace({}, " ", ""), ",")"#,
-            expression(text)
-        ),
-    };
-    body.set("brokers", brokers);
-    body.set(
-        "client_id",
-        expression(output.text("client_id").unwrap_or("fluentd")),
-    );
     body.set("topic_from_attribute", quote(TOPIC));
     logs.set("encoding", quote("raw"));
     body.block("logs", logs);
@@ -105,24 +156,45 @@ fn build_producer(output: &Directive) -> BlockBody {
         _ => output.reject("required_acks", "expected -1, 0 or 1"),
     }
     body.block("producer", producer);
-    let mut tls = output.arguments(&[
+    body
+}
+
+fn build_client(plugin: &Directive, default_id: &str) -> BlockBody {
+    let mut body = BlockBody::default();
+    let brokers = match plugin.text("brokers").unwrap_or("localhost:9092") {
+        array if array.starts_with('[') => list(
+            &plugin
+                .array("brokers")
+                .iter()
+                .map(|it| quote(it))
+                .collect::<Vec<_>>(),
+        ),
+        text => split_commas(text),
+    };
+    body.set("brokers", brokers);
+    body.set(
+        "client_id",
+        expression(plugin.text("client_id").unwrap_or(default_id)),
+    );
+
+    let mut tls = plugin.arguments(&[
         ("ssl_ca_cert", "ca_file"),
         ("ssl_client_cert", "cert_file"),
         ("ssl_client_cert_key", "key_file"),
     ]);
-    if output.flag("ssl_ca_certs_from_system", false) {
+    if plugin.flag("ssl_ca_certs_from_system", false) {
         tls.set("include_system_ca_certs_pool", "true");
     }
-    let mut sasl = output.arguments(&[("username", "username"), ("password", "password")]);
-    if output.flag("sasl_over_ssl", true) && !sasl.is_empty() && tls.is_empty() {
-        output.reject(
+    let mut sasl = plugin.arguments(&[("username", "username"), ("password", "password")]);
+    if plugin.flag("sasl_over_ssl", true) && !sasl.is_empty() && tls.is_empty() {
+        plugin.reject(
             "username",
             "set `ssl_ca_cert`, `ssl_ca_certs_from_system` or `sasl_over_ssl false`",
         );
     }
     body.block("tls", tls);
     if !sasl.is_empty() {
-        let mechanism = output.constant("scram_mechanism").unwrap_or("PLAIN");
+        let mechanism = plugin.constant("scram_mechanism").unwrap_or("PLAIN");
         sasl.set("mechanism", quote(&mechanism.replace("sha", "SCRAM-SHA-")));
         let mut authentication = BlockBody::default();
         authentication.block("sasl", sasl);

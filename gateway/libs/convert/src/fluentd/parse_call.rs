@@ -1,7 +1,11 @@
 //! Builds calls of `FluentParse`, the OTTL function that has the parsers of both Fluent agents.
 
-use super::{directive::Directive, strings::literal};
-use crate::body::list;
+use super::{
+    directive::Directive,
+    patterns::{ruby_regex, split_flags, translate_regex},
+    strings::literal,
+};
+use crate::{body::list, report::DiagnosticLevel};
 
 /// The variable for the result of a call.
 pub(crate) const PARSE_RESULT: &str = r#"cache["parsed"]"#;
@@ -38,6 +42,38 @@ impl ParseCall {
         if !literals.is_empty() {
             self.arguments.push(format!("{name}={}", list(&literals)));
         }
+    }
+
+    /// Sets the regular expression from the parameter `key`. It runs in linear time if it can.
+    pub(crate) fn set_pattern(&mut self, parser: &Directive, key: &str, text: &str) {
+        let (source, flags) = split_flags(text);
+        if translate_regex(source, flags).is_none() && self.set_ruby_pattern(parser, source, flags)
+        {
+            return;
+        }
+        if let Some(regex) = ruby_regex(parser, key, text) {
+            self.set_string("pattern", &regex);
+        }
+    }
+
+    /// Sets a regular expression for the backtracking engine, and returns whether that supports it.
+    pub(super) fn set_ruby_pattern(
+        &mut self,
+        parser: &Directive,
+        source: &str,
+        flags: &str,
+    ) -> bool {
+        let pattern = format!("(?{flags}:{source})");
+        if ottl::RubyRegex::new(&pattern).is_none() {
+            return false;
+        }
+
+        parser.report(
+            DiagnosticLevel::Warning,
+            "a line does not match this pattern if it needs more than a million backtracking steps",
+        );
+        self.set_string("ruby_pattern", &pattern);
+        true
     }
 
     /// Sets the rules, of the form `KEY:TYPE`, from a parser's `types`.

@@ -2,6 +2,7 @@
 
 use super::{
     directive::Directive,
+    grok,
     parse_call::{IS_PARSED, PARSE_RESULT, PARSED_TIME, ParseCall},
     patterns::ruby_regex,
     statements::StatementGroup,
@@ -44,6 +45,24 @@ impl<'a> ParserSettings<'a> {
     /// Parses `source` into [`PARSE_RESULT`], and sets the event's time if `sets_time` is true.
     pub(super) fn convert(&self, source: &str, sets_time: bool, group: &mut StatementGroup) {
         let invalid_time = format!("{PARSED_TIME} == false");
+        if matches!(self.kind, "grok" | "multiline_grok") {
+            grok::convert(self.section, source, self.kind == "multiline_grok", group);
+            group.fail_if(&invalid_time);
+        } else {
+            self.try_formats(source, &invalid_time, group);
+        }
+
+        if sets_time {
+            group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
+            group.set_if(
+                "time_unix_nano",
+                PARSED_TIME,
+                &format!("IsInt({PARSED_TIME})"),
+            );
+        }
+    }
+
+    fn try_formats(&self, source: &str, invalid_time: &str, group: &mut StatementGroup) {
         let calls = self.build_calls(source);
         group.set(PARSE_RESULT, calls.first().map_or("{}", String::as_str));
         for call in calls.iter().skip(1) {
@@ -55,17 +74,9 @@ impl<'a> ParserSettings<'a> {
         }
 
         if calls.len() > 1 || self.kind == "multi_format" {
-            group.set_if(PARSE_RESULT, "{}", &invalid_time);
+            group.set_if(PARSE_RESULT, "{}", invalid_time);
         } else if self.kind != "none" {
-            group.fail_if(&invalid_time);
-        }
-        if sets_time {
-            group.set_if("time_unix_nano", "observed_time_unix_nano", IS_PARSED);
-            group.set_if(
-                "time_unix_nano",
-                PARSED_TIME,
-                &format!("IsInt({PARSED_TIME})"),
-            );
+            group.fail_if(invalid_time);
         }
     }
 
@@ -186,8 +197,7 @@ impl<'a> ParserSettings<'a> {
                 Some(DefaultTime::Number)
             }
             _ => {
-                let (regex, default_time) = self.regex(source)?;
-                call.set_string("pattern", &regex);
+                let (regex, default_time) = self.describe_regex(source, call)?;
                 regex
                     .contains(&format!("(?<{time_key}>"))
                     .then_some(default_time)
@@ -195,23 +205,37 @@ impl<'a> ParserSettings<'a> {
         }
     }
 
-    fn regex(&self, source: &str) -> Option<(String, DefaultTime)> {
+    /// Adds the regular expression to the call, and returns it.
+    fn describe_regex(&self, source: &str, call: &mut ParseCall) -> Option<(String, DefaultTime)> {
         let section = self.section;
-        let custom = |key: &str, text: &str| {
-            let regex = ruby_regex(section, key, text)?;
-            if !regex.contains("(?<") {
-                section.reject(key, "the regular expression has no named group");
-                return None;
+        let (key, regex) = match self.kind {
+            "nginx" | "regexp" if self.kind == "regexp" || section.text("expression").is_some() => {
+                ("expression", section.required("expression").to_owned())
             }
-            Some((regex, DefaultTime::Guessed))
+            regex if regex.starts_with('/') => ("format", regex.to_owned()),
+            "multiline" => ("format1", self.multiline_regex()),
+            _ => {
+                return self
+                    .built_in_regex(source)
+                    .inspect(|(regex, _)| call.set_string("pattern", regex));
+            }
         };
+        if !regex.contains("(?<") {
+            section.reject(key, "the regular expression has no named group");
+        }
+
+        call.set_pattern(section, key, &regex);
+        let default_time = if self.kind == "nginx" {
+            ACCESS_TIME
+        } else {
+            DefaultTime::Guessed
+        };
+        Some((regex, default_time))
+    }
+
+    fn built_in_regex(&self, source: &str) -> Option<(String, DefaultTime)> {
+        let section = self.section;
         match self.kind {
-            "nginx" if section.text("expression").is_some() => {
-                custom("expression", section.required("expression")).map(|it| (it.0, ACCESS_TIME))
-            }
-            "regexp" => custom("expression", section.required("expression")),
-            regex if regex.starts_with('/') => custom("format", regex),
-            "multiline" => custom("format1", &self.multiline_regex()),
             "apache2" => Some((
                 access_log(
                     &format!("{} [^ ]*", capture_word("host")),
@@ -270,7 +294,7 @@ impl<'a> ParserSettings<'a> {
                 Some((regex, DefaultTime::Format("%b %d %H:%M:%S")))
             }
             _ => {
-                section.skip(DiagnosticLevel::Error, "expected a `<parse>` section of the type `none`, `json`, `regexp`, `multiline`, `nginx`, `apache`, `apache2`, `syslog`, `cri`, `csv`, `tsv`, `ltsv` or `multi_format`; rewrite any other as `regexp`");
+                section.skip(DiagnosticLevel::Error, "expected a `<parse>` section of the type `none`, `json`, `regexp`, `multiline`, `nginx`, `apache`, `apache2`, `syslog`, `cri`, `csv`, `tsv`, `ltsv`, `multi_format` or, outside `multi_format`, `grok`; rewrite any other as `regexp`");
                 None
             }
         }

@@ -68,21 +68,28 @@ pub(crate) fn compile(regex: &str) -> Option<Regex> {
     Regex::new(&syntax::pattern::translate(regex).ok()?).ok()
 }
 
-/// Converts `/source/flags`, or a source without slashes, from the parameter `key`.
-pub(crate) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
-    let (source, flags) = text
-        .strip_prefix('/')
+/// Returns the source and the flags of `/source/flags`, or of a source without slashes.
+pub(super) fn split_flags(text: &str) -> (&str, &str) {
+    text.strip_prefix('/')
         .and_then(|it| it.rsplit_once('/'))
-        .unwrap_or((text, ""));
+        .unwrap_or((text, ""))
+}
+
+/// Returns `None` if Go has no equivalent.
+pub(super) fn translate_regex(source: &str, flags: &str) -> Option<String> {
     // In Ruby, `^` and `$` always match at line breaks, and `m` makes `.` match them.
     let regex = format!("(?m{}){source}", flags.replace('m', "s"));
-    if flags.contains(|it| it != 'i' && it != 'm')
-        || means_something_else(source)
-        || compile(&regex).is_none()
-    {
+    let differs = flags.contains(|it| it != 'i' && it != 'm') || means_something_else(source);
+    (!differs && compile(&regex).is_some()).then_some(regex)
+}
+
+/// Converts the regular expression in the parameter `key`.
+pub(crate) fn ruby_regex(directive: &Directive, key: &str, text: &str) -> Option<String> {
+    let (source, flags) = split_flags(text);
+    let Some(regex) = translate_regex(source, flags) else {
         directive.reject(key, "the regular expression is invalid or specific to Ruby; remove lookarounds, backreferences, nested classes and flags other than a final `i` or `m`");
         return None;
-    }
+    };
     if [r"\b", r"\B", "[[:"]
         .into_iter()
         .any(|it| source.contains(it))

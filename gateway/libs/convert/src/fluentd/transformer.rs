@@ -1,4 +1,4 @@
-//! Converts the `record_transformer` filter.
+//! Converts the `record_transformer` and `record_modifier` filters.
 
 use super::{
     directive::Directive,
@@ -37,6 +37,52 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
     for accessor in filter.array("remove_keys") {
         group.push(RecordField::new(filter, "remove_keys", &accessor).deletion());
     }
+}
+
+/// Unlike in `record_transformer`, a value sees the earlier ones, and is never read as JSON.
+pub(super) fn convert_modifier(filter: &Directive, group: &mut StatementGroup) {
+    filter.require("char_encoding", "utf-8");
+    let mut assigned = Vec::new();
+    for record in filter.sections(&["record"]) {
+        for (key, template) in record.pairs() {
+            assigned.push(key.to_owned());
+            match convert_modifier_value(template, group) {
+                Some(value) => group.push(format!(r#"merge_maps(body, {{{}: {value}}}, "upsert")"#, literal(key))),
+                None => record.reject(key, "a value can use `tag`, `tag_parts[N]`, `record[\"KEY\"]`, `record.dig` and `||`; rewrite anything else in OTTL"),
+            }
+        }
+    }
+
+    for accessor in filter.array("remove_keys") {
+        group.push(RecordField::new(filter, "remove_keys", &accessor).deletion());
+    }
+    if filter.text("whitelist_keys").is_some() {
+        // The fields get the order of the list.
+        let original = group.variable(&["body"]);
+        group.set("body", "{}");
+        for key in filter.array("whitelist_keys").into_iter().chain(assigned) {
+            let name = literal(&key);
+            group.push(format!(r#"merge_maps(body, {{{name}: {original}[{name}]}}, "upsert") where ContainsValue(Keys({original}), {name})"#));
+        }
+    }
+}
+
+fn convert_modifier_value(template: &str, group: &mut StatementGroup) -> Option<String> {
+    if !template.contains("${") {
+        return Some(literal(template));
+    }
+
+    // These exist only in `record_transformer`, where `time` is also of another class.
+    let is_undefined = template.split(['{', '|']).skip(1).any(|code| {
+        ["hostname", "tag_prefix", "tag_suffix", "time"]
+            .iter()
+            .any(|name| code.trim().starts_with(name))
+    });
+    let syntax = PlaceholderSyntax {
+        is_ruby: true,
+        keeps_types: true,
+    };
+    syntax.value(template, group).filter(|_| !is_undefined)
 }
 
 struct PlaceholderSyntax {

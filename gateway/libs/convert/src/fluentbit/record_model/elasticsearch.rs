@@ -5,6 +5,7 @@ use super::settings::{base_url, client_tls, expand_template, is_on, plugin_name,
 use crate::{
     body::{BlockBody, quote},
     fluentd::{
+        ComponentList, NextInputs,
         directive::Directive,
         statements::{StatementGroup, TAG, concat},
         strings::{expression, literal},
@@ -15,14 +16,18 @@ use crate::{
 
 const DOCUMENT_ID: &str = r#"attributes["elasticsearch.document_id"]"#;
 
-pub(super) fn convert(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+pub(super) fn convert(
+    output: &Directive,
+    label: &str,
+    group: &mut StatementGroup,
+    components: &mut ComponentList,
+) -> NextInputs {
     output.ignore(
         "type suppress_type_name",
         "documents have no type since Elasticsearch 7",
     );
     output.ignore("trace_* compress", "it only tunes Fluent Bit's client");
     output.require("write_operation", "create");
-    output.require("aws_auth", "off");
     if is_on(output, "current_time_index", false) {
         group.set("time", "Now()");
     }
@@ -61,13 +66,41 @@ pub(super) fn convert(output: &Directive, group: &mut StatementGroup) -> BlockBo
         "endpoint",
         expression(&(base_url(output, "9200") + output.text("path").unwrap_or_default())),
     );
+    if is_on(output, "aws_auth", false) {
+        components.add("otelcol.auth.sigv4", label, build_signer(output));
+        client.set("auth", format!("otelcol.auth.sigv4.{label}.handler"));
+    } else {
+        output.ignore(
+            "aws_region aws_service_name aws_role_arn",
+            "`aws_auth` is off",
+        );
+    }
     client.block("tls", client_tls(output));
     body.block("client", client);
 
     let mut mapping = BlockBody::default();
     mapping.set("mode", quote("bodymap"));
     body.block("mapping", mapping);
-    body
+    components.add(
+        "otelcol.exporter.elasticsearch",
+        label,
+        body.without_empty_blocks(),
+    )
+}
+
+fn build_signer(output: &Directive) -> BlockBody {
+    if output.text("http_user").is_some() {
+        output.reject("http_user", "use either a password or `aws_auth`");
+    }
+
+    let mut signer = BlockBody::default();
+    signer.set("region", expression(output.required_text("aws_region")));
+    signer.set(
+        "service",
+        expression(output.text("aws_service_name").unwrap_or("es")),
+    );
+    signer.block("assume_role", output.arguments(&[("aws_role_arn", "arn")]));
+    signer.without_empty_blocks()
 }
 
 fn set_index(output: &Directive, group: &mut StatementGroup) {

@@ -1,7 +1,7 @@
 //! Converts `[INPUT]` sections.
 
 use super::settings::{is_on, plugin_name, reject_plugin};
-use super::{parsers, tail};
+use super::{kafka, parsers, tail};
 use crate::{
     body::{BlockBody, quote},
     fluentd::{
@@ -60,12 +60,22 @@ pub(super) fn convert(
                 build_listener(input, "endpoint", "9880"),
             )
         }
+        "kafka" => (
+            "otelcol.receiver.kafka",
+            kafka::convert_input(input, &mut group),
+        ),
         "syslog" => (
             "otelcol.receiver.syslog",
             convert_syslog(root, input, &mut group),
         ),
         "systemd" => ("loki.source.journal", convert_systemd(input, &mut group)),
         "tcp" => ("otelcol.receiver.tcplog", convert_tcp(input, &mut group)),
+        "dummy" => {
+            return reject_plugin(
+                input,
+                "Corten generates no test records; remove it, and check the pipeline with `corten test`",
+            );
+        }
         "cpu" | "mem" | "disk" | "netif" => {
             return reject_plugin(input, "add a `prometheus.exporter.unix` and scrape it");
         }

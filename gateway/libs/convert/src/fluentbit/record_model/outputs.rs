@@ -4,7 +4,7 @@ use super::settings::{
     base_url, client_tls, expand_template, is_on, match_condition, plugin_name, record_field,
     reject_plugin,
 };
-use super::{elasticsearch, grafana_loki, http, loki, modify::prepend_field, settings::split_list};
+use super::{elasticsearch, grafana_loki, http, kafka, loki, modify::prepend_field};
 use crate::{
     body::{BlockBody, list, quote},
     fluentd::{
@@ -35,13 +35,13 @@ pub(super) fn convert(
         )
     };
     let exporter = match plugin_name(output).as_str() {
-        "es" | "opensearch" => add("elasticsearch", elasticsearch::convert(output, &mut group)),
+        "es" | "opensearch" => elasticsearch::convert(output, label, &mut group, components),
         "file" => add("logfile", convert_file(output, &mut group)),
         "forward" => add("fluentforward", convert_forward(output, &mut group)),
         "grafana-loki" => grafana_loki::convert(output, label, &mut group, components),
         "http" => http::convert_json(output, label, &mut group, components),
         "opentelemetry" => http::convert_otlp(output, label, &mut group, components),
-        "kafka" => add("kafka", convert_kafka(output, &mut group)),
+        "kafka" => kafka::convert_output(output, label, &mut group, components),
         "loki" => loki::convert(output, label, &mut group, components),
         "s3" => add("s3logs", convert_s3(output, &mut group)),
         "splunk" => add("splunkhec", convert_splunk(output, &mut group)),
@@ -202,41 +202,6 @@ pub(super) fn format_date(output: &Directive, key: &str, default: &str) -> &'sta
             r#"Double(RubyTime(time, "%s.%6N"))"#
         }
     }
-}
-
-fn convert_kafka(output: &Directive, group: &mut StatementGroup) -> BlockBody {
-    output.require("format", "json");
-    output.ignore(
-        "queue_full_retries rdkafka.log* rdkafka.queue.* rdkafka.request.required.acks",
-        "messages are retried until the brokers acknowledge them",
-    );
-    prepend_field(
-        output.text("timestamp_key").unwrap_or("@timestamp"),
-        format_date(output, "timestamp_format", "double"),
-        group,
-    );
-    group.set("body", "ToBytes(RubyJSON(body))");
-
-    // Without `topic_key`, only the first topic is used.
-    let topics = split_list(output.text("topics").unwrap_or_default());
-    let mut logs = BlockBody::default();
-    logs.set("topic", expression(topics.first().unwrap_or(&"fluent-bit")));
-    logs.set("encoding", quote("raw"));
-
-    let mut body = output.arguments(&[("client_id", "client_id")]);
-    body.set(
-        "brokers",
-        format!(
-            r#"string.split(string.replace({}, " ", ""), ",")"#,
-            expression(output.required_text("brokers"))
-        ),
-    );
-    body.block("logs", logs);
-    body.block(
-        "producer",
-        output.arguments(&[("rdkafka.compression.codec", "compression")]),
-    );
-    body
 }
 
 fn convert_s3(output: &Directive, group: &mut StatementGroup) -> BlockBody {

@@ -5,7 +5,6 @@ use crate::{
     fluentd::{
         directive::Directive,
         parse_call::{PARSE_RESULT, PARSED, PARSED_TIME, ParseCall},
-        patterns::ruby_regex,
         statements::StatementGroup,
         time::set_input_format,
     },
@@ -88,9 +87,7 @@ fn build_call(parser: &Directive, source: &str) -> String {
     );
     match format.as_str() {
         "regex" => {
-            if let Some(regex) = ruby_regex(parser, "regex", parser.required("regex")) {
-                call.set_string("pattern", &regex);
-            }
+            call.set_pattern(parser, "regex", parser.required("regex"));
             call.set_flag("skip_empty", is_on(parser, "skip_empty_values", true));
             describe_types(parser, &mut call);
         }

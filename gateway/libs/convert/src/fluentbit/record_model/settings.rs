@@ -154,6 +154,13 @@ pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
             let parts: Vec<_> = wildcard.split('*').map(crate::events::escape).collect();
             patterns.push(format!("^{}$", parts.join(".*")));
         }
+        None if patterns.is_empty() && plugin.name == "output" => {
+            plugin.report(
+                DiagnosticLevel::Warning,
+                "this output has no `match`, so it receives no records, as in Fluent Bit",
+            );
+            return Some("false".to_owned());
+        }
         None if patterns.is_empty() => {
             plugin.report(
                 DiagnosticLevel::Error,

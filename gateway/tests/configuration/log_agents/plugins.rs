@@ -1,0 +1,97 @@
+//! Runs Fluentd's third-party plugins, and the regular expressions that need backtracking.
+
+use std::{fs, sync::Arc};
+
+use axum::{
+    Router,
+    http::{HeaderMap, Uri},
+};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use test_support::eventually;
+
+use super::{assert_documents, start};
+
+const TAIL: &str = "<source>;@type tail;path DIR/a.log;tag a;read_from_head true";
+
+/// Fluentd wrote `grok.jsonl` from the same configuration.
+#[tokio::test]
+async fn grok_and_record_modifier_give_the_records_of_fluentd() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(
+        directory.path().join("a.log"),
+        include_str!("../fluentd/grok.txt"),
+    )
+    .unwrap();
+    let _gateway = start(
+        directory.path(),
+        "fluentd",
+        include_str!("../fluentd/grok.conf"),
+    )
+    .await;
+
+    let expected = include_str!("../fluentd/grok.jsonl");
+    let read_output = || fs::read_to_string(directory.path().join("out.a.log")).unwrap_or_default();
+    eventually(async || read_output().matches('\n').count() >= expected.lines().count()).await;
+    assert_eq!(read_output(), expected);
+}
+
+#[tokio::test]
+async fn fluent_bit_parsers_support_lookarounds() {
+    let source = r"[PARSER];Name a;Format regex;Regex ^(?<id>[a\-z]+) \[(?<data.raw>.*?)(?<!\\)\](?<message>.*);[INPUT];Name tail;Path DIR/a.log;Read_from_Head on;Parser a";
+    let expected = [
+        json!({"id": "a-z", "data.raw": r"b\]c", "message": "d"}),
+        json!({"log": "b [c]d"}),
+    ];
+    assert_documents("fluentbit", source, "a-z [b\\]c]d\nb [c]d\n", &expected).await;
+}
+
+/// Returns the target, the credentials and the body of an output's first request.
+async fn capture_request(output: &str, lines: &str) -> [String; 3] {
+    let requests = Arc::new(Mutex::new(Vec::<[String; 3]>::new()));
+    let captured = requests.clone();
+    let router = Router::new().fallback(async move |uri: Uri, headers: HeaderMap, body: String| {
+        let credentials = headers["authorization"].to_str().unwrap().to_owned();
+        captured.lock().push([uri.to_string(), credentials, body]);
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move { axum::serve(listener, router).await });
+
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("a.log"), lines).unwrap();
+    let source = format!("{TAIL};format json;</source>;<match a>;{output} {port};</match>");
+    let _gateway = start(directory.path(), "fluentd", &source).await;
+    eventually(async || !requests.lock().is_empty()).await;
+    requests.lock().remove(0)
+}
+
+#[tokio::test]
+async fn influxdb_gets_one_point_for_each_complete_record() {
+    let output = "@type influxdb;dbname a&b;time_precision ms;tag_keys host;host 127.0.0.1;port";
+    let lines = r#"{"empty":""}
+{"null":null,"a":1}
+{"host":"only a tag"}
+{"time":1234567890.5,"host":"a b","count":1,"load":1.0,"up":true,"a,b":"\"c\\"}
+"#;
+    let [target, credentials, body] = capture_request(output, lines).await;
+
+    assert_eq!(target, "/write?db=a%26b&precision=ms");
+    assert_eq!(credentials, "Basic cm9vdDpyb290");
+    assert_eq!(
+        body.trim_end(),
+        r#"a,host=a\ b count=1i,load=1.0,up=true,a\,b="\"c\\" 1234567890500"#
+    );
+}
+
+#[tokio::test]
+async fn splunk_gets_the_record_without_its_metadata_fields() {
+    let output = "@type splunk_hec;hec_token secret;host_key node.name;source app:${tag};index main;protocol http;hec_host 127.0.0.1;hec_port";
+    let lines = "{}\n{\"time\":1234567890.5,\"node\":{\"name\":\"web\"},\"a\":1}\n";
+    let [target, credentials, body] = capture_request(output, lines).await;
+
+    assert_eq!(target, "/services/collector");
+    assert_eq!(credentials, "Splunk secret");
+    let expected = json!({"time": "1234567890.5", "host": "web", "source": "app:a", "index": "main", "event": r#"{"node":{},"a":1}"#});
+    assert_eq!(body.parse::<Value>().unwrap(), expected);
+}
