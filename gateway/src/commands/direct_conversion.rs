@@ -17,7 +17,7 @@ pub(super) fn convert(
     let flags: Vec<_> = options.extra_args.split_whitespace().collect();
     let all_text = RefCell::new(text.to_owned());
     let mut conversion =
-        ::convert::convert_with_files(format, text, &flags, is_implemented, &|pattern| {
+        ::convert::convert_at(format, text, path, &flags, is_implemented, &|pattern| {
             let files = read_matching(path, pattern)?;
             all_text
                 .borrow_mut()

@@ -46,7 +46,11 @@ pub use otelcol::{
 pub use prometheus::allocated_job::{AllocatedJobError, convert_allocated_job};
 pub use report::{Diagnostic, DiagnosticLevel};
 
-use std::{borrow::Cow, io, path::PathBuf};
+use std::{
+    borrow::Cow,
+    io,
+    path::{Path, PathBuf},
+};
 
 use body::BlockBody;
 use report::ConversionReport;
@@ -147,6 +151,19 @@ pub fn convert_with_files(
     exists: Exists,
     read_files: ReadFiles<'_>,
 ) -> ConversionResult {
+    convert_at(format, text, Path::new(""), flags, exists, read_files)
+}
+
+/// Like [`convert_with_files`], for a result that runs on this host. The relative paths of a
+/// Prometheus file start at the directory of `source`.
+pub fn convert_at(
+    format: Format,
+    text: &str,
+    source: &Path,
+    flags: &[&str],
+    exists: Exists,
+    read_files: ReadFiles<'_>,
+) -> ConversionResult {
     let mut text = Cow::Borrowed(text);
     for flag in flags {
         let single = flag
@@ -165,6 +182,8 @@ pub fn convert_with_files(
     }
     let convert_filebeat =
         |root: &YamlNode, exists: Exists| filebeat::convert(root, exists, read_files);
+    let convert_prometheus =
+        |root: &YamlNode, exists: Exists| prometheus::convert(root, source, exists, read_files);
     let convert_tree: &dyn Fn(&YamlNode, Exists) -> (table::Converter, BlockBody) = match format {
         Format::Filebeat => &convert_filebeat,
         Format::Fluentbit if is_alloy_syntax(&text) => &fluentbit::convert,
@@ -176,7 +195,7 @@ pub fn convert_with_files(
             };
         }
         Format::Otelcol => &otelcol::convert,
-        Format::Prometheus => &prometheus::convert,
+        Format::Prometheus => &convert_prometheus,
         Format::Promtail => &promtail::convert,
         Format::Static => &agent::convert,
         Format::Vector => &vector::convert,

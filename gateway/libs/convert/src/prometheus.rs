@@ -2,13 +2,14 @@
 //! local storage have no equivalent.
 
 pub(crate) mod allocated_job;
+mod files;
 mod target_labels;
 pub(crate) mod template_jobs;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use crate::{
-    Exists,
+    Exists, ReadFiles,
     body::{BlockBody, GeneratedBlock, concat, label, label_in, list, quote},
     discovery::{self, static_targets},
     http_client::CLIENT,
@@ -29,10 +30,7 @@ const FILE: &[FieldMapping] = &[
     group("global", GLOBALS),
     elsewhere("scrape_configs"),
     elsewhere("remote_write"),
-    unsupported(
-        "scrape_config_files",
-        "inline the jobs from these files in `scrape_configs`",
-    ),
+    elsewhere("scrape_config_files"),
     unsupported("rule_files", RULES),
     unsupported("alerting", RULES),
     unsupported(
@@ -246,12 +244,22 @@ impl GeneratedComponents {
 }
 
 /// Converts a configuration.
-pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
+pub(crate) fn convert(
+    root: &YamlNode,
+    source: &Path,
+    exists: Exists,
+    read_files: ReadFiles<'_>,
+) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::None, exists);
     converter.program = SourceProgram::Prometheus;
     converter.convert(FILE, root);
+
+    let mut root = root.clone();
+    files::resolve_paths(&mut root, source, read_files);
+    files::include_jobs(&mut root, read_files, &mut converter.report);
+
     let mut body = BlockBody::default();
-    add(&mut converter, root, "", &mut body);
+    add(&mut converter, &root, "", &mut body);
     (converter, body)
 }
 
