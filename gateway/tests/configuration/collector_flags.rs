@@ -199,3 +199,40 @@ service: {pipelines: {metrics: {receivers: [otlp], processors: [memory_limiter],
     collector.send(&[gauge("a", 1)]).await;
     assert_eq!(samples(&collector.a).await, [r#"a{zone="eu"} 1"#]);
 }
+
+#[test]
+fn kafka_and_http_client_settings_are_valid() {
+    let yaml = "
+receivers:
+  kafka:
+    metrics: {topics: ['^a'], exclude_topic: 'a{1,2}'}
+    message_marking: {after: true, on_permanent_error: true}
+  prometheus:
+    config:
+      scrape_configs:
+        - job_name: a
+          static_configs: [{targets: ['127.0.0.1:9']}]
+          oauth2: {client_id: a, token_url: 'http://127.0.0.1:9'}
+          http_headers: {team: {files: [team.txt]}}
+          tls_config: {max_version: TLS12}
+exporters:
+  kafka:
+    brokers: [127.0.0.1]
+    rack_id: a
+    producer: {required_acks: all}
+    record_headers: [{name: team, value: shop}]
+    traces: {encoding: jaeger_proto}
+  prometheusremotewrite:
+    endpoint: https://127.0.0.1:9
+    tls: {min_version: '1.3', curve_preferences: [X25519MLKEM768]}
+service:
+  pipelines:
+    metrics: {receivers: [kafka, prometheus], exporters: [kafka, prometheusremotewrite]}";
+
+    let output = Command::new(test_support::program())
+        .args(["validate", "--config=env:OTEL_CONFIG"])
+        .env("OTEL_CONFIG", yaml)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}

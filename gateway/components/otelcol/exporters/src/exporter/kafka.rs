@@ -765,4 +765,13 @@ mod tests {
             assert_eq!(cluster.tls.is_some(), is_encrypted);
         }
     }
+
+    #[test]
+    fn only_amazon_msk_needs_no_password() {
+        for (mechanism, is_valid) in [("AWS_MSK_IAM_OAUTHBEARER", true), ("PLAIN", false)] {
+            let text =
+                format!("sasl {{\nmechanism = {mechanism:?}\naws_msk {{ region = \"a\" }}\n}}");
+            assert_eq!(decode::<AuthenticationBlock>(&text).is_ok(), is_valid);
+        }
+    }
 }
