@@ -39,7 +39,7 @@ const YOUNG_SOURCE_BYTES: usize = 40;
 
 /// Applying samples decodes all pending ones, so it happens only this many times per `delay`, and
 /// when a window closes.
-const PASSES_PER_DELAY: i64 = 4;
+const PASSES_PER_DELAY: i64 = 6;
 
 /// The durations that apply to all groups, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -111,6 +111,14 @@ impl Group {
         }
     }
 
+    /// Reads the memory that the next sample will need, and returns a value that depends on it. Safe
+    /// Rust has no prefetch instruction.
+    #[inline]
+    pub(crate) fn prefetch(&self) -> u64 {
+        let member = self.outputs.first().map_or(0, |output| output.member.0);
+        member ^ self.inputs.prefetch() ^ self.pending.prefetch() ^ self.emitted.cast_unsigned()
+    }
+
     /// Applies the samples that have waited long enough, and emits the windows that have closed.
     pub(crate) fn advance(&mut self, clock: Clock, timing: &Timing, flush: &mut Flush) {
         let progress = std::mem::replace(&mut self.progress, self.newest_sample);
@@ -124,6 +132,7 @@ impl Group {
         let emitted_before = self.emitted;
         if self.has_due_samples(watermark, timing) {
             self.apply_until(watermark, timing, flush);
+            self.inputs.release_unused_index();
         }
         if let Some(end) = self.open_window.filter(|end| *end <= watermark) {
             self.close_window(end, timing, flush);
@@ -146,17 +155,25 @@ impl Group {
     fn apply_until(&mut self, watermark: i64, timing: &Timing, flush: &mut Flush) {
         let encoded = self.pending.take();
         let mut samples = Vec::with_capacity(3 * self.inputs.len());
-        samples.extend(encoded.iter());
+        let tail = encoded.decode(watermark, &mut samples);
+        let decoded_count = samples.len();
         if !self.aggregation.is_gauge() {
             clock_step::remove_false_resets(&mut samples, &self.inputs);
         }
         let mut predecessors = self.list_predecessors(&samples);
 
+        let is_tail_intact = samples.len() == decoded_count;
+        if is_tail_intact {
+            samples.truncate(tail.position);
+        }
         for sample in samples.extract_if(.., |sample| sample.time > watermark) {
             self.pending.push(sample);
         }
-        samples.sort_by_key(PendingSample::order);
+        if is_tail_intact {
+            self.pending.append_tail(&tail);
+        }
 
+        samples.sort_by_key(PendingSample::order);
         for simultaneous in samples.chunk_by(|left, right| left.order() == right.order()) {
             if let Some(end) = self.open_window.filter(|end| *end < simultaneous[0].time) {
                 self.close_window(end, timing, flush);
@@ -219,7 +236,13 @@ impl Group {
     }
 }
 
-/// The capacity to add to a full list. Doubling would waste a third of the state's memory.
-fn growth_step(length: usize) -> usize {
-    length / 8 + 2
+/// Grows a list to the allocator's next size class, of which there are four per power of two. Doubling
+/// would waste a third of the state's memory.
+#[inline]
+fn reserve_in_steps<T>(list: &mut Vec<T>, additional: usize) {
+    if list.capacity() - list.len() < additional {
+        let needed = (list.len() + additional) * size_of::<T>();
+        let step = needed.next_power_of_two().div_ceil(8);
+        list.reserve_exact(needed.next_multiple_of(step) / size_of::<T>() - list.len());
+    }
 }

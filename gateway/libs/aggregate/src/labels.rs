@@ -63,6 +63,35 @@ fn read_label(series: &[u8]) -> Option<RawLabel<'_>> {
     })
 }
 
+/// Replaces the labels that were read from `previous` with those in `current`. Returns how many leading
+/// labels they share.
+#[inline]
+pub(crate) fn update_labels<'a>(
+    labels: &mut Vec<RawLabel<'a>>,
+    previous: &[u8],
+    current: &'a [u8],
+) -> usize {
+    let words = previous
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .zip(current.as_chunks::<8>().0);
+    let equal_bytes = 8 * words.take_while(|(left, right)| left == right).count();
+
+    let mut shared = 0;
+    let mut offset = 0;
+    while let Some(label) = labels.get(shared)
+        && offset + label.encoded.len() <= equal_bytes
+    {
+        offset += label.encoded.len();
+        shared += 1;
+    }
+
+    labels.truncate(shared);
+    labels.extend(RawLabels(&current[offset..]));
+    shared
+}
+
 /// The value of a label, or empty if it is absent.
 pub(crate) fn value_of<'a>(labels: &[RawLabel<'a>], name: &[u8]) -> &'a [u8] {
     labels

@@ -156,15 +156,21 @@ impl Rule {
         id
     }
 
-    pub(crate) fn selects(&self, tenant: &str, labels: &[RawLabel<'_>]) -> bool {
+    /// `matched` is the position of a matcher that is known to hold.
+    pub(crate) fn selects(
+        &self,
+        tenant: &str,
+        labels: &[RawLabel<'_>],
+        matched: Option<usize>,
+    ) -> bool {
         let covers_tenant = |pattern: &String| match pattern.strip_suffix('*') {
             Some(prefix) => tenant.starts_with(prefix),
             None => tenant == pattern,
         };
         (self.tenants.is_empty() || self.tenants.iter().any(covers_tenant))
-            && self
-                .matchers
-                .iter()
-                .all(|matcher| matcher.matches(value_of(labels, matcher.label.as_bytes())))
+            && self.matchers.iter().enumerate().all(|(position, matcher)| {
+                matched == Some(position)
+                    || matcher.matches(value_of(labels, matcher.label.as_bytes()))
+            })
     }
 }

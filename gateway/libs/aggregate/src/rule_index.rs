@@ -27,6 +27,15 @@ pub(crate) struct RuleIndex {
     labels: Vec<LabelIndex>,
     /// Rules that have no positive matcher.
     unindexed: Vec<usize>,
+    /// For each rule, the position of the matcher that holds whenever the rule is a candidate.
+    pub(crate) indexed_matchers: Vec<Option<usize>>,
+}
+
+/// The last value of an indexed label, and its rules. Consecutive series often share it.
+#[derive(Clone, Default)]
+pub(crate) struct LastMatch<'a> {
+    value: &'a [u8],
+    rules: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -48,19 +57,22 @@ impl RuleIndex {
 
         let mut by_label: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         let mut unindexed = Vec::new();
+        let mut indexed_matchers = Vec::new();
         for (position, rule) in rules.iter().enumerate() {
             let rarest = rule
                 .matchers
                 .iter()
-                .filter(|matcher| !matcher.is_negated && !matcher.matches(b""))
-                .min_by_key(|matcher| {
+                .enumerate()
+                .filter(|(_, matcher)| !matcher.is_negated && !matcher.matches(b""))
+                .min_by_key(|(_, matcher)| {
                     (
                         uses[&(&matcher.label, &matcher.operand)],
                         matcher.label.as_bytes() != NAME,
                     )
                 });
+            indexed_matchers.push(rarest.map(|(number, _)| number));
             match rarest {
-                Some(matcher) => by_label
+                Some((_, matcher)) => by_label
                     .entry(&matcher.label)
                     .or_default()
                     .push((position, matcher)),
@@ -74,21 +86,37 @@ impl RuleIndex {
         Ok(Self {
             labels: labels.collect::<Result<_, _>>()?,
             unindexed,
+            indexed_matchers,
         })
+    }
+
+    /// The cache for one request. It starts with empty values, which select no rule.
+    pub(crate) fn create_cache<'a>(&self) -> Vec<LastMatch<'a>> {
+        vec![LastMatch::default(); self.labels.len()]
     }
 
     /// Fills `candidates` with the positions of rules, in ascending order.
     #[inline]
-    pub(crate) fn find_candidates(&self, series: &[u8], candidates: &mut Vec<usize>) {
+    pub(crate) fn find_candidates<'a>(
+        &self,
+        series: &'a [u8],
+        cache: &mut [LastMatch<'a>],
+        candidates: &mut Vec<usize>,
+    ) {
         candidates.clear();
         let mut labels = RawLabels(series);
         let mut current = labels.next();
-        for index in &self.labels {
+        for (index, last) in self.labels.iter().zip(cache) {
             while let Some(label) = current {
                 match label.name.cmp(&index.name) {
                     std::cmp::Ordering::Less => current = labels.next(),
                     std::cmp::Ordering::Equal => {
-                        index.add_candidates(label.value, candidates);
+                        if last.value != label.value {
+                            last.value = label.value;
+                            last.rules.clear();
+                            index.add_candidates(label.value, &mut last.rules);
+                        }
+                        candidates.extend_from_slice(&last.rules);
                         break;
                     }
                     std::cmp::Ordering::Greater => break,

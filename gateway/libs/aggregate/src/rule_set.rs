@@ -10,7 +10,7 @@ use crate::{
     Aggregation, Entries, Rule, RuleId,
     entry::{EntryHeader, Member},
     history::{NameHandling, NameLookup, SplitHistory},
-    labels::{NAME, RawLabel, RawLabels, value_of, write_label},
+    labels::{NAME, RawLabel, update_labels, value_of, write_label},
     rule_index::RuleIndex,
 };
 
@@ -48,6 +48,19 @@ struct EntryBuffers {
     output_labels: Vec<u8>,
     group: Vec<u8>,
     source: Vec<u8>,
+    /// The rule and the name's ending for which the buffers were filled.
+    filled_for: (usize, &'static [u8]),
+    /// The state after each leading label that the current series shares with the buffers.
+    checkpoints: Vec<LabelCheckpoint>,
+}
+
+/// The lengths of the [`EntryBuffers`] and the replica after some labels.
+#[derive(Clone, Copy, Default)]
+struct LabelCheckpoint {
+    output_labels: usize,
+    group: usize,
+    source: usize,
+    replica: u16,
 }
 
 impl RuleSet {
@@ -86,7 +99,9 @@ impl RuleSet {
         let mut split = SplitRequest::default();
         let mut buffers = EntryBuffers::default();
         let mut candidates = Vec::new();
+        let mut last_matches = self.index.create_cache();
         let mut labels = Vec::new();
+        let mut previous_labels: &[u8] = &[];
         let mut copied_until = 0;
 
         let mut fields = Fields::new(body);
@@ -95,17 +110,20 @@ impl RuleSet {
                 split.written.metadata += u64::from(field.number == 3);
                 continue;
             };
-            self.index.find_candidates(message, &mut candidates);
+            self.index
+                .find_candidates(message, &mut last_matches, &mut candidates);
             if candidates.is_empty() {
                 continue;
             }
 
             let (encoded_labels, samples) = series(field.raw).next()?.split_labels();
-            labels.clear();
-            labels.extend(RawLabels(encoded_labels.encoded()));
+            let shared = update_labels(&mut labels, previous_labels, encoded_labels.encoded());
+            previous_labels = encoded_labels.encoded();
+            buffers.checkpoints.truncate(shared);
+
             for &position in &candidates {
                 let rule = &self.rules[position];
-                if !rule.selects(tenant, &labels) {
+                if !rule.selects(tenant, &labels, self.index.indexed_matchers[position]) {
                     continue;
                 }
                 let name = || {
@@ -173,15 +191,25 @@ impl RuleSet {
             output_labels,
             group,
             source,
+            filled_for,
+            checkpoints,
         } = buffers;
-        output_labels.clear();
-        source.clear();
-        group.clear();
-        // All gauge functions share a key, so that a change of function keeps the inputs.
-        group.push((role.aggregation as u8).min(Aggregation::Sum as u8));
+        if *filled_for != (position, role.ending) {
+            *filled_for = (position, role.ending);
+            checkpoints.clear();
+        }
 
-        let mut replica = 0;
-        for label in labels {
+        let shared = checkpoints.last().copied().unwrap_or_default();
+        output_labels.truncate(shared.output_labels);
+        source.truncate(shared.source);
+        group.truncate(shared.group);
+        if group.is_empty() {
+            // All gauge functions share a key, so that a change of function keeps the inputs.
+            group.push((role.aggregation as u8).min(Aggregation::Sum as u8));
+        }
+
+        let mut replica = shared.replica;
+        for label in &labels[checkpoints.len()..] {
             if label.name == NAME {
                 let start = group.len();
                 group.extend_from_slice(&label.value[..label.value.len() - role.ending.len()]);
@@ -201,6 +229,12 @@ impl RuleSet {
             } else {
                 source.extend_from_slice(label.encoded);
             }
+            checkpoints.push(LabelCheckpoint {
+                output_labels: output_labels.len(),
+                group: group.len(),
+                source: source.len(),
+                replica,
+            });
         }
 
         EntryHeader {

@@ -1,9 +1,11 @@
 //! The groups of one tenant, and which of them need saving.
 
+use std::hint::black_box;
+
 use hashbrown::{HashMap, hash_map::Entry};
 use protos::{
     StateCharge,
-    prometheus::{Labels, SeriesWriter, series},
+    prometheus::{Labels, SeriesView, SeriesWriter, series},
 };
 
 use crate::{
@@ -22,6 +24,12 @@ const FLUSH_INPUTS: usize = 100_000;
 /// A group that emits nothing is saved again after this many intervals. That bounds both the
 /// unacknowledged input and the old flushes that must be kept.
 const SAVE_INTERVALS: i64 = 2;
+
+/// The number of entries whose groups are loaded into the CPU cache together.
+const PREFETCH_ENTRIES: usize = 64;
+
+/// An entry, and its header if that is valid.
+type ParsedEntry<'a> = (SeriesView<'a>, Option<EntryHeader>);
 
 /// The circumstances in which entries were accepted.
 pub struct Arrival<'a> {
@@ -110,8 +118,49 @@ impl GroupTable {
         timing: &Timing,
     ) -> SampleCounts {
         let mut counts = SampleCounts::default();
-        for entry in series(entries) {
-            let Some(header) = EntryHeader::read(entry) else {
+        let mut remaining = series(entries).map(|entry| (entry, EntryHeader::read(entry)));
+        let mut chunk = Vec::with_capacity(PREFETCH_ENTRIES);
+        loop {
+            chunk.clear();
+            chunk.extend(remaining.by_ref().take(PREFETCH_ENTRIES));
+            if chunk.is_empty() {
+                return counts;
+            }
+            self.prefetch_groups(&chunk);
+            counts += self.ingest_chunk(&chunk, arrival, timing);
+        }
+    }
+
+    /// Consecutive entries belong to different groups, so each causes several cache misses. In short
+    /// loops, the CPU waits for those of many entries at once.
+    fn prefetch_groups(&self, chunk: &[ParsedEntry<'_>]) {
+        let mut groups = [None; PREFETCH_ENTRIES];
+        for (slot, (_, header)) in groups.iter_mut().zip(chunk) {
+            *slot = header
+                .as_ref()
+                .and_then(|header| self.groups.get(&header.group));
+        }
+        for tracked in groups.iter().flatten() {
+            black_box((
+                tracked.unsaved_from,
+                tracked.group.input_count(),
+                tracked.group.version(),
+            ));
+        }
+        for tracked in groups.iter().flatten() {
+            black_box(tracked.group.prefetch());
+        }
+    }
+
+    fn ingest_chunk(
+        &mut self,
+        chunk: &[ParsedEntry<'_>],
+        arrival: &Arrival<'_>,
+        timing: &Timing,
+    ) -> SampleCounts {
+        let mut counts = SampleCounts::default();
+        for &(entry, header) in chunk {
+            let Some(header) = header else {
                 counts.invalid += entry.items();
                 continue;
             };

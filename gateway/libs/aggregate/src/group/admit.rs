@@ -116,7 +116,7 @@ impl Group {
             }
         }
 
-        let output = &mut self.outputs[usize::from(self.inputs[input].output)];
+        let output = &mut self.outputs[usize::from(self.inputs.get(input).output)];
         for exemplar in parts.exemplars() {
             if exemplar.timestamp() <= arrival.time + AHEAD_MAX {
                 output.offer_exemplar(exemplar);
@@ -188,7 +188,7 @@ impl Group {
 
         // If the target's clock is ahead, a later sample counts this one's value from the start time.
         let precedes_start = !is_gauge && timestamp < start && start <= timestamp + AHEAD_MAX;
-        if timestamp <= self.inputs[context.input].time || precedes_start {
+        if timestamp <= self.inputs.get(context.input).time || precedes_start {
             counts.aggregated += 1;
             return;
         }
@@ -223,7 +223,7 @@ impl Group {
 
     /// Whether a sample's start time proves that none of its value has been counted.
     fn counts_from_start(&self, context: &EntryContext<'_>, sample: SampleView) -> bool {
-        let input = &self.inputs[context.input];
+        let input = self.inputs.get(context.input);
         if sample.start <= input.time || sample.start >= sample.timestamp {
             return false;
         }

@@ -24,7 +24,7 @@ impl Group {
     /// A decrease in one series resets the whole histogram, because the others may already have
     /// passed their old values.
     fn detect_histogram_reset(&mut self, sample: PendingSample<'_>, timing: &Timing) {
-        let input = self.inputs[sample.input];
+        let input = self.inputs.get(sample.input);
         let has_decreased = sample.value < input.value;
         if !has_decreased
             || !follows(&input, sample, timing)
@@ -61,13 +61,13 @@ impl Group {
 
     fn apply_sample(&mut self, sample: PendingSample<'_>, timing: &Timing, flush: &mut Flush) {
         let time = sample.time;
-        let previous = self.inputs[sample.input];
+        let previous = self.inputs.get(sample.input);
         let output = usize::from(previous.output);
         let is_native = self.outputs[output].member == Member::NATIVE;
 
         if sample.is_start() {
             if time > previous.time {
-                self.inputs[sample.input].restart(time);
+                self.inputs.set(sample.input, previous.restarted(time));
                 if is_native {
                     self.native_baselines.remove(&previous.source);
                 }
@@ -82,18 +82,19 @@ impl Group {
             self.open_window = Some(self.window_end(time, timing));
         }
         if sample.is_stale() {
-            self.inputs[sample.input].mark_stale(time);
+            self.inputs.set(sample.input, previous.marked_stale(time));
             self.outputs[output].has_lost_input = true;
             return;
         }
 
-        self.inputs[sample.input] = Input {
+        let current = Input {
             time,
             value: sample.value,
             replica: sample.replica,
             resumes_after: None,
             ..previous
         };
+        self.inputs.set(sample.input, current);
         if let Some(encoded) = sample.histogram.filter(|_| is_native) {
             self.add_native_increase(&previous, encoded, time, flush);
         } else if previous.has_baseline() && !self.aggregation.is_gauge() {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{inputs::Input, pending::PendingSample};
+use super::{inputs::Inputs, pending::PendingSample};
 
 /// How many samples of other replicas are skipped in the search for a neighbour.
 const NEIGHBOUR_DISTANCE_MAX: usize = 64;
@@ -14,7 +14,13 @@ const NEIGHBOUR_DISTANCE_MAX: usize = 64;
 type InputTimeline<'a> = BTreeMap<(i64, u16), PendingSample<'a>>;
 
 /// `samples` must be in order of arrival, which is kept.
-pub(super) fn remove_false_resets(samples: &mut Vec<PendingSample<'_>>, inputs: &[Input]) {
+pub(super) fn remove_false_resets(samples: &mut Vec<PendingSample<'_>>, inputs: &Inputs) {
+    if samples.is_sorted_by(|left, right| {
+        left.time <= right.time && left.accepted_at <= right.accepted_at
+    }) {
+        return;
+    }
+
     let mut positions = find_disordered(samples, inputs.len());
     if positions.is_empty() {
         return;
@@ -30,7 +36,7 @@ pub(super) fn remove_false_resets(samples: &mut Vec<PendingSample<'_>>, inputs: 
             if sample.is_stale() || timeline.contains_key(&sample.order()) {
                 continue;
             }
-            if adds_reset(&timeline, sample, inputs[sample.input].value) {
+            if adds_reset(&timeline, sample, inputs.get(sample.input).value) {
                 is_kept[position] = false;
             } else {
                 timeline.insert(sample.order(), sample);

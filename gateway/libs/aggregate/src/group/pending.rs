@@ -6,7 +6,7 @@
 use protos::{prometheus::STALE_NAN, write};
 use serde::{Deserialize, Serialize};
 
-use super::growth_step;
+use super::reserve_in_steps;
 
 /// A NaN that stands for a counter's start time. Counters with NaN values are never queued.
 const START_NAN: u64 = STALE_NAN + 1;
@@ -73,14 +73,21 @@ pub(super) struct PendingSamples {
     oldest_time: Option<i64>,
 }
 
+/// The end of a list of pending samples.
+pub(super) struct EncodedTail<'a> {
+    /// The number of samples before it.
+    pub(super) position: usize,
+    encoded: &'a [u8],
+    last: SampleTimes,
+    oldest_time: i64,
+}
+
 impl PendingSamples {
     #[inline]
     pub(super) fn push(&mut self, sample: PendingSample<'_>) {
         let out = &mut self.encoded;
         let needed = SAMPLE_BYTES_MAX + sample.histogram.map_or(0, <[u8]>::len);
-        if out.capacity() - out.len() < needed {
-            out.reserve_exact(needed + growth_step(out.len()));
-        }
+        reserve_in_steps(out, needed);
 
         let integer = sample.value as u32;
         let is_float = f64::from(integer).to_bits() != sample.value.to_bits();
@@ -117,6 +124,58 @@ impl PendingSamples {
             encoded: &self.encoded,
             last: SampleTimes::default(),
         }
+    }
+
+    /// See [`Group::prefetch`](super::Group::prefetch).
+    #[inline]
+    pub(super) fn prefetch(&self) -> u64 {
+        self.encoded.last().copied().map_or(0, u64::from) ^ self.last.time.cast_unsigned()
+    }
+
+    /// Decodes all samples into an empty list, and returns the last ones, whose encoding does not
+    /// change when those up to `watermark` are removed.
+    pub(super) fn decode<'a>(
+        &'a self,
+        watermark: i64,
+        samples: &mut Vec<PendingSample<'a>>,
+    ) -> EncodedTail<'a> {
+        let mut decoder = SampleDecoder {
+            encoded: &self.encoded,
+            last: SampleTimes::default(),
+        };
+        let mut tail = EncodedTail {
+            position: 0,
+            encoded: &self.encoded,
+            last: self.last,
+            oldest_time: i64::MAX,
+        };
+
+        let mut follows_due = false;
+        while let Some(sample) = decoder.next() {
+            samples.push(sample);
+            let is_due = sample.time <= watermark;
+            if is_due || follows_due {
+                tail.position = samples.len();
+                tail.encoded = decoder.encoded;
+                tail.oldest_time = i64::MAX;
+            } else {
+                tail.oldest_time = tail.oldest_time.min(sample.time);
+            }
+            follows_due = is_due;
+        }
+        tail
+    }
+
+    /// The sample that preceded the tail must be the last one that was pushed.
+    pub(super) fn append_tail(&mut self, tail: &EncodedTail<'_>) {
+        if tail.encoded.is_empty() {
+            return;
+        }
+
+        reserve_in_steps(&mut self.encoded, tail.encoded.len());
+        self.encoded.extend_from_slice(tail.encoded);
+        self.last = tail.last;
+        self.oldest_time = Some(tail.oldest_time.min(self.oldest_time.unwrap_or(i64::MAX)));
     }
 
     /// Removes all samples, and keeps the capacity.
@@ -164,14 +223,28 @@ struct SampleDecoder<'a> {
 }
 
 impl SampleDecoder<'_> {
-    #[inline]
+    #[inline(always)]
     fn read_number(&mut self) -> Option<u64> {
+        // Many counters take three bytes, for which the general reader makes a call.
+        if let [
+            low @ 0x80..=0xff,
+            middle @ 0x80..=0xff,
+            high @ 0..=0x7f,
+            rest @ ..,
+        ] = self.encoded
+        {
+            self.encoded = rest;
+            return Some(
+                u64::from(low & 0x7f) | (u64::from(middle & 0x7f) << 7) | (u64::from(*high) << 14),
+            );
+        }
+
         let (number, length) = write::read_number(self.encoded, 0)?;
         self.encoded = &self.encoded[length..];
         Some(number)
     }
 
-    #[inline]
+    #[inline(always)]
     fn read_difference(&mut self) -> Option<i64> {
         let zigzag = self.read_number()?;
         Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
@@ -185,7 +258,7 @@ impl SampleDecoder<'_> {
 impl<'a> Iterator for SampleDecoder<'a> {
     type Item = PendingSample<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<PendingSample<'a>> {
         let header = self.read_number()?;
         self.last.time = self.read_difference()?.wrapping_add(self.last.time);
@@ -211,5 +284,47 @@ impl<'a> Iterator for SampleDecoder<'a> {
             sample.histogram = Some(self.encoded.split_off(..length)?);
         }
         Some(sample)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn push_all(pending: &mut PendingSamples, times: impl IntoIterator<Item = i64>) {
+        for time in times {
+            pending.push(PendingSample {
+                input: time as usize,
+                time,
+                accepted_at: time * time,
+                replica: 0,
+                value: (time * 20_000) as f64,
+                histogram: None,
+            });
+        }
+    }
+
+    #[test]
+    fn copying_the_tail_equals_encoding_it_again() {
+        let times = [2, 1, 5, 3, 8, 9, 6, 7];
+        let mut all = PendingSamples::default();
+        push_all(&mut all, times);
+
+        for watermark in 0..10 {
+            let is_kept = |time: &i64| *time > watermark;
+            let mut expected = PendingSamples::default();
+            push_all(&mut expected, times.into_iter().filter(is_kept));
+
+            let mut samples = Vec::new();
+            let tail = all.decode(watermark, &mut samples);
+            let mut actual = PendingSamples::default();
+            for sample in &samples[..tail.position] {
+                if is_kept(&sample.time) {
+                    actual.push(*sample);
+                }
+            }
+            actual.append_tail(&tail);
+            assert_eq!(format!("{actual:?}"), format!("{expected:?}"));
+        }
     }
 }

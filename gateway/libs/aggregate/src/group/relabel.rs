@@ -4,7 +4,7 @@
 //! value. The silent source's baselines become zero. If it was another process after all, its next
 //! sample therefore restores the exact total.
 
-use std::{cmp::Reverse, collections::BTreeSet, mem};
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl Group {
         let waiting = pending
             .iter()
             .filter(|sample| !sample.is_stale())
-            .map(|sample| (self.inputs[sample.input].source, sample.time));
+            .map(|sample| (self.inputs.get(sample.input).source, sample.time));
         let mut last_samples: HashMap<u64, i64> = HashMap::new();
         for (source, time) in applied.chain(waiting) {
             let last = last_samples.entry(source).or_default();
@@ -96,7 +96,7 @@ impl Group {
 
     /// Whether an input's baseline is the zero at its start time.
     fn is_at_start(&self, input: usize) -> bool {
-        let input = &self.inputs[input];
+        let input = self.inputs.get(input);
         !input.is_live()
             && self
                 .young_sources
@@ -124,7 +124,7 @@ impl Group {
         let mut first_samples: Vec<_> = samples
             .iter()
             .filter(|sample| !sample.value.is_nan() && self.is_at_start(sample.input))
-            .map(|sample| (self.inputs[sample.input].source, *sample))
+            .map(|sample| (self.inputs.get(sample.input).source, *sample))
             .collect();
         first_samples.sort_by_key(|(source, sample)| (*source, sample.input));
         first_samples.dedup_by_key(|(_, sample)| sample.input);
@@ -140,7 +140,7 @@ impl Group {
         samples: &[PendingSample<'_>],
         predecessors: &mut Predecessors,
     ) {
-        let start = self.inputs[samples[0].input].time;
+        let start = self.inputs.get(samples[0].input).time;
         let counts = samples.iter().filter(|sample| !self.is_sum(sample.input));
         let count = counts.map(|sample| sample.value).fold(0.0, f64::max);
 
@@ -163,19 +163,19 @@ impl Group {
 
         predecessors.silent.remove(&predecessor);
         for (sample, old) in samples.iter().zip(old_inputs) {
-            self.inputs[sample.input].value = mem::take(&mut self.inputs[old].value);
+            self.inputs.move_value(old, sample.input);
             if sample.histogram.is_some()
-                && let Some(baseline) = self.native_baselines.remove(&self.inputs[old].source)
+                && let Some(baseline) = self.native_baselines.remove(&self.inputs.get(old).source)
             {
                 self.native_baselines
-                    .insert(self.inputs[sample.input].source, baseline);
+                    .insert(self.inputs.get(sample.input).source, baseline);
             }
         }
     }
 
     /// Returns the input of `source` that `sample` continues without a reset.
     fn find_continued_input(&mut self, source: u64, sample: &PendingSample<'_>) -> Option<usize> {
-        let output = self.inputs[sample.input].output;
+        let output = self.inputs.get(sample.input).output;
         let old = self.inputs.find(source, output)?;
         let is_continued = match sample.histogram {
             Some(encoded) => {
@@ -186,7 +186,7 @@ impl Group {
                     < sample.value
             }
             None => {
-                sample.value >= self.inputs[old].value
+                sample.value >= self.inputs.get(old).value
                     || (self.is_sum(old) && !self.has_only_positive_bounds())
             }
         };
@@ -200,13 +200,13 @@ impl Group {
             if let Some(input) = self.inputs.find(source, output)
                 && !self.is_sum(input)
             {
-                count = self.inputs[input].value.max(count);
+                count = self.inputs.get(input).value.max(count);
             }
         }
         count
     }
 
     fn is_sum(&self, input: usize) -> bool {
-        self.outputs[usize::from(self.inputs[input].output)].member == Member::SUM
+        self.outputs[usize::from(self.inputs.get(input).output)].member == Member::SUM
     }
 }

@@ -39,14 +39,14 @@ impl LiveInputs {
 struct GaugeReplicas(Option<HashMap<u64, i64>>);
 
 impl GaugeReplicas {
-    fn new(inputs: &[Input]) -> Self {
+    fn new(inputs: &Inputs) -> Self {
         if inputs.iter().all(|input| input.replica == 0) {
             return Self(None);
         }
 
         let mut updates = HashMap::new();
-        for input in inputs {
-            let newest = updates.entry(Self::key(input)).or_insert(0);
+        for input in inputs.iter() {
+            let newest = updates.entry(Self::key(&input)).or_insert(0);
             *newest = input.last_update().max(*newest);
         }
         Self(Some(updates))
@@ -88,7 +88,7 @@ impl Group {
                 && input.time > end - lookback
                 && replicas
                     .as_mut()
-                    .is_none_or(|replicas| replicas.select(input, timing))
+                    .is_none_or(|replicas| replicas.select(&input, timing))
             {
                 live[usize::from(input.output)].add(input.value, self.aggregation);
             }
@@ -173,7 +173,7 @@ impl Group {
             .filter(|(_, is_kept)| **is_kept);
         let renumbered = kept.map(|(input, _)| Input {
             output: output_positions[usize::from(input.output)] as u16,
-            ..*input
+            ..input
         });
         self.inputs = Inputs::new(renumbered.collect());
         self.pending.renumber_inputs(&new_positions(&keeps_input));

@@ -99,3 +99,39 @@ fn staleness_marker_of_a_skipped_series_passes() {
         marker
     );
 }
+
+#[test]
+fn entries_do_not_depend_on_the_preceding_series() {
+    let by_job = Rule {
+        matchers: vec![LabelMatcher::regex("zone", "east.*").unwrap()],
+        grouping: Grouping::By(vec!["job".into()]),
+        keep_input: true,
+        ..rule(Aggregation::Sum)
+    };
+    let rules = RuleSet::new(vec![by_job, rule(Aggregation::Histogram)], "replica".into()).unwrap();
+    let entries_of = |body: &[u8]| {
+        let split = rules.split("", body, EPOCH, &SplitHistory::default());
+        split.unwrap_or_default().entries.body
+    };
+    let requests = [
+        "m_bucket job=j le=1 pod=a replica=a zone=west",
+        "m_bucket job=j le=1 pod=a replica=a zone=east",
+        "m_bucket job=j le=1 pod=a replica=a zone=north",
+        "m_bucket job=j le=1 pod=a",
+        "m_bucket job=j le=2 pod=b quantile=1",
+        "m_bucket job=j le=2 pod=b",
+        "m_count Area=1 pod=a",
+        "m_created Area=1 pod=a",
+        "up job=j",
+    ]
+    .map(|series| request(series, 1, 1.0, None));
+
+    for first in &requests {
+        for second in &requests {
+            for third in &requests {
+                let parts = [first, second, third].map(Vec::as_slice);
+                assert_eq!(entries_of(&parts.concat()), parts.map(entries_of).concat());
+            }
+        }
+    }
+}
