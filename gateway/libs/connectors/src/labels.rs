@@ -87,7 +87,7 @@ impl<'a> UniqueLabels<'a> {
         key.clear();
         for (name, value) in &self.0 {
             write_part(key, name);
-            write_part(key, &value.to_text());
+            write_value(key, value);
         }
     }
 
@@ -109,7 +109,7 @@ impl<'a> UniqueLabels<'a> {
     /// Hashes the label set, using `memory` as a scratch buffer.
     pub(crate) fn key(&self, memory: &mut Vec<u8>) -> SeriesKey {
         self.write_key(memory);
-        SeriesKey(xxh3_128_with_seed(memory, *SEED))
+        hash_key(memory)
     }
 
     pub(crate) fn to_attributes(&self) -> Vec<KeyValue> {
@@ -125,6 +125,18 @@ impl<'a> FromIterator<Attribute<'a>> for UniqueLabels<'a> {
         let mut seen = hashbrown::HashSet::new();
         let unique = attributes.into_iter().filter(|it| seen.insert(it.key));
         Self(unique.map(|it| (it.key, it.value)).collect())
+    }
+}
+
+pub(crate) fn hash_key(key: &[u8]) -> SeriesKey {
+    SeriesKey(xxh3_128_with_seed(key, *SEED))
+}
+
+pub(crate) fn write_value(key: &mut Vec<u8>, value: &AttributeValue<'_>) {
+    match value {
+        AttributeValue::Text(text) => write_part(key, text),
+        AttributeValue::Int(number) => write_part(key, itoa::Buffer::new().format(*number)),
+        other => write_part(key, &other.to_text()),
     }
 }
 

@@ -60,8 +60,8 @@ impl SpanAggregator for SpanMetrics {
     fn ingest(&mut self, body: &[u8], now: u64) {
         let settings = self.settings.clone();
         let mut key = Vec::new();
-        // Without dimensions, the spans of a scope differ only in these three labels.
-        let mut series_keys: HashMap<(&str, i32, i32), SeriesKey> = HashMap::default();
+        // The series of the current scope, by `hash_labels`.
+        let mut series_keys: HashMap<SeriesKey, SeriesKey> = HashMap::default();
         for resource in resources(body) {
             let attributes: Vec<_> = resource.attributes().collect();
             let service = attributes.iter().find(|it| it.key == SERVICE_NAME);
@@ -86,7 +86,6 @@ impl SpanAggregator for SpanMetrics {
                 series_keys.clear();
                 for span in scope.entries().map(Span::new) {
                     let head = span.head();
-                    let labels = || settings.labels(&service.value, &of_scope, head);
                     let counted = SpanObservation {
                         settings: &settings,
                         resource: &attributes,
@@ -94,14 +93,20 @@ impl SpanAggregator for SpanMetrics {
                         head,
                         now,
                     };
-                    if !settings.has_dimensions() && series_keys.len() < CACHED_KEYS_MAX {
-                        let entry = series_keys.entry((head.name, head.kind, head.status_code));
-                        let series_key = *entry.or_insert_with(|| labels().key(&mut key));
-                        if series.count_existing(&counted, series_key) {
-                            continue;
-                        }
+                    let hash = counted.hash_labels(&mut key);
+                    if let Some(series_key) = hash.and_then(|hash| series_keys.get(&hash))
+                        && series.count_existing(&counted, *series_key)
+                    {
+                        continue;
                     }
-                    series.count(counted, labels(), &mut self.budget, &mut key);
+
+                    let labels = settings.labels(&service.value, &of_scope, head);
+                    let series_key = series.count(counted, labels, &mut self.budget, &mut key);
+                    if let Some(hash) = hash
+                        && series_keys.len() < CACHED_KEYS_MAX
+                    {
+                        series_keys.insert(hash, series_key);
+                    }
                 }
             }
         }
@@ -114,12 +119,12 @@ impl SpanAggregator for SpanMetrics {
         self.flushed = now;
 
         // Decoded metrics are several times larger, so only one resource is decoded at a time.
-        let mut body = Vec::new();
+        let mut encoded = Vec::new();
         for resource in self.resources.values_mut() {
             let request = ExportMetricsServiceRequest {
                 resource_metrics: vec![resource.metrics(&self.settings, interval)],
             };
-            body.extend(request.encode_to_vec());
+            encoded.push(request.encode_to_vec());
         }
 
         if is_delta {
@@ -142,7 +147,7 @@ impl SpanAggregator for SpanMetrics {
                 .map(ResourceState::memory_size)
                 .sum(),
         );
-        body
+        encoded.concat()
     }
 }
 

@@ -13,8 +13,9 @@ use protos::{
 
 use super::{SpanMetricsSettings, sampled::adjusted_count};
 use crate::{
+    Dimension,
     histogram::{self, Histogram},
-    labels::{UniqueLabels, to_key_value},
+    labels::{UniqueLabels, hash_key, to_key_value, write_value},
     series::{FlushInterval, SERIES_BYTES, SeriesBudget, SeriesKey, SeriesTable, series_bytes},
 };
 
@@ -45,6 +46,30 @@ pub(super) struct SpanObservation<'a> {
 }
 
 impl SpanObservation<'_> {
+    /// Hashes what distinguishes the series of one scope, without decoding other attributes. Returns
+    /// `None` unless all metrics have the same, named dimensions.
+    pub(super) fn hash_labels(&self, buffer: &mut Vec<u8>) -> Option<SeriesKey> {
+        if self.settings.has_metric_dimensions() {
+            return None;
+        }
+
+        buffer.clear();
+        for dimension in &self.settings.dimensions {
+            let Dimension::Named { name, .. } = dimension else {
+                return None;
+            };
+            let value = self.span.attributes().get(name);
+            buffer.push(u8::from(value.is_some()));
+            if let Some(value) = value {
+                write_value(buffer, &value);
+            }
+        }
+        buffer.extend_from_slice(&self.head.kind.to_le_bytes());
+        buffer.extend_from_slice(&self.head.status_code.to_le_bytes());
+        buffer.extend_from_slice(self.head.name.as_bytes());
+        Some(hash_key(buffer))
+    }
+
     fn duration(&self) -> f64 {
         let start = self.head.start_time_unix_nano;
         let end = self.head.end_time_unix_nano;
@@ -68,7 +93,7 @@ impl ResourceState {
         }
     }
 
-    /// Records a span in the series with this key, if there are no dimensions. Returns false, and
+    /// Records a span in the series with this key, if all metrics share it. Returns false, and
     /// records nothing, unless the series exists in all metrics.
     pub(super) fn count_existing(&mut self, counted: &SpanObservation<'_>, key: SeriesKey) -> bool {
         let Some(calls) = self.calls.get_mut(key) else {
@@ -92,13 +117,14 @@ impl ResourceState {
     }
 
     /// Records a span under `labels` and the configured dimensions. `memory` is a scratch buffer.
+    /// Returns the key for [`Self::count_existing`].
     pub(super) fn count<'a>(
         &mut self,
         counted: SpanObservation<'a>,
         mut labels: UniqueLabels<'a>,
         budget: &mut SeriesBudget,
         memory: &mut Vec<u8>,
-    ) {
+    ) -> SeriesKey {
         let SpanObservation {
             settings,
             resource,
@@ -139,7 +165,7 @@ impl ResourceState {
         }
 
         let Some(dimensions) = &settings.events_dimensions else {
-            return;
+            return key;
         };
         for event in span.events() {
             let fields = Fields::new(event).filter(|field| field.number == EVENT_ATTRIBUTES);
@@ -154,6 +180,7 @@ impl ResourceState {
             events.value += times;
             events.add_exemplar(span, duration, exemplars_max);
         }
+        key
     }
 
     pub(super) fn metrics(

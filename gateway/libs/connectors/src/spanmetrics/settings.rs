@@ -89,8 +89,12 @@ impl TimeUnit {
 impl SpanMetricsSettings {
     /// Whether any label can come from a span's attributes.
     pub(super) fn has_dimensions(&self) -> bool {
-        !self.dimensions.is_empty()
-            || !self.calls_dimensions.is_empty()
+        !self.dimensions.is_empty() || self.has_metric_dimensions()
+    }
+
+    /// Whether any metric has labels that the others lack.
+    pub(super) fn has_metric_dimensions(&self) -> bool {
+        !self.calls_dimensions.is_empty()
             || !self.duration_dimensions.is_empty()
             || self.events_dimensions.is_some()
     }
