@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// Limits of the cache. It only has to hold the requests that arrive during one fsync.
 const CACHED_REQUESTS_MAX: usize = 64;
-const CACHED_BYTES_MAX: u64 = 8 << 20;
+const CACHED_BYTES_MAX: u64 = 4 << 20;
 
 /// A backlog whose workers reuse the body that the receiver decompressed, unless they lag behind.
 pub(crate) struct SpanBacklog {
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn cache_returns_the_newest_bodies_within_its_limits() {
-        for (length, retained) in [(2, 64), (1 << 20, 7), (9 << 20, 0)] {
+        for (length, retained) in [(2, 64), (1 << 20, 3), (9 << 20, 0)] {
             let mut recent = RecentRequests::default();
             let body = |number: u8| Bytes::from(vec![number; 2]);
             for number in 0..100 {

@@ -36,6 +36,7 @@ mod decision;
 mod journal;
 mod lead_span;
 mod metrics;
+mod open_trace;
 mod policies;
 mod probability;
 mod recent;

@@ -9,8 +9,8 @@ use protos::{Resource, Scope, Span};
 
 use super::{
     adaptive::{AdaptivePolicy, SamplingKey},
+    open_trace::OpenTrace,
     probability::threshold_for,
-    traces::PendingTrace,
 };
 use crate::processor::{
     threshold::{Randomness, RejectionThreshold},
@@ -109,7 +109,7 @@ impl<'a> LeadCandidates<'a> {
     /// Stores the values of the lead spans in their traces.
     pub(super) fn read_spans(
         self,
-        traces: &mut HashMap<TraceId, Box<PendingTrace>>,
+        traces: &mut HashMap<TraceId, Box<OpenTrace>>,
         policies: &[Arc<AdaptivePolicy>],
     ) {
         let client = ClientInfo::default();

@@ -26,16 +26,17 @@ use super::{
     arrival::SpanArrival,
     conditions::{ConditionBits, PolicyConditions},
     lead_span::{LeadCandidates, is_root},
+    open_trace::OpenTrace,
     policies::TraceSummary,
     probability::ThresholdUpdate,
     recent::RecentCache,
 };
 
 /// The approximate protobuf overhead of a span, scope or resource: a tag and a length.
-const HEADER_BYTES: usize = 3;
+pub(super) const HEADER_BYTES: usize = 3;
 
 /// The number of traces that are decided together, which bounds the memory of their decisions.
-pub(super) const ROUND_TRACES: usize = 16_384;
+pub(super) const ROUND_TRACES: usize = 8192;
 
 /// The settings for tracking and deciding traces.
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ pub(super) enum SpanOutcome {
     Refused(&'static str),
 }
 
-/// A trace with spans that wait for a decision or for forwarding.
+/// A trace that is being decided, forwarded or handed off.
 #[derive(Debug)]
 pub(super) struct PendingTrace {
     pub(super) summary: TraceSummary,
@@ -79,14 +80,10 @@ pub(super) struct PendingTrace {
     pub(super) end: Option<SpanOutcome>,
     /// Set when the trace is sampled.
     pub(super) threshold: ThresholdUpdate,
-    /// The key under which the spans count, if they are late.
-    late_key: Option<NonZeroU64>,
     /// When its first span arrived, since the Unix epoch.
     pub(super) arrival: Duration,
     /// The second in which the trace is due.
-    due: u32,
-    /// The sequence number of the last scope in which it had a span.
-    scope: u32,
+    pub(super) due: u32,
     /// The numbers of the records that contain its spans, with the span counts.
     pub(super) pieces: Vec<(u32, u32)>,
 }
@@ -168,11 +165,13 @@ pub(super) struct TraceTable {
     /// The time from which `due` counts seconds.
     began: Instant,
     /// Boxed, so that empty slots and the copy of a growing table are small.
-    open: HashMap<TraceId, Box<PendingTrace>>,
+    open: HashMap<TraceId, Box<OpenTrace>>,
     /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
     due: BTreeMap<u32, Vec<TraceId>>,
     sampled: RecentCache<TraceId, TraceDecision>,
-    not_sampled: RecentCache<TraceId, (DecisionReason, Option<NonZeroU64>)>,
+    not_sampled: RecentCache<TraceId, DecisionReason>,
+    /// Traces that are not sampled and have an adaptive key, which takes half as much memory again.
+    thinned: RecentCache<TraceId, (DecisionReason, NonZeroU64)>,
     /// Late spans that adaptive policies have not counted yet, by key and whether they are sampled.
     late_spans: BTreeMap<(NonZeroU64, bool), u32>,
     recovered: RecoveredDecisions,
@@ -196,6 +195,7 @@ impl TraceTable {
         let mut traces = Self {
             sampled: RecentCache::new(rules.sampled_max),
             not_sampled: RecentCache::new(rules.not_sampled_max),
+            thinned: RecentCache::new(rules.not_sampled_max),
             rules,
             began: now,
             open: HashMap::new(),
@@ -278,7 +278,7 @@ impl TraceTable {
                                 (seconds, arrival, due_second),
                             );
                             if let Some(candidates) = &mut candidates
-                                && trace.end.is_none()
+                                && trace.is_undecided()
                             {
                                 candidates.offer_span(trace.summary.lead_mut(), id, span, start);
                             }
@@ -305,7 +305,7 @@ impl TraceTable {
         let earliest = second_after(elapsed + arrival.remaining_wait(self.rules.wait));
         for (second, ids) in self.due.range(earliest.saturating_add(1)..).rev() {
             let first = ids.iter().find_map(|id| self.open.get(id));
-            if first.is_some_and(|trace| trace.arrival < arrival.time) {
+            if first.is_some_and(|trace| trace.arrival() < arrival.time) {
                 return *second;
             }
         }
@@ -325,10 +325,11 @@ impl TraceTable {
         if self.open.contains_key(id) {
             return None;
         }
-        if let Some((_, late_key)) = self.not_sampled.get(id) {
-            if let Some(key) = late_key {
-                *self.late_spans.entry((key, false)).or_default() += 1;
-            }
+        if self.not_sampled.get(id).is_some() {
+            return Some(SpanOutcome::NotSampled);
+        }
+        if let Some((_, key)) = self.thinned.get(id) {
+            *self.late_spans.entry((key, false)).or_default() += 1;
             return Some(SpanOutcome::NotSampled);
         }
         let was_done = position <= self.recovered.done && !self.recovered.undone.contains(id);
@@ -344,13 +345,13 @@ impl TraceTable {
         id: TraceId,
         (span, times): (Span<'_>, Range<u64>),
         (seconds, arrival, due_second): (Duration, SpanArrival, u32),
-    ) -> &mut PendingTrace {
+    ) -> &mut OpenTrace {
         let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
             let at = if decision.is_some() { 0 } else { due_second };
             due.entry(at).or_default().push(id);
-            Box::new(PendingTrace::new(
+            Box::new(OpenTrace::new(
                 &rules.conditions,
                 decision,
                 arrival.time,
@@ -361,20 +362,20 @@ impl TraceTable {
             trace.scope = self.scopes;
             trace.summary.bytes += wrappers as u64;
         }
-        if let Some(key) = trace.late_key {
+        if let Some(key) = trace.late_key() {
             *self.late_spans.entry((key, true)).or_default() += 1;
         }
-        trace.add(record, span, times);
+        trace.add_span(record, span, times);
         rules
             .conditions
             .evaluate_span(&mut trace.summary.answers, known, span);
         let mut at = trace.due;
-        if trace.end.is_none()
+        if trace.is_undecided()
             && rules
                 .bytes_max
                 .is_some_and(|most| trace.summary.bytes > most)
         {
-            trace.end = Some(SpanOutcome::TooLarge);
+            trace.mark_too_large();
             at = 0;
         }
         if let Some(wait) = rules.wait_after_root
@@ -412,7 +413,11 @@ impl TraceTable {
                     .get(&id)
                     .is_some_and(|trace| trace.due == due_second)
                 {
-                    traces.extend(self.open.remove_entry(&id));
+                    traces.extend(
+                        self.open
+                            .remove(&id)
+                            .map(|trace| (id, trace.into_pending())),
+                    );
                 }
             }
             if ids.is_empty() {
@@ -451,30 +456,34 @@ impl TraceTable {
         &mut self,
         leaves: impl Fn(&TraceId) -> bool,
     ) -> Vec<(TraceId, Box<PendingTrace>)> {
-        let leaving =
-            |id: &TraceId, trace: &mut Box<PendingTrace>| trace.end.is_none() && leaves(id);
-        self.open.extract_if(leaving).collect()
+        let leaving = |id: &TraceId, trace: &mut Box<OpenTrace>| trace.is_undecided() && leaves(id);
+        self.open
+            .extract_if(leaving)
+            .map(|(id, trace)| (id, trace.into_pending()))
+            .collect()
     }
 
-    /// Reinserts a removed trace with its original due time.
-    pub(super) fn put_back(&mut self, id: TraceId, trace: Box<PendingTrace>) {
+    /// Reinserts an undecided trace with its original due time.
+    pub(super) fn put_back(&mut self, id: TraceId, trace: PendingTrace) {
         self.due.entry(trace.due).or_default().push(id);
-        self.open.insert(id, trace);
+        self.open
+            .insert(id, Box::new(OpenTrace::from_undecided(trace)));
     }
 
     /// Caches a decision for late spans.
     pub(super) fn remember(&mut self, id: TraceId, decision: TraceDecision) {
         if decision.is_sampled {
             self.sampled.add(id, decision)
+        } else if let Some(key) = decision.late_key {
+            self.thinned.add(id, (decision.reason, key))
         } else {
-            self.not_sampled
-                .add(id, (decision.reason, decision.late_key))
+            self.not_sampled.add(id, decision.reason)
         }
     }
 
     /// Returns the state of a trace, if it is known.
     pub(super) fn trace_status(&self, id: &TraceId, now: Instant) -> Option<TraceStatus> {
-        if let Some(trace) = self.open.get(id).filter(|trace| trace.end.is_none()) {
+        if let Some(trace) = self.open.get(id).filter(|trace| trace.is_undecided()) {
             let passed = now.saturating_duration_since(self.began);
             return Some(TraceStatus::Waits {
                 spans: trace.summary.spans,
@@ -485,12 +494,9 @@ impl TraceTable {
             .sampled
             .peek(id)
             .map(|decision| (true, decision.reason));
-        let not_sampled = || {
-            self.not_sampled
-                .peek(id)
-                .map(|(reason, _)| (false, *reason))
-        };
-        let (is_sampled, reason) = sampled.or_else(not_sampled)?;
+        let not_sampled = || self.not_sampled.peek(id).map(|reason| (false, *reason));
+        let thinned = || self.thinned.peek(id).map(|(reason, _)| (false, *reason));
+        let (is_sampled, reason) = sampled.or_else(not_sampled).or_else(thinned)?;
         Some(TraceStatus::Decided(is_sampled, reason))
     }
 
@@ -524,49 +530,6 @@ impl TraceTable {
 
     fn index(&self, number: u32) -> usize {
         number.wrapping_sub(self.first) as usize
-    }
-}
-
-// === impl Trace ===
-
-impl PendingTrace {
-    fn new(
-        conditions: &PolicyConditions,
-        sampled: Option<TraceDecision>,
-        arrival: Duration,
-        due: u32,
-    ) -> Self {
-        let summary = TraceSummary {
-            answers: conditions.none(),
-            ..TraceSummary::default()
-        };
-        Self {
-            summary,
-            end: sampled.map(|_| SpanOutcome::Forwarded),
-            threshold: sampled
-                .map(|decision| decision.threshold)
-                .unwrap_or_default(),
-            late_key: sampled.and_then(|decision| decision.late_key),
-            arrival,
-            due,
-            scope: 0,
-            pieces: Vec::with_capacity(1),
-        }
-    }
-
-    fn add(&mut self, record: u32, span: Span<'_>, times: Range<u64>) {
-        match self.pieces.last_mut() {
-            Some((last, spans)) if *last == record => *spans += 1,
-            _ => self.pieces.push((record, 1)),
-        }
-        let summary = &mut self.summary;
-        summary.spans += 1;
-        summary.bytes += (span.bytes().len() + HEADER_BYTES) as u64;
-        let began = times.start;
-        if summary.began == 0 || began < summary.began {
-            summary.began = began;
-        }
-        summary.ended = summary.ended.max(times.end);
     }
 }
 

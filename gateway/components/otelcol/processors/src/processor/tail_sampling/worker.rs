@@ -572,7 +572,7 @@ impl SamplingWorker {
         let failed = ends(&failures);
         for (id, trace) in leaving {
             if staying.contains(&to(&id)) {
-                self.traces.put_back(id, trace)
+                self.traces.put_back(id, *trace)
             } else {
                 self.close(&trace, SpanOutcome::Forwarded, &failed)
             }

@@ -297,7 +297,7 @@ fn traces_can_be_removed_and_reinserted() {
     let mut leaving = fixture.traces.leaving(|trace| *trace != id(1));
     assert_eq!((leaving.len(), fixture.traces.len()), (2, 1));
     let (back, trace) = leaving.pop().unwrap();
-    fixture.traces.put_back(back, trace);
+    fixture.traces.put_back(back, *trace);
     assert_eq!(fixture.due(30).len(), 2);
 }
 
