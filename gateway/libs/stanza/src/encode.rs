@@ -210,14 +210,22 @@ struct AttributeEncoder {
 
 impl AttributeEncoder {
     fn write(&mut self, out: &mut Vec<u8>, number: u32, attributes: &SharedMap) {
+        self.write_base(out, number, attributes);
+        for (key, value) in attributes.added_fields() {
+            write_key_value(out, number, key, value);
+        }
+    }
+
+    fn write_base(&mut self, out: &mut Vec<u8>, number: u32, attributes: &SharedMap) {
+        let base = attributes.base();
         if !attributes.is_shared() {
-            return write_key_values(out, number, attributes);
+            return write_key_values(out, number, base);
         }
 
-        if !attributes.is_clone_of(&self.previous) {
-            self.previous.clone_from(attributes);
+        if !std::ptr::eq(base, self.previous.base()) {
+            self.previous = attributes.clone_base();
             self.encoded.clear();
-            write_key_values(&mut self.encoded, number, attributes);
+            write_key_values(&mut self.encoded, number, base);
         }
         out.extend_from_slice(&self.encoded);
     }
@@ -280,13 +288,17 @@ fn raw_bytes(text: &str) -> Vec<u8> {
 /// Appends each field of an object as a `KeyValue`.
 fn write_key_values(out: &mut Vec<u8>, number: u32, object: &Value) {
     for (key, value) in object.as_object().into_iter().flatten() {
-        write::nested(out, number, |out| {
-            if !key.is_empty() {
-                write::bytes(out, 1, key.as_bytes());
-            }
-            write::nested(out, 2, |out| write_any_value(out, value));
-        });
+        write_key_value(out, number, key, value);
     }
+}
+
+fn write_key_value(out: &mut Vec<u8>, number: u32, key: &str, value: &Value) {
+    write::nested(out, number, |out| {
+        if !key.is_empty() {
+            write::bytes(out, 1, key.as_bytes());
+        }
+        write::nested(out, 2, |out| write_any_value(out, value));
+    });
 }
 
 fn write_any_value(out: &mut Vec<u8>, value: &Value) {

@@ -77,12 +77,13 @@ fn heap_bytes(value: &Value) -> usize {
         Value::Array(values) => {
             values.capacity() * size_of::<Value>() + values.iter().map(heap_bytes).sum::<usize>()
         }
-        Value::Object(map) => map
-            .iter()
-            .map(|(key, value)| 2 * size_of::<(String, Value)>() + key.len() + heap_bytes(value))
-            .sum(),
+        Value::Object(map) => map.iter().map(|(key, value)| field_bytes(key, value)).sum(),
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
+}
+
+fn field_bytes(key: &str, value: &Value) -> usize {
+    2 * size_of::<(String, Value)>() + key.len() + heap_bytes(value)
 }
 
 impl LogEntry {
@@ -90,7 +91,10 @@ impl LogEntry {
     pub(crate) fn memory_size(&self, previous: Option<&Self>) -> usize {
         let mut bytes = size_of::<Self>() + heap_bytes(&self.body);
         if previous.is_none_or(|previous| !self.attributes.is_clone_of(&previous.attributes)) {
-            bytes += heap_bytes(&self.attributes);
+            bytes += heap_bytes(self.attributes.base());
+            for (key, value) in self.attributes.added_fields() {
+                bytes += field_bytes(key, value);
+            }
         }
         if previous.is_none_or(|previous| !self.resource.is_clone_of(&previous.resource)) {
             bytes += heap_bytes(&self.resource);

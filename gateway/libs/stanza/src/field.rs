@@ -88,9 +88,13 @@ impl EntryField {
     /// Returns the field's value.
     #[must_use]
     pub fn get<'e>(&self, entry: &'e LogEntry) -> Option<&'e Value> {
-        let root = self.root.value_in(entry);
-        self.keys
-            .iter()
+        let (root, keys) = match self.keys.as_slice() {
+            [first, rest @ ..] if self.root == FieldRoot::Attributes => {
+                (entry.attributes.field(first)?, rest)
+            }
+            keys => (self.root.value_in(entry), keys),
+        };
+        keys.iter()
             .try_fold(root, |value, key| find_field(value, key))
     }
 
@@ -109,7 +113,7 @@ impl EntryField {
     /// Like [`Self::set`] with an object of these fields.
     pub(crate) fn merge(&self, entry: &mut LogEntry, fields: Vec<(String, Value)>) {
         if *self == Self::ATTRIBUTES {
-            entry.attributes.insert_all(fields.into_iter());
+            entry.attributes.add_fields(fields);
             return;
         }
 
@@ -131,6 +135,13 @@ impl EntryField {
 
     /// Removes and returns the field's value.
     pub fn take(&self, entry: &mut LogEntry) -> Option<Value> {
+        if self.root == FieldRoot::Attributes
+            && let [key] = self.keys.as_slice()
+            && let Some(value) = entry.attributes.take_added(key)
+        {
+            return Some(value);
+        }
+
         let mut slot = self.root.value_in_mut(entry);
         let Some((last, before)) = self.keys.split_last() else {
             let left = match self.root {

@@ -184,6 +184,11 @@ impl OperatorPipeline {
         let Some(operator) = self.operators.get(to) else {
             return state.done.push(entry);
         };
+        if operator.condition.is_some() || !matches!(operator.kind, OperatorKind::Change(_)) {
+            // Expressions and these operators borrow all attributes.
+            entry.attributes.merge_added();
+        }
+
         let is_meant = match &operator.condition {
             Some(condition) => condition.is_true(&entry),
             None => Ok(true),
