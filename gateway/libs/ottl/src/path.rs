@@ -166,6 +166,16 @@ impl ResolvedPath {
         })
     }
 
+    /// Returns false if the path is an attribute map with no entry larger than `bytes`.
+    pub(crate) fn may_have_value_above(&self, context: &EvalContext<'_>, bytes: usize) -> bool {
+        self.attributes(context).is_none_or(|(frame, number)| {
+            context
+                .frame(frame)
+                .all(number)
+                .any(|attribute| attribute.len() > bytes)
+        })
+    }
+
     /// Removes a key from the map at this path.
     pub(crate) fn remove(&self, context: &mut EvalContext<'_>, key: &str) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {

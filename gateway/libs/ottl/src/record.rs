@@ -375,7 +375,13 @@ impl<'a> EncodedRecord<'a> {
         let part = append_field(&mut self.new, number, write);
         let raw = self.raw(&part);
         let is_empty = raw.is_empty();
-        let is_same = {
+        let is_same = if self.is_apart && self.children.is_none() {
+            let mut old = self.parts.iter().filter(|part| part.number == number);
+            let first = old.next();
+            first.map_or(is_empty, |first| {
+                self.raw(first) == raw && old.next().is_none()
+            })
+        } else {
             let mut old = self.named(number);
             match old.next() {
                 Some(field) => field.raw == raw && old.next().is_none(),

@@ -235,6 +235,10 @@ fn truncate_all(
 ) -> Result<(), EvalError> {
     let inputs = inputs(arguments, context);
     let limit = usize::try_from(inputs.int(1)?).unwrap_or_default();
+    if !target(arguments)?.may_have_value_above(context, limit) {
+        return Ok(());
+    }
+
     let marker = inputs.text_or(3, "")?.into_owned();
     target(arguments)?.update(context, |_, value| {
         let Value::Text(text) = value else {

@@ -1,7 +1,7 @@
 //! Aggregates data points across attributes.
 
-use std::collections::HashMap;
-
+use hashbrown::HashMap;
+use protos::otlp::Message;
 use protos::otlp::common::v1::KeyValue;
 use protos::otlp::common::v1::any_value::Value as Any;
 use protos::otlp::metrics::v1::exponential_histogram_data_point::Buckets;
@@ -9,7 +9,6 @@ use protos::otlp::metrics::v1::number_data_point::Value as Number;
 use protos::otlp::metrics::v1::{
     ExponentialHistogramDataPoint, HistogramDataPoint, Metric, NumberDataPoint, metric::Data,
 };
-use protos::otlp::{Message, common::v1::KeyValueList};
 
 use super::{DELTA, attributes_mut, text_attribute};
 use crate::EvalError;
@@ -166,14 +165,20 @@ pub fn aggregate_points(metric: &mut Metric, function: &str) {
 /// Groups data points by their attributes, in any order, and by the additional key that `key`
 /// returns.
 fn group_points<P>(points: Vec<P>, key: impl Fn(&P) -> (&Vec<KeyValue>, Vec<u64>)) -> Vec<Vec<P>> {
-    let mut indexes: HashMap<(Vec<u8>, Vec<u64>), usize> = HashMap::new();
+    const TYPICAL_ATTRIBUTE_BYTES: usize = 32;
+
+    let mut indexes: HashMap<(Vec<u8>, Vec<u64>), usize> = HashMap::with_capacity(points.len());
     let mut groups: Vec<Vec<P>> = Vec::new();
     for point in points {
         let (attributes, rest) = key(&point);
-        let mut values = attributes.clone();
-        values.sort_by(|one, other| one.key.cmp(&other.key));
-        let attributes = KeyValueList { values }.encode_to_vec();
-        let at = *indexes.entry((attributes, rest)).or_insert(groups.len());
+        let mut sorted: Vec<&KeyValue> = attributes.iter().collect();
+        sorted.sort_by(|one, other| one.key.cmp(&other.key));
+        let mut encoded = Vec::with_capacity(TYPICAL_ATTRIBUTE_BYTES * sorted.len());
+        for attribute in sorted {
+            protos::write::nested(&mut encoded, 1, |out| attribute.encode_raw(out));
+        }
+
+        let at = *indexes.entry((encoded, rest)).or_insert(groups.len());
         match groups.get_mut(at) {
             Some(group) => group.push(point),
             None => groups.push(vec![point]),
