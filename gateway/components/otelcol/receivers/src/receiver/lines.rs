@@ -15,8 +15,8 @@ use engine::{
 use otelcol_shared::OutputBlock;
 use protos::Signal;
 use stanza::{
-    AttributeTemplates, EntrySplitter, LogEntry, Map, OperatorPipeline, Piece, PipelineState,
-    SharedMap, SplitConfig,
+    AttributeTemplates, EntrySplitter, LogEntry, LogsEncoder, Map, OperatorPipeline, Piece,
+    PipelineState, SharedMap, SplitConfig,
     syslog::{FrameDecoder, FramingConfig},
 };
 use support::{
@@ -27,7 +27,7 @@ use support::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::operators::{DefaultScope, TextEncoding, log_failures, payload};
+use super::operators::{DECODED_RECORDS, DefaultScope, TextEncoding, finish_payload, log_failures};
 
 /// Effectively no idle timeout, because a log sender may be silent for days.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -256,6 +256,7 @@ struct PendingRecords {
     /// The attributes that all entries get.
     attributes: SharedMap,
     state: PipelineState,
+    encoder: LogsEncoder,
 }
 
 impl PendingRecords {
@@ -264,6 +265,7 @@ impl PendingRecords {
             listener,
             attributes,
             state: PipelineState::default(),
+            encoder: LogsEncoder::default(),
         }
     }
 
@@ -283,6 +285,11 @@ impl PendingRecords {
                 .settings
                 .operators
                 .process(entry, &mut self.state);
+
+            if self.state.done() == DECODED_RECORDS {
+                self.state
+                    .drain_ready(u64::MAX, |entry| self.encoder.push(entry));
+            }
         }
     }
 
@@ -290,9 +297,12 @@ impl PendingRecords {
         let listener = &self.listener;
         listener.settings.operators.finish(&mut self.state);
         log_failures(&listener.failures, &listener.component, &mut self.state);
-        let (entries, _) = self.state.ready(u64::MAX);
+        let mut encoder = std::mem::take(&mut self.encoder);
+        for entry in self.state.ready(u64::MAX).0 {
+            encoder.push(&entry);
+        }
         (
-            payload(entries, &listener.settings.scope),
+            finish_payload(encoder, &listener.settings.scope),
             self.state.take_dropped(),
         )
     }
@@ -373,7 +383,7 @@ impl DatagramParser for DatagramLineReader {
     }
 
     fn len(&self) -> usize {
-        self.records.state.done()
+        self.records.encoder.records() + self.records.state.done()
     }
 
     fn take(&mut self) -> (Payload, Drops) {

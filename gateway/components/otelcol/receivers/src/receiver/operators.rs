@@ -12,8 +12,8 @@ use engine::{
 use otelcol_shared::statements;
 use protos::{Signal, otlp::common::v1::InstrumentationScope};
 use stanza::{
-    ConfigError, EntryBoundary, LogEntry, Map, OperatorPipeline, PipelineState, SettingError,
-    SplitConfig, Value as Json,
+    ConfigError, EntryBoundary, LogEntry, LogsEncoder, Map, OperatorPipeline, PipelineState,
+    SettingError, SplitConfig, Value as Json,
 };
 use support::{ArgumentError, charset::Charset, rate_limited_log::RateLimitedLog};
 use syntax::{FromValue, Object, Value, value::Number};
@@ -38,6 +38,10 @@ pub(super) struct MultilineBlock {
     #[attr(default = false)]
     omit_pattern: bool,
 }
+
+/// Entries are encoded in groups of this size. Until then each can take kilobytes, and a small group
+/// stays in the CPU's cache.
+pub(super) const DECODED_RECORDS: usize = 16;
 
 /// The instrumentation scope of the records for which no operator sets one.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -236,6 +240,13 @@ pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &m
 pub(super) fn payload(entries: Vec<LogEntry>, scope: &DefaultScope) -> Payload {
     let items = entries.len() as u64;
     let bytes = stanza::encode(entries, &scope.to_otlp());
+    Payload::Otlp(OtlpPayload::plain(Signal::Logs, items, bytes.into()))
+}
+
+/// Returns the entries of an encoder as one request.
+pub(super) fn finish_payload(encoder: LogsEncoder, scope: &DefaultScope) -> Payload {
+    let items = encoder.records() as u64;
+    let bytes = encoder.finish(&scope.to_otlp());
     Payload::Otlp(OtlpPayload::plain(Signal::Logs, items, bytes.into()))
 }
 

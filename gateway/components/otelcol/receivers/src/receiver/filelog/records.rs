@@ -2,8 +2,7 @@
 
 use std::{collections::VecDeque, path::Path, sync::Arc, time::Duration};
 
-use engine::batch::OtlpPayload;
-use protos::{Signal, StateCharge};
+use protos::StateCharge;
 use stanza::{
     EntrySplitter, LogEntry, LogsEncoder, Map, OperatorPipeline, Piece, PipelineState, SharedMap,
     Value,
@@ -19,14 +18,10 @@ use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, Ta
 use tokio::time::Instant;
 
 use super::{FilelogSettings, FilelogSource, filebeat::FileMetadataSource};
-use crate::receiver::operators::log_failures;
+use crate::receiver::operators::{DECODED_RECORDS, finish_payload, log_failures};
 
 /// Maximum number of records per batch.
 const BATCH_RECORDS: usize = 2000;
-
-/// Entries are encoded in groups of this size. Until then each can take kilobytes, and a small group
-/// stays in the CPU's cache.
-const DECODED_RECORDS: usize = 16;
 
 /// The most lines that are processed at once if each gets kilobytes of Filebeat metadata.
 const ENRICHED_LINES: usize = 256;
@@ -318,10 +313,9 @@ impl PendingRecords {
             ..AttachedState::default()
         };
 
-        let records = self.encoder.records() as u64;
-        let request = std::mem::take(&mut self.encoder).finish(&self.settings.scope.to_otlp());
-        self.charge.set(held_bytes + request.len());
-        let payload = OtlpPayload::plain(Signal::Logs, records, request.into());
+        let payload = finish_payload(std::mem::take(&mut self.encoder), &self.settings.scope);
+        self.charge
+            .set(held_bytes + payload.uncompressed_bytes() as usize);
         let forwarded = self.output.forward(payload, attached).await;
         self.charge.set(held_bytes);
         forwarded.unwrap_or_else(PipelineRefused::skip);
