@@ -33,10 +33,7 @@ pub fn read_more(
     let mut counted = 0;
     let mut lines = 0;
     while buffer.len() < bytes_max {
-        lines += buffer[counted..]
-            .iter()
-            .filter(|byte| **byte == b'\n')
-            .count();
+        lines += memchr::memchr_iter(b'\n', &buffer[counted..]).count();
         counted = buffer.len();
         if lines >= BATCH_LINES {
             break;
