@@ -1,9 +1,6 @@
 //! The ledger as the web UI and CLI present it: one account per component, signal and tenant.
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    time::SystemTime,
-};
+use std::{cmp::Ordering, collections::BTreeMap, time::SystemTime};
 
 use tokio::time::Instant;
 
@@ -62,11 +59,11 @@ pub struct QueueBacklog {
 }
 
 impl LedgerAccount {
-    fn new(labels: &QueueLabels) -> Option<Self> {
+    fn new(labels: QueueLabels) -> Option<Self> {
         Some(Self {
-            component: labels.component.clone(),
+            component: labels.component,
             signal: labels.signal.parse().ok()?,
-            tenant: labels.tenant.clone(),
+            tenant: labels.tenant,
             accepted: 0,
             delivered: 0,
             refused: BTreeMap::new(),
@@ -74,6 +71,12 @@ impl LedgerAccount {
             dead_lettered: BTreeMap::new(),
             owed: None,
         })
+    }
+
+    /// Compares in the order of [`QueueLabels`].
+    fn compare_labels(&self, labels: &QueueLabels) -> Ordering {
+        let own = (&self.component, self.signal.as_str(), &self.tenant);
+        own.cmp(&(&labels.component, labels.signal, &labels.tenant))
     }
 
     /// Whether the component has a queue or delivers items. The caller must exclude stateful
@@ -116,7 +119,8 @@ impl Ledger {
         let rows = self.shared.rows(&queues);
         drop(retiring);
 
-        let mut accounts: BTreeMap<QueueLabels, LedgerAccount> = BTreeMap::new();
+        // The rows are sorted, so those of one account are adjacent.
+        let mut accounts: Vec<LedgerAccount> = Vec::with_capacity(rows.len());
         for (labels, items) in rows {
             let LedgerLabels {
                 component,
@@ -130,12 +134,17 @@ impl Ledger {
                 signal,
                 tenant,
             };
-            let account = match accounts.entry(key) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => match LedgerAccount::new(entry.key()) {
-                    Some(account) => entry.insert(account),
-                    None => continue,
-                },
+            if accounts
+                .last()
+                .is_none_or(|last| last.compare_labels(&key).is_ne())
+            {
+                let Some(account) = LedgerAccount::new(key) else {
+                    continue;
+                };
+                accounts.push(account);
+            }
+            let Some(account) = accounts.last_mut() else {
+                continue;
             };
 
             match outcome.as_str() {
@@ -151,7 +160,8 @@ impl Ledger {
         let survival = self.shared.survival(&queues);
         let now = Instant::now();
         for ((labels, stats), time_to_full) in queues.iter().zip(survival) {
-            if let Some(account) = accounts.get_mut(labels) {
+            if let Ok(index) = accounts.binary_search_by(|account| account.compare_labels(labels)) {
+                let account = &mut accounts[index];
                 let delivered = DeliveredTotals {
                     accepted: account.accepted,
                     items: account.delivered,
@@ -163,7 +173,7 @@ impl Ledger {
                 });
             }
         }
-        accounts.into_values().collect()
+        accounts
     }
 
     fn backlog(
@@ -191,6 +201,10 @@ impl Ledger {
 
     /// The current failure of any queue of a signal and tenant.
     fn last_failure(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
+        if self.shared.failures.is_empty() {
+            return None;
+        }
+
         let key = QueueKey {
             signal: labels.signal.parse().ok()?,
             tenant: Tenant::new(&labels.tenant).ok()?,

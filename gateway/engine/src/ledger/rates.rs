@@ -43,18 +43,21 @@ impl DeliveryRates {
     /// Records a sample; call it every [`INTERVAL`]. Destinations that are not listed are removed.
     pub(super) fn observe(&self, now: Instant, delivered: Vec<(QueueLabels, DeliveredTotals)>) {
         let mut known = self.0.lock();
-        let mut before = std::mem::take(&mut *known);
+        let mut before = std::mem::replace(&mut *known, HashMap::with_capacity(delivered.len()));
         for (labels, delivered) in delivered {
-            let mut looks = before.remove(&labels).unwrap_or_default();
-            looks.push_back((now, delivered));
+            // New labels were allocated among temporary data, whose pages they would keep resident.
+            let (labels, mut samples) = before
+                .remove_entry(&labels)
+                .unwrap_or((labels, VecDeque::new()));
+            samples.push_back((now, delivered));
             // Keep one sample from before the window as the base.
-            while looks
+            while samples
                 .get(1)
                 .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
             {
-                looks.pop_front();
+                samples.pop_front();
             }
-            known.insert(labels, looks);
+            known.insert(labels, samples);
         }
     }
 

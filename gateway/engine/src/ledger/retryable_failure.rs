@@ -23,6 +23,10 @@ pub struct RetryableFailure {
 pub(super) struct RetryableFailures(Mutex<HashMap<String, RetryableFailure>>);
 
 impl RetryableFailures {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     pub(super) fn get(&self, queue: &str) -> Option<RetryableFailure> {
         self.0.lock().get(queue).cloned()
     }
