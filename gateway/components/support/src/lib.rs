@@ -6,7 +6,6 @@ pub mod bucket;
 pub mod charset;
 pub mod clock;
 pub mod component_metrics;
-pub mod docker;
 pub mod duration;
 pub mod encrypted_key;
 pub mod enrich;
