@@ -1,40 +1,51 @@
 #!/usr/bin/env python3
-"""Writes order.txt: the functions that a gateway runs to start, to scrape, and to forward and process OTLP.
+"""Writes order.txt, the functions that common workloads run. build.rs links them next to each other.
 
-Usage: order.py CORTEN LOADTEST: the optimised programs. It needs valgrind and strace, and takes some minutes.
+The kernel maps a program in pieces of 64 KiB or more, so a few megabytes of scattered code make most of it resident.
+An outdated list costs only memory.
 
-build.rs has the linker put these functions beside each other. The kernel maps a program in pieces of 64 KiB and more, so
-a few megabytes of code that are strewn over all of it make most of it resident. A list that has become old costs only memory.
-
-order.txt has no symbol hashes, because most builds change them. A second list, CORTEN.order, uses them to put first those
-instances of a generic function that ran. To link the same commit with it, set CORTEN_LINK_ORDER to its absolute path.
+Usage: order.py target/release. It needs the packages in loadtest/collector/requirements.txt, and takes three minutes.
 """
 
+# mypy: disable-error-code="import-not-found"
+
+import dataclasses
 import os
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
 import time
-from collections import Counter
+from array import array
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import groupby
 from pathlib import Path
+from typing import NamedTuple
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "exporters_compare"))
+PACKAGE = Path(__file__).resolve().parent
+sys.path[:0] = [str(PACKAGE.parent / "tests/exporters_compare"), str(PACKAGE.parents[1] / "loadtest/collector")]
 
 from cost import PIPELINE, sink  # noqa: E402
+from measurement import Backend, find_free_port, measure_collector  # noqa: E402
 from program import corten  # noqa: E402
+from telemetry import generate_input  # noqa: E402
+from workloads import WORKLOADS, Workload  # noqa: E402
 
-# Long enough for what the WAL does only now and then.
-SECONDS = 45
+# Long enough for the periodic tasks of the WAL.
+SCRAPE_SECONDS = 45
 
-# Letters of a name that are kept: the linker takes each function that begins with them.
-NAME_MAX = 100
+# lld compares every pattern with every section, so a pattern must exclude this much unused code to be worth its time.
+# The first groups are resident in most gateways, so they get more patterns.
+PATTERN_COST_BYTES = defaultdict(lambda: 2048, {"all workloads": 256, "batch-only": 256})
 
-# Instances of a generic function from which on they are told apart.
-INSTANCES_MANY = 4
+MAX_PATTERN_LENGTH = 120
 
-# A scrape through a connection: of what the sink says to a GET.
-OVER_HTTP = """
+PIPELINES = ["logs-enrich,traces-enrich", "traces-sample", "logs-to-loki", "metrics-forward,metrics-to-remote-write"]
+
+HTTP_SCRAPE = """
 prometheus.scrape "other" {
 	targets         = [{"__address__" = "127.0.0.1:PORT"}]
 	scrape_interval = "INTERVALs"
@@ -44,77 +55,150 @@ prometheus.scrape "other" {
 """
 
 
-def traced(program: str, folder: Path) -> str:
-    """A program that runs this one, and notes in the folder what it calls."""
-    script = folder / "corten"
-    tool = f"valgrind --quiet --tool=callgrind --demangle=no --show-below-main=yes --callgrind-out-file='{folder}/calls.%p'"
-    # PR_GET_AUXV reports a vDSO that valgrind has unmapped. If it fails, rustix reads valgrind's /proc/self/auxv instead.
-    tool = f"strace -D -f --seccomp-bpf -o /dev/null -e trace=prctl -e inject=prctl:error=EINVAL {tool}"
-    script.write_text(f"#!/bin/sh\nexec {tool} '{Path(program).resolve()}' \"$@\"\n")
-    script.chmod(0o755)
-    return str(script)
+class Function(NamedTuple):
+    crate: str
+    # The name of its section, without `.text.` and without hashes.
+    section: str
+    address: int
+    size: int
 
 
-def whole(symbol: str) -> str:
-    """A name without the number of a clone, or of a recursion."""
-    return re.sub(r"(\.(llvm|cold|isra|part|constprop)\b|'\d+$).*", "", symbol)
+class Pattern(NamedTuple):
+    prefix: str
+    matches: list[Function]
+    unused_bytes: int
 
 
-def stable(symbol: str) -> str:
-    """The beginning of a name, without Rust's hash."""
-    return re.sub(r"17h[0-9a-f]{16}E$", "", symbol)[:NAME_MAX]
+def read_output(*command: str | Path) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-def called(folder: Path) -> set[str]:
-    """The functions that the runs in a folder have called."""
-    texts = (file.read_text() for file in folder.glob("calls.*"))
-    return {whole(name) for text in texts for name in re.findall(r"(?m)^c?fn=\(\d+\) (\S+)$", text)}
+def remove_hashes(section: str) -> str:
+    """The standard library's names start with `_R` and contain hashes throughout."""
+    return re.sub(r"(?<=17h)[0-9a-f]{16}E.*|(?<=\b_R).*|\.(llvm|isra|part|constprop)\b.*", "", section)[:MAX_PATTERN_LENGTH]
 
 
-def ordered(functions: set[str], symbols: set[str]) -> list[list[str]]:
-    """What lies together: what has run, and then the other instances of its generic functions."""
-    instances = Counter(map(stable, symbols))
-    own = functions & symbols
-    generic = {function for function in own if instances[stable(function)] >= INSTANCES_MANY and "17h" in function}
-    first = {stable(function) for function in own - generic} | {f"{stable(function)[:40]}*{function[-17:]}" for function in generic}
-    return [sorted(first), sorted(set(map(stable, generic)))]
+def read_sections(build: Path) -> dict[str, dict[str, str]]:
+    """Maps each symbol to its section in each crate that defines it."""
+    standard_library = Path(read_output("rustc", "--print=target-libdir").strip())
+    sections: dict[str, dict[str, str]] = defaultdict(dict)
+    for archive in sorted([*build.glob("deps/*.rlib"), *standard_library.glob("*.rlib")], key=os.path.getmtime):
+        crate = archive.name.removeprefix("lib").split("-")[0]
+        for section, symbol in re.findall(r" F \.text\.(\S+)\t\w+ (?:\.\w+ )?(\S+)", read_output("objdump", "--syms", archive)):
+            sections[symbol][crate] = section
+    return sections
 
 
-def remove_hashes(patterns: list[str]) -> list[str]:
-    """Omits single instances of generic functions, and replaces the standard library's crate hashes with wildcards."""
-    names = (pattern for pattern in patterns if "*" not in pattern)
-    return sorted({re.sub(r"Cs[0-9A-Za-z]+(_|$)", "Cs*", name) if name.startswith("_R") else name for name in names})
+def read_functions(build: Path) -> list[Function]:
+    """Lists the binary's functions that have a section of their own."""
+    sections = read_sections(build)
+    functions = set()
+    current_crate = ""
+    for line in read_output("readelf", "--syms", "--wide", build / "corten").splitlines():
+        match line.split():
+            case [_, _, _, "FILE", *_, name]:
+                current_crate = name.split(".")[0]
+            case [_, address, size, "FUNC", *_, symbol] if symbol in sections:
+                # The copies of an inline function share a name. Each is listed after the name of its object file.
+                crate = current_crate if current_crate in sections[symbol] else min(sections[symbol])
+                functions.add(Function(crate, remove_hashes(sections[symbol][crate]), int(address, 16), int(size, 0)))
+    return sorted(functions)
 
 
-def main(program: str, loadtest: str) -> None:
-    """Runs, and writes the list."""
-    with tempfile.TemporaryDirectory() as name, sink() as port:
-        folder = Path(name)
-        gateway = traced(program, folder)
-        pipeline = (PIPELINE + OVER_HTTP).replace("PORT", str(port)).replace("INTERVAL", "10")
+def run_collector_workload(workload: Workload, gateway: str) -> None:
+    workload = dataclasses.replace(workload, items=workload.items // 5)
+    flags = ["--config.format=otelcol", "--stability.level=experimental", f"--server.http.listen-addr=127.0.0.1:{find_free_port()}"]
+    measure_collector([gateway, "run", *flags], workload, generate_input(workload), Backend(), None)
+
+
+def run_loadtest(build: Path, arguments: list[str], gateway: str) -> None:
+    read_output(build / "loadtest", *arguments, "--repeats=1", f"--gateway={gateway}")
+
+
+def run_scrapes(gateway: str) -> None:
+    with sink() as port:
+        pipeline = (PIPELINE + HTTP_SCRAPE).replace("PORT", str(port)).replace("INTERVAL", "10")
         with corten(gateway, "unix", {}, more=pipeline):
-            time.sleep(SECONDS)
-        load = ["--no-tonic", "--items=10", "--repeats=1", "--duration=1s", "--rate=2000"]
-        subprocess.run([loadtest, "bench", f"--gateway={gateway}", *load], check=True)
-        functions = called(folder)
-        # The adaptive sampler's output depends on a rate that valgrind cannot reach.
-        pipelines = "logs-enrich,logs-to-loki,metrics-forward,metrics-to-remote-write,traces-enrich,traces-sample"
-        load = ["--items=4000", "--repeats=1", "--rate=2000", f"--pipelines={pipelines}"]
-        # This benchmark kills the gateway, so callgrind cannot write its file at exit.
-        periodic = {**os.environ, "VALGRIND_OPTS": "--dump-every-bb=1000000"}
-        subprocess.run([loadtest, "pipelines", f"--gateway={gateway}", *load], check=True, env=periodic)
-        with_processing = called(folder)
-    symbols = subprocess.run(["nm", "--defined-only", "--just-symbols", program], capture_output=True, text=True, check=True)
-    defined = set(map(whole, symbols.stdout.split()))
-    forwarding, _ = ordered(functions, defined)
-    processing, generic = ordered(with_processing, defined)
-    groups = [forwarding, sorted(set(processing) - set(forwarding)), generic]
-    Path(f"{program}.order").write_text("\n\n".join(map("\n".join, groups)) + "\n")
-    groups = [remove_hashes(group) for group in groups]
-    Path(__file__).with_name("order.txt").write_text("\n\n".join(map("\n".join, groups)) + "\n")
+            time.sleep(SCRAPE_SECONDS)
+
+
+def list_workloads(build: Path) -> Iterator[tuple[str, Callable[[str], None]]]:
+    for name, workload in WORKLOADS.items():
+        yield name, partial(run_collector_workload, workload)
+    for name in PIPELINES:
+        yield name, partial(run_loadtest, build, ["pipelines", "--items=20000", "--rate=20000", f"--pipelines={name}"])
+    yield "forwarding", partial(run_loadtest, build, ["bench", "--no-tonic", "--items=10", "--duration=1s", "--rate=2000"])
+    yield "scraping", run_scrapes
+
+
+def trace_workloads(build: Path, functions: list[Function]) -> dict[str, set[int]]:
+    """Returns the addresses of the functions that each workload calls."""
+    with tempfile.TemporaryDirectory() as directory:
+        files = {name: Path(directory, name) for name in ("LD_PRELOAD", "FUNCTIONS_FILE", "CALLS_FILE")}
+        read_output("cc", "-O2", "-shared", "-fPIC", PACKAGE / "first_calls.c", "-o", files["LD_PRELOAD"])
+        files["FUNCTIONS_FILE"].write_bytes(array("Q", sorted({function.address for function in functions})))
+
+        command = ["env", *(f"{name}={path}" for name, path in files.items()), str(build / "corten")]
+        gateway = Path(directory, "corten")
+        gateway.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
+        gateway.chmod(0o755)
+
+        calls = {}
+        for name, run_workload in list_workloads(build):
+            run_workload(str(gateway))
+            calls[name] = set(array("Q", files["CALLS_FILE"].read_bytes()))
+            files["CALLS_FILE"].unlink()
+            print(f"{name}: {len(calls[name])} functions", flush=True)
+        return calls
+
+
+def choose_patterns(functions: list[Function], called: set[int], cost: int) -> list[Pattern]:
+    """Finds the cheapest prefixes that match all called functions. `functions` are sorted, and belong to one crate."""
+    names = [function.section for function in functions if function.address in called]
+    if not names:
+        return []
+
+    prefix = os.path.commonprefix(names)
+    matches = [function for function in functions if function.section.startswith(prefix)]
+    single = Pattern(prefix, matches, sum(function.size for function in matches if function.address not in called))
+    if prefix in names:
+        return [single]
+
+    branches = groupby(matches, lambda function: function.section[: len(prefix) + 1])
+    separate = [pattern for _, branch in branches for pattern in choose_patterns(list(branch), called, cost)]
+    return min([single], separate, key=lambda patterns: sum(cost + pattern.unused_bytes for pattern in patterns))
+
+
+def choose_crate_patterns(functions: list[Function], called: set[int], cost: int) -> list[Pattern]:
+    """A crate that mostly runs, such as the allocator, is kept whole: its other functions depend on timing."""
+    unused_bytes = sum(function.size for function in functions if function.address not in called)
+    if 2 * unused_bytes < sum(function.size for function in functions):
+        return [Pattern("", functions, unused_bytes)]
+    return choose_patterns(functions, called, cost)
+
+
+def format_order(functions: list[Function], calls: dict[str, set[int]]) -> str:
+    """Starts with the functions that all workloads call. Each workload then adds those that are still missing."""
+    lines = ["# Generated by order.py. Each crate is followed by patterns for its sections."]
+    for name, called in {"all workloads": set.intersection(*calls.values()), **calls}.items():
+        lines += ["", f"# {name}"]
+        placed: set[Function] = set()
+        for crate, members in groupby(functions, lambda function: function.crate):
+            if patterns := choose_crate_patterns(list(members), called, PATTERN_COST_BYTES[name]):
+                lines += [f"[{crate}]", *(f".text.{pattern.prefix}*" for pattern in patterns)]
+                placed.update(*(pattern.matches for pattern in patterns))
+
+        functions = [function for function in functions if function not in placed]
+        print(f"{name}: {sum(function.size for function in placed) >> 10} KiB")
+    return "\n".join(lines) + "\n"
+
+
+def main(build: Path) -> None:
+    functions = read_functions(build)
+    (PACKAGE / "order.txt").write_text(format_order(functions, trace_workloads(build, functions)))
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 3:
+    if len(sys.argv) != 2:
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    main(Path(sys.argv[1]).resolve())
