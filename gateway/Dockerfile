@@ -12,6 +12,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     .ci/cargo build --release --locked --package corten --package loadtest \
     && install -D --strip --target-directory=/out target/release/corten target/release/loadtest \
+    && install --mode=0644 examples/default.alloy /out/config.alloy \
     && python3 -B gateway/package/notices.py --output=/out/THIRD-PARTY-NOTICES
 
 # `pyroscope.java` needs async-profiler, which is in Maven Central but not in Debian bookworm.
@@ -51,7 +52,7 @@ COPY --from=build /out/corten /usr/local/bin/corten
 COPY --from=profiler /out /usr/local
 # async-profiler has the same licence as Corten.
 COPY LICENSE /usr/share/doc/async-profiler/copyright
-COPY examples/default.alloy /etc/corten/config.alloy
+COPY --from=build /out/config.alloy /etc/corten/config.alloy
 # The write-ahead log holds undelivered data, so it must outlive the container.
 VOLUME /var/lib/corten
 # The arguments of the Collector's Helm chart and Operator replace CMD and its storage path.
