@@ -6,7 +6,7 @@ use gocompat::template::Template;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use stanza::{LogEntry, OperatorPipeline, PipelineState};
-use support::files::Glob;
+use support::{files::Glob, testing::GLOBS};
 use test_support::{capture, corten};
 
 const TIME: &str = "2024-03-05T14:07:09Z";
@@ -24,18 +24,6 @@ const LAYOUTS: [(&str, &str); 8] = [
         "Tue Mar  5 14:07:09 UTC 2024",
     ),
     ("20060102150405-07:00:00", "20240305140709+00:00:00"),
-];
-
-/// Patterns that mean the same in every dialect, each with a string and whether it matches.
-const GLOBS: [(&str, &str, bool); 8] = [
-    ("http.*", "http.method", true),
-    ("http.*", "https.method", false),
-    ("*.id", "user.id.id", true),
-    ("*.id", "user.id.x", false),
-    ("a*b*c", "a-b-b-c", true),
-    ("a?c", "aäc", true),
-    ("a?c", "ac", false),
-    ("(a+)*", "(a+)b", true),
 ];
 
 fn expected_nanoseconds() -> i64 {
@@ -145,6 +133,18 @@ fn file_patterns_match_globs() {
             is_match,
             "{pattern} {text}"
         );
+    }
+}
+
+#[test]
+fn textfile_directories_match_globs() {
+    for (pattern, text, is_match) in GLOBS {
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join(text);
+        fs::create_dir(&directory).unwrap();
+
+        let paths = collectors::glob::expand(&format!("{}/{pattern}", root.path().display()));
+        assert_eq!(paths.contains(&directory), is_match, "{pattern} {text}");
     }
 }
 

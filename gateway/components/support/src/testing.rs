@@ -9,6 +9,19 @@ use syntax::{
     stdlib::{Library, System},
 };
 
+/// Globs that mean the same in every dialect, each with a string and whether it matches.
+/// Every setting that takes a glob is tested with them.
+pub const GLOBS: [(&str, &str, bool); 8] = [
+    ("http.*", "http.method", true),
+    ("http.*", "https.method", false),
+    ("*.id", "user.id.id", true),
+    ("*.id", "user.id.x", false),
+    ("a*b*c", "a-b-b-c", true),
+    ("a?c", "aäc", true),
+    ("a?c", "ac", false),
+    ("(a+)*", "(a+)b", true),
+];
+
 /// Decodes a component's arguments from the body of its block.
 ///
 /// # Errors

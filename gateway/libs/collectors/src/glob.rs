@@ -8,7 +8,7 @@ use std::{
 use gocompat::glob::GlobDialect;
 
 /// Returns the existing paths that match `pattern`, sorted. A malformed pattern matches nothing.
-pub(crate) fn expand(pattern: &str) -> Vec<PathBuf> {
+pub fn expand(pattern: &str) -> Vec<PathBuf> {
     let mut paths = vec![PathBuf::new()];
     for component in Path::new(pattern) {
         let text = component.to_string_lossy();

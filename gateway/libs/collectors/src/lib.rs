@@ -12,7 +12,7 @@ pub mod dnsmasq;
 pub mod elasticsearch;
 mod files;
 pub mod github;
-mod glob;
+pub mod glob;
 #[cfg(feature = "kafka")]
 pub mod kafka;
 mod log_once;

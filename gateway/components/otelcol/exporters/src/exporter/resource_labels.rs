@@ -25,3 +25,19 @@ impl ResourceLabelsBlock {
         (includes_all || matches(&self.included)) && !matches(&self.excluded)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn included_keys_match_globs() {
+        for (pattern, text, is_match) in support::testing::GLOBS {
+            let block = ResourceLabelsBlock {
+                included: vec![pattern.to_owned()],
+                excluded: Vec::new(),
+            };
+            assert_eq!(block.selects(text), is_match, "{pattern} {text}");
+        }
+    }
+}

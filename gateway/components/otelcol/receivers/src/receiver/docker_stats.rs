@@ -284,4 +284,12 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn excluded_images_match_globs() {
+        for (pattern, text, is_match) in support::testing::GLOBS {
+            let excluded = ImagePattern::new(pattern).unwrap();
+            assert_eq!(excluded.matches(text), is_match, "{pattern} {text}");
+        }
+    }
 }

@@ -506,4 +506,16 @@ mod tests {
             .is_err()
         );
     }
+
+    #[test]
+    fn origins_match_globs() {
+        for (pattern, text, is_match) in support::testing::GLOBS {
+            let origins = format!(r#"download_from_origins = ["http://shop/{pattern}/"]"#);
+            let store = SourceMapStore::new(&decode_arguments(&origins).unwrap()).unwrap();
+            let script = format!("http://shop/{text}/app.js");
+
+            let is_allowed = store.may_download(&script, &Uri::from_static("http://shop/"));
+            assert_eq!(is_allowed, is_match, "{pattern} {text}");
+        }
+    }
 }
