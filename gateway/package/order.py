@@ -28,11 +28,11 @@ from typing import NamedTuple
 PACKAGE = Path(__file__).resolve().parent
 sys.path[:0] = [str(PACKAGE.parent / "tests/exporters_compare"), str(PACKAGE.parents[1] / "loadtest/collector")]
 
-from cost import PIPELINE, sink  # noqa: E402
-from measurement import Backend, find_free_port, measure_collector  # noqa: E402
-from program import corten  # noqa: E402
-from telemetry import generate_input  # noqa: E402
-from workloads import WORKLOADS, Workload  # noqa: E402
+from cost import PIPELINE, sink
+from measurement import Backend, find_free_port, measure_collector
+from program import corten
+from telemetry import generate_input
+from workloads import WORKLOADS, Workload
 
 # Long enough for the periodic tasks of the WAL.
 SCRAPE_SECONDS = 45
