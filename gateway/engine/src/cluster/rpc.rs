@@ -373,21 +373,22 @@ impl PeerServer {
         let (bytes, mut share) = self.read(body).await?;
         let requests = wire::decode_requests(bytes)?;
 
-        // Any component may decompress a shard.
-        for request in requests.iter().flatten() {
-            let growth = request
-                .plain_length()
-                .saturating_sub(request.body.len() as u64);
-            if growth > 0 {
-                share.reserve(growth)?;
+        let shards: Vec<&OtlpPayload> = requests
+            .iter()
+            .flatten()
+            .filter_map(|request| request.otlp.as_ref())
+            .collect();
+
+        // Shards are decompressed for validation.
+        for shard in &shards {
+            if shard.frame().codec != Codec::Identity {
+                share.reserve(shard.frame().plain_length)?;
             }
         }
         let reservation = share.keep();
 
-        let first_shard = requests
-            .iter()
-            .flatten()
-            .filter_map(|request| request.otlp.as_ref())
+        let first_shard = shards
+            .into_iter()
             .find_map(OtlpPayload::shard_compression)
             .cloned();
         let tasks = requests.into_iter().map(|request| {

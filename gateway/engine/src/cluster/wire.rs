@@ -34,8 +34,8 @@ pub struct PeerRequest {
     pub client: Option<IpAddr>,
     /// The [fingerprint](super::OwnershipSnapshot::fingerprint) of the agreed ring by which metrics were routed.
     pub ring: Option<u64>,
-    /// Set if the body is the frame of this validated request. The owner then need not validate it
-    /// again, and may receive it compressed.
+    /// Set if the body is the frame of this OTLP shard, which may then travel compressed. The owner
+    /// must validate it before use.
     pub otlp: Option<OtlpPayload>,
     /// The payload, in a format defined by the component.
     pub body: Bytes,
@@ -89,7 +89,7 @@ struct WireRequest {
     local_tenant: Option<String>,
 }
 
-/// Describes a body of validated OTLP. Older versions ignore it.
+/// Describes an OTLP body. Older versions ignore it.
 #[derive(Clone, PartialEq, Message)]
 struct WireOtlp {
     #[prost(uint64, tag = "1")]

@@ -12,7 +12,10 @@ use tokio::{sync::watch, task::yield_now, time::timeout};
 
 use super::{AcceptedBatch, Intake};
 use crate::{
-    batch::{Batch, BatchContext, Codec, Consumer, MemoryReservation, Payload, Refusal, Signal},
+    batch::{
+        Batch, BatchContext, Codec, Consumer, MemoryReservation, OtlpPayload, Payload, Refusal,
+        Signal, offload,
+    },
     cluster::{
         ClusterNode, HandlerGuard, KeyTenure, NO_HANDLER, OwnershipLease, OwnershipSnapshot,
         PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
@@ -404,7 +407,7 @@ impl ShardRouter {
             Some(otlp) => {
                 // The WAL copies a buffer that has another user.
                 drop(request.body);
-                Ok(Payload::Otlp(otlp))
+                validate_shard(otlp, |body| self.format.decode(signal, body)).await
             }
             None => self.format.decode(signal, request.body),
         };
@@ -443,6 +446,32 @@ impl fmt::Debug for ShardRouter {
     }
 }
 
+/// Decompresses and checks a shard from a peer. It keeps the frame in which it arrived.
+async fn validate_shard(
+    shard: OtlpPayload,
+    decode: impl FnOnce(Bytes) -> Result<Payload, ComponentError>,
+) -> Result<Payload, ComponentError> {
+    let frame = shard.frame();
+    let body = if frame.codec == Codec::Identity {
+        frame.bytes.clone()
+    } else {
+        let compressed = shard.clone();
+        offload(frame.bytes.len(), move || compressed.bytes()).await??
+    };
+
+    let length = body.len() as u64;
+    let items = decode(body)?.items();
+    if (items, length) != (shard.items(), frame.plain_length) {
+        let message = format!(
+            "shard has {items} items in {length} bytes, but its sender declared {} in {}",
+            shard.items(),
+            frame.plain_length
+        );
+        return Err(message.into());
+    }
+    Ok(Payload::Otlp(shard))
+}
+
 fn component_counter(ctx: &ComponentContext, name: &'static str, help: &str) -> Counter {
     let family: Family<[(&str, String); 1], Counter> = ctx.services().metrics().family(name, help);
     family
@@ -453,6 +482,43 @@ fn component_counter(ctx: &ComponentContext, name: &'static str, help: &str) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::batch::OtlpFrame;
+
+    #[tokio::test]
+    async fn compressed_shard_is_validated_and_keeps_its_frame() {
+        let signal = protos::Signal::Logs;
+        let decode = |body: Bytes| -> Result<Payload, ComponentError> {
+            let counts = protos::check(signal, &body, &protos::Budget::for_bodies(1 << 20))?;
+            Ok(OtlpPayload::shard(signal, counts.items, body).into())
+        };
+        let one_record = Codec::Gzip.compress(b"\x0a\x04\x12\x02\x12\x00");
+
+        for (bytes, items, plain_length, is_valid) in [
+            (one_record.clone(), 1, 6, true),
+            (one_record.clone(), 2, 6, false),
+            (one_record.clone(), 1, 5, false),
+            (one_record.clone(), 1, 7, false),
+            (one_record.slice(..12), 1, 6, false),
+            (
+                Codec::Gzip.compress(b"\x0a\x04\x12\x02\x12\x09"),
+                1,
+                6,
+                false,
+            ),
+        ] {
+            let frame = OtlpFrame {
+                codec: Codec::Gzip,
+                bytes,
+                plain_length,
+            };
+            let shard = OtlpPayload::shard_from_frame(signal, items, frame.clone());
+            let payload = validate_shard(shard, decode).await.ok();
+            let kept = payload
+                .as_ref()
+                .map(|payload| payload.otlp().unwrap().frame());
+            assert_eq!(kept, is_valid.then_some(&frame));
+        }
+    }
 
     #[test]
     fn retryable_refusal_takes_precedence() {
