@@ -57,6 +57,10 @@ const READ_BYTES_MAX: usize = 2 << 20;
 /// Maximum size of a forwarded batch.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// Exporters compress larger batches before they queue them. A round produces spans faster than they
+/// are sent, and uncompressed they would fill the WAL's buffers.
+const COMPRESSED_BATCH_BYTES_MIN: usize = 128 << 10;
+
 /// Number of batches forwarded concurrently, so that their commits share an fsync.
 const BATCHES_AT_ONCE: usize = 8;
 
@@ -472,7 +476,11 @@ impl SamplingWorker {
     ) -> Result<Option<ForwardFailure>, WorkerStopped> {
         let (to, records) = (span_batch.to, span_batch.records);
         let body = protos::merge(&span_batch.bodies);
-        let spans = OtlpPayload::plain(Signal::Traces, span_batch.spans, body);
+        let spans = if body.len() < COMPRESSED_BATCH_BYTES_MIN {
+            OtlpPayload::plain(Signal::Traces, span_batch.spans, body)
+        } else {
+            OtlpPayload::shard(Signal::Traces, span_batch.spans, body)
+        };
         let batch = |part: &OtlpPayload| Batch {
             context: span_batch.context.clone(),
             payload: Payload::Otlp(part.clone()),
