@@ -127,3 +127,25 @@ fn parse_number(text: &str) -> Result<f64, LineError> {
         .filter(|number: &f64| number.is_finite())
         .ok_or(LineError::Number)
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::parse_line;
+
+    proptest! {
+        #[test]
+        fn accepted_lines_have_usable_values(
+            line in r"[aé]{0,2}:[+-]?([0-9]{1,3}|1e999|nan|inf)\|(c|g|ms|h|d|s)(\|(@|#|T|c:|é)([0-9]{1,21}|-1|0\.5|nan|[aé:,]{0,6})){0,3}",
+            allows_simple_tags in any::<bool>(),
+        ) {
+            if let Ok((series, sample)) = parse_line(&line, allows_simple_tags) {
+                prop_assert!(!series.name.is_empty());
+                prop_assert!(!series.tags.contains_key(""));
+                prop_assert!(sample.value.is_finite());
+                prop_assert!(sample.rate > 0.0 && sample.rate <= 1.0);
+            }
+        }
+    }
+}
