@@ -104,7 +104,7 @@ class FluentdTest(StoreTest):
         call("POST", f"http://127.0.0.1:{port}/{'a' * 1024}", {"message": "long key"})
         self.wait_until(lambda: self.metric("corten_dead_letter_items") == 1, "the dead letter")
 
-    def test_rotated_files_are_reported_and_can_be_resumed(self) -> None:
+    def test_rotated_files_are_resumed_or_reported(self) -> None:
         entries = ["gone.log\t1\tffffffffffff\n"]
         for name, offset in ("unread", 12), ("finished", 24):
             file = self.directory / f"{name}.log.1"
@@ -116,9 +116,6 @@ class FluentdTest(StoreTest):
             block('otelcol.receiver.filelog "a"', f'include = ["{self.directory}/*.log"]', positions, output(["logs"], "exporter.logfile.a"))
             + block('otelcol.exporter.logfile "a"', 'path = "out"')
         )
-        self.wait_until(lambda: all(text in self.log.read_text() for text in ("unread.log.1 to include", "gone.log was moved")), "the warnings")
+        self.wait_until(lambda: "gone.log was moved" in self.log.read_text(), "the warning")
         self.assertNotIn("finished.log", self.log.read_text())
-        config = self.directory / f"{self.admin}.alloy"
-        config.write_text(config.read_text().replace("*.log", "*.log.1"))
-        self.kill_and_restart()
         self.wait_until(lambda: numbers("logs", self.files("out")) == [1], "the unread line")
