@@ -33,6 +33,8 @@ struct ContainerLine<'t> {
 pub(crate) struct ContainerCache {
     attributes: Vec<CachedAttributes>,
     resource: Option<CachedResource>,
+    /// The latest time without its fraction, as text and in Unix nanoseconds.
+    second: Option<([u8; 19], i64)>,
 }
 
 #[derive(Debug)]
@@ -87,7 +89,7 @@ impl ContainerParser {
             })?
         };
 
-        let timestamp = parse_time(&time_text)?;
+        let timestamp = cache.parse_time(&time_text)?;
         drop(time_text);
 
         entry.timestamp = Some(timestamp);
@@ -109,6 +111,23 @@ impl ContainerParser {
 impl ContainerCache {
     /// Full and partial lines on two streams.
     const ATTRIBUTE_SETS_MAX: usize = 4;
+
+    /// Parses only the fraction of a time in the same second as the previous one.
+    fn parse_time(&mut self, text: &str) -> Result<i64, EntryError> {
+        let Some((second, fraction)) = split_fraction(text) else {
+            return parse_time(text);
+        };
+        if let Some((cached, start)) = self.second
+            && cached == second
+            && let Some(time) = start.checked_add(fraction)
+        {
+            return Ok(time);
+        }
+
+        let time = parse_time(text)?;
+        self.second = time.checked_sub(fraction).map(|start| (second, start));
+        Ok(time)
+    }
 
     fn add_stream_and_tag(&mut self, attributes: &mut SharedMap, stream: &str, tag: Option<&str>) {
         let cached = self.attributes.iter().find(|cached| {
@@ -185,11 +204,31 @@ fn parse_time(text: &str) -> Result<i64, EntryError> {
         .map_err(|_| EntryError::invalid(format!("the time {text:?} is out of range")))
 }
 
+/// Splits `2024-04-13T07:59:37.5Z` into the text before the fraction, and the nanoseconds.
+fn split_fraction(text: &str) -> Option<([u8; 19], i64)> {
+    let (second, rest) = text.as_bytes().split_first_chunk::<19>()?;
+    let digits = rest.strip_prefix(b".")?.strip_suffix(b"Z")?;
+    if !(1..=9).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+
+    let fraction = digits
+        .iter()
+        .fold(0i64, |sum, digit| sum * 10 + i64::from(digit - b'0'));
+    Some((*second, fraction * 10i64.pow(9 - digits.len() as u32)))
+}
+
+/// Faster than `split_once` for short words.
+fn split_word(text: &str) -> Option<(&str, &str)> {
+    let end = text.bytes().position(|byte| byte == b' ')?;
+    Some((&text[..end], &text[end + 1..]))
+}
+
 /// `2024-04-13T07:59:37.5Z stdout F text`
 fn parse_cri(text: &str) -> Option<ContainerLine<'_>> {
-    let (time, rest) = text.split_once(' ')?;
-    let (stream, rest) = rest.split_once(' ')?;
-    let (tag, text) = rest.split_once(' ').unwrap_or((rest, ""));
+    let (time, rest) = split_word(text)?;
+    let (stream, rest) = split_word(rest)?;
+    let (tag, text) = split_word(rest).unwrap_or((rest, ""));
     matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
         goes_on: Some(tag == "P" || tag.starts_with("P:")),
@@ -293,6 +332,16 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn cached_times_equal_parsed_ones(
+            times in prop::collection::vec(r"(1969|2026)-01-01T00:00:(59|60|61)\.[0-9]{0,10}(Z|\+01:00)", 20),
+        ) {
+            let mut cache = ContainerCache::default();
+            for time in times {
+                prop_assert_eq!(cache.parse_time(&time).ok(), parse_time(&time).ok());
+            }
+        }
+
         #[test]
         fn default_docker_fields_equal_the_general_path(
             log in r#""(a|é|\\n|\\ud83d){0,3}"|null"#,
