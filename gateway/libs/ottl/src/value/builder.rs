@@ -49,7 +49,7 @@ impl<'v> MapBuilder<'v> {
     }
 
     /// Inserts or replaces an entry.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn set(&mut self, key: impl Into<Cow<'v, str>>, value: Value<'v>) {
         let key = key.into();
         match self.get(&key) {

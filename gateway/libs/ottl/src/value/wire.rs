@@ -95,7 +95,7 @@ impl EncodedEntries {
         self.locations.clear();
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, key: &str, value: &Value<'_>) {
         let start = self.fields.len();
         let mut error = None;
