@@ -27,7 +27,7 @@ const BATCH_RECORDS: usize = 2000;
 const ENRICHED_LINES: usize = 256;
 
 /// Approximate maximum size of a batch, in bytes.
-const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 512 << 10;
 
 /// Maximum memory of the decoded records that a file holds until its next read.
 const DECODED_BYTES_MAX: usize = 4 << 20;
