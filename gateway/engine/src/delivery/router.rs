@@ -161,6 +161,9 @@ impl ShardRouter {
             // The original keeps its compressed form.
             return self.store(batch).await;
         }
+        // The next request can then reuse its memory, instead of faulting in new pages.
+        drop(batch);
+
         let fingerprint = owners.fingerprint();
         let leases = std::iter::repeat_n(lease, shards.len());
         let shards = shards.into_iter().zip(leases);
