@@ -55,9 +55,9 @@ pub(crate) struct StreamState {
 #[derive(Debug, Default)]
 pub(crate) struct WalIndex {
     pub(crate) next_ids: IdAllocator,
-    /// Boxed, because ascending keys leave half of a map's slots empty.
+    /// Queues and streams are boxed, because ascending keys leave half of a map's slots empty.
     pub(crate) queues: BTreeMap<u32, Box<QueueState>>,
-    pub(crate) streams: BTreeMap<u32, StreamState>,
+    pub(crate) streams: BTreeMap<u32, Box<StreamState>>,
     /// The streams that may have records. Idle tenants have streams too, so frequent scans visit
     /// only these.
     pub(crate) untrimmed: BTreeSet<u32>,
@@ -104,7 +104,7 @@ impl WalIndex {
         let id = self.next_ids.queue;
         self.next_ids.queue += 1;
         let mut state = QueueState::new(name, self.visible);
-        state.limits = limits;
+        state.set_limits(limits);
         self.has_age_limits |= limits.age.is_some();
         self.add_queue(id, state);
         id
@@ -120,13 +120,13 @@ impl WalIndex {
         self.sets
             .entry(stream.members.as_slice().into())
             .or_insert(id);
-        self.streams.insert(id, stream);
+        self.streams.insert(id, Box::new(stream));
         self.untrimmed.insert(id);
     }
 
     fn untrimmed_streams(&self) -> impl Iterator<Item = (&u32, &StreamState)> {
         let ids = self.untrimmed.iter();
-        ids.filter_map(|id| self.streams.get_key_value(id))
+        ids.filter_map(|id| Some((id, &**self.streams.get(id)?)))
     }
 
     /// The stream of a set of queues, which is created on first use.
@@ -456,7 +456,7 @@ impl WalIndex {
         for (id, stream) in previous_streams {
             if stream.head.sequence >= loaded.next_ids.sequence {
                 let defined = false;
-                self.add_stream(id, StreamState { defined, ..stream });
+                self.add_stream(id, StreamState { defined, ..*stream });
             }
         }
 

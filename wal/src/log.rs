@@ -198,7 +198,7 @@ impl Wal {
         let Some(queue) = index.queues.get_mut(&id) else {
             return Err(no_queue(name));
         };
-        queue.limits = limits;
+        queue.set_limits(limits);
         queue.opened = true;
         queue.is_orphaned = false;
         let name = queue.name.clone();

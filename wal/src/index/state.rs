@@ -17,7 +17,8 @@ use crate::options::QueueLimits;
 #[derive(Debug)]
 pub(crate) struct QueueState {
     pub(crate) name: Arc<str>,
-    pub(crate) limits: QueueLimits,
+    /// `None` for the default, which keeps the queues of idle tenants small.
+    limits: Option<Box<QueueLimits>>,
     /// The pool whose share of the WAL it uses.
     pub(crate) pool: Option<Pool>,
     /// The pool whose free share it uses, if it is expendable.
@@ -66,7 +67,7 @@ impl QueueState {
         tail.turn_on(sequence);
         Self {
             name: name.into(),
-            limits: QueueLimits::default(),
+            limits: None,
             pool: None,
             expendable_in: None,
             weight: 1,
@@ -88,6 +89,14 @@ impl QueueState {
             persisted_ledger: QueueLedger::default(),
             live_ledger: QueueLedger::default(),
         }
+    }
+
+    pub(crate) fn limits(&self) -> QueueLimits {
+        self.limits.as_deref().copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: QueueLimits) {
+        self.limits = (limits != QueueLimits::default()).then(|| Box::new(limits));
     }
 
     /// Restores a persisted position. The tail is disabled until a reader catches up.

@@ -163,13 +163,13 @@ fn expire_old_records(shared: &SharedState) {
 
     let mut jobs = Vec::new();
     for (id, queue) in &index.queues {
-        let Some(age) = queue.limits.age else {
+        let Some(age) = queue.limits().age else {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
         let has_expired =
             index.pending(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
-        if queue.limits.policy == Policy::DropOldest && has_expired {
+        if queue.limits().policy == Policy::DropOldest && has_expired {
             jobs.push(WriterJob::Expire { id: *id, before_ms });
         }
     }

@@ -89,7 +89,7 @@ impl WalIndex {
     /// The queues to drop from, in order, to make space in a queue. None unless its policy allows it.
     fn eviction_candidates(&self, id: u32) -> Vec<u32> {
         let queue = self.queue(id);
-        match queue.filter(|queue| queue.limits.policy == Policy::DropOldest) {
+        match queue.filter(|queue| queue.limits().policy == Policy::DropOldest) {
             None => Vec::new(),
             Some(QueueState {
                 pool: Some(pool @ Pool::Destination(_)),
@@ -150,7 +150,7 @@ impl WalWriter {
             return Ok(());
         };
         let name = queue.name.to_string();
-        let plan = EvictionPlan::for_queue(excess, queue.limits);
+        let plan = EvictionPlan::for_queue(excess, queue.limits());
         let victims = index.eviction_candidates(id);
         drop(index);
 

@@ -203,7 +203,7 @@ impl WalIndex {
         target_usage.held_bytes += bytes;
 
         let would_evict = |queue: &QueueState| {
-            let evicts = queue.limits.policy == Policy::DropOldest;
+            let evicts = queue.limits().policy == Policy::DropOldest;
             queue.pool.as_ref().filter(|_| evicts).is_some_and(|pool| {
                 let pool_usage = usage.get(pool);
                 let pool_free = allowed_bytes(free, pool_usage.held_bytes, usage.headroom_of(pool));

@@ -239,8 +239,8 @@ impl WalIndex {
         let Some(queue) = self.queue(id) else {
             return Err(CommitRefusal::Removed { id });
         };
-        let limits = &queue.limits;
-        if *limits == QueueLimits::default() {
+        let limits = queue.limits();
+        if limits == QueueLimits::default() {
             return Ok(());
         }
 

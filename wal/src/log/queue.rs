@@ -273,7 +273,7 @@ impl Queue {
             .queues
             .get_mut(&self.id)
             .ok_or_else(|| self.gone())?
-            .limits = limits;
+            .set_limits(limits);
         index.has_age_limits |= limits.age.is_some();
         Ok(())
     }

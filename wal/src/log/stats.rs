@@ -144,7 +144,7 @@ pub(crate) fn collect_queue_stats(index: &WalIndex, queue: &QueueState) -> Queue
     QueueStats {
         name: queue.name.to_string(),
         opened: queue.opened,
-        limits: queue.limits,
+        limits: queue.limits(),
         records: pending.records,
         items: pending.items,
         bytes: pending.bytes,
