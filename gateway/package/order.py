@@ -108,7 +108,9 @@ def read_functions(build: Path) -> list[Function]:
 def run_collector_workload(workload: Workload, gateway: str) -> None:
     workload = dataclasses.replace(workload, items=workload.items // 5)
     flags = ["--config.format=otelcol", "--stability.level=experimental", f"--server.http.listen-addr=127.0.0.1:{find_free_port()}"]
-    measure_collector([gateway, "run", *flags], workload, generate_input(workload), Backend(), None)
+    measurement = measure_collector([gateway, "run", *flags], workload, generate_input(workload), Backend(), None)
+    if not measurement.delivered_items:
+        sys.exit("the gateway delivered nothing in time, so the list would be incomplete; retry on an idle host")
 
 
 def run_loadtest(build: Path, arguments: list[str], gateway: str) -> None:
