@@ -65,7 +65,17 @@ pub struct UsageKey {
 struct BatchTotals {
     signal: Signal,
     form: DataModel,
-    sums: HashMap<UsageKey, GroupTotals>,
+    groups: Vec<BatchGroup>,
+    indexes: HashMap<UsageKey, usize>,
+    /// The index of the group that was used last.
+    previous: usize,
+}
+
+struct BatchGroup {
+    key: UsageKey,
+    totals: GroupTotals,
+    /// The group that was used after this one. Items repeat their labels, so it usually is again.
+    successor: usize,
 }
 
 /// Returns a batch's totals per group.
@@ -79,7 +89,9 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
     let mut totals = BatchTotals {
         signal: batch.signal(),
         form,
-        sums: HashMap::new(),
+        groups: Vec::new(),
+        indexes: HashMap::new(),
+        previous: 0,
     };
 
     match &batch.payload {
@@ -95,19 +107,17 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
                 let labels = series.labels();
                 let items = series.items();
                 let bytes = series.bytes().len() as u64;
-                totals.add(
+
+                let id = labels
+                    .iter()
+                    .fold(0, |id, (name, value)| series_id(id, name, value));
+                let has_few_groups = totals.groups.len() < SAVINGS_GROUPS_MAX;
+                let metric = totals.add(
                     UsageDimension::Metric,
                     labels.get(protos::prometheus::NAME),
                     items,
                     bytes,
                 );
-
-                let id = labels
-                    .iter()
-                    .fold(0, |id, (name, value)| series_id(id, name, value));
-                let has_few_groups = totals.sums.len() < SAVINGS_GROUPS_MAX;
-                let metric =
-                    totals.sum(UsageDimension::Metric, labels.get(protos::prometheus::NAME));
                 metric.values.insert(id);
                 if has_few_groups {
                     metric.savings.observe(series, id);
@@ -145,8 +155,7 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
         }
     }
 
-    totals.tenant(batch.context.tenant.as_str());
-    totals.sums
+    totals.finish(batch.context.tenant.as_str())
 }
 
 /// Adds a label to a series' hash. The result does not depend on the order of the labels.
@@ -163,22 +172,52 @@ fn with_attribute(id: u64, attribute: Attribute<'_>) -> u64 {
 
 impl BatchTotals {
     fn sum(&mut self, kind: UsageDimension, name: &str) -> &mut GroupTotals {
+        let predicted = self
+            .groups
+            .get(self.previous)
+            .map_or(0, |group| group.successor);
+        let index = match self.groups.get(predicted) {
+            Some(group) if group.key.kind == kind && *group.key.name == *name => predicted,
+            _ => self.find_or_add_group(kind, name),
+        };
+
+        self.groups[self.previous].successor = index;
+        self.previous = index;
+        &mut self.groups[index].totals
+    }
+
+    fn find_or_add_group(&mut self, kind: UsageDimension, name: &str) -> usize {
         let mut key = UsageKey {
             signal: self.signal,
             form: self.form,
             kind,
             name: name.into(),
         };
-        let is_full = self.sums.len() >= GROUPS_MAX && kind != UsageDimension::Tenant;
-        if is_full && !self.sums.contains_key(&key) {
+        if self.groups.len() >= GROUPS_MAX && !self.indexes.contains_key(&key) {
             key.name = OTHER.into();
         }
-        self.sums.entry(key).or_default()
+
+        *self.indexes.entry(key).or_insert_with_key(|key| {
+            self.groups.push(BatchGroup {
+                key: key.clone(),
+                totals: GroupTotals::default(),
+                successor: 0,
+            });
+            self.groups.len() - 1
+        })
     }
 
-    fn add(&mut self, kind: UsageDimension, name: &str, items: u64, bytes: u64) {
-        self.sum(kind, name)
-            .add(&GroupTotals::new(items, bytes), 1.0);
+    fn add(
+        &mut self,
+        kind: UsageDimension,
+        name: &str,
+        items: u64,
+        bytes: u64,
+    ) -> &mut GroupTotals {
+        let sum = self.sum(kind, name);
+        sum.items += items as f64;
+        sum.bytes += bytes as f64;
+        sum
     }
 
     /// Counts the size and distinct values of labels.
@@ -189,11 +228,7 @@ impl BatchTotals {
     }
 
     fn label(&mut self, kind: UsageDimension, name: &str, value: &str, items: u64) {
-        let sum = self.sum(kind, name);
-        sum.add(
-            &GroupTotals::new(items, (name.len() + value.len()) as u64),
-            1.0,
-        );
+        let sum = self.add(kind, name, items, (name.len() + value.len()) as u64);
         sum.values.insert(xxh3_64(value.as_bytes()));
     }
 
@@ -217,24 +252,7 @@ impl BatchTotals {
             let mut items = 0;
             for entry in resource.scopes().flat_map(|scope| scope.entries()) {
                 items += match self.signal {
-                    Signal::Metrics => {
-                        let metric = Metric::new(entry);
-                        let points = metric.count_points();
-                        self.add(
-                            UsageDimension::Metric,
-                            metric.name(),
-                            points,
-                            entry.len() as u64,
-                        );
-                        for point in metric.points() {
-                            self.attributes(UsageDimension::Label, point.attributes(), 1);
-                            let id = point.attributes().fold(resource_id, with_attribute);
-                            self.sum(UsageDimension::Metric, metric.name())
-                                .values
-                                .insert(id);
-                        }
-                        points
-                    }
+                    Signal::Metrics => self.add_metric(entry, resource_id),
                     Signal::Logs => {
                         self.attributes(
                             UsageDimension::Label,
@@ -261,6 +279,33 @@ impl BatchTotals {
         }
     }
 
+    /// Counts an OTLP metric, and returns its number of points.
+    fn add_metric(&mut self, entry: &[u8], resource_id: u64) -> u64 {
+        let metric = Metric::new(entry);
+        let mut series = Vec::new();
+        for point in metric.points() {
+            let mut id = resource_id;
+            for attribute in point.attributes() {
+                let value = attribute.value.to_text();
+                self.label(UsageDimension::Label, attribute.key, &value, 1);
+                id = series_id(id, attribute.key, &value);
+            }
+            series.push(id);
+        }
+
+        let points = series.len() as u64;
+        let sum = self.add(
+            UsageDimension::Metric,
+            metric.name(),
+            points,
+            entry.len() as u64,
+        );
+        for id in series {
+            sum.values.insert(id);
+        }
+        points
+    }
+
     /// Divides the size of the shared dictionary among the resources, in proportion to their sizes.
     fn otlp_profiles(&mut self, body: &[u8]) {
         let total: usize = resources(body).map(|resource| resource.bytes().len()).sum();
@@ -278,10 +323,13 @@ impl BatchTotals {
         }
     }
 
-    /// Records the tenant's total, which is the sum over all services.
-    fn tenant(&mut self, name: &str) {
+    /// Returns the groups and the tenant's total, which is the sum over all services.
+    fn finish(self, tenant: &str) -> HashMap<UsageKey, GroupTotals> {
+        let groups = self.groups.into_iter();
+        let mut sums: HashMap<_, _> = groups.map(|group| (group.key, group.totals)).collect();
+
         let mut whole = GroupTotals::default();
-        for (key, sum) in &self.sums {
+        for (key, sum) in &sums {
             if matches!(key.kind, UsageDimension::Service(_)) {
                 whole.add(sum, 1.0);
             }
@@ -291,9 +339,10 @@ impl BatchTotals {
             signal: self.signal,
             form: DataModel::Otlp,
             kind: UsageDimension::Tenant,
-            name: name.into(),
+            name: tenant.into(),
         };
-        self.sums.insert(key, whole);
+        sums.insert(key, whole);
+        sums
     }
 }
 

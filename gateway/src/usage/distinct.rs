@@ -1,25 +1,35 @@
 //! Estimates the number of distinct values in bounded memory.
 
-use std::collections::BTreeSet;
-
 /// Number of hashes kept. Smaller counts are exact; larger ones have a standard error of about 6%.
 const HASHES_MAX: usize = 256;
 
 /// A k-minimum-values sketch. The denser the smallest hashes are, the more values there were.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct DistinctCount {
-    smallest: BTreeSet<u64>,
+    /// Ascending.
+    smallest: Vec<u64>,
 }
 
 impl DistinctCount {
     /// Adds a value by its uniformly distributed hash.
     pub(super) fn insert(&mut self, hash: u64) {
-        if self.smallest.insert(hash) && self.smallest.len() > HASHES_MAX {
-            self.smallest.pop_last();
+        if self
+            .smallest
+            .get(HASHES_MAX - 1)
+            .is_some_and(|largest| hash >= *largest)
+        {
+            return;
+        }
+        if let Err(index) = self.smallest.binary_search(&hash) {
+            self.smallest.truncate(HASHES_MAX - 1);
+            self.smallest.insert(index.min(HASHES_MAX - 1), hash);
         }
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
+        if self.smallest.is_empty() {
+            return self.smallest.clone_from(&other.smallest);
+        }
         other.smallest.iter().for_each(|hash| self.insert(*hash));
     }
 

@@ -22,7 +22,7 @@ pub use window::{GroupTotals, UsageTotals};
 
 use self::window::UsageWindow;
 use crate::{
-    batch::Signal,
+    batch::{Signal, offload},
     graph::{ComponentPort, Tap},
 };
 
@@ -88,8 +88,8 @@ impl UsageSample {
                 Ok(batch) => {
                     seen += 1;
                     self.items[batch.signal() as usize] += batch.items();
-                    let measured =
-                        tokio::task::spawn_blocking(move || breakdown::measure_batch(&batch));
+                    let batch_bytes = batch.payload.uncompressed_bytes() as usize;
+                    let measured = offload(batch_bytes, move || breakdown::measure_batch(&batch));
                     for (key, sum) in measured.await.unwrap_or_default() {
                         // The tenant entry covers the whole batch.
                         if key.kind == UsageDimension::Tenant {
