@@ -18,6 +18,7 @@ from pathlib import Path
 
 from confluent_kafka import ElectionType, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from ports import free_ports as free
 from wire import fields, unsnap
 
 LINES = 2000  # of each kind
@@ -58,16 +59,6 @@ class Loki(http.server.BaseHTTPRequestHandler):
     def count(cls, way):
         with cls.lock:
             return len({line for _, line in cls.lines[way]})
-
-
-def free(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for one in sockets:
-        one.bind(("127.0.0.1", 0))
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
 
 
 def until(what, done):

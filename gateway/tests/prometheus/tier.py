@@ -14,7 +14,6 @@ import itertools
 import json
 import pathlib
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -25,6 +24,7 @@ import urllib.parse
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
+from ports import free_ports
 from wire import field, label, sample, snappy
 
 NODES = 3
@@ -64,15 +64,6 @@ prometheus.remote_write "out" {
   endpoint { url = "http://" + sys.env("PROMETHEUS") + "/api/v1/write" }
 }
 """
-
-
-def free_ports(count):
-    """Returns distinct ports that are free for TCP."""
-    listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [listener.getsockname()[1] for listener in listeners]
-    for listener in listeners:
-        listener.close()
-    return ports
 
 
 def get(port, path):
