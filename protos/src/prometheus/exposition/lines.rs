@@ -84,7 +84,9 @@ impl LineBuffer {
                 extended: true,
             },
             None => {
-                self.looked = self.buffer.len();
+                if !extended {
+                    self.looked = self.buffer.len();
+                }
                 self.check_length(self.buffer.len() - self.at)?;
                 return Ok(None);
             }
@@ -123,16 +125,15 @@ impl LineBuffer {
         let end = loop {
             let rest = self.buffer.get(at..).unwrap_or_default();
             let Some(found) = memchr3(b'"', b'\\', b'\n', rest).map(|len| at + len) else {
+                self.looked = self.buffer.len();
                 break None;
             };
             at = match self.buffer[found] {
                 b'\n' if !quoted => break Some(found),
                 // The escaped byte has not arrived yet.
                 b'\\' if quoted && found + 1 == self.buffer.len() => {
-                    at = found;
-                    self.looked = at;
-                    self.quotes = Some(quoted);
-                    return None;
+                    self.looked = found;
+                    break None;
                 }
                 b'\\' if quoted => found + 2,
                 b'"' => {

@@ -715,3 +715,16 @@ proptest! {
         prop_assert_eq!(parse_in_chunks(Format::Protobuf, &body, chunk, Options::default()), whole);
     }
 }
+
+#[test]
+fn escapes_after_a_quoted_newline_can_span_chunks() {
+    let body = b"a{b=\"c\nd\\\"e\"} 1\nf{g=\"h\ni\\\\\"} 2\nj 3\n";
+    let parse = |chunk| parse_in_chunks(Format::Text, body, chunk, Options::default()).unwrap();
+
+    let expected = parse(body.len());
+    assert_eq!(expected.len(), 3);
+
+    for chunk in 1..body.len() {
+        assert_eq!(parse(chunk), expected, "chunks of {chunk} bytes");
+    }
+}
