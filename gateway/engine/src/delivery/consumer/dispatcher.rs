@@ -243,7 +243,11 @@ impl<'a> RequestDispatcher<'a> {
             state.record_reached(outgoing.request.last());
         }
         let continues = matches!(unfinished, Some(UnfinishedReason::Bisect));
-        if !continues || !self.consumer.sender.payload_format.has_series() {
+        let format = self.consumer.sender.payload_format;
+        // Throttled lines are valid, but Loki rejects them once their stream is an hour ahead.
+        let keeps_order =
+            format.has_series() || format.is_ordered() && outgoing.progress.was_throttled;
+        if !continues || !keeps_order {
             outgoing.leave(&mut self.order);
         } else if !outgoing.has_regular_items() {
             self.order.leave(&outgoing.keys);

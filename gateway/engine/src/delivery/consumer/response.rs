@@ -170,6 +170,11 @@ impl RequestSender {
                 progress.was_throttled = true;
                 let route = sub.route;
                 put_back_for_retry(progress, sub);
+                // A parked queue backs off as a whole, so that its later lines wait without a permit.
+                if self.level > 0 && self.payload_format == PayloadFormat::Loki {
+                    return NextStep::Escalate(failure);
+                }
+
                 progress.leave_main_path();
                 if route != SendRoute::Main {
                     return NextStep::Failed(failure);

@@ -71,6 +71,8 @@ pub(super) enum FailureMode {
     Status(u16),
     /// Requests with any of a quarter of the series get 500.
     ShardDown,
+    /// The per-stream rate limit of Loki.
+    StreamThrottled,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -337,6 +339,9 @@ impl ModelBackend {
             }
             Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
             Some(FailureMode::ShardDown) => return self.respond(500, NO_QUORUM, items.len()),
+            Some(FailureMode::StreamThrottled) => {
+                return self.respond(429, "Per stream rate limit exceeded", items.len());
+            }
             None => {}
         }
         if let Some(verdict) = self.limit_rate(&mut state, items.len()) {

@@ -191,6 +191,30 @@ fn outage_does_not_reorder_a_stream() {
 }
 
 #[test]
+fn throttled_stream_keeps_its_order() {
+    clock::run(async {
+        let behaviour = BackendBehaviour {
+            on_poison: FailureMode::StreamThrottled,
+            ..MIMIR
+        };
+        let (mut gateway, backend) = start(BackendProtocol::Loki, behaviour, true);
+
+        gateway.submit(0, [0], |_| true).await;
+        for _ in 0..10 {
+            sleep(SECOND).await;
+            gateway.submit(0, [0, 1], |_| false).await;
+        }
+        sleep(MINUTE).await;
+
+        let other_stream: Vec<u32> = (2..=20).step_by(2).collect();
+        let stored: Vec<u32> = backend.state().stored.keys().copied().collect();
+        assert_eq!(stored, other_stream);
+
+        assert_complete_after_repair(gateway).await;
+    });
+}
+
+#[test]
 fn outage_parks_nothing() {
     clock::run(async {
         for failure in AMBIGUOUS {
