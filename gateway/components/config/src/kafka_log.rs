@@ -183,22 +183,13 @@ impl graph::Component for Component {
     type Exports = Exports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let mut cluster = access(
+        let cluster = access(
             &arguments.brokers,
             &arguments.client_id,
             &arguments.authentication,
             arguments.tls.as_ref(),
             IDLE_TIMEOUT,
         )?;
-        // Unlike in the Collector's components, a CA does not override `insecure`.
-        let tls = arguments
-            .tls
-            .as_ref()
-            .or(arguments.authentication.tls.as_ref());
-        if tls.is_some_and(|tls| tls.insecure) {
-            cluster.tls = None;
-        }
-
         if arguments.manage_topics && matches!(cluster.sasl, Some(SaslMechanism::Token(_))) {
             return Err(
                 "topics cannot be managed with IAM authentication; create them, and set \

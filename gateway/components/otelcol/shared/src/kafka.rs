@@ -240,7 +240,7 @@ pub fn access(
     idle_timeout: Duration,
 ) -> Result<ClusterSettings, ComponentError> {
     let tls = tls.or(authentication.tls.as_ref());
-    let tls = tls.filter(|tls| !tls.is_disabled());
+    let tls = tls.filter(|tls| !tls.insecure);
     let tls =
         tls.map(|tls| Ok::<_, ComponentError>(tls_provider(tls.client(&[])?, &tls.server_name)));
     Ok(ClusterSettings {
@@ -261,9 +261,12 @@ pub fn tls_warnings(
     } else {
         "authentication"
     };
-    let tls = tls
-        .or(authentication.tls.as_ref())
-        .filter(|tls| !tls.is_disabled());
+    let tls = tls.or(authentication.tls.as_ref());
+    if let Some(warning) = tls.and_then(ClientTlsBlock::unused_ca_warning) {
+        return vec![(block, warning.to_owned())];
+    }
+
+    let tls = tls.filter(|tls| !tls.insecure);
     tls.map_or_else(Vec::new, |tls| {
         support::kafka::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
     })

@@ -210,9 +210,6 @@ impl ConnectionString {
                 "tlscertificatekeyfilepassword" | "sslclientcertificatekeypassword" => {
                     key_password = Some(Secret::new(value));
                 }
-                "tlsdisableocspendpointcheck" if !is_tls_off => {
-                    self.tls.get_or_insert_default();
-                }
                 "tlsinsecure" | "sslinsecure" | "tlsallowinvalidcertificates"
                     if is_set && !is_tls_off =>
                 {

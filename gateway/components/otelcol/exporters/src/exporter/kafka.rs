@@ -756,13 +756,17 @@ mod tests {
     }
 
     #[test]
-    fn ca_overrides_insecure() {
-        for (ca_file, is_encrypted) in [("", false), ("ca.pem", true)] {
+    fn insecure_disables_tls_and_warns_about_a_ca() {
+        for (ca_file, warning_count) in [("", 0), ("ca.pem", 1)] {
             let text = format!("insecure = true\nca_file = {ca_file:?}");
             let tls = decode::<ClientTlsBlock>(&text).unwrap();
             let authentication = AuthenticationBlock::default();
             let cluster = access(&[], "", &authentication, Some(&tls), IDLE_TIMEOUT).unwrap();
-            assert_eq!(cluster.tls.is_some(), is_encrypted);
+            assert!(cluster.tls.is_none());
+            assert_eq!(
+                tls_warnings(&authentication, Some(&tls)).len(),
+                warning_count
+            );
         }
     }
 

@@ -283,7 +283,7 @@ impl GrpcBackend {
         } else {
             endpoint
         };
-        let destination = parse_destination(address, client.tls.is_disabled())?;
+        let destination = parse_destination(address, client.tls.insecure)?;
         let is_encrypted = destination.scheme_str() == Some("https");
 
         let auth = client.auth.as_ref().map(AuthHandler::client).transpose()?;
@@ -479,11 +479,13 @@ impl GrpcClientBlock {
         let path = has_path.then_some(("endpoint", why));
         let ConnectionSettings { auth, tls, .. } = &self.connection;
         let auth = auth.as_ref().and_then(|auth| auth.client().ok());
-        let destination = parse_destination(&self.endpoint, tls.is_disabled());
+        let destination = parse_destination(&self.endpoint, tls.insecure);
         let is_encrypted = destination.is_ok_and(|address| address.scheme_str() == Some("https"));
         let auth = auth.and_then(|auth| auth_problem(&*auth, is_encrypted));
+        let unused_ca = tls.unused_ca_warning().filter(|_| !is_encrypted);
         path.into_iter()
             .chain(auth.map(|why| ("auth", why)))
+            .chain(unused_ca.map(|why| ("tls", why)))
             .collect()
     }
 }

@@ -139,7 +139,8 @@ impl ExporterArguments for Arguments {
     }
 
     fn backend(&self, ctx: &ComponentContext) -> Result<Self::Backend, ComponentError> {
-        let is_encrypted = self.network == SyslogNetwork::Tcp && !self.tls.is_disabled();
+        let is_encrypted =
+            self.network == SyslogNetwork::Tcp && (self.tls.has_ca() || !self.tls.insecure);
         let tls = is_encrypted.then(|| self.tls.client(&[])).transpose()?;
         // The dialer selects TLS by the scheme.
         let scheme = if is_encrypted { "https" } else { "http" };

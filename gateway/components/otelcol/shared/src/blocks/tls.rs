@@ -41,8 +41,7 @@ pub struct ClientTlsBlock {
     /// Whether to trust the system's CA certificates in addition to `ca_file` or `ca_pem`.
     #[attr(default = false)]
     pub include_system_ca_certs_pool: bool,
-    /// Disables TLS. gRPC, Kafka and syslog receivers and exporters still use TLS if a CA is set.
-    /// For HTTP, the URL scheme decides instead.
+    /// Disables TLS. For HTTP, the URL scheme decides instead.
     #[attr(default = false)]
     pub insecure: bool,
     /// Disables verification of the server certificate. Anyone on the network path can then read
@@ -110,9 +109,17 @@ impl ClientTlsBlock {
         )
     }
 
-    /// Whether TLS is off. As in the Collector, a CA takes precedence over `insecure`.
-    pub fn is_disabled(&self) -> bool {
-        self.insecure && self.ca_file.is_empty() && self.ca_pem.is_empty()
+    /// Whether `ca_file` or `ca_pem` is set.
+    pub fn has_ca(&self) -> bool {
+        !self.ca_file.is_empty() || !self.ca_pem.is_empty()
+    }
+
+    /// The warning for a CA that `insecure` leaves without effect.
+    pub fn unused_ca_warning(&self) -> Option<&'static str> {
+        (self.insecure && self.has_ca()).then_some(
+            "has a CA, which is ignored because insecure = true disables TLS. The Collector would \
+             use TLS here; to do the same, remove insecure",
+        )
     }
 
     /// Returns `server_name`, if it is set.
