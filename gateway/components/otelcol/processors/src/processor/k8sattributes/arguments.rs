@@ -66,7 +66,7 @@ impl AuthType {
         };
         let host = part(HOST)?;
         let port = part(PORT)?;
-        if self != Self::None {
+        if matches!(self, Self::ServiceAccount | Self::Tls) {
             return Ok(ApiServerConfig::Pod);
         }
 
