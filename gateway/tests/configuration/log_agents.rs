@@ -101,7 +101,13 @@ async fn start(directory: &Path, format: &str, source: &str) -> Gateway {
         .replace("DIR", directory.to_str().unwrap());
     let format = format!("--config.format={format}");
     let flags = [format.as_str(), "--stability.level=experimental"];
-    Gateway::start_in(directory, &source, &flags, &[("TZ", "UTC")])
+    let environment = [
+        ("TZ", "UTC"),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+    ];
+    Gateway::start_in(directory, &source, &flags, &environment)
         .await
         .unwrap()
 }

@@ -10,6 +10,7 @@ mod elasticsearch;
 mod filters;
 mod formatters;
 mod forward;
+mod grep_output;
 mod grok;
 mod http;
 pub(crate) mod http_output;
@@ -24,6 +25,7 @@ mod parsers;
 pub(crate) mod patterns;
 mod placeholders;
 mod reader;
+mod reformer;
 mod retag;
 mod splunk;
 pub(crate) mod statements;
@@ -50,6 +52,9 @@ const LABEL_DEPTH_MAX: usize = 32;
 
 /// Limits the copies of a label's filters and routes that `rewrite_tag_filter` needs.
 const REWRITES_MAX: usize = 8;
+
+/// The outputs that emit events again, usually with another tag.
+const REWRITERS: [&str; 3] = ["grep", "record_reformer", "rewrite_tag_filter"];
 
 /// The expressions for the inputs of the components that receive an event next.
 pub(crate) type NextInputs = Vec<String>;
@@ -141,7 +146,8 @@ impl ComponentList {
         let unique = self.unique(name.clone());
         let has_state = directive.plugin() == "tail"
             || matches!(directive.name.as_str(), "match" | "store")
-                && !matches!(directive.plugin(), "null" | "stdout" | "rewrite_tag_filter");
+                && !matches!(directive.plugin(), "null" | "stdout")
+                && !REWRITERS.contains(&directive.plugin());
         if has_state && unique != name {
             directive.report(DiagnosticLevel::Warning, "`corten convert` numbers this component by its order; to keep its queue or offsets when you convert again, use the same `--output` or set `@id`");
         }
@@ -276,7 +282,7 @@ fn count_rewriters(directive: &Directive) -> usize {
             .into_iter()
             .map(count_rewriters)
             .sum(),
-        plugin => usize::from(plugin == "rewrite_tag_filter" && directive.text("@label").is_none()),
+        plugin => usize::from(REWRITERS.contains(&plugin) && directive.text("@label").is_none()),
     }
 }
 
@@ -392,14 +398,18 @@ impl<'a> EventRouter<'a> {
                 self.components.add_statements(&label, &[group], Vec::new())
             }
             "relabel" => self.enter_label(directive, directive.required("@label")),
-            "rewrite_tag_filter" => {
+            plugin if REWRITERS.contains(&plugin) => {
+                let group = match plugin {
+                    "grep" => grep_output::convert(directive),
+                    "record_reformer" => reformer::convert(directive),
+                    _ => retag::convert(directive),
+                };
                 let next = match directive.constant("@label") {
                     Some(name) => self.enter_label(directive, name),
                     None => restart.to_vec(),
                 };
                 let label = self.components.label(directive);
-                self.components
-                    .add_statements(&label, &[retag::convert(directive)], next)
+                self.components.add_statements(&label, &[group], next)
             }
             _ => self.exporter(directive),
         }
@@ -410,7 +420,7 @@ impl<'a> EventRouter<'a> {
             return inputs.clone();
         }
         let inputs = match directive.plugin() {
-            "elasticsearch" | "opensearch" => {
+            "elasticsearch" | "elasticsearch_dynamic" | "opensearch" => {
                 elasticsearch::convert(directive, &mut self.components)
             }
             "file" => archives::file(directive, &mut self.components),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use test_support::eventually;
 
-use super::{assert_documents, start};
+use super::{BulkBackend, assert_documents, start};
 
 const TAIL: &str = "<source>;@type tail;path DIR/a.log;tag a;read_from_head true";
 
@@ -48,6 +48,12 @@ async fn fluent_bit_parsers_support_lookarounds() {
 
 /// Returns the target, the credentials and the body of an output's first request.
 async fn capture_request(output: &str, lines: &str) -> [String; 3] {
+    let source = format!("{TAIL};format json;</source>;<match a>;{output} PORT;</match>");
+    capture_first_request("fluentd", &source, lines).await
+}
+
+/// In `source`, `PORT` is the backend's port.
+async fn capture_first_request(format: &str, source: &str, lines: &str) -> [String; 3] {
     let requests = Arc::new(Mutex::new(Vec::<[String; 3]>::new()));
     let captured = requests.clone();
     let router = Router::new().fallback(async move |uri: Uri, headers: HeaderMap, body: String| {
@@ -60,8 +66,8 @@ async fn capture_request(output: &str, lines: &str) -> [String; 3] {
 
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("a.log"), lines).unwrap();
-    let source = format!("{TAIL};format json;</source>;<match a>;{output} {port};</match>");
-    let _gateway = start(directory.path(), "fluentd", &source).await;
+    let source = source.replace("PORT", &port.to_string());
+    let _gateway = start(directory.path(), format, &source).await;
     eventually(async || !requests.lock().is_empty()).await;
     requests.lock().remove(0)
 }
@@ -94,4 +100,54 @@ async fn splunk_gets_the_record_without_its_metadata_fields() {
     assert_eq!(credentials, "Splunk secret");
     let expected = json!({"time": "1234567890.5", "host": "web", "source": "app:a", "index": "main", "event": r#"{"node":{},"a":1}"#});
     assert_eq!(body.parse::<Value>().unwrap(), expected);
+}
+
+#[tokio::test]
+async fn grep_and_record_reformer_emit_events_again() {
+    let source = [
+        TAIL,
+        "tag raw.web;format json;</source>",
+        "<match raw.*>;@type grep;input_key log;regexp ^GET;exclude1 log health;</match>",
+        "<match greped.**>;@type grep;remove_tag_prefix greped.raw;add_tag_suffix ok;</match>",
+        "<match web.ok>;@type record_reformer;enable_ruby false;tag ${next};message ${tag} ${log}",
+        r##"zone "#{ENV['NO_ZONE'] ? ENV['NO_ZONE'] : 'eu'}""##,
+        "renew_record true;keep_keys id,log;remove_keys log;<record>;text ${id};</record>;</match>;",
+    ];
+    let lines = r#"{"log":"PUT /","next":"a"}
+{"log":"GET /health","next":"a"}
+{"log":"GET /","next":"a","id":7}
+"#;
+    let expected = json!({"message": "web.ok GET /", "zone": "eu", "id": 7, "text": "7", "log": null, "next": null});
+    assert_documents("fluentd", &source.join(";"), lines, &[expected]).await;
+}
+
+#[tokio::test]
+async fn elasticsearch_dynamic_builds_the_index_from_strings() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(
+        directory.path().join("a.log"),
+        "{}\n{\"app\":1}\n{\"app\":\"Web\"}\n",
+    )
+    .unwrap();
+    let backend = BulkBackend::start().await;
+    let output =
+        "@type elasticsearch_dynamic;index_name ${tag_parts[0]}-${record['app']};host 127.0.0.1";
+    let source = format!(
+        "{TAIL};format json;</source>;<match a>;{output};port {};</match>",
+        backend.port
+    );
+    let _gateway = start(directory.path(), "fluentd", &source).await;
+
+    assert_eq!(
+        backend.receive(1).await,
+        [json!({"app": "Web", "_index": "a-web"})]
+    );
+}
+
+#[tokio::test]
+async fn s3_key_splits_the_tag_at_each_delimiter() {
+    let source = "[INPUT];Name tail;Path DIR/a.log;Tag a.-b-c;Read_from_Head on;[OUTPUT];Name s3;Match *;bucket logs;endpoint http://127.0.0.1:PORT;upload_timeout 1s;s3_key_format /$TAG[2]/$TAG[1]/$TAG[0]/$TAG[3]/$UUID;s3_key_format_tag_delimiters .-";
+    let [target, ..] = capture_first_request("fluentbit", source, "line\n").await;
+
+    assert!(target.starts_with("/logs/c/b/a/a.-b-c%5B3%5D/"), "{target}");
 }

@@ -4,8 +4,8 @@ use super::{
     ComponentList, NextInputs,
     directive::Directive,
     placeholders::ChunkKeys,
-    statements::{StatementGroup, TAG, member},
-    strings::expression,
+    statements::{StatementGroup, TAG, concat, member, tag_part},
+    strings::{expression, literal, ruby_string},
     time::ISO_8601,
 };
 use crate::{
@@ -78,15 +78,47 @@ fn set_index(output: &Directive, is_daily: bool, group: &mut StatementGroup) {
         ("index_name", "fluentd", "logstash_prefix")
     };
     output.ignore(unused, "it has no effect with this `logstash_format`");
-    let name = ChunkKeys::from_output(output, "tag").expand(
-        key,
-        output.text(key).unwrap_or(default),
-        group,
-    );
+    let template = output.text(key).unwrap_or(default);
+    let name = if output.plugin() == "elasticsearch_dynamic" {
+        for fixed in ["logstash_dateformat", "tag_key"] {
+            if output.text(fixed).is_some_and(|value| value.contains("${")) {
+                output.reject(fixed, "remove its placeholders");
+            }
+        }
+        expand_dynamic_index(template, group).unwrap_or_else(|| {
+            output.reject(
+                key,
+                "a placeholder must be `tag_parts[N]` or `record['KEY']`",
+            );
+            quote(default)
+        })
+    } else {
+        ChunkKeys::from_output(output, "tag").expand(key, template, group)
+    };
     group.set(
         r#"attributes["elasticsearch.index"]"#,
         &format!("ToLowerCase({name})"),
     );
+}
+
+/// As in Fluentd, an event fails if the value of a placeholder is not a string.
+fn expand_dynamic_index(mut template: &str, group: &mut StatementGroup) -> Option<String> {
+    let mut parts = Vec::new();
+    while let Some((before, after)) = template.split_once("${") {
+        let (code, after) = after.split_once("]}")?;
+        let path = match code.split_once('[')? {
+            ("tag_parts", index) => tag_part(TAG, index)?,
+            ("record", key) => member("body", ruby_string(key)?),
+            _ => return None,
+        };
+        let value = group.variable(&[&path]);
+        group.fail_if(&format!("not IsString({value})"));
+        parts.extend([literal(before), value]);
+        template = after;
+    }
+
+    parts.push(literal(template));
+    Some(concat(parts))
 }
 
 /// A record's own `@timestamp` is kept, and selects the daily index.

@@ -74,8 +74,18 @@ fn grep_test(
     group: &mut StatementGroup,
 ) -> Option<String> {
     let field = RecordField::new(rule, "key", field);
+    build_match(rule, &field.path(), pattern, group)
+}
+
+/// Returns the condition that the value at `path`, as a string, matches a Ruby pattern.
+pub(super) fn build_match(
+    rule: &Directive,
+    path: &str,
+    pattern: &str,
+    group: &mut StatementGroup,
+) -> Option<String> {
     let regex = ruby_regex(rule, "pattern", pattern)?;
-    let mut value = group.stringify(&field.path());
+    let mut value = group.stringify(path);
     // Ruby sees no empty line after a final line break, which Docker's records have.
     if compile(&regex)?.is_match("") {
         value = format!(r#"TrimSuffix({value}, "\n")"#);

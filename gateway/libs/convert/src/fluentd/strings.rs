@@ -28,7 +28,15 @@ fn environment_variable(code: &str) -> Option<String> {
         }
         None => match code.strip_prefix("ENV[")?.split_once(']')? {
             (name, "") => (name, ""),
-            (name, rest) => (name, rest.trim().strip_prefix("||")?),
+            (name, rest) => {
+                let ternary = format!("? ENV[{name}] :");
+                let rest = rest.trim();
+                (
+                    name,
+                    rest.strip_prefix("||")
+                        .or(rest.strip_prefix(ternary.as_str()))?,
+                )
+            }
         },
     };
     let variable = format!("sys.env({})", quote(ruby_string(name)?));

@@ -11,6 +11,7 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
     let syntax = PlaceholderSyntax {
         is_ruby: filter.flag("enable_ruby", false),
         keeps_types: filter.flag("auto_typecast", true),
+        has_bare_fields: false,
     };
     // All values are computed first, because they see the original record.
     let mut members = Vec::new();
@@ -81,18 +82,21 @@ fn convert_modifier_value(template: &str, group: &mut StatementGroup) -> Option<
     let syntax = PlaceholderSyntax {
         is_ruby: true,
         keeps_types: true,
+        has_bare_fields: false,
     };
     syntax.value(template, group).filter(|_| !is_undefined)
 }
 
-struct PlaceholderSyntax {
-    is_ruby: bool,
+pub(super) struct PlaceholderSyntax {
+    pub(super) is_ruby: bool,
     /// Whether a value that is a single placeholder keeps its type.
-    keeps_types: bool,
+    pub(super) keeps_types: bool,
+    /// Whether `${name}` reads a field.
+    pub(super) has_bare_fields: bool,
 }
 
 impl PlaceholderSyntax {
-    fn value(&self, template: &str, group: &mut StatementGroup) -> Option<String> {
+    pub(super) fn value(&self, template: &str, group: &mut StatementGroup) -> Option<String> {
         if self.is_ruby && (template.contains("#{") || template.contains('\\')) {
             return None;
         }
@@ -172,6 +176,8 @@ impl PlaceholderSyntax {
             "record" if self.is_ruby => Some("body".to_owned()),
             "record.to_json" if self.is_ruby => Some("RubyJSON(body)".to_owned()),
             "hostname" => Some(literal(HOSTNAME)),
+            "record" | "tags" | "tag_parts" | "tag_prefix" | "tag_suffix" | "" => None,
+            name if self.has_bare_fields && !name.contains('[') => Some(member("body", name)),
             _ => None,
         }
     }

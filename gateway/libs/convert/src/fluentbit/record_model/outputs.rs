@@ -11,7 +11,7 @@ use crate::{
         ComponentList, NextInputs,
         archives::ordered_queue,
         directive::Directive,
-        statements::{StatementGroup, TAG, concat, member, tag_part},
+        statements::{StatementGroup, TAG, concat, member},
         strings::{expression, host_and_port},
         time::output_format,
     },
@@ -251,7 +251,13 @@ fn convert_s3(output: &Directive, group: &mut StatementGroup) -> BlockBody {
 fn set_object_key(output: &Directive, group: &mut StatementGroup, body: &mut BlockBody) {
     const KEY: &str = "s3_key_format";
 
-    output.require("s3_key_format_tag_delimiters", ".");
+    let delimiters = output
+        .constant("s3_key_format_tag_delimiters")
+        .unwrap_or(".");
+    if delimiters.is_empty() || !delimiters.is_ascii() {
+        output.reject("s3_key_format_tag_delimiters", "expected ASCII characters");
+    }
+
     let mut template = output
         .text(KEY)
         .unwrap_or("/fluent-bit-logs/$TAG/%Y/%m/%d/%H/%M/%S")
@@ -270,9 +276,10 @@ fn set_object_key(output: &Directive, group: &mut StatementGroup, body: &mut Blo
         let (index, text) = piece
             .strip_prefix('[')
             .and_then(|rest| rest.split_once(']'))
+            .filter(|(index, _)| position > 0 && matches!(index.as_bytes(), [b'0'..=b'9']))
             .unwrap_or(("", piece));
         if position > 0 {
-            parts.push(group.stringify(tag_part(TAG, index).as_deref().unwrap_or(TAG)));
+            parts.push(select_tag_part(index, delimiters, group));
         }
         parts.push(format!(
             r#"RubyTime(time, {}, "UTC", 60)"#,
@@ -282,6 +289,23 @@ fn set_object_key(output: &Directive, group: &mut StatementGroup, body: &mut Blo
     group.set(&member("attributes", PATH_ATTRIBUTE), &concat(parts));
     body.set("path", expression(fixed));
     body.set("path_attribute", quote(PATH_ATTRIBUTE));
+}
+
+/// Empty parts do not count. For a part that the tag lacks, Fluent Bit replaces only `$TAG`.
+fn select_tag_part(index: &str, delimiters: &str, group: &mut StatementGroup) -> String {
+    if index.is_empty() {
+        return group.stringify(TAG);
+    }
+
+    let escapes: Vec<_> = delimiters
+        .bytes()
+        .map(|byte| format!(r"\x{byte:02x}"))
+        .collect();
+    let class = escapes.concat();
+    let regex = format!("^[{class}]*(?:[^{class}]+[{class}]+){{{index}}}(?P<part>[^{class}]+)");
+    let fallback = format!(r#"Concat([{TAG}, "[{index}]"], "")"#);
+    let part = format!(r#"ExtractPatterns({TAG}, {})["part"]"#, quote(&regex));
+    group.variable(&[&fallback, &part])
 }
 
 fn convert_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBody {
