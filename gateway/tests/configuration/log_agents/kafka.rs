@@ -65,3 +65,21 @@ async fn fluentd_reads_the_topics_that_fluent_bit_selects() {
         .assert_messages(&["kafka.audit audit", "kafka.main unlisted"])
         .await;
 }
+
+#[tokio::test]
+async fn filebeat_format_codec_sends_the_bare_message() {
+    let cluster = MockCluster::new(1).unwrap();
+    cluster.create_topic("lines", 1, 1).unwrap();
+    let brokers = cluster.bootstrap_servers();
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("a.log"), "a \"b\"\n").unwrap();
+    let producer = format!(
+        "path.data: DIR;filebeat.inputs: [{{type: log, paths: [DIR/a.log]}}];output.kafka: {{hosts: ['{brokers}'], topic: lines, codec.format.string: '%{{[message]}}'}}"
+    );
+    let _producer = start(directory.path(), "filebeat", &producer).await;
+
+    let consumer = format!(
+        "[INPUT];Name kafka;Brokers {brokers};Topics lines;rdkafka.auto.offset.reset earliest"
+    );
+    assert_documents("fluentbit", &consumer, "", &[json!({"payload": "a \"b\""})]).await;
+}

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     body::{BlockBody, GeneratedBlock, label, list, quote},
+    fluentd::{ComponentList, statements::StatementGroup},
     table::{
         Converter, FieldMapping, also, boolean, elsewhere, group, ignored, inexact, map, moved,
         number, text, texts, unsupported, within, word,
@@ -54,6 +55,8 @@ pub(super) struct FilebeatOutput<'a> {
     /// The ingest pipeline of each label. Names that differ only in punctuation must not share one.
     pipelines: BTreeMap<String, String>,
     default_index: &'static str,
+    /// The processors that apply `codec.format`.
+    codec: BlockBody,
 }
 
 impl<'a> FilebeatOutput<'a> {
@@ -197,6 +200,13 @@ impl<'a> FilebeatOutput<'a> {
         }
         let consumer = format!("otelcol.exporter.{kind}.{name}.input");
         self.instances.insert(name, arguments);
+        if kind == "kafka" && at(settings, "codec.format").is_some() {
+            let mut processors = ComponentList::default();
+            let mut inputs =
+                processors.add_statements("codec", &[encode_message()], vec![consumer]);
+            self.codec = processors.into_body();
+            return inputs.pop();
+        }
         Some(consumer)
     }
 
@@ -204,7 +214,7 @@ impl<'a> FilebeatOutput<'a> {
         if self.instances.is_empty() {
             self.instances.insert(label(""), BlockBody::default());
         }
-        let mut components = BlockBody::default();
+        let mut components = self.codec;
         if let Some((kind, _)) = self.exporter {
             for (name, mut body) in self.instances {
                 body.append(self.body.clone());
@@ -217,6 +227,14 @@ impl<'a> FilebeatOutput<'a> {
         }
         components
     }
+}
+
+/// Replaces an event with its message, as bytes because the exporter would quote a string.
+fn encode_message() -> StatementGroup {
+    let mut statements = StatementGroup::default();
+    statements.fail_if(r#"body["message"] == nil"#);
+    statements.set("body", r#"ToBytes(String(body["message"]))"#);
+    statements
 }
 
 /// Converts the list of rules in `plural`, followed by the default in `singular`.
@@ -474,7 +492,7 @@ fn convert_kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
             "codec",
             &[
                 ignored("json", "events are compact JSON"),
-                unsupported("format", "set the body with an operator"),
+                group("format", &[elsewhere("string")]),
             ],
         ),
         group(
@@ -504,6 +522,12 @@ fn convert_kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
             ],
         ),
     ];
+    if let Some(format) = at(settings, "codec.format")
+        && format.text_of("string") != "%{[message]}"
+    {
+        converter.report.error(format.line, "`codec.format` is converted only with the string `%{[message]}`: build other formats in an `otelcol.processor.transform`");
+    }
+
     let mut body = BlockBody::default();
     body.set("topic_from_attribute", quote("topic"));
     configure_transport(converter, settings, "30s", &mut body);
