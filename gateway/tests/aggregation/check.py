@@ -195,6 +195,12 @@ def crash(testbed: Testbed) -> None:
     raw, aggregated = pipeline.raw, pipeline.aggregated
     time.sleep(DELAY + 3 * INTERVAL)
     owner = max(pipeline.nodes, key=lambda node: node.metric("corten_aggregate_output_series"))
+
+    # Each window releases all input, and without input the owner would have no dead letters.
+    released = owner.ledger("aggregated")
+    wait_until("a window closes", lambda: owner.ledger("aggregated") > released)
+    wait_until("the owner holds input", lambda: owner.metric("corten_queue_items.*prometheus.aggregate") > 0)
+    time.sleep(1)
     owner.kill()
     gap = (time.time() - INTERVAL - DELAY - SCRAPE_INTERVAL, time.time() + SCRAPE_INTERVAL)
     time.sleep(DELAY)
