@@ -15,7 +15,7 @@ use crate::{
     Budget, Signal,
     json::{JsonError, JsonParser},
     lenient::{self, SECOND},
-    translate::{ElementCounter, FormatError, RequestBuilder, attribute, limit_nesting},
+    translate::{ElementCounter, FormatError, RequestBuilder, attribute},
 };
 
 pub use crate::deprecated::splunk::*;
@@ -512,7 +512,6 @@ fn read_value(
         return Ok(Some(Value::BoolValue(value)));
     }
 
-    let depth = LEVELS - levels;
     let deeper = || {
         let too_deep = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
         levels.checked_sub(1).ok_or_else(too_deep)
@@ -522,7 +521,7 @@ fn read_value(
         Some(b'{') => {
             let values = read_object(parser, elements, deeper()?)?.into_iter();
             let values = values.map(|(key, value)| attribute(key, value)).collect();
-            limit_nesting(Value::KvlistValue(KeyValueList { values }), depth)
+            Value::KvlistValue(KeyValueList { values })
         }
         Some(b'[') => {
             let levels = deeper()?;
@@ -532,7 +531,7 @@ fn read_value(
                 let value = read_value(parser, elements, levels)?;
                 values.push(AnyValue { value });
             }
-            limit_nesting(Value::ArrayValue(ArrayValue { values }), depth)
+            Value::ArrayValue(ArrayValue { values })
         }
         _ => {
             let text = parser.number()?;
