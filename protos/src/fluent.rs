@@ -17,7 +17,7 @@ use crate::{
     Budget,
     lenient::{self, SECOND},
     msgpack::{MsgpackReader, ValueHeader, head},
-    translate::{ElementCounter, FormatError, RequestBuilder, ScopeId, attribute},
+    translate::{ElementCounter, FormatError, RequestBuilder, ScopeId, attribute, limit_nesting},
 };
 
 /// Attribute that holds the event's tag.
@@ -378,6 +378,7 @@ impl MsgpackReader<'_> {
     }
 
     fn value(&mut self, levels: u32) -> Result<Option<Value>, FormatError> {
+        let depth = LEVELS - levels;
         let deeper = || {
             let too_deep = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
             levels.checked_sub(1).ok_or_else(too_deep)
@@ -402,11 +403,11 @@ impl MsgpackReader<'_> {
                     let value = self.value(levels)?;
                     values.push(AnyValue { value });
                 }
-                Value::ArrayValue(ArrayValue { values })
+                limit_nesting(Value::ArrayValue(ArrayValue { values }), depth)
             }
             ValueHeader::Map(length) => {
                 let values = self.members(length, deeper()?)?;
-                Value::KvlistValue(KeyValueList { values })
+                limit_nesting(Value::KvlistValue(KeyValueList { values }), depth)
             }
         }))
     }

@@ -15,7 +15,7 @@ use crate::{
     Budget, Signal,
     json::{JsonError, JsonParser},
     lenient::{self, SECOND},
-    translate::{ElementCounter, FormatError, RequestBuilder, attribute},
+    translate::{ElementCounter, FormatError, RequestBuilder, attribute, limit_nesting},
 };
 
 pub use crate::deprecated::splunk::*;
@@ -512,6 +512,7 @@ fn read_value(
         return Ok(Some(Value::BoolValue(value)));
     }
 
+    let depth = LEVELS - levels;
     let deeper = || {
         let too_deep = || FormatError::new(format!("more than {LEVELS} levels of nesting"));
         levels.checked_sub(1).ok_or_else(too_deep)
@@ -521,7 +522,7 @@ fn read_value(
         Some(b'{') => {
             let values = read_object(parser, elements, deeper()?)?.into_iter();
             let values = values.map(|(key, value)| attribute(key, value)).collect();
-            Value::KvlistValue(KeyValueList { values })
+            limit_nesting(Value::KvlistValue(KeyValueList { values }), depth)
         }
         Some(b'[') => {
             let levels = deeper()?;
@@ -531,7 +532,7 @@ fn read_value(
                 let value = read_value(parser, elements, levels)?;
                 values.push(AnyValue { value });
             }
-            Value::ArrayValue(ArrayValue { values })
+            limit_nesting(Value::ArrayValue(ArrayValue { values }), depth)
         }
         _ => {
             let text = parser.number()?;

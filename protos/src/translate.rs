@@ -8,7 +8,28 @@ use opentelemetry_proto::tonic::{
 };
 use prost::Message;
 
-use crate::{Budget, WireError, WireErrorKind, field, json::JsonError, varint};
+use crate::{AttributeValue, Budget, WireError, WireErrorKind, field, json::JsonError, varint};
+
+/// The arrays and maps that may enclose a value. A map is three nested messages, and protobuf decoders
+/// accept 100.
+const VALUE_DEPTH_MAX: u32 = 30;
+
+/// Returns a value that `depth` arrays and maps enclose, as JSON text if it would nest too deeply.
+#[inline]
+pub(crate) fn limit_nesting(value: Value, depth: u32) -> Value {
+    if depth != VALUE_DEPTH_MAX || !matches!(value, Value::ArrayValue(_) | Value::KvlistValue(_)) {
+        return value;
+    }
+
+    let message = AnyValue { value: Some(value) };
+    let json = AttributeValue::new(&message.encode_to_vec()).to_string();
+    // JSON cannot represent NaN and infinity.
+    Value::StringValue(if json.is_empty() {
+        format!("{message:?}")
+    } else {
+        json
+    })
+}
 
 /// A payload cannot be translated to OTLP.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

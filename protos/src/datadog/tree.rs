@@ -11,7 +11,7 @@ use crate::{
     Fields, field,
     json::{JsonParser, Problem},
     msgpack::{MsgpackReader, ValueHeader},
-    translate::{ElementCounter, FormatError},
+    translate::{ElementCounter, FormatError, limit_nesting},
     varint,
 };
 
@@ -104,7 +104,11 @@ impl<'a> ValueTree<'a> {
 
     /// Converts to an attribute value. Returns `None` for null.
     pub(super) fn value(&self) -> Option<Value> {
-        Some(match self {
+        self.value_at_depth(0)
+    }
+
+    fn value_at_depth(&self, depth: u32) -> Option<Value> {
+        let value = match self {
             Self::Null => return None,
             Self::Bool(value) => Value::BoolValue(*value),
             Self::Int(number) => match i64::try_from(*number) {
@@ -115,7 +119,7 @@ impl<'a> ValueTree<'a> {
             Self::Text(text) => Value::StringValue(text.clone().into_owned()),
             Self::List(elements) => {
                 let values = elements.iter().map(|element| AnyValue {
-                    value: element.value(),
+                    value: element.value_at_depth(depth + 1),
                 });
                 Value::ArrayValue(ArrayValue {
                     values: values.collect(),
@@ -125,7 +129,7 @@ impl<'a> ValueTree<'a> {
                 let values = members.iter().map(|(key, value)| KeyValue {
                     key: key.to_text().into_owned(),
                     value: Some(AnyValue {
-                        value: value.value(),
+                        value: value.value_at_depth(depth + 1),
                     }),
                     ..KeyValue::default()
                 });
@@ -133,7 +137,8 @@ impl<'a> ValueTree<'a> {
                     values: values.collect(),
                 })
             }
-        })
+        };
+        Some(limit_nesting(value, depth))
     }
 
     /// Parses JSON.

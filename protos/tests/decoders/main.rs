@@ -47,3 +47,16 @@ fn mutated_splunk_input_is_decoded_or_rejected() {
 fn mutated_zipkin_input_is_decoded_or_rejected() {
     check_mutated_seeds("zipkin", properties::check_zipkin);
 }
+
+#[test]
+fn deeply_nested_events_become_valid_otlp() {
+    for depth in 1..=50 {
+        let mut fluent = b"\x93\xa1t\x01".to_vec();
+        fluent.extend(b"\x81\xa1a".repeat(depth));
+        fluent.push(1);
+        assert_eq!(properties::check_fluent(&fluent), 2, "{depth}");
+
+        let splunk = format!("{}1{}", r#"{"event":"#.repeat(depth), "}".repeat(depth));
+        assert!(properties::check_splunk(splunk.as_bytes()) > 0, "{depth}");
+    }
+}

@@ -157,14 +157,14 @@ impl RecordEncoding {
             Self::KeyValue => {
                 let [key, value] = [key, payload].map(|part| part.map(String::from_utf8_lossy));
                 log_request(
-                    to_otlp_value(serde_json::json!({ "key": key, "value": value })),
+                    to_otlp_value(serde_json::json!({ "key": key, "value": value }), 0),
                     time,
                 )
             }
             Self::Body => {
                 let body = serde_json::from_str::<Json>(&protos::lenient::repair_json(value));
                 let body = body.map_err(|error| FormatError::new(error.to_string()))?;
-                log_request(to_otlp_value(body), time)
+                log_request(to_otlp_value(body, 0), time)
             }
         }))
     }
@@ -190,8 +190,11 @@ fn log_request(body: Option<Value>, time: i64) -> Vec<u8> {
     ExportLogsServiceRequest { resource_logs }.encode_to_vec()
 }
 
+/// Deeper JSON stays text. A map is three nested messages, and protobuf decoders accept 100.
+const DEPTH_MAX: u32 = 30;
+
 /// Converts JSON to an OTLP value. Returns `None` for `null`.
-fn to_otlp_value(json: Json) -> Option<Value> {
+fn to_otlp_value(json: Json, depth: u32) -> Option<Value> {
     Some(match json {
         Json::Null => return None,
         Json::Bool(value) => Value::BoolValue(value),
@@ -200,10 +203,13 @@ fn to_otlp_value(json: Json) -> Option<Value> {
             None => Value::DoubleValue(number.as_f64().unwrap_or_default()),
         },
         Json::String(text) => Value::StringValue(text),
+        Json::Array(_) | Json::Object(_) if depth == DEPTH_MAX => {
+            Value::StringValue(json.to_string())
+        }
         Json::Array(values) => {
             let values = values.into_iter();
             let values = values.map(|value| AnyValue {
-                value: to_otlp_value(value),
+                value: to_otlp_value(value, depth + 1),
             });
             let values = values.collect();
             Value::ArrayValue(ArrayValue { values })
@@ -212,7 +218,7 @@ fn to_otlp_value(json: Json) -> Option<Value> {
             let values = members.into_iter().map(|(key, value)| KeyValue {
                 key,
                 value: Some(AnyValue {
-                    value: to_otlp_value(value),
+                    value: to_otlp_value(value, depth + 1),
                 }),
                 ..KeyValue::default()
             });
