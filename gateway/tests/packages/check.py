@@ -274,12 +274,14 @@ def image(archive: Path, folder: Path) -> None:
     subprocess.run(["/usr/sbin/chroot", folder, "/usr/bin/ssh", "-V"], check=True)
     check_notices(folder)
     apart = ["unshare", "--mount", "--pid", "--fork", "env", "-i", *config["Env"]]
+    apart.append("CORTEN_LOGS_ENDPOINT=http://127.0.0.1:4000")
     user = f"{config['User']}:{config['User']}"
     command = [*apart, "sh", "-c", START, "_", str(folder), user, *config["Entrypoint"], *config["Cmd"]]
     running = subprocess.Popen(command)
     try:
         until("the image is ready", lambda: page("/-/ready"))
         send(0, 10, "image")
+        arrive(10, "image")
     finally:
         end(running)
 
