@@ -116,6 +116,16 @@ impl SystemUnderTest {
         })
     }
 
+    /// Whether the program's help lists a flag.
+    pub(crate) fn supports_flag(&self, flag: &str) -> bool {
+        let help = std::process::Command::new(&self.program)
+            .arg("-help")
+            .output();
+        help.is_ok_and(|output| {
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains(flag)
+        })
+    }
+
     fn has_agent_flag(&self) -> bool {
         let version = std::process::Command::new(&self.program)
             .arg("--version")

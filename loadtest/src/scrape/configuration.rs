@@ -27,11 +27,12 @@ pub(super) fn prepare_command(
             (prometheus_config(options, targets) + &write, vec![])
         }
         SystemKind::Vmagent => {
-            let more = vec![
-                format!("-remoteWrite.url={}", write_url(sink)),
-                // The sink does not support the VictoriaMetrics protocol.
-                "-remoteWrite.forcePromProto".to_owned(),
-            ];
+            let mut more = vec![format!("-remoteWrite.url={}", write_url(sink))];
+            // The sink does not support the VictoriaMetrics protocol, which old versions lack.
+            let force_prometheus = "-remoteWrite.forcePromProto";
+            if system.supports_flag(force_prometheus) {
+                more.push(force_prometheus.to_owned());
+            }
             (prometheus_config(options, targets), more)
         }
     };
