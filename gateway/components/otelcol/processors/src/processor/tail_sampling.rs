@@ -40,6 +40,7 @@ mod open_trace;
 mod policies;
 mod probability;
 mod recent;
+mod span_fields;
 mod traces;
 mod worker;
 

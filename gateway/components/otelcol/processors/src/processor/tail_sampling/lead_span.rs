@@ -11,6 +11,7 @@ use super::{
     adaptive::{AdaptivePolicy, SamplingKey},
     open_trace::OpenTrace,
     probability::threshold_for,
+    span_fields::SpanFields,
 };
 use crate::processor::{
     threshold::{Randomness, RejectionThreshold},
@@ -35,16 +36,16 @@ pub(super) struct LeadSpan {
 impl LeadSpan {
     fn read_values<'a>(
         &mut self,
-        span: Span<'a>,
+        fields: &SpanFields<'a>,
         policies: &'a [Arc<AdaptivePolicy>],
         evaluator: &mut SpanEvaluator<'a>,
     ) {
-        let state = TraceState::parse_leniently(span.trace_state());
+        let state = TraceState::parse_leniently(fields.trace_state);
         self.randomness = state.randomness;
         self.incoming_threshold = state.threshold;
         self.keys = policies
             .iter()
-            .map(|policy| policy.evaluate_key(span, evaluator))
+            .map(|policy| policy.evaluate_key(fields.span, evaluator))
             .collect();
     }
 
@@ -75,8 +76,8 @@ impl LeadSpan {
 #[derive(Default)]
 pub(super) struct LeadCandidates<'a> {
     scopes: Vec<(Resource<'a>, Scope<'a>)>,
-    /// Each with the index of its scope, or `None` if a later span has replaced it.
-    spans: Vec<Option<(usize, TraceId, Span<'a>)>>,
+    /// Each with the index of its scope.
+    spans: Vec<(usize, TraceId, SpanFields<'a>)>,
 }
 
 impl<'a> LeadCandidates<'a> {
@@ -85,43 +86,42 @@ impl<'a> LeadCandidates<'a> {
         self.scopes.push((resource, scope));
     }
 
-    pub(super) fn offer_span(
-        &mut self,
-        lead: &mut LeadSpan,
-        id: TraceId,
-        span: Span<'a>,
-        start: u64,
-    ) {
+    pub(super) fn offer_span(&mut self, lead: &mut LeadSpan, id: TraceId, fields: SpanFields<'a>) {
         if lead.is_root {
             return;
         }
 
-        lead.is_root = is_root(span);
+        let start = fields.times.start;
+        lead.is_root = is_unset(fields.parent_id);
         if lead.is_root || lead.start.is_none_or(|earliest| start < earliest) {
             lead.start = Some(start);
-            if let Some(replaced) = lead.candidate.replace(self.spans.len() as u32) {
-                self.spans[replaced as usize] = None;
+            let candidate = (self.scopes.len() - 1, id, fields);
+            match lead.candidate {
+                Some(index) => self.spans[index as usize] = candidate,
+                None => {
+                    lead.candidate = Some(self.spans.len() as u32);
+                    self.spans.push(candidate);
+                }
             }
-            self.spans.push(Some((self.scopes.len() - 1, id, span)));
         }
     }
 
     /// Stores the values of the lead spans in their traces.
     pub(super) fn read_spans(
-        self,
+        mut self,
         traces: &mut HashMap<TraceId, Box<OpenTrace>>,
         policies: &[Arc<AdaptivePolicy>],
     ) {
         let client = ClientInfo::default();
-        let spans: Vec<_> = self.spans.into_iter().flatten().collect();
-        for scope_spans in spans.chunk_by(|left, right| left.0 == right.0) {
+        self.spans.sort_unstable_by_key(|(scope, ..)| *scope);
+        for scope_spans in self.spans.chunk_by(|left, right| left.0 == right.0) {
             let (resource, scope) = self.scopes[scope_spans[0].0];
             let mut evaluator = SpanEvaluator::new(&client, resource, scope);
-            for (_, id, span) in scope_spans {
+            for (_, id, fields) in scope_spans {
                 if let Some(trace) = traces.get_mut(id) {
                     let lead = trace.summary.lead_mut();
                     lead.candidate = None;
-                    lead.read_values(*span, policies, &mut evaluator);
+                    lead.read_values(fields, policies, &mut evaluator);
                 }
             }
         }
@@ -129,5 +129,9 @@ impl<'a> LeadCandidates<'a> {
 }
 
 pub(super) fn is_root(span: Span<'_>) -> bool {
-    span.parent_span_id().iter().all(|byte| *byte == 0)
+    is_unset(span.parent_span_id())
+}
+
+fn is_unset(id: &[u8]) -> bool {
+    id.iter().all(|byte| *byte == 0)
 }

@@ -4,6 +4,7 @@ use engine::trace_tracker::{TraceId, trace_id};
 use hashbrown::HashMap;
 use protos::{Signal, Span, edit::edit};
 
+use super::span_fields::SpanFields;
 use crate::processor::{
     threshold::{Randomness, RejectionThreshold},
     tracestate::{TRACE_STATE, TraceState},
@@ -70,8 +71,9 @@ pub(super) fn write_thresholds(
         resource.each(&mut |scope| {
             scope.each(&mut |message| {
                 let span = Span::new(message.bytes());
-                let id = trace_id(span);
-                let old_state = span.trace_state();
+                let fields = SpanFields::read(span);
+                let id = TraceId::try_from(fields.trace_id).unwrap_or_else(|_| trace_id(span));
+                let old_state = fields.trace_state;
                 if previous_input != Some((id, old_state)) {
                     previous_input = Some((id, old_state));
                     new_state = updates

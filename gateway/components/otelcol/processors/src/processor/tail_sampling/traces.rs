@@ -30,6 +30,7 @@ use super::{
     policies::TraceSummary,
     probability::ThresholdUpdate,
     recent::RecentCache,
+    span_fields::SpanFields,
 };
 
 /// The approximate protobuf overhead of a span, scope or resource: a tag and a length.
@@ -257,8 +258,8 @@ impl TraceTable {
                 let wrappers = identity + scope.identity().len() + 2 * HEADER_BYTES;
                 for (span, index) in scope.entries().map(Span::new).zip(spans.by_ref()) {
                     record.left += 1;
-                    let (id, times) = span.trace_id_and_times();
-                    let id = TraceId::try_from(id).unwrap_or_else(|_| trace_id(span));
+                    let fields = SpanFields::read(span);
+                    let id = TraceId::try_from(fields.trace_id).unwrap_or_else(|_| trace_id(span));
                     let outcome = if last_added == Some(id) {
                         None
                     } else {
@@ -268,19 +269,18 @@ impl TraceTable {
                         Some(end) => record.end(1, end),
                         None => {
                             let known = found.with(&of_resource, index);
-                            let start = times.start;
                             let trace = self.add(
                                 number,
                                 &known,
                                 wrappers,
                                 id,
-                                (span, times),
+                                (span, fields.times.clone()),
                                 (seconds, arrival, due_second),
                             );
                             if let Some(candidates) = &mut candidates
                                 && trace.is_undecided()
                             {
-                                candidates.offer_span(trace.summary.lead_mut(), id, span, start);
+                                candidates.offer_span(trace.summary.lead_mut(), id, fields);
                             }
                             last_added = Some(id);
                         }
