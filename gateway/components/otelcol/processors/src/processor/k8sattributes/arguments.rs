@@ -51,41 +51,44 @@ impl AuthType {
     /// # Errors
     /// Fails if the required environment variables are not set.
     pub(super) fn access(self) -> Result<ApiServerConfig, ComponentError> {
-        if self == Self::KubeConfig {
-            return Ok(ApiServerConfig::File(kubeconfig_path()?));
+        match self {
+            Self::KubeConfig => Ok(ApiServerConfig::File(kubeconfig_path()?)),
+            Self::ServiceAccount | Self::Tls => {
+                in_cluster_url()?;
+                Ok(ApiServerConfig::Pod)
+            }
+            Self::None => {
+                let arguments = HttpClientArguments {
+                    tls_config: Some(TlsConfig {
+                        insecure_skip_verify: true,
+                        ..TlsConfig::default()
+                    }),
+                    ..HttpClientArguments::default()
+                };
+                Ok(ApiServerConfig::server(&in_cluster_url()?, &arguments)?)
+            }
         }
-
-        let part = |name: &str| {
-            let value = System.variable(name).filter(|value| !value.is_empty());
-            value.ok_or_else(|| {
-                format!(
-                    "Corten is not running in a pod ({name} is not set); set auth_type = \
-                     \"kubeConfig\" or passthrough = true"
-                )
-            })
-        };
-        let host = part(HOST)?;
-        let port = part(PORT)?;
-        if matches!(self, Self::ServiceAccount | Self::Tls) {
-            return Ok(ApiServerConfig::Pod);
-        }
-
-        let host = match host.parse::<Ipv6Addr>() {
-            Ok(host) => format!("[{host}]"),
-            Err(_) => host,
-        };
-        let arguments = HttpClientArguments {
-            tls_config: Some(TlsConfig {
-                insecure_skip_verify: true,
-                ..TlsConfig::default()
-            }),
-            ..HttpClientArguments::default()
-        };
-        Ok(ApiServerConfig::server(
-            &format!("https://{host}:{port}"),
-            &arguments,
-        )?)
     }
+}
+
+/// Returns the URL of the API server, or an error if Corten is not running in a pod.
+fn in_cluster_url() -> Result<String, String> {
+    let read_variable = |name: &str| {
+        let value = System.variable(name).filter(|value| !value.is_empty());
+        value.ok_or_else(|| {
+            format!(
+                "Corten is not running in a pod ({name} is not set); set auth_type = \
+                 \"kubeConfig\" or passthrough = true"
+            )
+        })
+    };
+    let host = read_variable(HOST)?;
+    let port = read_variable(PORT)?;
+
+    Ok(match host.parse::<Ipv6Addr>() {
+        Ok(host) => format!("https://[{host}]:{port}"),
+        Err(_) => format!("https://{host}:{port}"),
+    })
 }
 
 /// Returns the first file in `KUBECONFIG`, or `~/.kube/config`.
