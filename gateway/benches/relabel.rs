@@ -36,7 +36,7 @@ fn rule(settings: RuleSettings) -> RelabelRule {
     RelabelRule::new(settings).expect("a good rule")
 }
 
-fn of(
+fn build_rule(
     action: RelabelAction,
     sources: &[&str],
     regex: &str,
@@ -58,29 +58,29 @@ fn job() -> Vec<RelabelRule> {
     const SCRAPE: &str = "__meta_kubernetes_pod_annotation_prometheus_io_scrape";
     const PORT: &str = "__meta_kubernetes_pod_annotation_prometheus_io_port";
     vec![
-        of(RelabelAction::Keep, &[SCRAPE], "true", "", "$1"),
-        of(
+        build_rule(RelabelAction::Keep, &[SCRAPE], "true", "", "$1"),
+        build_rule(
             RelabelAction::Replace,
             &["__address__", PORT],
             r"([^:]+)(?::\d+)?;(\d+)",
             "__address__",
             "$1:$2",
         ),
-        of(
+        build_rule(
             RelabelAction::LabelMap,
             &[],
             "__meta_kubernetes_pod_label_(.+)",
             "",
             "$1",
         ),
-        of(
+        build_rule(
             RelabelAction::Replace,
             &["__meta_kubernetes_namespace"],
             "(.*)",
             "namespace",
             "$1",
         ),
-        of(RelabelAction::LabelDrop, &[], "__meta_.*", "", "$1"),
+        build_rule(RelabelAction::LabelDrop, &[], "__meta_.*", "", "$1"),
     ]
 }
 
@@ -88,7 +88,7 @@ fn relabel(criterion: &mut Criterion) {
     let cases = [
         (
             "replace, default pattern",
-            vec![of(
+            vec![build_rule(
                 RelabelAction::Replace,
                 &["job"],
                 "(.*)",
@@ -98,7 +98,7 @@ fn relabel(criterion: &mut Criterion) {
         ),
         (
             "replace, groups",
-            vec![of(
+            vec![build_rule(
                 RelabelAction::Replace,
                 &["__address__"],
                 r"(.*):(\d+)",
@@ -108,11 +108,17 @@ fn relabel(criterion: &mut Criterion) {
         ),
         (
             "keep",
-            vec![of(RelabelAction::Keep, &["env"], "prod|staging", "", "$1")],
+            vec![build_rule(
+                RelabelAction::Keep,
+                &["env"],
+                "prod|staging",
+                "",
+                "$1",
+            )],
         ),
         (
             "hashmod",
-            vec![of(
+            vec![build_rule(
                 RelabelAction::HashMod,
                 &["__address__"],
                 "(.*)",
@@ -122,7 +128,7 @@ fn relabel(criterion: &mut Criterion) {
         ),
         (
             "labelmap",
-            vec![of(
+            vec![build_rule(
                 RelabelAction::LabelMap,
                 &[],
                 "__meta_kubernetes_pod_label_(.+)",
@@ -132,7 +138,13 @@ fn relabel(criterion: &mut Criterion) {
         ),
         (
             "labeldrop",
-            vec![of(RelabelAction::LabelDrop, &[], "__meta_.*", "", "$1")],
+            vec![build_rule(
+                RelabelAction::LabelDrop,
+                &[],
+                "__meta_.*",
+                "",
+                "$1",
+            )],
         ),
         ("five rules of a job", job()),
     ];

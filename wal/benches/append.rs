@@ -33,7 +33,9 @@ fn commit_all(runtime: &Runtime, log: &Wal, set: &QueueSet, size: usize, records
     runtime.block_on(async {
         let mut callers = Vec::new();
         for caller in 0..CALLERS as u64 {
-            let (log, set, payload) = (log.clone(), set.clone(), payload.clone());
+            let log = log.clone();
+            let set = set.clone();
+            let payload = payload.clone();
             let mine = records / CALLERS as u64 + u64::from(caller < records % CALLERS as u64);
             callers.push(tokio::spawn(async move {
                 for _ in 0..mine {

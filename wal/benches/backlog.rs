@@ -66,7 +66,8 @@ fn fill(path: &Path, records: usize) {
     let set = QueueSet::from(&queue);
     runtime.block_on(async {
         let callers = (0..CALLERS).map(|caller| {
-            let (log, set) = (log.clone(), set.clone());
+            let log = log.clone();
+            let set = set.clone();
             tokio::spawn(async move {
                 for number in (caller..records).step_by(CALLERS) {
                     let record = Record {

@@ -225,7 +225,8 @@ fn missing_files_and_headings_are_detected() {
 #[test]
 fn index_lists_every_guide() {
     let manual = read_manual();
-    let (docs, index) = (root().join("docs"), root().join("docs/README.md"));
+    let docs = root().join("docs");
+    let index = root().join("docs/README.md");
     let links = manual[&index].links.iter();
     let listed: BTreeSet<_> = links
         .filter_map(|link| resolve_link(&manual, &index, link).ok())

@@ -125,7 +125,8 @@ mod tests {
     fn detects_segment_flush_compaction_and_ingestion() {
         let directory = tempfile::tempdir().unwrap();
         let storage = directory.path();
-        let (store, outbox) = (storage.join("store"), storage.join("store.outbox"));
+        let store = storage.join("store");
+        let outbox = storage.join("store.outbox");
         fs::create_dir(&store).unwrap();
         fs::create_dir(&outbox).unwrap();
         let write = |name: &str, bytes: &[u8]| fs::write(store.join(name), bytes).unwrap();

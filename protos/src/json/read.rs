@@ -158,7 +158,8 @@ impl OtlpJsonReader<'_> {
                 continue;
             }
             self.replace(name, field, first_mark, &mut seen);
-            let (mark, skipped) = (self.out.len(), self.skipped.count);
+            let mark = self.out.len();
+            let skipped = self.skipped.count;
             self.field(field, level)
                 .map_err(|error| error.within(field.camel()))?;
             if skipped == 0 && self.skipped.count > 0 {
@@ -317,7 +318,9 @@ impl OtlpJsonReader<'_> {
 
     /// Appends an item, or skips it if it is well-formed JSON with an invalid value.
     fn item(&mut self, field: &FieldDescriptor, level: usize) -> Result<(), JsonError> {
-        let (mut start, length, marks) = (self.parser.clone(), self.out.len(), self.marks.len());
+        let mut start = self.parser.clone();
+        let length = self.out.len();
+        let marks = self.marks.len();
         let Err(error) = self.value(field, level) else {
             return Ok(());
         };

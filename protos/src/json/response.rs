@@ -71,7 +71,8 @@ impl Status {
         members(&mut parser, |parser, key| {
             match key {
                 "code" => {
-                    let (low, high) = (i32::MIN.into(), i32::MAX.into());
+                    let low = i32::MIN.into();
+                    let high = i32::MAX.into();
                     status.code = scalar::integer(parser, low, high, "a status code")? as i32;
                 }
                 "message" => status.message = scalar::text(parser)?.into_owned(),

@@ -62,17 +62,17 @@ fn integral(text: &str) -> Option<i128> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (integral, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = format!("{integral}{fraction}");
-    let kept = digits.trim_end_matches('0');
-    if kept.is_empty() || kept == "-" {
+    let significant = digits.trim_end_matches('0');
+    if significant.is_empty() || significant == "-" {
         return Some(0);
     }
-    let zeros = i64::try_from(digits.len() - kept.len()).ok()?;
+    let zeros = i64::try_from(digits.len() - significant.len()).ok()?;
     let shift = exponent.parse::<i64>().ok()?;
     let shift = shift
         .checked_add(zeros)?
         .checked_sub(i64::try_from(fraction.len()).ok()?)?;
     let power = 10i128.checked_pow(u32::try_from(shift).ok()?)?;
-    kept.parse::<i128>().ok()?.checked_mul(power)
+    significant.parse::<i128>().ok()?.checked_mul(power)
 }
 
 /// Reads an enum by number or name. OTLP/JSON allows only numbers, but protobuf libraries write

@@ -263,15 +263,15 @@ fn errors_name_field_and_offset() {
     let span = |span: &str| {
         format!(r#"{{"resourceSpans":[{{"scopeSpans":[{{"spans":[{{{span}}}]}}]}}]}}"#)
     };
-    let place = "resourceSpans.scopeSpans.spans";
+    let path = "resourceSpans.scopeSpans.spans";
     for (json, message) in [
-        (r#""kind":"SPAN_KIND_WAITER""#, format!("unknown name of an enum value in {place}.kind at byte 51")),
-        (r#""kind":2.5"#, format!("number does not fit a 32-bit number in {place}.kind at byte 51")),
-        (r#""traceId":"xyz0""#, format!("invalid hexadecimal id in {place}.traceId at byte 54")),
-        (r#""name":7"#, format!("wrong type, expected a string in {place}.name at byte 51")),
-        (r#""attributes":{}"#, format!("wrong type, expected an array in {place}.attributes at byte 57")),
-        (r#""events":[7]"#, format!("wrong type, expected an object in {place}.events at byte 54")),
-        (r#""flags":-1"#, format!("number does not fit an unsigned 32-bit integer in {place}.flags at byte 52")),
+        (r#""kind":"SPAN_KIND_WAITER""#, format!("unknown name of an enum value in {path}.kind at byte 51")),
+        (r#""kind":2.5"#, format!("number does not fit a 32-bit number in {path}.kind at byte 51")),
+        (r#""traceId":"xyz0""#, format!("invalid hexadecimal id in {path}.traceId at byte 54")),
+        (r#""name":7"#, format!("wrong type, expected a string in {path}.name at byte 51")),
+        (r#""attributes":{}"#, format!("wrong type, expected an array in {path}.attributes at byte 57")),
+        (r#""events":[7]"#, format!("wrong type, expected an object in {path}.events at byte 54")),
+        (r#""flags":-1"#, format!("number does not fit an unsigned 32-bit integer in {path}.flags at byte 52")),
         (r#""name":"a" "kind":1"#, "invalid json, expected a comma or the end of the object in resourceSpans.scopeSpans.spans at byte 55".to_owned()),
     ] {
         assert_eq!(read(Signal::Traces, &span(json)), Err(message));

@@ -478,8 +478,8 @@ impl BucketCounts {
     }
 
     fn at(&self, index: i64) -> u64 {
-        let place = usize::try_from(index - i64::from(self.offset));
-        let count = place.ok().and_then(|place| self.counts.get(place));
+        let position = usize::try_from(index - i64::from(self.offset));
+        let count = position.ok().and_then(|position| self.counts.get(position));
         count.copied().unwrap_or_default()
     }
 
@@ -544,9 +544,9 @@ impl BucketCounts {
         let offset = self.offset >> times;
         let mut counts: Vec<u64> = Vec::new();
         for (index, count) in self.iter() {
-            let place = ((index >> times) - i64::from(offset)) as usize;
-            counts.resize(counts.len().max(place + 1), 0);
-            counts[place] = counts[place].saturating_add(count);
+            let position = ((index >> times) - i64::from(offset)) as usize;
+            counts.resize(counts.len().max(position + 1), 0);
+            counts[position] = counts[position].saturating_add(count);
         }
         *self = Self { offset, counts };
     }

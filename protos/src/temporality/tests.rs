@@ -561,7 +561,8 @@ fn whole(converted: Converted, before: &[u8]) -> Vec<u8> {
 proptest! {
     #[test]
     fn every_point_is_kept_or_counted(requests in prop::collection::vec(arbitrary::metrics(), 1..6)) {
-        let (mut deltas, mut totals) = (DeltaState::default(), RunningTotals::default());
+        let mut deltas = DeltaState::default();
+        let mut totals = RunningTotals::default();
         for (number, request) in requests.iter().enumerate() {
             let body = request.encode_to_vec();
             let (converted, parts) = deltas.convert(&body, FirstPointPolicy::Kept, |_| true);
@@ -584,14 +585,16 @@ proptest! {
         steps in prop::collection::vec((1_i64..5, 0_u64..4, any::<bool>()), 1..40),
     ) {
         let mut totals = RunningTotals::default();
-        let (mut taken, mut open, mut last) = (0, Vec::new(), (0, 0));
+        let mut accepted = 0;
+        let mut open = Vec::new();
+        let mut last = (0, 0);
         let mut send = |totals: &mut RunningTotals, (value, time): (i64, u64), is_refused: bool| {
             let (converted, applied) = totals.convert(&sum_of(DELTA, value, time, time), 1, 0);
             if is_refused {
                 totals.take_back(applied);
                 return false;
             }
-            taken += value;
+            accepted += value;
             for (total, time) in values(&converted) {
                 assert!(total >= last.0 && time > last.1, "{total}@{time} after {last:?}");
                 last = (total, time);
@@ -608,7 +611,7 @@ proptest! {
             send(&mut totals, point, false);
         }
         send(&mut totals, (1, 2_000_000_000), false);
-        prop_assert_eq!(last.0, taken);
+        prop_assert_eq!(last.0, accepted);
     }
 }
 

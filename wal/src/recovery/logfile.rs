@@ -420,11 +420,11 @@ mod tests {
         }
         bytes[BLOCK + 100] ^= 1;
         let (batches, flaws) = file_number(&bytes);
-        let places: Vec<u64> = batches
+        let positions: Vec<u64> = batches
             .iter()
             .map(|(offset, _)| offset / BLOCK as u64)
             .collect();
-        assert_eq!(places, [0, 2, 3]);
+        assert_eq!(positions, [0, 2, 3]);
         let error = LogFileError {
             offset: BLOCK as u64,
             description: "a checksum does not match",

@@ -378,7 +378,8 @@ async fn ledgers_survive_any_number_of_restarts() {
 
 #[tokio::test]
 async fn kill_during_first_start_is_not_corruption() {
-    let (folder, whole) = (folder(), folder());
+    let whole = folder();
+    let folder = folder();
     open(whole.path()).close();
     let store = recovery::store_path(folder.path());
     fs::create_dir(&store).unwrap();

@@ -267,7 +267,8 @@ async fn returned_with(
     records: u64,
     are_delivered: bool,
 ) -> Option<(Wal, Queue, tempfile::TempDir, tempfile::TempDir)> {
-    let (folder, backup) = (folder(), folder());
+    let backup = folder();
+    let folder = folder();
     let small = SmallTmpfs::mount(folder.path())?;
     let path = folder.path().join("log");
     let log = Wal::open(options(&path)).unwrap();
@@ -324,7 +325,8 @@ async fn disk_that_lost_only_the_last_group_is_reused() {
 
 #[tokio::test]
 async fn sequences_of_a_failed_group_are_not_reported_missing() {
-    let (folder, backup) = (folder(), folder());
+    let backup = folder();
+    let folder = folder();
     let Some(_small) = SmallTmpfs::mount(folder.path()) else {
         return test_skip::skip("cannot mount a small file system");
     };

@@ -363,7 +363,8 @@ proptest! {
 #[test]
 fn copy_is_equivalent_to_a_kill() {
     let folder = folder();
-    let (from, to): (&Path, &Path) = (&folder.path().join("from"), &folder.path().join("to"));
+    let from: &Path = &folder.path().join("from");
+    let to: &Path = &folder.path().join("to");
     let log = open(from);
     let a = queue(&log, "a");
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -132,7 +132,7 @@ impl RuleSet {
                         tenant_hash ^ rule.aggregation as u64,
                     )
                 };
-                let Some(role) = SeriesRole::of(rule.aggregation, &labels, samples) else {
+                let Some(role) = SeriesRole::classify(rule.aggregation, &labels, samples) else {
                     names.record(name(), NameHandling::Skipped);
                     continue;
                 };
@@ -276,7 +276,7 @@ impl SeriesRole {
     }
 
     /// Returns `None` if a rule of this type cannot aggregate the series.
-    fn of(
+    fn classify(
         aggregation: Aggregation,
         labels: &[RawLabel<'_>],
         samples: SeriesView<'_>,

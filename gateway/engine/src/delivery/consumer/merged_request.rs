@@ -149,7 +149,7 @@ impl MergedRequest {
         self.has_late_samples = self.has_late_samples
             || !self
                 .time_order
-                .is_kept(self.payload_format, &self.records, &inspected);
+                .stays_ordered(self.payload_format, &self.records, &inspected);
         self.push(entry, next);
         true
     }

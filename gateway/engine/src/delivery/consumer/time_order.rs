@@ -23,7 +23,7 @@ pub(super) struct TimeOrderCheck {
 impl TimeOrderCheck {
     /// Whether no sample of `next` is older than one of its series in the `merged` records. It must
     /// be called for every record but the first.
-    pub(super) fn is_kept(
+    pub(super) fn stays_ordered(
         &mut self,
         format: PayloadFormat,
         merged: &[StoredRecord],
@@ -133,8 +133,8 @@ mod tests {
             ] {
                 let records = samples.map(|sample| sample_record(format, sample));
                 let mut check = TimeOrderCheck::default();
-                let found =
-                    [1, 2, 3].map(|next| check.is_kept(format, &records[..next], &records[next]));
+                let found = [1, 2, 3]
+                    .map(|next| check.stays_ordered(format, &records[..next], &records[next]));
                 assert_eq!(found, [true, true, is_in_order], "{format:?} {samples:?}");
             }
         }

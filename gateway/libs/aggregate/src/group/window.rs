@@ -166,12 +166,12 @@ impl Group {
         }
 
         let output_positions = new_positions(&keeps_output);
-        let kept = self
+        let retained_inputs = self
             .inputs
             .iter()
             .zip(&keeps_input)
             .filter(|(_, is_kept)| **is_kept);
-        let renumbered = kept.map(|(input, _)| Input {
+        let renumbered = retained_inputs.map(|(input, _)| Input {
             output: output_positions[usize::from(input.output)] as u16,
             ..input
         });

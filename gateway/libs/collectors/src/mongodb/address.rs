@@ -168,7 +168,8 @@ impl ConnectionString {
 
         for option in options.split(['&', ';']) {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            let (value, is_set) = (percent_decode(value), value == "true");
+            let is_set = value == "true";
+            let value = percent_decode(value);
             let account = self.account.as_mut();
 
             match &*name.to_ascii_lowercase() {

@@ -38,7 +38,8 @@ pub(super) fn split_segments(text: &str) -> Result<Vec<TemplateSegment>, Templat
     let mut trims = false;
 
     while let Some(start) = rest.find("{{") {
-        let (mut before, action) = (&rest[..start], &rest[start + 2..]);
+        let mut before = &rest[..start];
+        let action = &rest[start + 2..];
         if trims {
             before = before.trim_start_matches(blank);
         }

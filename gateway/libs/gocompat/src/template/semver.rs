@@ -187,7 +187,8 @@ impl VersionConstraint {
     }
 
     fn is_met(&self, version: &SemanticVersion) -> bool {
-        let (order, written) = (version.order(&self.version), self.written);
+        let order = version.order(&self.version);
+        let written = self.written;
         // Only the numbers that the constraint specifies are compared.
         let prefix = version.numbers[..written].cmp(&self.version.numbers[..written]);
         let order_written = if written == 3 { order } else { prefix };

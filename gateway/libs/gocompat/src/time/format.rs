@@ -60,7 +60,8 @@ impl LayoutElement {
                 ..
             } => {
                 let offset = time.offset().seconds();
-                let (sign, offset) = (if offset < 0 { '-' } else { '+' }, offset.unsigned_abs());
+                let sign = if offset < 0 { '-' } else { '+' };
+                let offset = offset.unsigned_abs();
                 let colon = if *colon { ":" } else { "" };
                 write!(out, "{sign}{:02}", offset / 3600)?;
                 if *minutes {

@@ -251,7 +251,8 @@ fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         )));
     }
 
-    let (mut start, mut end) = (start as usize, (start + length) as usize);
+    let mut end = (start + length) as usize;
+    let mut start = start as usize;
     if inputs.bool_or(3, false)? {
         while !text.is_char_boundary(start) {
             start += 1;

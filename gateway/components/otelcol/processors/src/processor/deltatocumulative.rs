@@ -151,10 +151,8 @@ impl Component {
 
     async fn accept(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         let ring_key = transfer::admit(&self.transfer, &batch.context).await?;
-        let (totals, series_max) = (
-            self.tenants.for_tenant(&batch.context.tenant),
-            self.series_max,
-        );
+        let totals = self.tenants.for_tenant(&batch.context.tenant);
+        let series_max = self.series_max;
         if ring_key.is_none() {
             self.tenants.forget_moved(&batch.context);
         }

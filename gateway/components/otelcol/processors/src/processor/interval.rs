@@ -273,7 +273,8 @@ impl IntervalWorker {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.process_entry(&key, &entry)?;
                     if worker.is_full() {
-                        let (component, tenant) = (worker.shared.ctx.id(), &key.tenant);
+                        let component = worker.shared.ctx.id();
+                        let tenant = &key.tenant;
                         tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget, or the tenant's state is at its memory limit");
                         worker.forward(&stop).await;
                     }

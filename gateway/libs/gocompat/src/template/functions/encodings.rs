@@ -132,25 +132,27 @@ fn raw_json(value: &TemplateValue) -> String {
 /// Indents compact JSON.
 fn indent_json(compact: &str) -> String {
     let mut out = String::with_capacity(compact.len() * 2);
-    let (mut depth, mut in_text, mut is_escaped) = (0_usize, false, false);
-    let mut letters = compact.chars().peekable();
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
+    let mut characters = compact.chars().peekable();
     let line = |out: &mut String, depth: usize| {
         out.push('\n');
         out.push_str(&"  ".repeat(depth));
     };
 
-    while let Some(letter) = letters.next() {
-        if in_text {
-            in_text = is_escaped || letter != '"';
-            is_escaped = letter == '\\' && !is_escaped;
-            out.push(letter);
+    while let Some(character) = characters.next() {
+        if in_string {
+            in_string = is_escaped || character != '"';
+            is_escaped = character == '\\' && !is_escaped;
+            out.push(character);
             continue;
         }
 
-        match letter {
+        match character {
             '{' | '[' => {
-                out.push(letter);
-                match letters.next_if(|next| matches!(next, '}' | ']')) {
+                out.push(character);
+                match characters.next_if(|next| matches!(next, '}' | ']')) {
                     Some(end) => out.push(end),
                     None => {
                         depth += 1;
@@ -161,16 +163,16 @@ fn indent_json(compact: &str) -> String {
             '}' | ']' => {
                 depth = depth.saturating_sub(1);
                 line(&mut out, depth);
-                out.push(letter);
+                out.push(character);
             }
             ',' => {
                 out.push(',');
                 line(&mut out, depth);
             }
             ':' => out.push_str(": "),
-            letter => {
-                in_text = letter == '"';
-                out.push(letter);
+            character => {
+                in_string = character == '"';
+                out.push(character);
             }
         }
     }
@@ -184,7 +186,8 @@ fn url_parse(args: Args<'_>) -> CallResult {
     let (rest, fragment) = whole.split_once('#').unwrap_or((whole, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let is_scheme = |text: &str| {
-        let is_part = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
+        let is_part =
+            |character: char| character.is_ascii_alphanumeric() || "+-.".contains(character);
         text.starts_with(|first: char| first.is_ascii_alphabetic()) && text.chars().all(is_part)
     };
     let (scheme, rest) = match rest.split_once(':') {
@@ -193,7 +196,9 @@ fn url_parse(args: Args<'_>) -> CallResult {
         _ => (String::new(), rest),
     };
 
-    let (mut authority, mut path, mut opaque) = ("", rest, "");
+    let mut authority = "";
+    let mut path = rest;
+    let mut opaque = "";
     if let Some(rest) = rest.strip_prefix("//") {
         (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     } else if !scheme.is_empty() && !rest.starts_with('/') {
@@ -247,12 +252,11 @@ fn url_join(args: Args<'_>) -> CallResult {
         Ok(text.to_owned())
     }
     let map = args[0].members()?;
-    let (scheme, host, user) = (
-        part(map, "scheme")?,
-        part(map, "host")?,
-        part(map, "userinfo")?,
-    );
-    let (opaque, path) = (part(map, "opaque")?, part(map, "path")?);
+    let scheme = part(map, "scheme")?;
+    let host = part(map, "host")?;
+    let user = part(map, "userinfo")?;
+    let opaque = part(map, "opaque")?;
+    let path = part(map, "path")?;
 
     let mut url = String::new();
     if !scheme.is_empty() {
@@ -293,9 +297,9 @@ fn random_text(args: Args<'_>, from: &str) -> CallResult {
     let count = to_count(&args[0])?;
     check_size(count)?;
     let mut chance = rand::rng();
-    let letters =
+    let characters =
         (0..count).map(|_| char::from(from.as_bytes()[chance.random_range(0..from.len())]));
-    text_result(letters.collect::<String>())
+    text_result(characters.collect::<String>())
 }
 
 fn random_bytes(args: Args<'_>) -> CallResult {

@@ -314,7 +314,8 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("typeOf", 1, 1, |args| text_result(args[0].type_name())),
     ("typeIs", 2, 2, |args| bool_result(args[0].text()? == args[1].type_name())),
     ("typeIsLike", 2, 2, |args| {
-        let (wanted, found) = (args[0].text()?, args[1].type_name());
+        let wanted = args[0].text()?;
+        let found = args[1].type_name();
         bool_result(wanted == found || found.strip_prefix('*') == Some(wanted))
     }),
     ("kindOf", 1, 1, |args| text_result(args[0].kind())),

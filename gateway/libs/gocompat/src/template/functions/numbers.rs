@@ -113,20 +113,22 @@ fn fold_floats(args: Args<'_>, step: fn(f64, f64) -> f64) -> CallResult {
 }
 
 fn round(args: Args<'_>) -> CallResult {
-    let (value, decimals) = (args[0].to_float(), args[1].int()?);
-    let up_from = args.get(2).map_or(0.5, TemplateValue::to_float);
+    let value = args[0].to_float();
+    let decimals = args[1].int()?;
+    let threshold = args.get(2).map_or(0.5, TemplateValue::to_float);
     let power = 10_f64.powi(i32::try_from(decimals).unwrap_or(0));
     let digits = value * power;
-    let is_up = digits.fract() >= up_from;
+    let is_up = digits.fract() >= threshold;
     Ok(TemplateValue::Float(
         (if is_up { digits.ceil() } else { digits.floor() }) / power,
     ))
 }
 
 fn random_integer(args: Args<'_>) -> CallResult {
-    let (least, end) = (args[0].int()?, args[1].int()?);
-    if least < end {
-        Ok(TemplateValue::Int(rand::rng().random_range(least..end)))
+    let minimum = args[0].int()?;
+    let end = args[1].int()?;
+    if minimum < end {
+        Ok(TemplateValue::Int(rand::rng().random_range(minimum..end)))
     } else {
         Err("the maximum must be greater than the minimum".into())
     }

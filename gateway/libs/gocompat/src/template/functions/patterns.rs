@@ -35,11 +35,12 @@ fn compile_regex(source: &TemplateValue) -> Result<Rc<Regex>, TemplateError> {
 
 pub(super) fn replace(args: Args<'_>, is_literal: bool) -> CallResult {
     let regex = compile_regex(&args[0])?;
-    let (from, new) = (args[1].text()?, args[2].text()?);
+    let input = args[1].text()?;
+    let replacement = args[2].text()?;
     text_result(if is_literal {
-        regex.replace_all(from, NoExpand(new))
+        regex.replace_all(input, NoExpand(replacement))
     } else {
-        regex.replace_all(from, new)
+        regex.replace_all(input, replacement)
     })
 }
 
@@ -66,12 +67,10 @@ fn match_limit(count: &TemplateValue) -> Result<usize, TemplateError> {
 }
 
 fn find_all(args: Args<'_>) -> CallResult {
-    let (regex, from, most) = (
-        compile_regex(&args[0])?,
-        args[1].text()?,
-        match_limit(&args[2])?,
-    );
-    let found = regex.find_iter(from).take(most);
+    let regex = compile_regex(&args[0])?;
+    let input = args[1].text()?;
+    let limit = match_limit(&args[2])?;
+    let found = regex.find_iter(input).take(limit);
     Ok(TemplateValue::string_list(
         found.map(|found| found.as_str()),
     ))
@@ -79,27 +78,27 @@ fn find_all(args: Args<'_>) -> CallResult {
 
 /// Splits at matches. As in Go, an empty match at the start yields no leading part.
 fn split(args: Args<'_>) -> CallResult {
-    let (regex, from, most) = (
-        compile_regex(&args[0])?,
-        args[1].text()?,
-        match_limit(&args[2])?,
-    );
-    if most == 0 {
+    let regex = compile_regex(&args[0])?;
+    let input = args[1].text()?;
+    let limit = match_limit(&args[2])?;
+    if limit == 0 {
         return Ok(TemplateValue::string_list([""; 0]));
     }
-    let (mut parts, mut start, mut end) = (Vec::new(), 0, 0);
-    for found in regex.find_iter(from) {
-        if parts.len() + 1 == most {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    for found in regex.find_iter(input) {
+        if parts.len() + 1 == limit {
             break;
         }
         end = found.start();
         if found.end() != 0 {
-            parts.push(&from[start..end]);
+            parts.push(&input[start..end]);
         }
         start = found.end();
     }
-    if end != from.len() || from.is_empty() {
-        parts.push(&from[start..]);
+    if end != input.len() || input.is_empty() {
+        parts.push(&input[start..]);
     }
     Ok(TemplateValue::string_list(parts))
 }

@@ -14,34 +14,36 @@ use crate::{
 };
 
 /// Trims the characters in `letters` from the start, the end or both.
-fn trim_characters<'t>(from: &'t str, letters: &str, start: bool, end: bool) -> &'t str {
+fn trim_characters<'t>(input: &'t str, letters: &str, start: bool, end: bool) -> &'t str {
     let is_in = |letter: char| letters.contains(letter);
-    let from = if start {
-        from.trim_start_matches(is_in)
+    let input = if start {
+        input.trim_start_matches(is_in)
     } else {
-        from
+        input
     };
     if end {
-        from.trim_end_matches(is_in)
+        input.trim_end_matches(is_in)
     } else {
-        from
+        input
     }
 }
 
 fn replace(args: Args<'_>) -> CallResult {
-    let (from, old, new) = (args[0].text()?, args[1].text()?, args[2].text()?);
+    let input = args[0].text()?;
+    let old = args[1].text()?;
+    let new = args[2].text()?;
     text_result(match usize::try_from(args[3].int()?) {
-        Ok(times) => from.replacen(old, new, times),
-        Err(_) => from.replace(old, new),
+        Ok(times) => input.replacen(old, new, times),
+        Err(_) => input.replace(old, new),
     })
 }
 
-fn without_start<'t>(from: &'t str, start: &str) -> &'t str {
-    from.strip_prefix(start).unwrap_or(from)
+fn without_start<'t>(input: &'t str, start: &str) -> &'t str {
+    input.strip_prefix(start).unwrap_or(input)
 }
 
-fn without_end<'t>(from: &'t str, end: &str) -> &'t str {
-    from.strip_suffix(end).unwrap_or(from)
+fn without_end<'t>(input: &'t str, end: &str) -> &'t str {
+    input.strip_suffix(end).unwrap_or(input)
 }
 
 /// Hashes a salt followed by a string.
@@ -63,7 +65,7 @@ pub(super) const ALLOY: &[FunctionEntry] = &[
     ("TrimRight", 2, 2, |args| text_result(trim_characters(args[0].text()?, args[1].text()?, false, true))),
     ("TrimPrefix", 2, 2, |args| text_result(without_start(args[0].text()?, args[1].text()?))),
     ("TrimSuffix", 2, 2, |args| text_result(without_end(args[0].text()?, args[1].text()?))),
-    ("TrimSpace", 1, 1, |args| map_text(args, |from| from.trim().to_owned())),
+    ("TrimSpace", 1, 1, |args| map_text(args, |input| input.trim().to_owned())),
     ("Hash", 2, 2, salted_hash::<Sha3_256>),
     ("Sha2Hash", 2, 2, salted_hash::<Sha256>),
     ("regexReplaceAll", 3, 3, |args| patterns::replace(args, false)),
@@ -71,48 +73,51 @@ pub(super) const ALLOY: &[FunctionEntry] = &[
 ];
 
 /// Returns a substring by byte offsets, like Sprig, rounded down to character boundaries.
-fn byte_substring(from: &str, start: usize, end: usize) -> &str {
-    let (start, end) = (
-        from.floor_char_boundary(start),
-        from.floor_char_boundary(end),
-    );
-    from.get(start..end).unwrap_or_default()
+fn byte_substring(input: &str, start: usize, end: usize) -> &str {
+    let start = input.floor_char_boundary(start);
+    let end = input.floor_char_boundary(end);
+    input.get(start..end).unwrap_or_default()
 }
 
 fn trunc(args: Args<'_>) -> CallResult {
-    let (length, from) = (args[0].int()?, args[1].text()?);
+    let length = args[0].int()?;
+    let input = args[1].text()?;
     let bytes = usize::try_from(length.unsigned_abs()).unwrap_or(usize::MAX);
     text_result(if length < 0 {
-        byte_substring(from, from.len().saturating_sub(bytes), from.len())
+        byte_substring(input, input.len().saturating_sub(bytes), input.len())
     } else {
-        byte_substring(from, 0, bytes)
+        byte_substring(input, 0, bytes)
     })
 }
 
 fn substr(args: Args<'_>) -> CallResult {
-    let (start, end, from) = (args[0].int()?, args[1].int()?, args[2].text()?);
-    let end = usize::try_from(end).unwrap_or(from.len()).min(from.len());
+    let start = args[0].int()?;
+    let end = args[1].int()?;
+    let input = args[2].text()?;
+    let end = usize::try_from(end).unwrap_or(input.len()).min(input.len());
     text_result(byte_substring(
-        from,
+        input,
         usize::try_from(start).unwrap_or(0),
         end,
     ))
 }
 
 fn repeat(args: Args<'_>) -> CallResult {
-    let (times, from) = (to_count(&args[0])?, args[1].text()?);
-    check_size(times.saturating_mul(from.len()))?;
-    text_result(from.repeat(times))
+    let times = to_count(&args[0])?;
+    let input = args[1].text()?;
+    check_size(times.saturating_mul(input.len()))?;
+    text_result(input.repeat(times))
 }
 
 fn indent(args: Args<'_>, before: &str) -> CallResult {
-    let (blanks, from) = (to_count(&args[0])?, args[1].text()?);
-    let lines = from.bytes().filter(|byte| *byte == b'\n').count() + 1;
-    check_size(blanks.saturating_mul(lines))?;
-    let blanks = " ".repeat(blanks);
+    let spaces = to_count(&args[0])?;
+    let input = args[1].text()?;
+    let lines = input.bytes().filter(|byte| *byte == b'\n').count() + 1;
+    check_size(spaces.saturating_mul(lines))?;
+    let spaces = " ".repeat(spaces);
     text_result(format!(
-        "{before}{blanks}{}",
-        from.replace('\n', &format!("\n{blanks}"))
+        "{before}{spaces}{}",
+        input.replace('\n', &format!("\n{spaces}"))
     ))
 }
 
@@ -120,31 +125,31 @@ fn indent(args: Args<'_>, before: &str) -> CallResult {
 const DOTS: &str = "...";
 
 /// Abbreviates to at most `width` bytes, starting near `start`.
-fn abbreviate(from: &str, start: usize, width: usize) -> String {
-    if width < 4 || (start > 0 && width < 7) || from.len() <= width {
-        return from.to_owned();
+fn abbreviate(input: &str, start: usize, width: usize) -> String {
+    if width < 4 || (start > 0 && width < 7) || input.len() <= width {
+        return input.to_owned();
     }
     let room = width - DOTS.len();
-    let start = start.min(from.len().saturating_sub(room));
+    let start = start.min(input.len().saturating_sub(room));
     if start <= 4 {
-        return format!("{}{DOTS}", byte_substring(from, 0, room));
+        return format!("{}{DOTS}", byte_substring(input, 0, room));
     }
-    if start + room < from.len() {
+    if start + room < input.len() {
         format!(
             "{DOTS}{}",
-            abbreviate(byte_substring(from, start, from.len()), 0, room)
+            abbreviate(byte_substring(input, start, input.len()), 0, room)
         )
     } else {
         format!(
             "{DOTS}{}",
-            byte_substring(from, from.len() - room, from.len())
+            byte_substring(input, input.len() - room, input.len())
         )
     }
 }
 
 /// Shuffles the characters.
-fn shuffle(from: &str) -> String {
-    let mut letters: Vec<char> = from.chars().collect();
+fn shuffle(input: &str) -> String {
+    let mut letters: Vec<char> = input.chars().collect();
     letters.shuffle(&mut rand::rng());
     letters.into_iter().collect()
 }
@@ -157,8 +162,8 @@ fn join_formatted(args: Args<'_>, shown: impl Fn(&TemplateValue) -> String) -> C
     text_result(args.map(shown).collect::<Vec<_>>().join(" "))
 }
 
-fn split(args: Args<'_>, parts_max: i64, from: &TemplateValue) -> CallResult {
-    let parts = split_list(args[0].text()?, from.text()?, parts_max);
+fn split(args: Args<'_>, parts_max: i64, input: &TemplateValue) -> CallResult {
+    let parts = split_list(args[0].text()?, input.text()?, parts_max);
     let parts = parts.into_iter().enumerate();
     TemplateValue::map(
         parts.map(|(at, part)| (format!("_{at}"), TemplateValue::Text(part.to_owned()))),
@@ -166,17 +171,17 @@ fn split(args: Args<'_>, parts_max: i64, from: &TemplateValue) -> CallResult {
 }
 
 /// Splits into at most `parts_max` parts. A negative value means no limit.
-fn split_list<'t>(between: &str, from: &'t str, parts_max: i64) -> Vec<&'t str> {
+fn split_list<'t>(between: &str, input: &'t str, parts_max: i64) -> Vec<&'t str> {
     let parts_max = usize::try_from(parts_max).unwrap_or(usize::MAX);
     if parts_max == 0 {
         return Vec::new();
     }
     if !between.is_empty() {
-        return from.splitn(parts_max, between).collect();
+        return input.splitn(parts_max, between).collect();
     }
     // As in Go, an empty separator splits into characters.
     let mut parts: Vec<&str> = Vec::new();
-    let mut rest = from;
+    let mut rest = input;
     while let Some(letter) = rest.chars().next() {
         let length = if parts.len() + 1 == parts_max {
             rest.len()
@@ -197,8 +202,8 @@ pub(super) const TABLE: &[FunctionEntry] = &[
     ("title", 1, 1, |args| map_text(args, words::title)),
     ("untitle", 1, 1, |args| map_text(args, words::untitle)),
     ("swapcase", 1, 1, |args| map_text(args, words::swap_case)),
-    ("snakecase", 1, 1, |args| map_text(args, |from| words::join_words(from, '_'))),
-    ("kebabcase", 1, 1, |args| map_text(args, |from| words::join_words(from, '-'))),
+    ("snakecase", 1, 1, |args| map_text(args, |input| words::join_words(input, '_'))),
+    ("kebabcase", 1, 1, |args| map_text(args, |input| words::join_words(input, '-'))),
     ("camelcase", 1, 1, |args| map_text(args, words::camel_case)),
     ("initials", 1, 1, |args| map_text(args, words::initials)),
     ("wrap", 2, 2, |args| text_result(words::wrap(args[1].text()?, to_count(&args[0])?, "\n", false)?)),
@@ -206,12 +211,12 @@ pub(super) const TABLE: &[FunctionEntry] = &[
         text_result(words::wrap(args[2].text()?, to_count(&args[0])?, args[1].text()?, true)?)
     }),
     ("shuffle", 1, 1, |args| map_text(args, shuffle)),
-    ("trim", 1, 1, |args| map_text(args, |from| from.trim().to_owned())),
+    ("trim", 1, 1, |args| map_text(args, |input| input.trim().to_owned())),
     ("trimAll", 2, 2, |args| text_result(trim_characters(args[1].text()?, args[0].text()?, true, true))),
     ("trimall", 2, 2, |args| text_result(trim_characters(args[1].text()?, args[0].text()?, true, true))),
     ("trimPrefix", 2, 2, |args| text_result(without_start(args[1].text()?, args[0].text()?))),
     ("trimSuffix", 2, 2, |args| text_result(without_end(args[1].text()?, args[0].text()?))),
-    ("nospace", 1, 1, |args| map_text(args, |from| from.split_whitespace().collect())),
+    ("nospace", 1, 1, |args| map_text(args, |input| input.split_whitespace().collect())),
     ("replace", 3, 3, |args| {
         text_result(args[2].text()?.replace(args[0].text()?, args[1].text()?))
     }),

@@ -184,7 +184,8 @@ pub(super) fn wrap(
     end: &str,
     cuts: bool,
 ) -> Result<String, TemplateError> {
-    let (width, end) = (width.max(1), if end.is_empty() { "\n" } else { end });
+    let width = width.max(1);
+    let end = if end.is_empty() { "\n" } else { end };
     check_size(
         from.len()
             .saturating_add((from.len() / width).saturating_mul(end.len())),

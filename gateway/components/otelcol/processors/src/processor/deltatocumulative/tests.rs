@@ -66,9 +66,9 @@ async fn deltas_are_accumulated() {
 
 #[test]
 fn zero_max_stale_is_rejected() {
-    let wrong = decode::<Arguments>("max_stale = \"0s\"\noutput { }").unwrap_err();
+    let error = decode::<Arguments>("max_stale = \"0s\"\noutput { }").unwrap_err();
     assert!(
-        wrong.contains("max_stale must be greater than 0"),
-        "{wrong}"
+        error.contains("max_stale must be greater than 0"),
+        "{error}"
     );
 }
