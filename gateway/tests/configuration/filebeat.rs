@@ -316,8 +316,8 @@ fn settings_without_an_exact_translation_are_errors() {
         ("processors: [dissect.tokenizer: '%{&a}']", "'tokenizer'"),
         ("fields.a: ${path.home}", "substitute"),
         (
-            "filebeat.modules: [{module: mysql, slowlog: ~}]",
-            "`mysql.slowlog`",
+            "filebeat.modules: [{module: redis, slowlog: ~}]",
+            "`redis.slowlog`",
         ),
         (
             "filebeat.autodiscover.providers: [{type: docker, templates: [config.paths: /a]}]",
@@ -545,6 +545,10 @@ async fn modules_join_lines_and_add_their_fields() {
             true,
         ),
         ("postgresql", "log", "2009-02-13 LOG: SELECT\n1", false),
+        ("mysql", "error", "090213 23:31:30 [ERROR] a\nb", true),
+        ("mysql", "slowlog", "# User@Host: root\nSELECT 1", false),
+        ("rabbitmq", "log", "2009-02-13 [error] a\nb", true),
+        ("redis", "log", "1:M 13 Feb 2009 * Ready", false),
         ("wazuh", "alerts", "{}", false),
     ] {
         let source =

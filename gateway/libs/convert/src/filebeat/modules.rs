@@ -43,12 +43,16 @@ fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
             "/opt/kafka*/logs/state-change.log*",
             "/opt/kafka*/logs/kafka-*.log*",
         ]),
+        "mysql.error" => Some(&["/var/log/mysql/error.log*", "/var/log/mysqld.log*"]),
+        "mysql.slowlog" => Some(&["/var/log/mysql/*-slow.log*", "/var/lib/mysql/*-slow.log"]),
         "nginx.access" => Some(&["/var/log/nginx/access.log*"]),
         "nginx.error" => Some(&["/var/log/nginx/error.log*"]),
         "postgresql.log" => Some(&[
             "/var/log/postgresql/postgresql-*-*.log*",
             "/var/log/postgresql/postgresql-*-*.csv*",
         ]),
+        "rabbitmq.log" => Some(&["${RABBITMQ_LOGS:/var/log/rabbitmq/rabbit@localhost.log*}"]),
+        "redis.log" => Some(&["/var/log/redis/redis-server.log*"]),
         "system.auth" => Some(&["/var/log/auth.log*", "/var/log/secure*"]),
         "system.syslog" => Some(&["/var/log/messages*", "/var/log/syslog*"]),
         "wazuh.alerts" => Some(&["/var/ossec/logs/alerts/alerts.json"]),
@@ -108,6 +112,12 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
         converter.report.error(line, message);
     }
 
+    if dataset == "mysql.slowlog" && at(settings, "var.paths").is_none() {
+        let message =
+            "the slow logs of all host names in `/var/lib/mysql` are read: set `var.paths`";
+        converter.report.inexact(line, message);
+    }
+
     let pipeline = first_pipeline(converter, module, line);
     let mut defaults = build_defaults(module, name);
     defaults["paths"] = json!(paths);
@@ -155,16 +165,26 @@ fn build_defaults(module: &str, name: &str) -> Value {
     }
 
     let mut processors = vec![json!({ "add_fields": { "target": "", "fields": fields } })];
-    if matches!(module, "kafka" | "nginx" | "system") || dataset == "apache.error" {
+    if matches!(module, "kafka" | "nginx" | "rabbitmq" | "system") || name == "error" {
         processors.push(json!({ "add_locale": {} }));
     }
     defaults["processors"] = processors.into();
 
+    // Both servers write a banner when they start.
+    if module == "redis" {
+        defaults["exclude_lines"] = json!([r"^\s+[-`('.|_]"]);
+    } else if dataset == "mysql.slowlog" {
+        defaults["exclude_lines"] = json!([r"^[/\w.]+, Version: .* started with:", "^# Time:"]);
+    }
+
     let start_at = |pattern: &str| json!({ "pattern": pattern, "negate": true, "match": "after" });
     defaults["multiline"] = match (module, name) {
         ("kafka", _) => start_at(r"^\["),
+        ("mysql", "error") => start_at(r"^\d{4}(-\d\d-)?\d\d"),
+        ("mysql", _) => start_at("^# (User@Host|Time): "),
         ("nginx", "error") => start_at(r"^\d{4}/\d\d/\d\d "),
         ("postgresql", _) => start_at(r"^\d{4}-\d\d-\d\d "),
+        ("rabbitmq", _) => start_at(r"\d{4}-\d\d-\d\d"),
         ("system", _) => json!({ "pattern": r"^\s", "match": "after" }),
         _ => return defaults,
     };
