@@ -36,6 +36,14 @@ pub(super) const TABLE: &[OttlFunction] = &[
         arguments[1] = CompiledArgument::ready(TimeLayout::new(format, zone)?);
         Ok(())
     }),
+    converter(
+        "FluentJoin",
+        &[
+            required("values", ParameterKind::List),
+            required("separator", ParameterKind::Text),
+        ],
+        join_values,
+    ),
     converter("FluentKeyValues", RECORD, |inputs| {
         Ok(format_pairs(&inputs.map(0)?, '=')?.into())
     }),
@@ -101,7 +109,21 @@ fn parse_time(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         .ok_or_else(|| EvalError::new("the time does not match the format"))
 }
 
-/// A compiled `strptime` format, or `%iso8601`.
+fn join_values(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+    let separator = inputs.text(1)?;
+    let mut joined = String::new();
+    for (index, value) in inputs.list(0)?.iter().enumerate() {
+        let text = value.stringify()?;
+        inputs.memory().charge(separator.len() + text.len())?;
+        if index > 0 {
+            joined.push_str(&separator);
+        }
+        joined.push_str(&text);
+    }
+    Ok(joined.into())
+}
+
+/// A compiled `strptime` format, `%iso8601` or `%guess`.
 pub(super) struct TimeLayout {
     spellings: Vec<(String, TimeZone)>,
     /// Both agents ignore text after a `strptime` format.
@@ -116,15 +138,16 @@ impl TimeLayout {
                 .parse_time_zone(name)
                 .map_err(|_| CheckError::UnknownZone(name.to_owned()))?,
         };
-        let is_iso = format == "%iso8601";
-        let formats = if is_iso {
-            vec!["%FT%T.%N%z", "%FT%T%z", "%FT%T.%N", "%FT%T"]
-        } else {
-            vec![format]
+        let formats = match format {
+            "%iso8601" => {
+                Vec::from(["%FT%T.%N%z", "%FT%T%z", "%FT%T.%N", "%FT%T"].map(str::to_owned))
+            }
+            "%guess" => list_common_formats(),
+            _ => vec![format.to_owned()],
         };
 
         let mut spellings = Vec::new();
-        for format in formats {
+        for format in &formats {
             let has_zone = ["%z", "%:z", "%Z"].iter().any(|zone| format.contains(zone));
             let zone = if has_zone {
                 TimeZone::UTC
@@ -141,7 +164,7 @@ impl TimeLayout {
         }
         Ok(Self {
             spellings,
-            allows_suffix: !is_iso,
+            allows_suffix: !matches!(format, "%iso8601" | "%guess"),
         })
     }
 
@@ -153,6 +176,18 @@ impl TimeLayout {
         })?;
         resolve_time(fields, zone).ok()?.try_into().ok()
     }
+}
+
+/// The unambiguous formats among those that Ruby's `Time.parse` reads. A space is optional.
+fn list_common_formats() -> Vec<String> {
+    let mut formats = Vec::new();
+    for date in ["%FT", "%F ", "%Y/%m/%d "] {
+        for time in ["%T", "%T.%N", "%T,%N"] {
+            formats.extend([format!("{date}{time}"), format!("{date}{time} %z")]);
+        }
+    }
+    formats.extend(["%b %d %T", "%a %b %d %T %Y", "%a, %d %b %Y %T %z"].map(str::to_owned));
+    formats
 }
 
 /// Completes a partial date with today's.

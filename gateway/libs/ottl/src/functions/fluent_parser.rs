@@ -79,6 +79,8 @@ enum FluentAgent {
 
 enum TimeSyntax {
     Layout(TimeLayout),
+    /// Ruby reads more formats than this, so a mismatch does not make the record invalid.
+    Guessed(TimeLayout),
     Seconds,
     FractionalSeconds,
 }
@@ -141,6 +143,7 @@ impl RecordParser {
             "" => None,
             "unixtime" => Some(TimeSyntax::Seconds),
             "float" => Some(TimeSyntax::FractionalSeconds),
+            format @ "%guess" => Some(TimeSyntax::Guessed(TimeLayout::new(format, read(ZONE))?)),
             format => Some(TimeSyntax::Layout(TimeLayout::new(format, read(ZONE))?)),
         };
         Ok(Self {
@@ -170,7 +173,11 @@ impl RecordParser {
             (TimeSyntax::Layout(layout), Value::Text(text)) => {
                 Some(layout.parse(text).map_or(Value::Bool(false), Value::Int))
             }
-            (TimeSyntax::Layout(_), _) => Some(Value::Bool(false)),
+            (TimeSyntax::Guessed(layout), Value::Text(text)) => match layout.parse(text) {
+                Some(time) => Some(Value::Int(time)),
+                None => return Ok(None),
+            },
+            (TimeSyntax::Layout(_) | TimeSyntax::Guessed(_), _) => Some(Value::Bool(false)),
             // Fluentd keeps an event whose time is out of range, such as one in milliseconds.
             (_, number) => parse_seconds(
                 &number.stringify()?,
