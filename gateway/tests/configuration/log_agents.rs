@@ -2,6 +2,7 @@
 
 #[cfg(feature = "kafka")]
 mod kafka;
+mod multiline;
 mod plugins;
 
 use std::{

@@ -5,6 +5,7 @@
 //! Reading a parameter marks it as used, and every parameter that is left is reported as an error.
 
 pub(crate) mod archives;
+mod concat;
 pub(crate) mod directive;
 mod elasticsearch;
 mod filters;
@@ -17,6 +18,7 @@ pub(crate) mod http_output;
 pub(crate) mod includes;
 mod influxdb;
 mod inputs;
+pub(crate) mod joiner;
 pub(crate) mod kafka;
 pub(crate) mod kubernetes;
 pub(crate) mod loki;
@@ -129,6 +131,30 @@ fn report_own_logs(root: &Directive) {
     {
         output.report(DiagnosticLevel::Warning, "this output gets no `fluent.*` events; to store Corten's own log, set `write_to` in the `logging` block");
     }
+}
+
+/// The WAL and dead letters replace a `<secondary>` that only saves failed data on the host. One that
+/// sends to another backend is a failover.
+fn report_secondary(output: &Directive) {
+    let Some(secondary) = output.section("secondary") else {
+        return;
+    };
+    if matches!(
+        secondary.plugin(),
+        "file" | "null" | "secondary_file" | "stdout"
+    ) {
+        secondary.skip(DiagnosticLevel::Inexact, "`<secondary>` receives no events: they are retried from the WAL, and rejected ones become dead letters; remove the section to accept this");
+    } else {
+        secondary.skip(DiagnosticLevel::Error, "`<secondary>` is not converted: data is retried until it is delivered; remove the section, or use `otelcol.connector.failover`");
+    }
+}
+
+/// Whether a label only prints or discards its events.
+fn stores_nothing(label: &Directive) -> bool {
+    let outputs = label.sections(&["match"]);
+    outputs
+        .iter()
+        .all(|output| matches!(output.plugin(), "null" | "stdout"))
 }
 
 impl ComponentList {
@@ -334,7 +360,8 @@ impl<'a> EventRouter<'a> {
     /// Converts filters and matches. Events with a rewritten tag go to `restart`.
     fn rules(&mut self, rules: &[&'a Directive], restart: &[String]) -> NextInputs {
         let is_alone = |it: &Directive| {
-            it.name == "filter" && matches!(it.plugin(), "stdout" | "kubernetes_metadata")
+            it.name == "filter"
+                && matches!(it.plugin(), "concat" | "stdout" | "kubernetes_metadata")
         };
         let mut next = Vec::new();
         for run in rules
@@ -353,6 +380,7 @@ impl<'a> EventRouter<'a> {
                     let both = [self.exporter(run[0]), next.clone()].concat();
                     self.components.add_routes(vec![(run[0], both)], next)
                 }
+                (_, "concat") => concat::convert(run[0], next, &mut self.components),
                 (_, "kubernetes_metadata") => {
                     kubernetes::convert(run[0], next, &mut self.components)
                 }
@@ -375,6 +403,8 @@ impl<'a> EventRouter<'a> {
                 &format!("only the chunk keys of `<buffer>` apply: {QUEUED}"),
             );
         }
+        report_secondary(directive);
+
         match directive.plugin() {
             "copy" => {
                 directive.ignore("copy_mode deep_copy", "each store receives its own copy");
@@ -463,6 +493,10 @@ impl<'a> EventRouter<'a> {
         }
         for directive in unreached {
             let (level, message) = match directive.argument.as_str() {
+                "@ERROR" if stores_nothing(directive) => (
+                    DiagnosticLevel::Warning,
+                    "`@ERROR` is ignored: Corten counts and logs failures, but does not print each event",
+                ),
                 "@ERROR" => (
                     DiagnosticLevel::Error,
                     "`@ERROR` is not converted: unparsable events are dropped, and rejected ones become dead letters",

@@ -540,6 +540,35 @@ fn event_hubs_category_rules() {
 }
 
 #[test]
+fn fluentd_fallbacks_are_errors_only_if_they_store_elsewhere() {
+    let build =
+        |rules: &str| format!("<source>;@type forward;</source>;{rules}").replace(';', "\n");
+    let secondary = build(
+        "<match>;@type opensearch;<secondary>;@type secondary_file;directory a;</secondary>;</match>",
+    );
+    check_inexact(Format::Fluentd, &secondary, "`<secondary>`");
+
+    for (plugin, cause) in [("stdout", ""), ("opensearch", "`@ERROR`")] {
+        let source = build(&format!(
+            "<label @ERROR>;<match>;@type {plugin};</match>;</label>"
+        ));
+        check(Format::Fluentd, &source, cause);
+    }
+}
+
+#[test]
+fn record_reformer_reports_only_the_lines_with_ruby() {
+    let source = "<source>;@type forward;</source>;<match a>;@type record_reformer;tag ${tag.upcase};remove_keys a;<record>;b c;d ${rand};</record>;</match>";
+    let report = convert(Format::Fluentd, &source.replace(';', "\n"), &[], |_| true).report(false);
+
+    assert_eq!(report.matches("(Error)").count(), 2, "{report}");
+    assert!(
+        report.contains("line 6: `tag`") && report.contains("line 10: `d`"),
+        "{report}"
+    );
+}
+
+#[test]
 fn fluentd_directives() {
     let grep = |pattern: &str| {
         format!("<filter>;@type grep;<regexp>;key a;pattern {pattern};</regexp>;</filter>")
@@ -625,6 +654,10 @@ fn fluentd_directives() {
         (
             "<filter>;@type kubernetes_metadata;</filter>".to_owned(),
             "`namespace_id`",
+        ),
+        (
+            "<filter>;@type concat;key a;n_lines 2;</filter>".to_owned(),
+            "`multiline_start_regexp`",
         ),
         ("@include a.conf".to_owned(), "`@include`"),
         ("<match>".to_owned(), "no end tag"),

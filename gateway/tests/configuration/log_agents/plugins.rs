@@ -1,6 +1,6 @@
 //! Runs Fluentd's third-party plugins, and the regular expressions that need backtracking.
 
-use std::{fs, sync::Arc};
+use std::{fs, io::Write, sync::Arc};
 
 use axum::{
     Router,
@@ -8,9 +8,9 @@ use axum::{
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use test_support::eventually;
+use test_support::{eventually, free_address};
 
-use super::{BulkBackend, assert_documents, start};
+use super::{BulkBackend, assert_documents, connect, start};
 
 const TAIL: &str = "<source>;@type tail;path DIR/a.log;tag a;read_from_head true";
 
@@ -150,4 +150,61 @@ async fn s3_key_splits_the_tag_at_each_delimiter() {
     let [target, ..] = capture_first_request("fluentbit", source, "line\n").await;
 
     assert!(target.starts_with("/logs/c/b/a/a.-b-c%5B3%5D/"), "{target}");
+}
+
+/// Ruby's `Time.parse` reads each of these as 1234567890.
+#[tokio::test]
+async fn common_times_need_no_format_and_others_keep_their_event() {
+    let times = [
+        "2009-02-13T23:31:30Z",
+        "2009-02-14T08:31:30.5+0900",
+        "2009-02-13 23:31:30,123",
+        "2009/02/14 00:31:30 +01:00",
+        "Fri Feb 13 23:31:30 2009",
+        "Fri, 13 Feb 2009 23:31:30 GMT",
+    ];
+    let source = format!(
+        "{TAIL};format /(?<time>.*)/;</source>;<filter>;@type record_transformer;enable_ruby;<record>;message ${{time.to_i}};</record>;</filter>;"
+    );
+    let lines = times.join("\n") + "\n13th of February\n";
+
+    let mut expected = vec![json!({"message": 1_234_567_890, "time": null}); times.len()];
+    expected.push(json!({"time": "13th of February"}));
+    assert_documents("fluentd", &source, &lines, &expected).await;
+}
+
+#[tokio::test]
+async fn fluent_bit_variables_have_defaults() {
+    let source = "[INPUT];Name tail;Path DIR/a.log;Read_from_Head on;[FILTER];Name modify;Match *;Add site at-${NO_SITE:-main};Add zone ${TZ:-none}";
+    let expected = json!({"site": "at-main", "zone": "UTC"});
+    assert_documents("fluentbit", source, "a\n", &[expected]).await;
+}
+
+#[tokio::test]
+async fn fluent_bit_syslog_has_a_default_parser() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = BulkBackend::start().await;
+    let port = free_address().port();
+    let source = format!(
+        "[PARSER];Name syslog-rfc5424;Format regex;Regex >1 (?<message>.*);[INPUT];Name syslog;Mode tcp;Listen 127.0.0.1;Port {port};[OUTPUT];Name es;Port {}",
+        backend.port
+    );
+    let _gateway = start(directory.path(), "fluentbit", &source).await;
+
+    connect(port).await.write_all(b"<13>1 text\n").unwrap();
+    backend.assert_messages(&["text"]).await;
+}
+
+#[tokio::test]
+async fn fluent_bit_sends_raw_splunk_events_unwrapped() {
+    let source = "[INPUT];Name tail;Path DIR/a.log;Key event;Read_from_Head on;[OUTPUT];Name splunk;Port PORT;Splunk_Token secret;Splunk_Send_Raw on;Event_Host unused";
+    let request = capture_first_request("fluentbit", source, "a\n").await;
+    assert_eq!(
+        request,
+        [
+            "/services/collector/event",
+            "Splunk secret",
+            r#"{"event":"a"}"#
+        ]
+    );
 }

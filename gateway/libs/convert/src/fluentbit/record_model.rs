@@ -10,6 +10,7 @@ mod kafka;
 mod kubernetes;
 mod loki;
 mod modify;
+mod multiline;
 mod outputs;
 mod parsers;
 mod reader;

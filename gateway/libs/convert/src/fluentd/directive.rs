@@ -389,9 +389,6 @@ fn suggest_alternative(name: &str) -> &'static str {
         "security" | "shared_key" => {
             "Corten has no shared keys; authenticate with TLS client certificates"
         }
-        "secondary" => {
-            "data is retried until it is delivered; remove the section, or use `otelcol.connector.failover`"
-        }
         "worker" => "Corten is one process; move the content out of the section",
         _ => "it is unknown here, or has no equivalent; remove it if you do not need its effect",
     }

@@ -17,9 +17,6 @@ pub(super) fn convert(filter: &Directive) -> StatementGroup {
         "grep" => convert_grep(filter, &mut group),
         "parser" => convert_parser(filter, &mut group),
         "record_transformer" => transformer::convert(filter, &mut group),
-        "concat" => {
-            filter.unsupported("join the lines in the `tail` input, with the `multiline` parser")
-        }
         "prometheus" => filter.unsupported("count the events with `otelcol.connector.count`"),
         "record_modifier" => transformer::convert_modifier(filter, &mut group),
         _ => filter.unsupported("rewrite it as an `otelcol.processor.transform`"),

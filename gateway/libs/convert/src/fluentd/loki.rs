@@ -54,7 +54,7 @@ pub(crate) fn add_writer(
     components.add("otelcol.exporter.loki", label, forward_to(&next))
 }
 
-fn forward_to(next: &[String]) -> BlockBody {
+pub(super) fn forward_to(next: &[String]) -> BlockBody {
     let mut body = BlockBody::default();
     body.set("forward_to", list(next));
     body

@@ -30,10 +30,10 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
         .text("tag")
         .or(output.text("output_tag"))
         .unwrap_or_else(|| output.required_text("tag"));
-    let Some(tag) = syntax.value(tag_template, &mut group) else {
+    let tag = syntax.value(tag_template, &mut group).unwrap_or_else(|| {
         output.reject("tag", PLACEHOLDERS);
-        return group;
-    };
+        TAG.to_owned()
+    });
     let tag = group.variable(&[&tag]);
     let members = build_members(output, &syntax, &mut group);
 
@@ -68,19 +68,28 @@ fn build_members(
     syntax: &PlaceholderSyntax,
     group: &mut StatementGroup,
 ) -> Vec<String> {
-    let mut fields = output.pairs();
-    fields.retain(|(key, _)| !SETTINGS.split(' ').any(|setting| setting == *key));
+    let mut fields = Vec::new();
+    for (key, template) in output.pairs() {
+        if !SETTINGS.split(' ').any(|setting| setting == key) {
+            fields.push((output, key, template));
+        }
+    }
     for record in output.sections(&["record"]) {
-        fields.extend(record.pairs());
+        fields.extend(
+            record
+                .pairs()
+                .into_iter()
+                .map(|(key, template)| (record, key, template)),
+        );
     }
 
     let mut members = Vec::new();
-    for (key, template) in fields {
+    for (owner, key, template) in fields {
         match syntax.value(template, group) {
             Some(value) if !key.contains("${") => {
                 members.push(format!("{}: {value}", literal(key)))
             }
-            _ => output.reject(key, PLACEHOLDERS),
+            _ => owner.reject(key, PLACEHOLDERS),
         }
     }
     members

@@ -40,10 +40,11 @@ pub(super) fn describe_input(parser: &Directive, default: DefaultTime, call: &mu
         (_, Some(format), _) | (_, None, DefaultTime::Format(format)) => {
             set_input_format(parser, format, zone(parser), call)
         }
-        _ => parser.reject(
-            "time_format",
-            "set it to `%iso8601` or to the format of the time field",
-        ),
+        _ => {
+            parser.report(DiagnosticLevel::Inexact, "without `time_format`, only the common formats of ISO 8601, RFC 2822, syslog and `ctime` are read; an event with another format keeps the field and gets the current time");
+            call.set_string("time_format", "%guess");
+            call.set_string("zone", zone(parser));
+        }
     }
 }
 

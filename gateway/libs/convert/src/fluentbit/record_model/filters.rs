@@ -4,7 +4,7 @@ use super::settings::{
     expand_template, field_matches, is_on, match_condition, plugin_name, record_field,
     reject_plugin, split_words,
 };
-use super::{kubernetes, modify, outputs, parsers};
+use super::{kubernetes, modify, multiline, outputs, parsers};
 use crate::fluentd::{
     ComponentList, NextInputs,
     directive::Directive,
@@ -47,7 +47,7 @@ pub(super) fn add_all(
                 }
             }
             "stdout" => branches = outputs::convert(filter, &label, components),
-            "multiline" => reject_plugin(filter, "join the lines in the `tail` input"),
+            "multiline" => next = multiline::convert(root, filter, next, components),
             _ => reject_plugin(filter, "rewrite it as an `otelcol.processor.transform`"),
         }
         next = components.add_statements(&label, &[group], next);

@@ -130,6 +130,7 @@ fn convert_forward(input: &Directive, group: &mut StatementGroup) -> BlockBody {
 }
 
 fn convert_tcp(input: &Directive, group: &mut StatementGroup) -> BlockBody {
+    input.require("separator", r"\n");
     if input
         .constant("format")
         .is_some_and(|format| format.eq_ignore_ascii_case("none"))
@@ -153,7 +154,6 @@ fn convert_tcp(input: &Directive, group: &mut StatementGroup) -> BlockBody {
 }
 
 fn convert_syslog(root: &Directive, input: &Directive, group: &mut StatementGroup) -> BlockBody {
-    input.required("parser");
     let record = parsers::parse(root, input, "body", group);
     group.fail_if(&format!("{record} == nil"));
     if let Some(key) = input.text("raw_message_key") {

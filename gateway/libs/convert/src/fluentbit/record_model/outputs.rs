@@ -44,6 +44,9 @@ pub(super) fn convert(
         "kafka" => kafka::convert_output(output, label, &mut group, components),
         "loki" => loki::convert(output, label, &mut group, components),
         "s3" => add("s3logs", convert_s3(output, &mut group)),
+        "splunk" if is_on(output, "splunk_send_raw", false) => {
+            add("httplog", convert_raw_splunk(output, &mut group))
+        }
         "splunk" => add("splunkhec", convert_splunk(output, &mut group)),
         "stdout" => {
             output.skip(
@@ -313,7 +316,6 @@ fn convert_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBody {
         "compress http_buffer_size http_debug_bad_request",
         "it only tunes Fluent Bit's client",
     );
-    output.require("splunk_send_raw", "off");
     match output.text("event_host") {
         Some(template) => {
             let host = expand_template(output, "event_host", template, group);
@@ -347,5 +349,37 @@ fn convert_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBody {
     let mut body = BlockBody::default();
     body.block("client", client);
     body.block("splunk", splunk);
+    body
+}
+
+/// With `splunk_send_raw`, each record is a whole HEC event.
+fn convert_raw_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBody {
+    output.ignore(
+        "compress http_buffer_size http_debug_bad_request",
+        "it only tunes Fluent Bit's client",
+    );
+    output.ignore(
+        "event_field event_host event_index* event_source*",
+        "it has no effect with `splunk_send_raw`",
+    );
+    group.set("body", "RubyJSON(body)");
+
+    let credentials = format!("Splunk {}", output.required_text("splunk_token"));
+    let mut client = BlockBody::default();
+    client.set(
+        "endpoint",
+        expression(&(base_url(output, "8088") + "/services/collector/event")),
+    );
+    client.set("compression", quote("none"));
+    client.set(
+        "headers",
+        crate::body::object(&[("Authorization".to_owned(), expression(&credentials))]),
+    );
+    client.block("tls", client_tls(output));
+
+    let mut body = BlockBody::default();
+    body.set("framing", quote("stream"));
+    body.set("content_type", quote("application/json"));
+    body.block("client", client);
     body
 }

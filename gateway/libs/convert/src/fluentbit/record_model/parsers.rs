@@ -22,7 +22,10 @@ pub(super) fn parse(
     source: &str,
     group: &mut StatementGroup,
 ) -> String {
-    let rules = plugin.rules(&["parser", "merge_parser"]);
+    let mut rules = plugin.rules(&["parser", "merge_parser"]);
+    if rules.is_empty() && plugin_name(plugin) == "syslog" {
+        rules.push(("parser", "syslog-rfc5424"));
+    }
     if rules.is_empty() {
         return group.variable(&[]);
     }

@@ -203,7 +203,12 @@ impl SectionReader<'_, '_> {
             && let Some((name, after)) = reference.split_once('}')
         {
             expanded += before;
+            let (name, default) = name
+                .split_once(":-")
+                .filter(|(_, default)| !default.contains(['$', '%', '*', ',']))
+                .unwrap_or((name, ""));
             expanded += &match self.variables.get(name) {
+                Some(value) if value.is_empty() => default.to_owned(),
                 Some(value) => value.clone(),
                 None if name == "HOSTNAME" => {
                     "\0coalesce(sys.env(\"HOSTNAME\"),constants.hostname)\0".to_owned()
@@ -211,10 +216,16 @@ impl SectionReader<'_, '_> {
                 None if name.contains([':', '$', '%']) => {
                     return Err(SyntaxError::new(
                         line,
-                        "only variables of the form `${NAME}` are converted",
+                        "only `${NAME}` and `${NAME:-default}` are converted, without `$`, `%`, `*` or `,` in the default",
                     ));
                 }
-                None => format!("\0sys.env({})\0", quote(name)),
+                None if default.is_empty() => format!("\0sys.env({})\0", quote(name)),
+                // Values are split at spaces, which must not happen inside the expression.
+                None => format!(
+                    "\0coalesce(sys.env({}),{})\0",
+                    quote(name),
+                    quote(default).replace(' ', r"\x20")
+                ),
             };
             if expanded.len() > VALUE_BYTES_MAX {
                 return Err(SyntaxError::new(line, "the value is longer than 1 MiB"));
