@@ -180,7 +180,8 @@ impl Arguments {
     }
 
     fn policies(&self) -> Result<(PolicyConditions, SamplingPolicies), ComponentError> {
-        let (mut conditions, mut names) = (PolicyConditions::new(), HashSet::new());
+        let mut conditions = PolicyConditions::new();
+        let mut names = HashSet::new();
         let mut policies = Vec::new();
         for policy in &self.policies {
             let name = policy.name();

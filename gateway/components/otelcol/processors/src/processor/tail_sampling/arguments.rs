@@ -620,7 +620,8 @@ impl PolicyBlock {
 impl SubPolicyBlock {
     /// Returns the block that the policy's type requires.
     fn block<'a, T>(&self, block: &'a Option<T>) -> Result<&'a T, ComponentError> {
-        let (name, kind) = (&self.name, self.kind.as_str());
+        let name = &self.name;
+        let kind = self.kind.as_str();
         let missing =
             || format!("policy {name:?} has type {kind:?} and requires a {kind:?} block").into();
         block.as_ref().ok_or_else(missing)
@@ -634,7 +635,8 @@ impl SubPolicyBlock {
             condition: conditions.add(condition),
             inverted,
         };
-        let (name, kind) = (&self.name, self.kind.as_str());
+        let name = &self.name;
+        let kind = self.kind.as_str();
         Ok(match self.kind {
             PolicyKind::AlwaysSample => policies::SamplingPolicy::Always,
             PolicyKind::TraceFlags => meets(SpanCondition::SampledFlag, false),
@@ -720,7 +722,8 @@ impl SpanCount {
 
 impl BooleanAttribute {
     fn condition(&self) -> SpanCondition {
-        let (key, value) = (self.key.clone(), self.value);
+        let key = self.key.clone();
+        let value = self.value;
         SpanCondition::Truth { key, value }
     }
 }

@@ -146,16 +146,15 @@ impl SpanCondition {
 /// Returns the value of a key in a W3C trace state, or `None` if the state is invalid.
 fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
     let blank = [' ', '\t'];
-    let (mut found, mut members) = (None, 0);
+    let mut found = None;
+    let mut members = 0;
     for member in state.split(',') {
         if member.trim_matches(blank).is_empty() {
             continue;
         }
         let (name, value) = member.split_once('=')?;
-        let (name, value) = (
-            name.trim_start_matches(blank),
-            value.trim_end_matches(blank),
-        );
+        let name = name.trim_start_matches(blank);
+        let value = value.trim_end_matches(blank);
         members += 1;
         let is_twice = name == key && found.is_some();
         if name.is_empty() || value.is_empty() || is_twice || members > TRACE_STATE_MEMBERS_MAX {

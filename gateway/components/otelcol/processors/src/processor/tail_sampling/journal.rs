@@ -138,7 +138,8 @@ impl DecisionJournal {
     }
 
     async fn read(&mut self) -> Result<RecoveredDecisions, JournalError> {
-        let (mut recovered, mut last) = (RecoveredDecisions::default(), wal::Position::default());
+        let mut recovered = RecoveredDecisions::default();
+        let mut last = wal::Position::default();
         while ((self.pages.len() + self.rate_records.len()) as u64) < self.queue.pending_records() {
             let Ok(entry) = timeout(READ_WAIT, self.reader.next()).await else {
                 continue;
@@ -198,7 +199,9 @@ impl DecisionJournal {
         let appends = pages.clone().map(append).collect();
         let committed = self.log.commit_counting(appends, mark.collect());
         committed.await?;
-        (self.unmarked, self.is_resumed) = (None, false);
+        self.unmarked = None;
+        self.is_resumed = false;
+
         for (read, decisions) in pages {
             let entry = self.reader.next().await;
             let entry = entry?;

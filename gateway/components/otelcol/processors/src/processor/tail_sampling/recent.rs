@@ -15,7 +15,8 @@ pub(super) struct RecentCache<K, V> {
 
 impl<K: Eq + Hash, V: Copy> RecentCache<K, V> {
     pub(super) fn new(size: usize) -> Self {
-        let (young, old) = (HashMap::new(), HashMap::new());
+        let young = HashMap::new();
+        let old = HashMap::new();
         Self { size, young, old }
     }
 

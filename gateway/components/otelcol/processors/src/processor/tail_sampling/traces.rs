@@ -346,7 +346,9 @@ impl TraceTable {
         (span, times): (Span<'_>, Range<u64>),
         (seconds, arrival, due_second): (Duration, SpanArrival, u32),
     ) -> &mut OpenTrace {
-        let (rules, sampled, due) = (&self.rules, &mut self.sampled, &mut self.due);
+        let rules = &self.rules;
+        let sampled = &mut self.sampled;
+        let due = &mut self.due;
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
             let at = if decision.is_some() { 0 } else { due_second };

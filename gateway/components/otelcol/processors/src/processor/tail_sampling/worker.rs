@@ -173,10 +173,8 @@ impl SamplingWorker {
         stop: CancellationToken,
     ) -> Result<Self, ComponentError> {
         let rules = common.rules.clone();
-        let (log, name) = (
-            common.ctx.services().wal(),
-            key.journal_name(common.ctx.id()),
-        );
+        let log = common.ctx.services().wal();
+        let name = key.journal_name(common.ctx.id());
         let keep = rules.sampled_max + rules.not_sampled_max;
         let (mut journal, mut recovered) = DecisionJournal::open(log, name, keep)
             .await
@@ -421,7 +419,8 @@ impl SamplingWorker {
         let mut records: BTreeMap<wal::Position, (u32, usize)> = records.collect();
         let mut failures = Vec::new();
         while !records.is_empty() {
-            let (mut at_once, mut bytes) = (BTreeMap::new(), 0);
+            let mut at_once = BTreeMap::new();
+            let mut bytes = 0;
             while bytes < READ_BYTES_MAX
                 && let Some((position, (number, length))) = records.pop_first()
             {
@@ -449,8 +448,10 @@ impl SamplingWorker {
         failures: &mut Vec<ForwardFailure>,
     ) -> Result<Vec<SpanBatch>, WorkerStopped> {
         loop {
-            let (queue, key) = (self.queue.clone(), self.key.clone());
-            let (numbers, wanted) = (records.clone(), wanted.clone());
+            let queue = self.queue.clone();
+            let key = self.key.clone();
+            let numbers = records.clone();
+            let wanted = wanted.clone();
             let gather = move || gather(&queue, &key, &numbers, &wanted);
             let gathered = engine::task::run_blocking(gather).await;
             match gathered.unwrap_or_else(|error| Err(error.into())) {
@@ -474,7 +475,8 @@ impl SamplingWorker {
         span_batch: SpanBatch,
         destination: &SpanDestination,
     ) -> Result<Option<ForwardFailure>, WorkerStopped> {
-        let (to, records) = (span_batch.to, span_batch.records);
+        let to = span_batch.to;
+        let records = span_batch.records;
         let body = protos::merge(&span_batch.bodies);
         let spans = if body.len() < COMPRESSED_BATCH_BYTES_MIN {
             OtlpPayload::plain(Signal::Traces, span_batch.spans, body)
@@ -494,7 +496,8 @@ impl SamplingWorker {
         }
         let output = &*self.common.output;
         let mut has_waited = false;
-        let (mut parts, mut end) = (vec![spans], None);
+        let mut parts = vec![spans];
+        let mut end = None;
         while let Some(part) = parts.pop() {
             let Err(refusal) = self.common.intake.submit(output, batch(&part)).await else {
                 continue;
@@ -630,7 +633,8 @@ impl SamplingWorker {
     }
 
     fn set_count(&mut self, traces: usize) {
-        let (open, weights) = (&self.common.open, &self.common.weights);
+        let open = &self.common.open;
+        let weights = &self.common.weights;
         open.fetch_add(traces, Ordering::Relaxed);
         let all = open.fetch_sub(self.counted, Ordering::Relaxed) - self.counted;
         let weight = match traces {

@@ -81,7 +81,8 @@ impl Fixture {
         let output = Arc::new(CountingOutput::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
         let component = Component::new(&arguments, ctx, output.clone()).unwrap();
-        let (component, stop) = (Arc::new(component), CancellationToken::new());
+        let component = Arc::new(component);
+        let stop = CancellationToken::new();
         let running = tokio::spawn(component.clone().run(stop.clone()));
         let (stands_still, end) = mpsc::channel();
         spawn_blocking(move || end.recv());
