@@ -71,17 +71,18 @@ impl<'a> SpanEvaluator<'a> {
     }
 
     /// Passes each expression's value to `visit` as a string. The string is empty if the value is
-    /// nil or the expression fails.
+    /// nil or the expression fails. `name` is the name of the span, which saves a pass over it.
     pub fn visit_strings(
         &mut self,
         expressions: &'a SpanExpressions,
         span: Span<'a>,
+        name: &str,
         report: Report<'_>,
         mut visit: impl FnMut(&str),
     ) {
         for (source, expression) in &expressions.0 {
             match expression {
-                Expr::Path(path) if path.is_span_name() => visit(span.name()),
+                Expr::Path(path) if path.is_span_name() => visit(name),
                 Expr::Path(path) if path.is_resource_attribute() => {
                     let mut cached = self.resource_values.iter();
                     if let Some((_, value)) =
@@ -176,6 +177,7 @@ mod tests {
             evaluator.visit_strings(
                 &expressions,
                 Span::new(span),
+                Span::new(span).name(),
                 &mut |_, error| panic!("{error}"),
                 |value| values.push(value.to_owned()),
             );

@@ -17,7 +17,7 @@ use syntax::{Object, Value};
 
 use self::controller::BudgetController;
 pub(super) use self::{
-    policy::{AdaptiveBlock, AdaptivePolicy, SamplingKey},
+    policy::{AdaptiveBlock, AdaptivePolicy, LabelCache, SamplingKey},
     snapshot::RatesSnapshot,
 };
 use super::{

@@ -6,9 +6,10 @@ use engine::trace_tracker::TraceId;
 use hashbrown::HashMap;
 use ottl::{ClientInfo, SpanEvaluator};
 use protos::{Resource, Scope, Span};
+use smallvec::SmallVec;
 
 use super::{
-    adaptive::{AdaptivePolicy, SamplingKey},
+    adaptive::{AdaptivePolicy, LabelCache, SamplingKey},
     open_trace::OpenTrace,
     probability::threshold_for,
     span_fields::SpanFields,
@@ -30,7 +31,7 @@ pub(super) struct LeadSpan {
     /// `ot=th`, from an earlier sampler.
     incoming_threshold: Option<RejectionThreshold>,
     /// One key for each adaptive policy.
-    pub(super) keys: Box<[SamplingKey]>,
+    pub(super) keys: SmallVec<[SamplingKey; 1]>,
 }
 
 impl LeadSpan {
@@ -39,14 +40,17 @@ impl LeadSpan {
         fields: &SpanFields<'a>,
         policies: &'a [Arc<AdaptivePolicy>],
         evaluator: &mut SpanEvaluator<'a>,
+        labels: &mut LabelCache,
     ) {
         let state = TraceState::parse_leniently(fields.trace_state);
         self.randomness = state.randomness;
         self.incoming_threshold = state.threshold;
-        self.keys = policies
-            .iter()
-            .map(|policy| policy.evaluate_key(fields.span, evaluator))
-            .collect();
+
+        self.keys.clear();
+        for policy in policies {
+            self.keys
+                .push(policy.evaluate_key(fields, evaluator, labels));
+        }
     }
 
     /// Whether no consistent sampler has seen the trace. Its ID may then be biased: the
@@ -111,6 +115,7 @@ impl<'a> LeadCandidates<'a> {
         mut self,
         traces: &mut HashMap<TraceId, Box<OpenTrace>>,
         policies: &[Arc<AdaptivePolicy>],
+        labels: &mut LabelCache,
     ) {
         let client = ClientInfo::default();
         self.spans.sort_unstable_by_key(|(scope, ..)| *scope);
@@ -121,7 +126,7 @@ impl<'a> LeadCandidates<'a> {
                 if let Some(trace) = traces.get_mut(id) {
                     let lead = trace.summary.lead_mut();
                     lead.candidate = None;
-                    lead.read_values(fields, policies, &mut evaluator);
+                    lead.read_values(fields, policies, &mut evaluator, labels);
                 }
             }
         }

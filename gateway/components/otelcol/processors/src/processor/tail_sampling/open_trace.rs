@@ -3,6 +3,7 @@
 use std::{num::NonZeroU64, ops::Range, time::Duration};
 
 use protos::Span;
+use smallvec::SmallVec;
 
 use super::{
     conditions::PolicyConditions,
@@ -27,7 +28,7 @@ pub(super) struct OpenTrace {
 }
 
 #[derive(Debug, Default)]
-struct EarlierPieces(Vec<(u32, u32)>);
+struct EarlierPieces(SmallVec<[(u32, u32); 1]>);
 
 impl OpenTrace {
     pub(super) fn new(
@@ -145,6 +146,6 @@ mod tests {
         assert!(size_of_val(&trace) <= 96 && trace.earlier_pieces.is_none());
 
         trace.add_span(9, Span::new(&[]), 1..2);
-        assert_eq!(trace.into_pending().pieces, [(7, 2), (9, 1)]);
+        assert_eq!(trace.into_pending().pieces[..], [(7, 2), (9, 1)]);
     }
 }

@@ -9,6 +9,7 @@ pub(super) struct SpanFields<'a> {
     pub(super) trace_id: &'a [u8],
     pub(super) parent_id: &'a [u8],
     pub(super) trace_state: &'a str,
+    name: &'a [u8],
     pub(super) times: Range<u64>,
 }
 
@@ -19,6 +20,7 @@ impl<'a> SpanFields<'a> {
             trace_id: &[],
             parent_id: &[],
             trace_state: "",
+            name: &[],
             times: 0..0,
         };
         for field in span.fields() {
@@ -28,11 +30,16 @@ impl<'a> SpanFields<'a> {
                     fields.trace_state = str::from_utf8(text).unwrap_or_default()
                 }
                 (Value::Bytes(id), 4) => fields.parent_id = id,
+                (Value::Bytes(name), 5) => fields.name = name,
                 (Value::Fixed64(time), 7) => fields.times.start = time,
                 (Value::Fixed64(time), 8) => fields.times.end = time,
                 _ => {}
             }
         }
         fields
+    }
+
+    pub(super) fn name(&self) -> &'a str {
+        str::from_utf8(self.name).unwrap_or_default()
     }
 }

@@ -19,10 +19,11 @@ use std::{
 use engine::trace_tracker::{TraceId, trace_id};
 use hashbrown::HashMap;
 use protos::Span;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::{
-    adaptive::{AdaptiveSampler, RatesSnapshot},
+    adaptive::{AdaptiveSampler, LabelCache, RatesSnapshot},
     arrival::SpanArrival,
     conditions::{ConditionBits, PolicyConditions},
     lead_span::{LeadCandidates, is_root},
@@ -86,7 +87,7 @@ pub(super) struct PendingTrace {
     /// The second in which the trace is due.
     pub(super) due: u32,
     /// The numbers of the records that contain its spans, with the span counts.
-    pub(super) pieces: Vec<(u32, u32)>,
+    pub(super) pieces: SmallVec<[(u32, u32); 1]>,
 }
 
 /// An unacknowledged WAL record.
@@ -175,6 +176,7 @@ pub(super) struct TraceTable {
     thinned: RecentCache<TraceId, (DecisionReason, NonZeroU64)>,
     /// Late spans that adaptive policies have not counted yet, by key and whether they are sampled.
     late_spans: BTreeMap<(NonZeroU64, bool), u32>,
+    labels: LabelCache,
     recovered: RecoveredDecisions,
     /// Records in WAL order. Acknowledged ones are `None`.
     records: VecDeque<Option<PendingRecord>>,
@@ -202,6 +204,7 @@ impl TraceTable {
             open: HashMap::new(),
             due: BTreeMap::new(),
             late_spans: BTreeMap::new(),
+            labels: LabelCache::default(),
             recovered: RecoveredDecisions::default(),
             records: VecDeque::new(),
             first: 0,
@@ -290,7 +293,11 @@ impl TraceTable {
         }
 
         if let Some(candidates) = candidates {
-            candidates.read_spans(&mut self.open, self.rules.conditions.adaptive_policies());
+            candidates.read_spans(
+                &mut self.open,
+                self.rules.conditions.adaptive_policies(),
+                &mut self.labels,
+            );
         }
         if record.left == 0 {
             return Some(record);

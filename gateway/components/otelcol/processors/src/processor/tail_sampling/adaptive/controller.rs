@@ -101,7 +101,7 @@ impl BudgetController {
         let overflow = self.policy.fingerprint;
         let tracked = self.keys.len() - usize::from(self.keys.contains_key(&overflow));
         let (hash, label) = if tracked < self.policy.max_keys && self.memory.grow(KEY_BYTES) {
-            (key.hash, key.label.as_str())
+            (key.hash, &*key.label)
         } else {
             (overflow, OVERFLOW_LABEL)
         };

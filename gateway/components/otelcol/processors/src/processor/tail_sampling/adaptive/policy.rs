@@ -1,17 +1,23 @@
 //! The `adaptive` block, and the keys that it derives from spans.
 
+use std::sync::Arc;
+
 use engine::graph::ComponentError;
+use hashbrown::HashMap;
 use otelcol_shared::statements::{join_errors, locate_errors, pattern, report_failures};
 use ottl::{EvalError, SpanEvaluator, SpanExpressions};
-use protos::Span;
 use support::rate_limited_log::RateLimitedLog;
 use syntax::decode::Invalid;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::super::span_fields::SpanFields;
 use crate::processor::threshold::RejectionThreshold;
 
 /// Longer values are truncated for display. The hash covers them in full.
 const LABEL_BYTES_MAX: usize = 128;
+
+/// The number of labels at which a [`LabelCache`] is emptied.
+const CACHED_LABELS_MAX: usize = 512;
 
 /// Keeps all traces of rare keys and samples frequent keys, so that each tenant stays within a
 /// budget. This block is specific to Corten.
@@ -85,39 +91,88 @@ pub(crate) struct AdaptivePolicy {
 pub(crate) struct SamplingKey {
     pub(super) hash: u64,
     /// The values, for the web UI.
-    pub(super) label: String,
+    pub(super) label: Arc<str>,
     /// Set just before the decision, unless the trace is outside the policy's budget.
     pub(in crate::processor) threshold: Option<RejectionThreshold>,
 }
 
+/// The labels of recent keys, which all traces with the same key share.
+#[derive(Debug, Default)]
+pub(crate) struct LabelCache {
+    by_hash: HashMap<u64, Arc<str>>,
+    buffer: String,
+}
+
+impl LabelCache {
+    /// Returns a shared copy of the label in the buffer.
+    fn intern_buffer(&mut self, hash: u64) -> Arc<str> {
+        if self.by_hash.len() >= CACHED_LABELS_MAX {
+            self.by_hash.clear();
+        }
+        self.by_hash
+            .entry(hash)
+            .or_insert_with(|| Arc::from(self.buffer.as_str()))
+            .clone()
+    }
+}
+
 impl AdaptivePolicy {
-    pub(crate) fn evaluate_key<'a>(
+    pub(in super::super) fn evaluate_key<'a>(
         &'a self,
-        span: Span<'a>,
+        fields: &SpanFields<'a>,
         evaluator: &mut SpanEvaluator<'a>,
+        labels: &mut LabelCache,
     ) -> SamplingKey {
         let mut report = |source: &str, error: &EvalError| {
             report_failures(&self.failures, &self.name, source, error);
         };
 
-        let mut hash = self.fingerprint;
-        let mut label = String::with_capacity(LABEL_BYTES_MAX / 2);
-        let mut separator = "";
-        evaluator.visit_strings(&self.expressions, span, &mut report, |value| {
-            hash = xxh3_64_with_seed(value.as_bytes(), hash);
+        let label = &mut labels.buffer;
+        label.clear();
 
-            label.push_str(separator);
-            separator = ", ";
-            let mut length = value.len().min(LABEL_BYTES_MAX.saturating_sub(label.len()));
-            while !value.is_char_boundary(length) {
-                length -= 1;
-            }
-            label.push_str(&value[..length]);
-        });
+        let mut hash = self.fingerprint;
+        let mut separator = "";
+        evaluator.visit_strings(
+            &self.expressions,
+            fields.span,
+            fields.name(),
+            &mut report,
+            |value| {
+                hash = xxh3_64_with_seed(value.as_bytes(), hash);
+
+                label.push_str(separator);
+                separator = ", ";
+                let mut length = value.len().min(LABEL_BYTES_MAX.saturating_sub(label.len()));
+                while !value.is_char_boundary(length) {
+                    length -= 1;
+                }
+                label.push_str(&value[..length]);
+            },
+        );
         SamplingKey {
             hash,
-            label,
+            label: labels.intern_buffer(hash),
             threshold: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_are_shared_and_their_number_is_bounded() {
+        let mut labels = LabelCache::default();
+        assert!(Arc::ptr_eq(
+            &labels.intern_buffer(0),
+            &labels.intern_buffer(0)
+        ));
+
+        for hash in 1..2000_u64 {
+            labels.buffer = hash.to_string();
+            assert_eq!(labels.intern_buffer(hash).parse::<u64>(), Ok(hash));
+            assert!(labels.by_hash.len() <= CACHED_LABELS_MAX);
         }
     }
 }

@@ -34,7 +34,7 @@ fn quarter(parent: &str) -> String {
 fn new_key(hash: u64) -> SamplingKey {
     SamplingKey {
         hash,
-        label: String::new(),
+        label: "".into(),
         threshold: None,
     }
 }
