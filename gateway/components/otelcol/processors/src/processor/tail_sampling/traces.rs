@@ -31,7 +31,7 @@ use super::{
     policies::TraceSummary,
     probability::ThresholdUpdate,
     recent::RecentCache,
-    span_fields::SpanFields,
+    span_fields::{SpanFields, TraceIdReader},
 };
 
 /// The approximate protobuf overhead of a span, scope or resource: a tag and a length.
@@ -177,6 +177,7 @@ pub(super) struct TraceTable {
     /// Late spans that adaptive policies have not counted yet, by key and whether they are sampled.
     late_spans: BTreeMap<(NonZeroU64, bool), u32>,
     labels: LabelCache,
+    pub(super) id_reader: TraceIdReader,
     recovered: RecoveredDecisions,
     /// Records in WAL order. Acknowledged ones are `None`.
     records: VecDeque<Option<PendingRecord>>,
@@ -205,6 +206,7 @@ impl TraceTable {
             due: BTreeMap::new(),
             late_spans: BTreeMap::new(),
             labels: LabelCache::default(),
+            id_reader: TraceIdReader::default(),
             recovered: RecoveredDecisions::default(),
             records: VecDeque::new(),
             first: 0,
@@ -263,6 +265,8 @@ impl TraceTable {
                     record.left += 1;
                     let fields = SpanFields::read(span);
                     let id = TraceId::try_from(fields.trace_id).unwrap_or_else(|_| trace_id(span));
+                    self.id_reader.observe_span(span, id);
+
                     let outcome = if last_added == Some(id) {
                         None
                     } else {

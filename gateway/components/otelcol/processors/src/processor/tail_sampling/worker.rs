@@ -18,7 +18,7 @@ use engine::{
     cluster::{StateChunk, StateExport, TransferError},
     delivery::{Intake, batch_of},
     graph::{ComponentContext, ComponentError},
-    trace_tracker::{SamplerQuery, SamplingDecision, TraceId, trace_id},
+    trace_tracker::{SamplerQuery, SamplingDecision, TraceId},
 };
 use futures::{StreamExt, stream};
 use hashbrown::{HashMap, HashSet};
@@ -41,6 +41,7 @@ use super::{
     metrics::SamplingMetrics,
     policies::SamplingPolicies,
     probability::{ThresholdUpdate, write_thresholds},
+    span_fields::TraceIdReader,
     traces::{
         DecisionReason, DecisionSettings, Decisions, PendingRecord, PendingTrace, ROUND_TRACES,
         SpanOutcome, TraceStatus, TraceTable,
@@ -138,6 +139,7 @@ struct SpanSelection {
     destinations: HashMap<TraceId, u64>,
     thresholds: HashMap<TraceId, ThresholdUpdate>,
     attaches_arrival: bool,
+    id_reader: TraceIdReader,
 }
 
 /// The destination of spans.
@@ -407,6 +409,7 @@ impl SamplingWorker {
                 .map(|(id, _, trace)| (*id, trace.threshold))
                 .filter(|(_, update)| *update != ThresholdUpdate::Unchanged)
                 .collect(),
+            id_reader: self.traces.id_reader,
             attaches_arrival: self.budget.is_some() && !matches!(destination, SpanDestination::On),
         });
         let pieces = traces.iter().flat_map(|(.., trace)| &trace.pieces);
@@ -765,7 +768,9 @@ fn gather(
             SplitGranularity::Entry,
             NO_DESTINATION,
             |span| {
-                let to = wanted.destinations.get(&trace_id(Span::new(span)));
+                let to = wanted
+                    .destinations
+                    .get(&wanted.id_reader.read_id(Span::new(span)));
                 to.copied().unwrap_or(NO_DESTINATION)
             },
         );
