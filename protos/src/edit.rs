@@ -53,6 +53,7 @@ pub fn edit_metered<'a>(
     let mut charge = BufferCharge::default();
     let mut splice = SpliceBuffer::new(body);
     let mut list = AttributeList::default();
+    let mut replacements = Vec::new();
     let mut request = Message {
         splice: &mut splice,
         list: &mut list,
@@ -62,7 +63,7 @@ pub fn edit_metered<'a>(
         level: REQUEST,
         attributes: 0,
         content: body,
-        fields: Vec::new(),
+        replacements: &mut replacements,
         field_bits: u64::MAX,
         is_removed: false,
     };
@@ -86,8 +87,8 @@ pub struct Message<'r, 'a> {
     /// Field number of its attributes.
     attributes: u32,
     content: &'a [u8],
-    /// Replacement field contents by field number, written last.
-    fields: Vec<(u32, Cow<'a, [u8]>)>,
+    /// Replacement field contents by field number, written last. Those of its ancestors come first.
+    replacements: &'r mut Vec<(u32, Cow<'a, [u8]>)>,
     /// A bit for each field number that may be present. Reading the attributes narrows it down.
     field_bits: u64,
     is_removed: bool,
@@ -183,12 +184,12 @@ impl<'a> Message<'_, 'a> {
             Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
             Cow::Owned(text) => Cow::Owned(text.into_bytes()),
         };
-        self.fields.push((number, bytes));
+        self.replacements.push((number, bytes));
     }
 
     /// Replaces the encoded message in field `number`.
     pub fn set_message(&mut self, number: u32, message: impl Into<Cow<'a, [u8]>>) {
-        self.fields.push((number, message.into()));
+        self.replacements.push((number, message.into()));
     }
 
     /// Field number of the attributes of the child in field `number`.
@@ -217,6 +218,7 @@ impl<'a> Message<'_, 'a> {
             return false;
         }
 
+        let first_replacement = self.replacements.len();
         let mut message = Message {
             splice: &mut *self.splice,
             list: &mut *self.list,
@@ -226,24 +228,25 @@ impl<'a> Message<'_, 'a> {
             level: self.level + 1,
             attributes,
             content,
-            fields: Vec::new(),
+            replacements: &mut *self.replacements,
             field_bits: u64::MAX,
             is_removed: false,
         };
         visit(&mut message);
-        let is_removed = message.is_removed;
-        let fields = message.fields;
 
-        if is_removed {
+        if message.is_removed {
+            self.replacements.truncate(first_replacement);
             self.splice.remove(at, field.raw);
             return true;
         }
 
         let start = at + field.raw.len() - content.len();
-        for (number, bytes) in fields {
-            let old = Fields::new(content).filter(|field| field.number == number);
-            self.splice.set(content, start, old.last(), number, &bytes);
+        for (number, bytes) in &self.replacements[first_replacement..] {
+            let old = Fields::new(content).filter(|field| field.number == *number);
+            self.splice.set(content, start, old.last(), *number, bytes);
         }
+        self.replacements.truncate(first_replacement);
+
         self.splice.close(at, field.raw, content);
         false
     }
