@@ -115,6 +115,7 @@ impl ByteRange {
 }
 
 /// `part` of `whole`, borrowed if `whole` is.
+#[inline]
 pub(crate) fn part_of<'a>(whole: &Cow<'a, [u8]>, part: &[u8]) -> Cow<'a, [u8]> {
     match whole {
         Cow::Borrowed(bytes) => Cow::Borrowed(ByteRange::within(bytes, part).slice(bytes)),
@@ -288,22 +289,28 @@ impl<'a> EncodedRecord<'a> {
 
     /// The contents of a repeated field, without borrowing the record.
     pub(crate) fn taken(&self, number: u32) -> Vec<Cow<'a, [u8]>> {
-        let content = |raw| Fields::new(raw).next()?.value.bytes();
-        if self.is_apart {
-            let parts = self.parts.iter().filter(|part| part.number == number);
-            let contents = parts.filter_map(|part| {
-                let bytes = content(self.raw(part))?;
-                Some(if part.is_new {
-                    Cow::Owned(bytes.to_vec())
-                } else {
-                    part_of(&self.source, bytes)
-                })
-            });
-            contents.collect()
-        } else {
-            let contents = self.all(number);
-            contents.map(|bytes| part_of(&self.source, bytes)).collect()
+        let mut contents = Vec::new();
+        if !self.is_apart {
+            let mut rest = &*self.source;
+            while let Some(field) = scan_field(rest) {
+                if field.number == number && field.has_length() {
+                    contents.push(part_of(&self.source, field.content));
+                }
+                rest = &rest[field.raw.len()..];
+            }
         }
+
+        for part in self.parts.iter().filter(|part| part.number == number) {
+            let Some(field) = scan_field(self.raw(part)).filter(RawField::has_length) else {
+                continue;
+            };
+            contents.push(if part.is_new {
+                Cow::Owned(field.content.to_vec())
+            } else {
+                part_of(&self.source, field.content)
+            });
+        }
+        contents
     }
 
     /// Replaces elements of a repeated field with ranges of `fields`, or removes them. `changes` is
@@ -765,7 +772,7 @@ impl FieldLocation {
     }
 
     /// Indexes the key and value of an attribute whose content ends at `end`.
-    #[inline]
+    #[inline(always)]
     fn read(&mut self, content: &[u8], end: usize) {
         let start = end - content.len();
         let (key, value) = attribute(content);
