@@ -231,6 +231,16 @@ impl AttributeEncoder {
     }
 }
 
+/// Appends a body whose `AnyValue` has `content` in field `number`. Its length is known, so unlike
+/// with [`write::nested`], a long line is not moved afterwards.
+fn write_body(out: &mut Vec<u8>, number: u32, content: &[u8]) {
+    const BODY_TAG: u8 = 0x2a;
+
+    out.push(BODY_TAG);
+    write::number(out, field_len(content.len()) as u64);
+    write::bytes(out, number, content);
+}
+
 /// Appends the fields of a `LogRecord`, except those with default values.
 fn write_record(out: &mut Vec<u8>, entry: &LogEntry, attributes: &mut AttributeEncoder) {
     write_time(out, 1, entry.timestamp.unwrap_or_default());
@@ -243,10 +253,11 @@ fn write_record(out: &mut Vec<u8>, entry: &LogEntry, attributes: &mut AttributeE
         write::bytes(out, 3, entry.severity.name().to_uppercase().as_bytes());
     }
 
-    write::nested(out, 5, |out| match &entry.body {
-        Value::String(text) if entry.is_raw => write::bytes(out, 7, &raw_bytes(text)),
-        body => write_any_value(out, body),
-    });
+    match &entry.body {
+        Value::String(text) if entry.is_raw => write_body(out, 7, &raw_bytes(text)),
+        Value::String(text) => write_body(out, 1, text.as_bytes()),
+        body => write::nested(out, 5, |out| write_any_value(out, body)),
+    }
     attributes.write(out, 6, &entry.attributes);
 
     if let Some(flags @ 1..) = entry.trace_flags.first().copied() {

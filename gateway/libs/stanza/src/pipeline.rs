@@ -68,7 +68,9 @@ pub(crate) struct OperatorRoute {
 #[derive(Debug, Default)]
 pub struct PipelineState {
     /// Incomplete entries, by the index of the operator that holds them and by source.
-    pub(crate) held: BTreeMap<(usize, String), PendingBatch>,
+    pub(crate) held: BTreeMap<(usize, String), Box<PendingBatch>>,
+    /// Reused for lookups in `held`.
+    pub(crate) source_buffer: String,
     /// The incomplete events of `beats_multiline`, by the index of the operator.
     partial: BTreeMap<usize, PartialEvent>,
     container_cache: ContainerCache,
@@ -102,6 +104,7 @@ impl OperatorPipeline {
     }
 
     /// Sends an entry through the operators.
+    #[inline]
     pub fn process(&self, entry: LogEntry, state: &mut PipelineState) {
         self.send(0, entry, state);
     }
@@ -164,12 +167,14 @@ impl OperatorPipeline {
     }
 
     /// Sends an entry to the outputs of an operator.
+    #[inline]
     pub(crate) fn forward(&self, from: usize, entry: LogEntry, state: &mut PipelineState) {
         if let Some(operator) = self.operators.get(from) {
             self.send_all(&operator.outputs, entry, state);
         }
     }
 
+    #[inline]
     fn send_all(&self, to: &[usize], entry: LogEntry, state: &mut PipelineState) {
         let Some((last, others)) = to.split_last() else {
             return state.drop("unrouted");
@@ -348,7 +353,7 @@ impl PipelineState {
     }
 
     fn first_incomplete_line(&self, next: u64) -> u64 {
-        let held = self.held.values().map(PendingBatch::first_line);
+        let held = self.held.values().map(|batch| batch.first_line());
         let held = held.chain(self.partial.values().map(PartialEvent::first_line));
         let mut bound = held.min().unwrap_or(next).min(next);
         loop {

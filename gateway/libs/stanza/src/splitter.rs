@@ -56,6 +56,12 @@ const RECENT_LINES: usize = 4;
 impl SplitConfig {
     fn trimmed<'t>(&self, text: &'t str) -> &'t str {
         const WHITESPACE: [char; 4] = ['\r', '\n', '\t', ' '];
+
+        // Most lines have nothing to trim, which shows without decoding characters.
+        if let [b'!'..=u8::MAX, .., b'!'..=u8::MAX] = text.as_bytes() {
+            return text;
+        }
+
         let text = if self.keeps_leading {
             text
         } else {

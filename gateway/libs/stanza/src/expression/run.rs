@@ -5,7 +5,7 @@ use std::{borrow::Cow, cmp::Ordering};
 use ottl::EvalError;
 
 use super::{BinaryOperator, ExpressionNode, collections, parser::object, time};
-use crate::{LogEntry, Value};
+use crate::{LogEntry, Value, field::find_field};
 
 /// Maximum number of elements in a range.
 const RANGE_MAX: i64 = 100_000;
@@ -281,7 +281,8 @@ pub(super) fn get_member<'e>(
 ) -> Evaluated<'e> {
     let found = match (&*container, name) {
         (Value::Null, _) if is_optional => return Ok(Cow::Owned(NULL)),
-        (Value::Object(_), name) => collections::key(name),
+        (Value::Object(_), Value::String(name)) => Cow::Borrowed(name.as_str()),
+        (Value::Object(_), name) => Cow::Owned(collections::key(name)),
         (Value::Array(values), index) => {
             let index = resolve_index(int(index)?, values.len());
             let value = index.and_then(|index| values.get(index)).cloned();
@@ -296,10 +297,12 @@ pub(super) fn get_member<'e>(
         (container, name) => return Err(format!("cannot get {name} from {container}").into()),
     };
     Ok(match container {
-        Cow::Borrowed(container) => container
-            .get(&found)
-            .map_or(Cow::Owned(NULL), Cow::Borrowed),
-        Cow::Owned(container) => Cow::Owned(container.get(&found).cloned().unwrap_or_default()),
+        Cow::Borrowed(container) => {
+            find_field(container, &found).map_or(Cow::Owned(NULL), Cow::Borrowed)
+        }
+        Cow::Owned(container) => {
+            Cow::Owned(find_field(&container, &found).cloned().unwrap_or_default())
+        }
     })
 }
 

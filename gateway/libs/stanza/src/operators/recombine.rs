@@ -98,24 +98,23 @@ impl RecombineOperator {
         entry: LogEntry,
         state: &mut PipelineState,
     ) -> Result<(), RecombineError> {
-        let (is_first, is_last) = match &self.rule {
-            BoundaryRule::First(condition) => (condition.is_true(&entry), Ok(false)),
-            BoundaryRule::Last(condition) => (Ok(false), condition.is_true(&entry)),
-            BoundaryRule::Marked => match entry.goes_on {
-                Some(goes_on) => (Ok(false), Ok(!goes_on)),
-                // Not a CRI log line.
-                None => {
-                    pipeline.forward(operator_index, entry, state);
-                    return Ok(());
+        let is_boundary = match (&self.rule, entry.goes_on) {
+            (BoundaryRule::First(condition) | BoundaryRule::Last(condition), _) => {
+                match condition.is_true(&entry) {
+                    Ok(matches) => matches,
+                    Err(error) => return Err(RecombineError::new(entry, error.into())),
                 }
-            },
-        };
-        let (is_first, is_last) = match (is_first, is_last) {
-            (Ok(is_first), Ok(is_last)) => (is_first, is_last),
-            (Err(error), _) | (_, Err(error)) => {
-                return Err(RecombineError::new(entry, error.into()));
+            }
+            (BoundaryRule::Marked, Some(goes_on)) => !goes_on,
+            // Not a CRI log line.
+            (BoundaryRule::Marked, None) => {
+                pipeline.forward(operator_index, entry, state);
+                return Ok(());
             }
         };
+        let is_first = is_boundary && matches!(self.rule, BoundaryRule::First(_));
+        let is_last = is_boundary && !is_first;
+
         let Some(text) = self.field.get(&entry).and_then(Value::as_str) else {
             let message = format!("the entry has no string at {}", self.field);
             return Err(RecombineError::new(entry, EntryError::invalid(message)));
@@ -126,12 +125,8 @@ impl RecombineOperator {
             return Ok(());
         }
 
-        let source = self.source.get(&entry).and_then(Value::as_str);
-        let mut key = (operator_index, source.unwrap_or(DEFAULT_SOURCE).to_owned());
-        if let (BoundaryRule::Marked, Some(stream)) = (&self.rule, entry.attributes.get(STREAM)) {
-            // A container may write to one stream while a line on the other is incomplete.
-            key.1 += &format!("\0{stream}");
-        }
+        let mut key = (operator_index, std::mem::take(&mut state.source_buffer));
+        self.write_source(&entry, &mut key.1);
         if is_first && let Some(batch) = state.held.remove(&key) {
             pipeline.forward(operator_index, batch.entry(), state);
         }
@@ -152,18 +147,21 @@ impl RecombineOperator {
             }
             None => {
                 self.flush_if_full(pipeline, operator_index, state);
-                state.held.entry(key.clone()).or_insert(PendingBatch {
-                    field: self.field.clone(),
-                    text: text.to_owned(),
-                    parts: 1,
-                    since: entry.observed,
-                    is_recognised: false,
-                    first_line: entry.lines.0,
-                    entry,
-                })
+                state
+                    .held
+                    .entry(key.clone())
+                    .or_insert(Box::new(PendingBatch {
+                        field: self.field.clone(),
+                        text: text.to_owned(),
+                        parts: 1,
+                        since: entry.observed,
+                        is_recognised: false,
+                        first_line: entry.lines.0,
+                        entry,
+                    }))
             }
         };
-        batch.is_recognised |= is_first || is_last;
+        batch.is_recognised |= is_boundary;
         let reaches = |count: usize, most: usize| most > 0 && count >= most;
         let is_whole = is_last
             || self.bytes_max > 0 && batch.text.len() > self.bytes_max
@@ -172,7 +170,22 @@ impl RecombineOperator {
         if is_whole && let Some(batch) = state.held.remove(&key) {
             pipeline.forward(operator_index, batch.entry(), state);
         }
+
+        state.source_buffer = key.1;
         Ok(())
+    }
+
+    /// Replaces `source` with the string that the parts of one combined entry have in common.
+    fn write_source(&self, entry: &LogEntry, source: &mut String) {
+        let identifier = self.source.get(entry).and_then(Value::as_str);
+        identifier.unwrap_or(DEFAULT_SOURCE).clone_into(source);
+
+        if matches!(self.rule, BoundaryRule::Marked)
+            && let Some(stream) = entry.attributes.field(STREAM)
+        {
+            // A container may write to one stream while a line on the other is incomplete.
+            *source += &format!("\0{stream}");
+        }
     }
 
     /// Flushes all batches if there are too many sources.
