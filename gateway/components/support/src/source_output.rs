@@ -84,6 +84,15 @@ impl SourceOutput {
         }
     }
 
+    /// Like [`Self::to`], for a source that encodes each OTLP body into a buffer of its exact size. The
+    /// WAL then shares the body with the source, which keeps it for retries, instead of copying it.
+    pub fn with_own_buffers(ctx: &ComponentContext, outputs: Fanout) -> Self {
+        Self {
+            intake: Intake::with_own_buffers(ctx),
+            ..Self::to(ctx, outputs)
+        }
+    }
+
     /// The same output for a source that cannot wait; see [`Intake::without_backpressure`].
     #[must_use]
     pub fn without_backpressure(&self) -> Self {

@@ -615,7 +615,7 @@ impl FilelogSource {
                 pinned_resource: pinned_resource.clone(),
                 ..FilelogSettings::new(arguments)?
             }),
-            output: SourceOutput::to(ctx, outputs.for_signal(Signal::Logs).clone()),
+            output: SourceOutput::with_own_buffers(ctx, outputs.for_signal(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(
                 arguments
