@@ -95,6 +95,11 @@ const BEARER: &[FieldMapping] = &[
             body.set("token", converter.text(token));
         }
     }),
+    custom("tokens", |converter, auth, body| {
+        if auth.get("filename").is_none() {
+            body.append(converter.part(&[texts("tokens")], auth));
+        }
+    }),
     elsewhere("filename"),
 ];
 
@@ -349,7 +354,7 @@ pub(super) fn convert(
             file.set("filename", converter.text(path));
             file.set("is_secret", "true");
             body.push(GeneratedBlock::new("local.file", &label, file));
-            arguments.set("token", format!("local.file.{label}.content"));
+            arguments.set("content", format!("local.file.{label}.content"));
         }
         body.push(GeneratedBlock::new(extension.component, &label, arguments));
         body.set_origins(start, entry.line);

@@ -325,6 +325,17 @@ fn convert_credentials(
     const BEARER: &[FieldMapping] = &[
         text("scheme").named("type"),
         text("token").named("credentials"),
+        custom("tokens", |converter, auth, body| {
+            if let Some(tokens) = auth
+                .get("tokens")
+                .filter(|_| auth.get("filename").is_none())
+            {
+                body.set(
+                    "credentials",
+                    converter.text(tokens.elements().first().unwrap_or(tokens)),
+                );
+            }
+        }),
         text("filename").named("credentials_file"),
         inexact("header", "the token is sent in `Authorization`"),
     ];

@@ -419,7 +419,7 @@ impl ReloadableValue {
         }
         match std::fs::read_to_string(path) {
             Ok(text) => {
-                let text = text.trim().to_owned();
+                let text = super::trim_credential(&text).to_owned();
                 *known = Some((Instant::now(), text.clone()));
                 Ok(text)
             }
@@ -598,7 +598,7 @@ mod tests {
             let old = Instant::now() - FILE_AGE;
             *cell.lock() = Some((old, "first".to_owned()));
         }
-        std::fs::write(&path, "second\n").unwrap();
+        std::fs::write(&path, "\u{feff}second\r\n").unwrap();
         assert_eq!(text.get().unwrap(), "second");
     }
 }

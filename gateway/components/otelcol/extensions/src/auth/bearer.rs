@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Refusal, RequestMetadata},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -25,14 +25,28 @@ use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, Identity, ServerAuth},
 };
+use support::ArgumentError;
 use syntax::Secret;
+use tokio_util::sync::CancellationToken;
 
-/// The arguments of `otelcol.auth.bearer`.
+const NO_TOKEN: &str = "content has no valid token; add one token per line";
+
+/// The arguments of `otelcol.auth.bearer`. Set exactly one of `token`, `tokens` and `content`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
 pub struct Arguments {
     /// The token.
     #[attr]
-    token: Secret,
+    token: Option<Secret>,
+    /// Several tokens. Receivers accept each of them, and exporters send the first. Specific to
+    /// Corten.
+    #[attr]
+    tokens: Option<Vec<Secret>>,
+    /// Like `tokens`, as the content of a file with one token per line. A word that starts with `#`
+    /// begins a comment. Invalid lines are skipped, and an empty file admits no client. Specific to
+    /// Corten.
+    #[attr]
+    content: Option<Secret>,
     /// The HTTP header or gRPC metadata key that carries the token.
     #[attr(default = "Authorization")]
     header: String,
@@ -44,10 +58,27 @@ pub struct Arguments {
     debug_metrics: Option<DebugMetrics>,
 }
 
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        match (&self.token, &self.tokens, &self.content) {
+            (None, Some(tokens), None) if tokens.is_empty() => {
+                Err(ArgumentError::new("tokens", "is empty"))
+            }
+            (Some(_), None, None) | (None, Some(_), None) | (None, None, Some(_)) => Ok(()),
+            _ => Err(ArgumentError::new(
+                "token",
+                "or tokens or content must be set, and only one of them",
+            )),
+        }
+    }
+}
+
 /// Exports the handler.
 #[derive(Debug)]
 pub struct Component {
     handler: AuthHandler,
+    problems: Vec<String>,
+    ctx: ComponentContext,
 }
 
 impl graph::Component for Component {
@@ -55,9 +86,25 @@ impl graph::Component for Component {
     type Exports = HandlerExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let token = Arc::new(BearerToken::new(&arguments)?);
-        let handler = AuthHandler::auth(ctx.id(), Some(token.clone()), Some(token));
-        Ok(Self { handler })
+        let tokens = Arc::new(BearerTokens::new(&arguments)?);
+        Ok(Self {
+            problems: tokens.problems.clone(),
+            handler: AuthHandler::auth(ctx.id(), Some(tokens.clone()), Some(tokens)),
+            ctx,
+        })
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        for problem in &self.problems {
+            tracing::warn!(component = %self.ctx.id(), "{problem}");
+        }
+        self.ctx.report(match self.problems.first() {
+            Some(problem) => Health::unhealthy(problem),
+            None => Health::healthy("the tokens are loaded"),
+        });
+
+        stop.cancelled().await;
+        Ok(())
     }
 
     fn exports(&self) -> HandlerExports {
@@ -67,51 +114,89 @@ impl graph::Component for Component {
     }
 }
 
-struct BearerToken {
+struct BearerTokens {
     header: HeaderName,
     scheme: String,
-    token: Secret,
-    value: HeaderValue,
+    /// Each token, and the header value that carries it.
+    entries: Vec<(Secret, HeaderValue)>,
+    problems: Vec<String>,
 }
 
-impl BearerToken {
+impl BearerTokens {
     fn new(arguments: &Arguments) -> Result<Self, String> {
-        let Arguments {
-            token,
+        let header = HeaderName::from_bytes(arguments.header.as_bytes())
+            .map_err(|_| format!("header {:?} is not a valid header name", arguments.header))?;
+        let mut tokens = Self {
             header,
-            scheme,
-            ..
-        } = arguments;
-        if token.expose().is_empty() {
-            return Err("token is empty".to_owned());
+            scheme: arguments.scheme.clone(),
+            entries: Vec::new(),
+            problems: Vec::new(),
+        };
+
+        for token in arguments
+            .token
+            .iter()
+            .chain(arguments.tokens.iter().flatten())
+        {
+            tokens.add_token(super::trim_credential(token.expose()))?;
         }
-        let name = HeaderName::from_bytes(header.as_bytes())
-            .map_err(|_| format!("header {header:?} is not a valid header name"))?;
-        let token = token.expose().trim_start_matches('\u{feff}');
-        let text = format!("{scheme} {token}");
-        // A token that is read from a file usually ends with a newline.
-        let mut value = HeaderValue::from_str(text.trim()).map_err(|_| {
-            "token is not a valid header value: it contains a character such as a line break"
-                .to_owned()
-        })?;
+        if let Some(content) = &arguments.content {
+            tokens.add_lines(content.expose());
+        }
+        Ok(tokens)
+    }
+
+    /// Never fails, because an error would keep the previous tokens, including revoked ones.
+    fn add_lines(&mut self, content: &str) {
+        for (index, line) in content.lines().enumerate() {
+            let token = strip_comment(super::trim_credential(line));
+            if !token.is_empty()
+                && let Err(error) = self.add_token(token)
+            {
+                self.problems
+                    .push(format!("content, line {}: {error}", index + 1));
+            }
+        }
+
+        if self.entries.is_empty() {
+            self.problems.push(NO_TOKEN.to_owned());
+        }
+    }
+
+    fn add_token(&mut self, token: &str) -> Result<(), &'static str> {
+        if token.is_empty() {
+            return Err("token is empty");
+        }
+
+        let text = format!("{} {token}", self.scheme);
+        let mut value = HeaderValue::from_str(text.trim()).map_err(
+            |_| "token is not a valid header value: it contains a character such as a line break",
+        )?;
         value.set_sensitive(true);
-        let token = Secret::new(token.trim());
-        Ok(Self {
-            header: name,
-            scheme: scheme.clone(),
-            token,
-            value,
-        })
+        self.entries.push((Secret::new(token), value));
+        Ok(())
     }
 }
 
-impl ClientAuth for BearerToken {
+/// A `#` inside a word is part of the token.
+fn strip_comment(line: &str) -> &str {
+    line.match_indices('#')
+        .map(|(index, _)| &line[..index])
+        .find(|before| before.is_empty() || before.ends_with(char::is_whitespace))
+        .map_or(line, str::trim_end)
+}
+
+impl ClientAuth for BearerTokens {
     fn apply(
         &self,
         _metadata: &RequestMetadata,
         headers: &mut HeaderMap,
     ) -> Result<(), ClientAuthError> {
-        headers.insert(self.header.clone(), self.value.clone());
+        let (_, value) = self
+            .entries
+            .first()
+            .ok_or_else(|| ClientAuthError::Token(NO_TOKEN.into()))?;
+        headers.insert(self.header.clone(), value.clone());
         Ok(())
     }
 
@@ -120,14 +205,17 @@ impl ClientAuth for BearerToken {
     }
 }
 
-impl ServerAuth for BearerToken {
+impl ServerAuth for BearerTokens {
     fn authenticate<'a>(
         &'a self,
         headers: &'a HeaderMap,
     ) -> BoxFuture<'a, Result<Identity, Refusal>> {
         let sent = super::header_credentials(headers, &self.header, &self.scheme);
-        let known =
-            |sent: &str| super::secrets_equal(sent.as_bytes(), self.token.expose().as_bytes());
+        let known = |sent: &str| {
+            self.entries
+                .iter()
+                .any(|(token, _)| super::secrets_equal(sent.as_bytes(), token.expose().as_bytes()))
+        };
         let identity = sent.is_some_and(known).then(Identity::new);
         Box::pin(async { identity.ok_or_else(super::invalid_credentials) })
     }
@@ -145,9 +233,11 @@ impl ServerAuth for BearerToken {
 mod tests {
     use super::*;
 
-    fn bearer_token(token: &str, header: &str, scheme: &str) -> Result<BearerToken, String> {
-        BearerToken::new(&Arguments {
-            token: Secret::new(token),
+    fn bearer_token(token: &str, header: &str, scheme: &str) -> Result<BearerTokens, String> {
+        BearerTokens::new(&Arguments {
+            token: Some(Secret::new(token)),
+            tokens: None,
+            content: None,
             header: header.to_owned(),
             scheme: scheme.to_owned(),
             debug_metrics: None,
@@ -203,11 +293,41 @@ mod tests {
     fn invalid_arguments_are_rejected_without_revealing_the_token() {
         for (secret, header) in [
             ("", "Authorization"),
+            ("\n", "Authorization"),
             ("a\nb", "Authorization"),
             ("a", "a b"),
         ] {
             let refusal = bearer_token(secret, header, "Bearer").err().unwrap();
             assert!(!refusal.contains("a\nb"), "{refusal}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_listed_tokens_are_accepted_and_the_first_is_sent() {
+        for (text, accepted, problems) in [
+            (r#"tokens = ["a", "b#c"]"#, &["a", "b#c"][..], 0),
+            (
+                r#"content = "\ufeff#d\r\na # shop\r\n\r\nb#c""#,
+                &["a", "b#c"][..],
+                0,
+            ),
+            (r#"content = "x\ry\na""#, &["a"][..], 1),
+            (r#"content = "\n""#, &[][..], 1),
+        ] {
+            let arguments: Arguments = support::testing::decode(text).unwrap();
+            let tokens = BearerTokens::new(&arguments).unwrap();
+            assert_eq!(tokens.problems.len(), problems, "{text}");
+
+            let mut headers = HeaderMap::new();
+            let sent = tokens.apply(&RequestMetadata::default(), &mut headers);
+            assert_eq!(sent.is_err(), accepted.is_empty(), "{text}");
+            assert!(sent.is_err() || headers["authorization"] == "Bearer a");
+
+            for token in ["", "a", "b", "b#c", "#d", "shop"] {
+                headers.insert("authorization", format!("Bearer {token}").parse().unwrap());
+                let is_accepted = tokens.authenticate(&headers).await.is_ok();
+                assert_eq!(is_accepted, accepted.contains(&token), "{token} in {text}");
+            }
         }
     }
 }

@@ -35,6 +35,11 @@ fn header_credentials<'a>(
     head.eq_ignore_ascii_case(scheme).then(|| tail.trim_start())
 }
 
+/// Removes the byte order mark and the line break that editors add to a file.
+fn trim_credential(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim()
+}
+
 /// The result of the last token request, as an `Authorization` value.
 #[derive(Debug, Default)]
 struct CachedToken(Mutex<Option<Result<HeaderValue, ComponentError>>>);
