@@ -1,6 +1,9 @@
 //! Both exporters over TLS, through proxies, and with credentials.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use corten::{
     batch::{Codec, RequestMetadata},
@@ -333,4 +336,43 @@ fn storage_and_auth_handlers_are_not_interchangeable() {
         refusal.contains("disk does not support client authentication"),
         "{refusal}"
     );
+}
+
+#[derive(Default)]
+struct RejectionCounter(AtomicUsize);
+
+impl ClientAuth for RejectionCounter {
+    fn apply(&self, _: &RequestMetadata, _: &mut HeaderMap) -> Result<(), ClientAuthError> {
+        Ok(())
+    }
+
+    fn report_rejection(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn is_secret(&self) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn rejected_credentials_are_reported_to_the_handler() {
+    for (status, rejections) in [(503, 0), (401, 2)] {
+        let counter = Arc::new(RejectionCounter::default());
+        let handler = AuthHandler::auth(&"auth".into(), Some(counter.clone()), None);
+        let mut scope = Object::default();
+        scope.insert("creds".to_owned(), handler.to_value());
+
+        let backend = MockBackend::start(move |_| http(status, &[], "")).await;
+        let text = format!(
+            "client {{ endpoint = \"http://{}\"\n auth = creds }}",
+            backend.address
+        );
+        let to_grpc = otlp::GrpcBackend::new(&decode_in(&text, &scope).unwrap()).unwrap();
+        let to_http = otlphttp::OtlpHttpBackend::new(&decode_in(&text, &scope).unwrap()).unwrap();
+
+        assert_ne!(to_grpc.send(from("a")).await, DeliveryVerdict::Delivered);
+        assert_ne!(to_http.send(from("a")).await, DeliveryVerdict::Delivered);
+        assert_eq!(counter.0.load(Ordering::Relaxed), rejections);
+    }
 }

@@ -62,6 +62,9 @@ pub trait ClientAuth: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Reports that the backend rejected the credentials, so that a revoked token can be replaced.
+    fn report_rejection(&self) {}
+
     /// Whether the credentials must only be sent over TLS.
     fn is_secret(&self) -> bool;
 

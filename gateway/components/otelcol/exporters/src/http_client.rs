@@ -200,9 +200,15 @@ impl PostClient {
             http_request(Method::POST, url.clone(), headers, body),
             self.timeout,
         );
-        response
+        let response = response
             .await
-            .map_err(|error| DeliveryVerdict::no_response(&error))
+            .map_err(|error| DeliveryVerdict::no_response(&error))?;
+        if let Some(auth) = &self.auth
+            && response.status == http::StatusCode::UNAUTHORIZED
+        {
+            auth.report_rejection();
+        }
+        Ok(response)
     }
 }
 

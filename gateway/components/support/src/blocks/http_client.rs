@@ -17,7 +17,7 @@ pub use assertion::OAuth2Grant;
 pub use authorization::{Authorization, BasicAuth};
 pub use client::{HttpClient, resolve};
 pub use error::{CredentialsError, HttpClientError, RequestError, TokenError};
-pub use oauth2::OAuth2;
+pub use oauth2::{OAuth2, OAuth2TokenSource};
 pub use tls::{TlsConfig, TlsConfigError};
 pub use url::{UrlError, url};
 

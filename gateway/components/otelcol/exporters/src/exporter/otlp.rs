@@ -364,6 +364,7 @@ impl GrpcBackend {
         };
         let exchange = pin!(async move {
             let (result, features) = self.channel.export(call).await;
+            self.report_rejection(result.as_ref().err());
             let verdict = match result {
                 Ok(message) => classify::grpc(signal, Ok(&message)),
                 Err(CallError::Status(status)) => classify::grpc(signal, Err(&status)),
@@ -410,7 +411,17 @@ impl GrpcBackend {
             headers,
             timeout: self.timeout,
         };
-        Ok(self.channel.unary(call).await)
+        let result = self.channel.unary(call).await;
+        self.report_rejection(result.as_ref().err());
+        Ok(result)
+    }
+
+    fn report_rejection(&self, error: Option<&CallError>) {
+        if let (Some(auth), Some(CallError::Status(status))) = (&self.auth, error)
+            && status.code() == tonic::Code::Unauthenticated
+        {
+            auth.report_rejection();
+        }
     }
 }
 

@@ -352,7 +352,14 @@ impl OtlpHttpBackend {
         *post.headers_mut() = headers;
         let exchange = pin!(async move {
             // The uplink enforces the timeout.
-            match self.client.send(post, Duration::MAX).await {
+            let result = self.client.send(post, Duration::MAX).await;
+            if let (Some(auth), Ok(response)) = (&self.auth, &result)
+                && response.status == http::StatusCode::UNAUTHORIZED
+            {
+                auth.report_rejection();
+            }
+
+            match result {
                 Ok(response) => UplinkResponse {
                     verdict: classify::http(
                         signal,

@@ -21,7 +21,7 @@ use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
 };
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use otelcol_shared::{
     DebugMetrics,
     blocks::ClientTlsBlock,
@@ -29,16 +29,25 @@ use otelcol_shared::{
 };
 use support::{
     ArgumentError, ArgumentWarning,
-    blocks::http_client::{HttpClient, HttpClientArguments, OAuth2, OAuth2Grant, TlsConfig},
+    blocks::http_client::{OAuth2, OAuth2Grant, OAuth2TokenSource, TlsConfig},
 };
 use syntax::Secret;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::CachedToken;
 
-/// How often the token's expiry is checked. The HTTP client renews it 10 s before it expires.
-const CHECK_INTERVAL: Duration = Duration::from_secs(4);
+/// The delay after a failed token request.
+const RETRY_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Keeps a token from expiring in flight.
+const EXPIRY_BUFFER_MIN: Duration = Duration::from_secs(10);
+
+/// A younger token is kept even if it is rejected, because issuers limit token requests.
+const REJECTED_AGE_MIN: Duration = Duration::from_secs(30);
 
 /// The arguments of `otelcol.auth.oauth2`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -72,11 +81,9 @@ pub struct Arguments {
     /// Timeout of a token request; zero means 10 s.
     #[attr(default = "0s")]
     timeout: Duration,
-    /// How long before its expiry a token is renewed.
-    #[attr(
-        default = "5m",
-        unused = "a token is always renewed 10 s before it expires"
-    )]
+    /// How long before its expiry a token is renewed: at least 10 s, but at most half of its
+    /// lifetime. A token that the backend rejects is renewed early.
+    #[attr(default = "5m")]
     expiry_buffer: Duration,
     /// Configures TLS for the token endpoint.
     #[block]
@@ -117,13 +124,12 @@ impl Arguments {
     }
 
     /// Converts the arguments to those of the Prometheus-style HTTP client.
-    fn client(&self) -> Result<HttpClientArguments, String> {
+    fn to_oauth2(&self) -> Result<OAuth2, String> {
         let client_id = match self.client_id_file.as_str() {
             "" => self.client_id.clone(),
             file => std::fs::read_to_string(file)
-                .map_err(|error| format!("client_id_file: cannot read {file}: {error}"))?
-                .trim()
-                .to_owned(),
+                .map(|text| super::trim_credential(&text).to_owned())
+                .map_err(|error| format!("client_id_file: cannot read {file}: {error}"))?,
         };
 
         let params = self.endpoint_params.iter();
@@ -133,7 +139,7 @@ impl Arguments {
             _ => None,
         };
 
-        let oauth2 = OAuth2 {
+        Ok(OAuth2 {
             client_id,
             client_secret: secret,
             client_secret_file: self.client_secret_file.clone(),
@@ -146,10 +152,6 @@ impl Arguments {
             token_url: self.token_url.clone(),
             grant: self.grant.clone(),
             tls_config: self.tls.as_ref().map(tls_config),
-        };
-        Ok(HttpClientArguments {
-            oauth2: Some(oauth2),
-            ..HttpClientArguments::default()
         })
     }
 }
@@ -200,9 +202,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = async {
+            let mut expiry = Instant::now();
             loop {
-                self.holder.renew().await;
-                sleep(CHECK_INTERVAL).await;
+                let delay = self.holder.renew(&mut expiry).await;
+                self.holder.wait_for_renewal(delay).await;
             }
         };
         stop.run_until_cancelled(work).await;
@@ -213,7 +216,9 @@ impl graph::Component for Component {
 /// The current token.
 #[derive(Debug)]
 struct TokenCache {
-    client: HttpClient,
+    source: OAuth2TokenSource,
+    expiry_buffer: Duration,
+    rejected: Notify,
     timeout: Duration,
     held: CachedToken,
 }
@@ -221,7 +226,9 @@ struct TokenCache {
 impl TokenCache {
     fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
         Ok(Self {
-            client: HttpClient::new(&arguments.client()?)?,
+            source: OAuth2TokenSource::new(&arguments.to_oauth2()?)?,
+            expiry_buffer: arguments.expiry_buffer.max(EXPIRY_BUFFER_MIN),
+            rejected: Notify::new(),
             timeout: match arguments.timeout {
                 Duration::ZERO => Duration::from_secs(10),
                 timeout => timeout,
@@ -230,15 +237,45 @@ impl TokenCache {
         })
     }
 
-    /// Fetches a token if the current one is about to expire.
-    async fn renew(&self) {
-        let found = match timeout(self.timeout, self.client.authorization()).await {
-            Ok(Ok(Some(value))) => Ok(value),
-            Ok(Ok(None)) => Err("the token endpoint returned no token".into()),
-            Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(format!("the token request timed out after {:?}", self.timeout).into()),
+    /// Replaces the token and its `expiry`, and returns the delay until the next renewal.
+    async fn renew(&self, expiry: &mut Instant) -> Duration {
+        match self.fetch_header().await {
+            Ok((value, lifetime)) => {
+                self.held.hold(Ok(value));
+                *expiry = Instant::now() + lifetime;
+                lifetime - self.expiry_buffer.min(lifetime / 2)
+            }
+            Err(error) => {
+                // The previous token stays in use while it is valid.
+                if Instant::now() + EXPIRY_BUFFER_MIN >= *expiry {
+                    self.held.hold(Err(error));
+                }
+                RETRY_INTERVAL
+            }
+        }
+    }
+
+    async fn fetch_header(&self) -> Result<(HeaderValue, Duration), ComponentError> {
+        let (authorization, lifetime) =
+            timeout(self.timeout, self.source.fetch_token())
+                .await
+                .map_err(|_| format!("the token request timed out after {:?}", self.timeout))??;
+
+        let mut value = HeaderValue::from_str(authorization.expose())
+            .map_err(|_| "the issued token is not a valid header value")?;
+        value.set_sensitive(true);
+        Ok((value, lifetime))
+    }
+
+    async fn wait_for_renewal(&self, delay: Duration) {
+        let rejection = async {
+            sleep(REJECTED_AGE_MIN).await;
+            self.rejected.notified().await;
         };
-        self.held.hold(found);
+        tokio::select! {
+            () = sleep(delay) => {}
+            () = rejection => {}
+        }
     }
 }
 
@@ -249,6 +286,10 @@ impl ClientAuth for TokenCache {
         headers: &mut HeaderMap,
     ) -> Result<(), ClientAuthError> {
         self.held.apply(headers)
+    }
+
+    fn report_rejection(&self) {
+        self.rejected.notify_waiters();
     }
 
     fn is_secret(&self) -> bool {
@@ -281,16 +322,31 @@ mod tests {
              endpoint_params = {{ audience = [\"x\"] }}"
         ))
         .unwrap();
-        let cache = TokenCache::new(&arguments).unwrap();
+        let mut cache = TokenCache::new(&arguments).unwrap();
         let mut headers = HeaderMap::new();
         let error = cache.apply(&RequestMetadata::default(), &mut headers);
         assert!(matches!(error, Err(ClientAuthError::TokenPending)));
-        cache.renew().await;
+
+        let mut expiry = Instant::now();
+        assert_eq!(cache.renew(&mut expiry).await, Duration::from_secs(3300));
+
+        // A failed renewal keeps the token until it expires.
+        let mut broken = arguments.to_oauth2().unwrap();
+        broken.token_url.push_str("/missing");
+        cache.source = OAuth2TokenSource::new(&broken).unwrap();
+        assert_eq!(cache.renew(&mut expiry).await, RETRY_INTERVAL);
         cache
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap();
         assert_eq!(headers[header::AUTHORIZATION], "Bearer sesame");
         assert!(headers[header::AUTHORIZATION].is_sensitive());
+
+        cache.renew(&mut Instant::now()).await;
+        assert!(
+            cache
+                .apply(&RequestMetadata::default(), &mut headers)
+                .is_err()
+        );
         server.abort();
     }
 
@@ -310,6 +366,24 @@ mod tests {
         ] {
             let error = decode::<Arguments>(arguments).unwrap_err();
             assert!(error.contains(name), "{error}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rejected_token_is_renewed_early_unless_it_is_new() {
+        let arguments: Arguments =
+            decode("client_id = \"a\"\nclient_secret = \"b\"\ntoken_url = \"http://a/token\"")
+                .unwrap();
+        let cache = TokenCache::new(&arguments).unwrap();
+
+        for (rejected_after, renewed_after) in [(1, 3000), (100, 100)] {
+            let start = Instant::now();
+            let reject = async {
+                sleep(Duration::from_secs(rejected_after)).await;
+                cache.report_rejection();
+            };
+            tokio::join!(cache.wait_for_renewal(Duration::from_secs(3000)), reject);
+            assert_eq!(start.elapsed().as_secs(), renewed_after);
         }
     }
 }

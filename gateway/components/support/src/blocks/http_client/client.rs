@@ -305,15 +305,6 @@ impl HttpClient {
         read_whole(response, &head.uri, limit, bytes_max).await
     }
 
-    /// Returns the current value of the `Authorization` header.
-    ///
-    /// # Errors
-    /// Fails if credentials are unavailable.
-    #[boxed]
-    pub async fn authorization(&self) -> Result<Option<HeaderValue>, CredentialsError> {
-        self.shared.scheme.header().await
-    }
-
     async fn request(
         &self,
         (method, body): (Method, Bytes),

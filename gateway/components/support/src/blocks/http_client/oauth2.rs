@@ -130,7 +130,7 @@ impl OAuth2 {
 }
 
 /// Fetches and caches a client's token.
-pub(super) struct OAuth2TokenSource {
+pub struct OAuth2TokenSource {
     client: PooledClient,
     url: Uri,
     id: String,
@@ -182,7 +182,11 @@ struct TokenResponse {
 }
 
 impl OAuth2TokenSource {
-    pub(super) fn new(block: &OAuth2) -> Result<Self, HttpClientError> {
+    /// Creates a source that has no token yet.
+    ///
+    /// # Errors
+    /// Fails if the token URL, the TLS settings or the signing key are invalid.
+    pub fn new(block: &OAuth2) -> Result<Self, HttpClientError> {
         let settings = client_settings(block.proxy(), block.tls_config.as_ref(), true)
             .map_err(|error| HttpClientError::OAuth2(Box::new(error)))?;
         let mut form = BTreeMap::from([("grant_type".to_owned(), "client_credentials".to_owned())]);
@@ -222,20 +226,29 @@ impl OAuth2TokenSource {
         if let Some(authorization) = self.cached() {
             return Ok(authorization);
         }
-        let given = self.request_token().await;
-        let given = given.map_err(|error| CredentialsError::Token {
-            url: self.url.to_string(),
-            source: Box::new(error),
-        })?;
+        let (authorization, lifetime) = self.fetch_token().await?;
         let since = Instant::now();
-        let lifetime = given.lifetime();
-        let authorization = given.authorization();
         *self.cached.lock() = Some(CachedToken {
             authorization: authorization.clone(),
             since,
             until: since + lifetime - RENEWAL_MARGIN.min(lifetime / 2),
         });
         Ok(authorization)
+    }
+
+    /// Bypasses the cache, and returns a new `Authorization` header value with its lifetime.
+    ///
+    /// # Errors
+    /// Fails if the token request fails.
+    pub async fn fetch_token(&self) -> Result<(Secret, Duration), CredentialsError> {
+        let response = self
+            .request_token()
+            .await
+            .map_err(|error| CredentialsError::Token {
+                url: self.url.to_string(),
+                source: Box::new(error),
+            })?;
+        Ok((response.authorization(), response.lifetime()))
     }
 
     /// Discards a rejected token. Returns true if it was old enough for a new one to help.
