@@ -16,7 +16,7 @@
 //! }
 //! ```
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use engine::{
@@ -28,17 +28,15 @@ use otelcol_shared::{
     DebugMetrics,
     handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, ServerAuth, UserBinding},
 };
-use parking_lot::Mutex;
 use support::ArgumentError;
 use syntax::Secret;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::users::{TenantRules, UserList, UserRegistry};
-
-/// How long the content of a credentials file is cached. It is short enough for rotation, and long
-/// enough to make the reads negligible.
-const FILE_AGE: Duration = Duration::from_secs(5);
+use super::{
+    reloadable_value::ReloadableValue,
+    users::{TenantRules, UserList, UserRegistry},
+};
 
 /// How often the htpasswd file is checked for changes.
 const HTPASSWD_INTERVAL: Duration = Duration::from_secs(1);
@@ -389,54 +387,6 @@ impl ClientAuth for BasicCredentials {
     }
 }
 
-/// A configured value, or the content of a file that may change.
-enum ReloadableValue {
-    Given(String),
-    File(PathBuf, Mutex<Option<(Instant, String)>>),
-}
-
-impl ReloadableValue {
-    fn new(file: Option<&String>, text: Option<&str>) -> Option<Self> {
-        let file = file.filter(|path| !path.is_empty());
-        match file {
-            Some(path) => Some(Self::File(path.into(), Mutex::default())),
-            None => text
-                .filter(|text| !text.is_empty())
-                .map(|text| Self::Given(text.to_owned())),
-        }
-    }
-
-    fn get(&self) -> Result<String, ClientAuthError> {
-        let (path, cell) = match self {
-            Self::Given(text) => return Ok(text.clone()),
-            Self::File(path, cell) => (path, cell),
-        };
-        let mut known = cell.lock();
-        if let Some((read, text)) = &*known
-            && read.elapsed() < FILE_AGE
-        {
-            return Ok(text.clone());
-        }
-        match std::fs::read_to_string(path) {
-            Ok(text) => {
-                let text = super::trim_credential(&text).to_owned();
-                *known = Some((Instant::now(), text.clone()));
-                Ok(text)
-            }
-            // Use the previous content while the file is being replaced.
-            Err(source) => {
-                known
-                    .as_ref()
-                    .map(|(_, text)| text.clone())
-                    .ok_or_else(|| ClientAuthError::File {
-                        path: path.clone(),
-                        source,
-                    })
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
@@ -584,21 +534,5 @@ mod tests {
             ..basic_arguments(None, None)
         };
         assert!(BasicCredentials::new(&half).is_err());
-    }
-
-    #[test]
-    fn credential_files_are_read_on_demand() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("password");
-        let text = ReloadableValue::new(Some(&path.display().to_string()), Some("given")).unwrap();
-        assert!(text.get().unwrap_err().to_string().contains("cannot read"));
-        std::fs::write(&path, "first\n").unwrap();
-        assert_eq!(text.get().unwrap(), "first");
-        if let ReloadableValue::File(_, cell) = &text {
-            let old = Instant::now() - FILE_AGE;
-            *cell.lock() = Some((old, "first".to_owned()));
-        }
-        std::fs::write(&path, "\u{feff}second\r\n").unwrap();
-        assert_eq!(text.get().unwrap(), "second");
     }
 }

@@ -7,6 +7,7 @@ pub mod headers;
 mod htpasswd;
 pub mod oauth2;
 pub mod oidc;
+mod reloadable_value;
 pub mod sigv4;
 mod users;
 
