@@ -886,3 +886,18 @@ fn fluent_bit_rules_that_hide_no_secret_still_run() {
     let source = fluent_bit("Name kubernetes_events", rules, RAW);
     check_inexact(Format::Fluentbit, &source, "without this change");
 }
+
+#[test]
+fn remote_write_accepts_a_header_setter_that_only_forwards_the_tenant() {
+    let source = "
+extensions: {headers_setter: {headers: [{key: X-Scope-OrgID, from_context: SOURCE}]}}
+receivers: {otlp: {protocols: {http: {include_metadata: true}}}}
+exporters: {prometheusremotewrite: {endpoint: 'http://mimir', auth: {authenticator: headers_setter}}}
+service:
+  extensions: [headers_setter]
+  pipelines: {metrics: {receivers: [otlp], exporters: [prometheusremotewrite]}}";
+
+    for (header, cause) in [("x-scope-orgid", ""), ("team", "`auth` is not converted")] {
+        check(Format::Otelcol, &source.replace("SOURCE", header), cause);
+    }
+}

@@ -180,6 +180,64 @@ service:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn header_setter_combines_claims_defaults_files_and_a_token() {
+    let issuer = MockIssuer::start().await;
+    let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    issuer.publish(Some(&key));
+
+    let received = Arc::new(Mutex::new(HeaderMap::new()));
+    let recorded = received.clone();
+    let record = move |headers: HeaderMap| async move { *recorded.lock() = headers };
+    let (_backend, url) =
+        MockStore::<u64>::serve(Router::new().route("/v1/logs", post(record))).await;
+
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("tokens"), "new # shop\nold\n").unwrap();
+    std::fs::write(directory.path().join("region"), "north\n").unwrap();
+    let address = test_support::free_address().to_string();
+    let yaml = "
+extensions:
+  oidc: {issuer_url: 'ISSUER', audience: corten}
+  bearertokenauth: {filename: 'DIRECTORY/tokens'}
+  headers_setter:
+    additional_auth: bearertokenauth
+    headers:
+      - {key: org, from_attribute: claims.org, default_value: unknown}
+      - {key: team, from_context: team, default_value: unknown}
+      - {key: region, value_file: 'DIRECTORY/region'}
+receivers: {otlp: {protocols: {http: {endpoint: 'ADDRESS', auth: {authenticator: oidc}}}}}
+exporters: {otlphttp: {endpoint: 'BACKEND', auth: {authenticator: headers_setter}}}
+service:
+  extensions: [oidc, headers_setter, bearertokenauth]
+  pipelines: {logs: {receivers: [otlp], exporters: [otlphttp]}}";
+    let yaml = yaml
+        .replace("ISSUER", &issuer.url)
+        .replace("ADDRESS", &address)
+        .replace("BACKEND", &url)
+        .replace("DIRECTORY", directory.path().to_str().unwrap());
+    let gateway =
+        test_support::Gateway::start(directory.path(), &yaml, &["--config.format=otelcol"])
+            .await
+            .unwrap();
+
+    let claims = json!({"iss": issuer.url, "aud": "corten", "exp": u32::MAX, "org": 42});
+    let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &key).unwrap();
+    let headers = [
+        ("content-type", "application/json"),
+        ("authorization", &format!("Bearer {token}")),
+    ];
+    let body = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{}]}]}]}"#;
+    let response =
+        test_support::http_request(&address, ::http::Method::POST, "/v1/logs", &headers, body);
+    assert_accepted(response.await.unwrap());
+
+    test_support::eventually(async || !received.lock().is_empty()).await;
+    let sent = ["authorization", "org", "team", "region"].map(|name| received.lock()[name].clone());
+    assert_eq!(sent, ["Bearer new", "42", "unknown", "north"]);
+    assert!(!gateway.log().contains("no receiver provides"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn jwt_is_verified_through_key_rotation_and_issuer_outages() {
     let issuer = MockIssuer::start().await;
     let gateway = TenantGateway::start(&format!(

@@ -3,7 +3,7 @@
 
 use super::{
     CollectorComponent, known, label_of, prometheus,
-    transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER, READ_ONLY_SERVER},
+    transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER, READ_ONLY_SERVER, refer},
 };
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
@@ -103,17 +103,29 @@ const BEARER: &[FieldMapping] = &[
     elsewhere("filename"),
 ];
 
-const HEADERS: &[FieldMapping] = &[blocks(
-    "headers",
-    &[
-        text("key"),
-        custom("value", header_value).absent("none"),
-        text("from_context"),
-        text("from_attribute"),
-        text("action").default("upsert"),
-    ],
-)
-.named("header")];
+const HEADERS: &[FieldMapping] = &[
+    custom("additional_auth", |converter, setter, body| {
+        refer(
+            converter,
+            setter.get("additional_auth"),
+            "additional_auth",
+            body,
+        );
+    }),
+    blocks(
+        "headers",
+        &[
+            text("key"),
+            custom("value", header_value).absent("none"),
+            text("from_context"),
+            text("from_attribute"),
+            text("value_file"),
+            text("default_value"),
+            text("action").default("upsert"),
+        ],
+    )
+    .named("header"),
+];
 
 /// The result requires a value even for a header that is deleted.
 fn header_value(converter: &mut Converter, header: &YamlNode, body: &mut BlockBody) {
@@ -304,11 +316,21 @@ pub(super) fn convert(
 ) {
     let nothing = YamlNode::default();
     let all = root.get("extensions").unwrap_or(&nothing);
-    for id in service
+    let is_additional_auth = |name: &str| {
+        all.entries()
+            .iter()
+            .any(|entry| entry.value.text_of("additional_auth") == name)
+    };
+
+    // An extension can only refer to those that are already converted.
+    let mut ids: Vec<&YamlNode> = service
         .get("extensions")
-        .map(YamlNode::elements)
-        .unwrap_or_default()
-    {
+        .into_iter()
+        .flat_map(YamlNode::elements)
+        .collect();
+    ids.sort_by_key(|id| !id.text().is_some_and(is_additional_auth));
+
+    for id in ids {
         let name = id.text().unwrap_or_default();
         let Some(entry) = all.entry(name) else {
             let message = format!("`{name}` is not defined in `extensions`");
@@ -318,7 +340,7 @@ pub(super) fn convert(
             continue;
         };
         let kind = super::parts(name).0;
-        if kind == prometheus::SIGV4 && !signs_otlp(root, name) {
+        if kind == prometheus::SIGV4 && !signs_otlp(root, name) && !is_additional_auth(name) {
             continue;
         }
         // It becomes part of each receiver that refers to it.

@@ -363,6 +363,9 @@ fn convert_credentials(
             let arguments = converter.part(BEARER, extension);
             body.block("authorization", arguments);
         }
+        // Remote write sends the tenant without any setting.
+        "headers_setter"
+            if component == "prometheus.remote_write" && only_forwards_tenant(extension) => {}
         SIGV4 if component == "prometheus.remote_write" => {
             let arguments = converter.convert(SIGNATURE, extension);
             body.block("sigv4", arguments);
@@ -370,4 +373,17 @@ fn convert_credentials(
         _ => return None,
     }
     Some(body)
+}
+
+fn only_forwards_tenant(setter: &YamlNode) -> bool {
+    let Some([header]) = setter.get("headers").map(YamlNode::elements) else {
+        return false;
+    };
+    let is_tenant = |key: &str| header.text_of(key).eq_ignore_ascii_case("x-scope-orgid");
+
+    is_tenant("key")
+        && is_tenant("from_context")
+        && matches!(header.text_of("action"), "" | "insert" | "upsert")
+        && header.get("default_value").is_none()
+        && setter.get("additional_auth").is_none()
 }

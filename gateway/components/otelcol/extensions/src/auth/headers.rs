@@ -25,14 +25,22 @@ use engine::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use otelcol_shared::{
     DebugMetrics,
-    handler::{AuthHandler, ClientAuth, ClientAuthError, HandlerExports, attribute_key},
+    handler::{
+        AuthHandler, ClientAuth, ClientAuthError, HandlerExports, RequestSigner, attribute_key,
+    },
 };
 use support::ArgumentError;
 use syntax::OptionalSecret;
 
+use super::reloadable_value::ReloadableValue;
+
 /// The arguments of `otelcol.auth.headers`. Headers are applied in order.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
+    /// The handler of another `otelcol.auth` component, which adds its credentials before these
+    /// headers are applied. Specific to Corten.
+    #[attr]
+    additional_auth: Option<AuthHandler>,
     /// A header to set.
     #[block(name = "header")]
     headers: Vec<HeaderBlock>,
@@ -51,7 +59,8 @@ pub struct HeaderBlock {
     /// The action to perform on the header.
     #[attr(default = HeaderAction::Upsert)]
     action: HeaderAction,
-    /// An attribute of the authenticated client. The only one is `username`.
+    /// An attribute of the authenticated client: `username`, or from `otelcol.auth.oidc`,
+    /// `subject`, `membership` or `claims.NAME`. Only the first value of a list is sent.
     #[attr]
     from_attribute: Option<String>,
     /// A header or gRPC metadata key of the client's request. The receiver must set
@@ -61,6 +70,13 @@ pub struct HeaderBlock {
     /// A fixed value.
     #[attr]
     value: Option<OptionalSecret>,
+    /// Path of a file that contains the value, and is read again when it changes. Specific to Corten.
+    #[attr(file)]
+    value_file: Option<String>,
+    /// The value to send if that of `from_context` or `from_attribute` is missing or empty. Specific
+    /// to Corten.
+    #[attr]
+    default_value: Option<OptionalSecret>,
 }
 
 /// An action on a header.
@@ -91,17 +107,20 @@ impl HeaderBlock {
         }
         let sources = [
             self.value.is_some(),
+            self.value_file
+                .as_ref()
+                .is_some_and(|path| !path.is_empty()),
             self.from_context.is_some(),
             self.from_attribute.is_some(),
         ];
         match sources.iter().filter(|given| **given).count() {
             1 => {}
             0 => {
-                let reason = "needs one of value, from_context and from_attribute";
+                let reason = "needs one of value, value_file, from_context and from_attribute";
                 return Err(ArgumentError::new("key", reason));
             }
             _ => {
-                let reason = "takes only one of value, from_context and from_attribute";
+                let reason = "takes only one of value, value_file, from_context and from_attribute";
                 return Err(ArgumentError::new("key", reason));
             }
         }
@@ -113,12 +132,23 @@ impl HeaderBlock {
         Ok(())
     }
 
+    fn is_from_client(&self) -> bool {
+        self.from_context.is_some() || self.from_attribute.is_some()
+    }
+
     fn warnings(&self) -> Option<(&'static str, String)> {
-        let name = self.from_attribute.as_deref();
-        let name = name.filter(|name| *name != "username")?;
+        if self.default_value.is_some() && !self.is_from_client() {
+            let reason = "has no effect without from_context or from_attribute";
+            return Some(("default_value", reason.to_owned()));
+        }
+
+        let name = self.from_attribute.as_deref()?;
+        if matches!(name, "username" | "subject" | "membership") || name.starts_with("claims.") {
+            return None;
+        }
         let reason = format!(
             "is {name:?}, but no receiver provides this auth attribute, so the header is sent \
-             empty; otelcol.auth.basic provides only \"username\""
+             empty; use \"username\", \"subject\", \"membership\" or \"claims.NAME\""
         );
         Some(("from_attribute", reason))
     }
@@ -145,7 +175,7 @@ impl graph::Component for Component {
         // A backend can expect the tenant in any header, so each value from the client counts.
         let sets_tenant = |header: &HeaderBlock| {
             header.action != HeaderAction::Delete
-                && (header.value.is_none() || header.key.eq_ignore_ascii_case("x-scope-orgid"))
+                && (header.is_from_client() || header.key.eq_ignore_ascii_case("x-scope-orgid"))
         };
         if arguments.headers.iter().any(sets_tenant) {
             TenantRole::SetsHeader
@@ -161,7 +191,10 @@ impl graph::Component for Component {
     }
 }
 
-struct HeaderSetter(Vec<HeaderRule>);
+struct HeaderSetter {
+    additional_auth: Option<Arc<dyn ClientAuth>>,
+    rules: Vec<HeaderRule>,
+}
 
 struct HeaderRule {
     name: HeaderName,
@@ -171,37 +204,57 @@ struct HeaderRule {
 
 enum HeaderSource {
     Fixed(HeaderValue),
-    Metadata(String),
+    File(ReloadableValue),
+    Metadata { key: String, default: HeaderValue },
 }
 
 impl HeaderSetter {
-    fn new(arguments: &Arguments) -> Result<Self, String> {
-        arguments
-            .headers
-            .iter()
-            .map(HeaderRule::new)
-            .collect::<Result<_, _>>()
-            .map(Self)
+    fn new(arguments: &Arguments) -> Result<Self, ComponentError> {
+        Ok(Self {
+            additional_auth: arguments
+                .additional_auth
+                .as_ref()
+                .map(AuthHandler::client)
+                .transpose()?,
+            rules: arguments
+                .headers
+                .iter()
+                .map(HeaderRule::new)
+                .collect::<Result<Vec<_>, String>>()?,
+        })
     }
+}
+
+fn parse_value(name: &HeaderName, text: &OptionalSecret) -> Result<HeaderValue, String> {
+    let mut value = HeaderValue::from_str(super::trim_credential(text.expose()))
+        .map_err(|_| format!("the value of header {name} contains an invalid character"))?;
+    value.set_sensitive(text.is_secret);
+    Ok(value)
 }
 
 impl HeaderRule {
     fn new(header: &HeaderBlock) -> Result<Self, String> {
         let name = HeaderName::from_bytes(header.key.as_bytes())
             .map_err(|_| format!("{:?} is not a valid header name", header.key))?;
-        let source = match (&header.value, &header.from_context, &header.from_attribute) {
-            (Some(value), ..) => {
-                let mut fixed = HeaderValue::from_str(value.expose()).map_err(|_| {
-                    format!("the value of header {name} contains an invalid character")
-                })?;
-                fixed.set_sensitive(value.is_secret);
-                HeaderSource::Fixed(fixed)
-            }
-            (_, Some(key), _) => HeaderSource::Metadata(key.to_ascii_lowercase()),
-            (_, _, attribute) => {
-                HeaderSource::Metadata(attribute_key(attribute.as_deref().unwrap_or_default()))
-            }
+
+        let source = if let Some(value) = &header.value {
+            HeaderSource::Fixed(parse_value(&name, value)?)
+        } else if let Some(file) = ReloadableValue::new(header.value_file.as_ref(), None) {
+            HeaderSource::File(file)
+        } else {
+            let key = match &header.from_context {
+                Some(key) => key.to_ascii_lowercase(),
+                None => attribute_key(header.from_attribute.as_deref().unwrap_or_default()),
+            };
+            let default = match &header.default_value {
+                Some(value) => parse_value(&name, value)?,
+                // As in the Collector. A backend that requires a tenant then rejects the request,
+                // instead of storing it under another one.
+                None => HeaderValue::from_static(""),
+            };
+            HeaderSource::Metadata { key, default }
         };
+
         Ok(Self {
             name,
             action: header.action,
@@ -212,12 +265,21 @@ impl HeaderRule {
     fn value(&self, metadata: &RequestMetadata) -> Result<HeaderValue, ClientAuthError> {
         match &self.source {
             HeaderSource::Fixed(value) => Ok(value.clone()),
-            // As in the Collector, a missing value is sent as an empty header. A backend that
-            // requires a tenant then rejects the request, instead of storing it under another one.
-            HeaderSource::Metadata(key) => {
-                HeaderValue::from_str(metadata.values(key).next().unwrap_or_default())
-                    .map_err(|_| ClientAuthError::Metadata(key.clone()))
+            HeaderSource::File(file) => {
+                let mut value = HeaderValue::try_from(file.get()?).map_err(|_| {
+                    let message =
+                        format!("value_file of {} is not a valid header value", self.name);
+                    ClientAuthError::Token(message.into())
+                })?;
+                value.set_sensitive(true);
+                Ok(value)
             }
+            HeaderSource::Metadata { key, default } => match metadata.values(key).next() {
+                None | Some("") => Ok(default.clone()),
+                Some(text) => {
+                    HeaderValue::from_str(text).map_err(|_| ClientAuthError::Metadata(key.clone()))
+                }
+            },
         }
     }
 }
@@ -228,7 +290,11 @@ impl ClientAuth for HeaderSetter {
         metadata: &RequestMetadata,
         headers: &mut HeaderMap,
     ) -> Result<(), ClientAuthError> {
-        for rule in &self.0 {
+        if let Some(auth) = &self.additional_auth {
+            auth.apply(metadata, headers)?;
+        }
+
+        for rule in &self.rules {
             let there = headers
                 .get(&rule.name)
                 .is_some_and(|value| !value.is_empty());
@@ -248,21 +314,45 @@ impl ClientAuth for HeaderSetter {
 
     fn context_keys(&self) -> Vec<String> {
         let keys = self
-            .0
+            .rules
             .iter()
             .filter(|rule| rule.action != HeaderAction::Delete);
         keys.filter_map(|rule| match &rule.source {
-            HeaderSource::Metadata(key) => Some(key.clone()),
-            HeaderSource::Fixed(_) => None,
+            HeaderSource::Metadata { key, .. } => Some(key.clone()),
+            HeaderSource::Fixed(_) | HeaderSource::File(_) => None,
         })
+        .chain(
+            self.additional_auth
+                .iter()
+                .flat_map(|auth| auth.context_keys()),
+        )
         .collect()
     }
 
+    fn report_rejection(&self) {
+        if let Some(auth) = &self.additional_auth {
+            auth.report_rejection();
+        }
+    }
+
+    fn signer(&self) -> Option<&dyn RequestSigner> {
+        self.additional_auth.as_ref()?.signer()
+    }
+
     fn is_secret(&self) -> bool {
-        let secret = |source: &HeaderSource| matches!(source, HeaderSource::Fixed(value) if value.is_sensitive());
-        self.0
-            .iter()
-            .any(|rule| rule.action != HeaderAction::Delete && secret(&rule.source))
+        let secret = |source: &HeaderSource| match source {
+            HeaderSource::Fixed(value) | HeaderSource::Metadata { default: value, .. } => {
+                value.is_sensitive()
+            }
+            HeaderSource::File(_) => false,
+        };
+        self.additional_auth
+            .as_ref()
+            .is_some_and(|auth| auth.is_secret())
+            || self
+                .rules
+                .iter()
+                .any(|rule| rule.action != HeaderAction::Delete && secret(&rule.source))
     }
 }
 
@@ -279,6 +369,8 @@ mod tests {
             from_attribute: None,
             from_context,
             value: None,
+            value_file: None,
+            default_value: None,
         }
     }
 
@@ -286,6 +378,7 @@ mod tests {
         let headers = headers.into_iter().collect();
         HeaderSetter::new(&Arguments {
             headers,
+            additional_auth: None,
             debug_metrics: None,
         })
         .unwrap()

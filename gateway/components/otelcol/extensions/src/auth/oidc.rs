@@ -107,8 +107,8 @@ impl OidcProvider {
             identity.extend(
                 values
                     .iter()
-                    .filter_map(Value::as_str)
-                    .map(|value| (attribute_key(name), value.to_owned())),
+                    .filter_map(format_scalar)
+                    .map(|value| (attribute_key(name), value)),
             );
         };
         add_attribute(
@@ -122,6 +122,14 @@ impl OidcProvider {
             add_attribute(&format!("claims.{name}"), claim);
         }
         Ok(identity)
+    }
+}
+
+fn format_scalar(claim: &Value) -> Option<String> {
+    match claim {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(claim.to_string()),
+        _ => None,
     }
 }
 
