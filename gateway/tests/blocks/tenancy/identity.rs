@@ -206,7 +206,7 @@ extensions:
       - {key: team, from_context: team, default_value: unknown}
       - {key: region, value_file: 'DIRECTORY/region'}
 receivers: {otlp: {protocols: {http: {endpoint: 'ADDRESS', auth: {authenticator: oidc}}}}}
-exporters: {otlphttp: {endpoint: 'BACKEND', auth: {authenticator: headers_setter}}}
+exporters: {otlphttp: {endpoint: 'http://BACKEND', auth: {authenticator: headers_setter}}}
 service:
   extensions: [oidc, headers_setter, bearertokenauth]
   pipelines: {logs: {receivers: [otlp], exporters: [otlphttp]}}";
