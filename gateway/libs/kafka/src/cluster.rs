@@ -7,7 +7,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use bytes::Buf;
+use decoders::kafka::{format_address, read_assignment};
 use parking_lot::Mutex;
 use rdkafka::{
     Offset,
@@ -281,7 +281,7 @@ impl ClusterMetadata {
             let behind_tunnel = tunnel.and_then(|tunnel| tunnel.find_broker(broker.port()));
             (
                 broker.id(),
-                behind_tunnel.unwrap_or_else(|| address(broker.host(), broker.port())),
+                behind_tunnel.unwrap_or_else(|| format_address(broker.host(), broker.port())),
             )
         });
 
@@ -333,30 +333,14 @@ impl ClusterMetadata {
     }
 }
 
-/// Formats `host:port`, with brackets around an IPv6 address.
-pub(crate) fn address(host: &str, port: i32) -> String {
-    if host.contains(':') && !host.starts_with('[') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
-
 /// Decodes a member's `ConsumerProtocolAssignment`, which `rdkafka` returns as bytes.
-fn decode_assignment(mut bytes: &[u8]) -> Option<Vec<PartitionId>> {
-    let _version = bytes.try_get_i16().ok()?;
-    let mut partitions = Vec::new();
-    for _ in 0..bytes.try_get_i32().ok()? {
-        let length = usize::from(bytes.try_get_u16().ok()?);
-        let topic: Arc<str> = str::from_utf8(bytes.split_off(..length)?).ok()?.into();
-        for _ in 0..bytes.try_get_i32().ok()? {
-            partitions.push(PartitionId {
-                topic: topic.clone(),
-                number: bytes.try_get_i32().ok()?,
-            });
-        }
-    }
-    Some(partitions)
+fn decode_assignment(bytes: &[u8]) -> Option<Vec<PartitionId>> {
+    let partitions = read_assignment(bytes)?.into_iter();
+    Some(
+        partitions
+            .map(|(topic, number)| PartitionId { topic, number })
+            .collect(),
+    )
 }
 
 #[cfg(test)]

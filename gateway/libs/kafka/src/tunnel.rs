@@ -9,6 +9,7 @@ mod protocol;
 
 use std::{collections::HashMap, fmt, io, net::Ipv4Addr, sync::Arc, time::Duration};
 
+use decoders::kafka::LOOPBACK;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::{
@@ -19,8 +20,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::BoxError;
-
-const LOOPBACK: &str = "127.0.0.1";
 
 /// Bounds the listeners that a cluster's metadata can open.
 const BROKERS_MAX: usize = 4096;

@@ -5,7 +5,8 @@
 
 use std::{io, time::Duration};
 
-use bytes::{Buf, BufMut, Bytes, TryGetError};
+use bytes::{BufMut, Bytes, TryGetError};
+use decoders::zookeeper::{read_buffer, read_error_code, read_strings};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
@@ -26,7 +27,6 @@ const OP_PING: i32 = 11;
 
 /// Responses arrive in request order, so all reads share one transaction ID.
 const XID_READ: i32 = 1;
-const XID_WATCH_EVENT: i32 = -1;
 const XID_PING: i32 = -2;
 
 const ERROR_NO_NODE: i32 = -101;
@@ -113,15 +113,13 @@ impl ZooKeeperSession {
         path: &str,
     ) -> Result<(Bytes, Vec<String>), ZooKeeperError> {
         let data = match self.receive(path).await? {
-            Some(mut body) => get_buffer(&mut body)?,
+            Some(mut body) => read_buffer(&mut body)?,
             None => Bytes::new(),
         };
-        let mut children = Vec::new();
-        if let Some(mut body) = self.receive(path).await? {
-            for _ in 0..body.try_get_i32()? {
-                children.push(String::from_utf8_lossy(&get_buffer(&mut body)?).into_owned());
-            }
-        }
+        let children = match self.receive(path).await? {
+            Some(mut body) => read_strings(&mut body)?,
+            None => Vec::new(),
+        };
         Ok((data, children))
     }
 
@@ -137,12 +135,11 @@ impl ZooKeeperSession {
     async fn receive(&mut self, path: &str) -> Result<Option<Bytes>, ZooKeeperError> {
         loop {
             let mut frame = timeout(self.limit, self.read_frame()).await??;
-            if frame.try_get_i32()? == XID_WATCH_EVENT {
+            let Some(code) = read_error_code(&mut frame)? else {
                 self.has_changed = true;
                 continue;
-            }
-            frame.try_get_i64()?; // The server's last transaction.
-            return match frame.try_get_i32()? {
+            };
+            return match code {
                 0 => Ok(Some(frame)),
                 ERROR_NO_NODE => Ok(None),
                 ERROR_NO_AUTH => Err(ZooKeeperError::Denied(path.to_owned())),
@@ -179,13 +176,4 @@ fn read_request(operation: i32, path: &str) -> Vec<u8> {
 fn put_buffer(output: &mut Vec<u8>, content: &[u8]) {
     output.put_u32(content.len() as u32);
     output.put_slice(content);
-}
-
-fn get_buffer(input: &mut Bytes) -> Result<Bytes, ZooKeeperError> {
-    // A length of -1 means null.
-    let length = usize::try_from(input.try_get_i32()?).unwrap_or_default();
-    if length > input.len() {
-        return Err(ZooKeeperError::Length(length));
-    }
-    Ok(input.split_to(length))
 }

@@ -22,7 +22,6 @@
 //! ```
 
 mod container;
-mod output;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

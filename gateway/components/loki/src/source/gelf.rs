@@ -16,12 +16,10 @@
 //! }
 //! ```
 
-mod chunks;
-
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use chunks::ChunkAssembler;
+use decoders::gelf::ChunkAssembler;
 use engine::{
     batch::{Codec, Labels, LokiEntry, LokiPayload},
     graph::{self, ComponentContext, ComponentError, TenantRole},

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use decoders::tds::TdsResponse;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     net::UdpSocket,
@@ -12,7 +13,6 @@ use tokio_rustls::TlsConnector;
 use super::{
     packets::{self, PacketKind, TdsTlsStream},
     source::{DataSource, EncryptionMode},
-    tokens::TdsResponse,
 };
 use crate::{
     BoxError,
@@ -114,9 +114,13 @@ impl sql::SqlConnection for TdsConnection {
         let response = timeout_at(deadline, self.execute(&query.sql)).await;
         let response = response.map_err(|_| QueryError::Timeout)?;
         let response = response.map_err(|error| QueryError::Connection(error.to_string()))?;
-        response.error.map_or(Ok(response.rows), |reason| {
-            Err(QueryError::Rejected(reason))
-        })
+        match response.error {
+            Some(reason) => Err(QueryError::Rejected(reason)),
+            None => Ok(ResultSet {
+                columns: response.columns,
+                rows: response.rows,
+            }),
+        }
     }
 }
 

@@ -11,8 +11,6 @@ mod queries;
 mod source;
 #[cfg(test)]
 mod tests;
-mod tokens;
-mod values;
 
 pub use queries::{QueriesError, QuerySet};
 pub use source::{DataSource, EncryptionMode, SourceError};

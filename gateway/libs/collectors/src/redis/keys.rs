@@ -15,7 +15,7 @@ const LABEL_BYTES: f64 = 2048.0;
 
 /// Maximum length of a value to fetch. This is the largest HyperLogLog, whose size is its
 /// cardinality.
-pub(super) const VALUE_BYTES: f64 = 12_304.0;
+const VALUE_BYTES: f64 = 12_304.0;
 
 /// Maximum number of keys per pattern. Each key has three series.
 const KEYS_MAX: usize = 100_000;

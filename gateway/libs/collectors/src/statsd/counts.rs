@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use decoders::statsd::exporter::ParseCounts;
+
 use crate::page::ExpositionWriter;
 
 /// Counts by label value, such as an event type or an error reason.
@@ -21,16 +23,12 @@ pub struct StatsdCounts {
     /// Lines received over TCP that exceeded the length limit.
     pub tcp_long_lines: f64,
     pub(super) lines: f64,
-    pub(super) samples: f64,
-    pub(super) tags: f64,
-    pub(super) tag_errors: f64,
+    pub(super) parser: ParseCounts,
     pub(super) unmapped: f64,
     pub(super) flushes: f64,
     /// Mapping cache lookups and hits.
     pub(super) lookups: f64,
     pub(super) remembered: f64,
-    /// Invalid samples by reason.
-    pub(super) invalid: CountsByLabel,
     pub(super) events: CountsByLabel,
     pub(super) actions: CountsByLabel,
     pub(super) conflicts: CountsByLabel,
@@ -40,10 +38,6 @@ pub struct StatsdCounts {
 }
 
 impl StatsdCounts {
-    pub(super) fn invalid(&mut self, reason: &'static str) {
-        *self.invalid.entry(reason).or_default() += 1.0;
-    }
-
     pub(super) fn write(&self, mappings: usize, page: &mut ExpositionWriter) {
         for (name, help, value) in [
             (
@@ -82,12 +76,20 @@ impl StatsdCounts {
                 self.tcp_long_lines,
             ),
             ("lines_total", "Number of lines received.", self.lines),
-            ("samples_total", "Number of samples received.", self.samples),
-            ("tags_total", "Number of samples with tags.", self.tags),
+            (
+                "samples_total",
+                "Number of samples received.",
+                self.parser.samples,
+            ),
+            (
+                "tags_total",
+                "Number of samples with tags.",
+                self.parser.tags,
+            ),
             (
                 "tag_errors_total",
                 "Number of tags that failed to parse.",
-                self.tag_errors,
+                self.parser.tag_errors,
             ),
         ] {
             page.counter(&format!("statsd_exporter_{name}"), help, &[], value);
@@ -122,7 +124,7 @@ impl StatsdCounts {
                 "sample_errors_total",
                 "reason",
                 "Number of samples that failed to parse.",
-                &self.invalid,
+                &self.parser.invalid,
             ),
         ] {
             for (word, count) in counts {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use decoders::statsd::exporter::EventKind;
 use regex::{Captures, Regex, RegexBuilder};
 use syntax::pattern::{expand, translate};
 
@@ -10,7 +11,6 @@ use super::{
         MappingAction, MappingDefaults, MappingEntry, MappingFile, MatchType, MetricType,
         ObserverType, SummaryOptions,
     },
-    line::EventKind,
     quantiles::Target,
 };
 

@@ -3,25 +3,24 @@
 
 mod counts;
 mod file;
-mod line;
 mod mapping;
 mod quantiles;
 mod relay;
 mod store;
 
 pub use counts::StatsdCounts;
-pub use line::TagFormats;
+pub use decoders::statsd::exporter::TagFormats;
 pub use mapping::{MappingError, MetricMapper, RuleError};
 pub use relay::RelayBuffer;
 
 use std::collections::HashMap;
 
+use decoders::statsd::exporter::{EventKind, StatsdEvent, parse_line};
 use parking_lot::{Mutex, MutexGuard};
 use protos::{StateCharge, prometheus::exposition::Exposition};
 use tokio::time::Instant;
 
 use crate::page::ExpositionWriter;
-use line::{EventKind, StatsdEvent};
 use mapping::MappingOutcome;
 use store::{MetricStore, StoreError};
 
@@ -78,7 +77,7 @@ impl StatsdAggregator {
         for line in lines.split(|byte| *byte == b'\n') {
             state.counts.lines += 1.0;
             let line = line.strip_suffix(b"\r").unwrap_or(line);
-            for event in line::parse_line(line, self.tags, &mut state.counts) {
+            for event in parse_line(line, self.tags, &mut state.counts.parser) {
                 self.count(event, now, &mut state);
             }
         }

@@ -5,11 +5,11 @@ use std::{
     time::Duration,
 };
 
+use decoders::statsd::exporter::{EventKind, StatsdEvent, sanitize_name};
 use protos::{StateCharge, prometheus::MetricKind};
 use tokio::time::Instant;
 
 use super::{
-    line::{EventKind, StatsdEvent, sanitize_name},
     mapping::{MappedMetric, ObserverAggregation},
     quantiles::SlidingQuantiles,
 };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bollard::errors::Error;
+use decoders::docker::{DockerLine, InvalidStreamError, LogDecoder, OutputStream};
 use engine::{
     batch::LokiEntry,
     discovery::Target,
@@ -20,7 +21,6 @@ use super::{
         resume::{ResumeFilter, resume_time},
     },
     SharedState,
-    output::{DockerLine, InvalidStreamError, LogDecoder, OutputStream},
 };
 
 /// How often to check whether a stopped container has restarted.
@@ -197,7 +197,7 @@ impl<'w> ContainerTailer<'w> {
         while let Some(bytes) = self.next(&mut body).await? {
             output.push(&bytes);
             loop {
-                let line = output.next();
+                let line = output.next_line();
                 let line = line
                     .map_err(|InvalidStreamError| "response is not a valid container log stream")?;
                 let Some(line) = line else {

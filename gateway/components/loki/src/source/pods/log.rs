@@ -10,6 +10,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use decoders::pod_logs::{LineDecoder, TimestampedLine};
 use engine::{batch::LokiEntry, cluster::LoadMeter};
 use futures::{AsyncBufRead, AsyncBufReadExt};
 use jiff::Timestamp;
@@ -34,7 +35,6 @@ use super::{
     },
     Container, PodLogSource, TailerStatus,
     idle_timeout::IdleTimeout,
-    lines::{LineDecoder, TimestampedLine},
 };
 
 /// Timeout for the API server's response headers.
@@ -291,7 +291,7 @@ impl ContainerTailer {
             log_stream.stream.consume_unpin(length);
             self.load.add(length as u64);
             let mut last = None;
-            while let Some(line) = log_stream.lines.next() {
+            while let Some(line) = log_stream.lines.next_line() {
                 last = Some(line.time);
                 log_stream.ingest(line, &mut self.pending);
                 self.pending.forward_full().await;

@@ -2,7 +2,6 @@
 
 mod container;
 mod idle_timeout;
-mod lines;
 mod log;
 
 use std::{

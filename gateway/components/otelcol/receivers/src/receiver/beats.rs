@@ -27,7 +27,6 @@
 //! ```
 
 mod connection;
-mod frames;
 
 use std::{sync::Arc, time::Duration};
 

@@ -21,7 +21,6 @@
 
 mod aggregator;
 mod distribution;
-mod line;
 mod listener;
 
 use std::{sync::Arc, time::Duration};

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use decoders::lumberjack::{FrameError, FrameReader, ack_frame};
 use engine::{
     batch::{
         Batch, BatchContext, MemoryBudget, OtlpPayload, Payload, Refusal, RefusalKind, offload,
@@ -41,10 +42,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    Arguments,
-    frames::{FrameReader, ack_frame, connection_error},
-};
+use super::Arguments;
 
 /// A larger window is committed in several batches. Filebeat's default of 2,048 events usually fits.
 const BATCH_BYTES: usize = 2 << 20;
@@ -160,8 +158,9 @@ impl BeatsListener {
             sleep(STOP_GRACE).await;
         });
         while let Some(window) = stop.run_until_cancelled(frames.window()).await {
-            let window =
-                window.inspect_err(|refusal| self.count(&ClientIdentity::default(), refusal));
+            let window = window
+                .map_err(to_refusal)
+                .inspect_err(|refusal| self.count(&ClientIdentity::default(), refusal));
             let Some(events) = window? else { break };
             let _busy = activity.begin();
             let durable = AtomicU32::new(0);
@@ -231,12 +230,12 @@ impl BeatsListener {
             let read = within_timeout(async {
                 batch.memory.reserve(DECODER_BYTES)?;
                 while events > 0 && batch.records.len() < BATCH_BYTES {
-                    let (number, length) = frames.event().await?;
+                    let (number, length) = frames.event().await.map_err(to_refusal)?;
                     self.read_event(frames, number, length, &mut batch).await?;
                     (sequence, events) = (number, events - 1);
                 }
                 if events == 0 {
-                    frames.end_window().await?;
+                    frames.end_window().await.map_err(to_refusal)?;
                 }
                 Ok(())
             })
@@ -279,7 +278,10 @@ impl BeatsListener {
                 batch.memory.reserve(BUFFER_COPIES * step as u64)?;
             }
             json.resize(start + step, 0);
-            frames.read_exact(&mut json[start..]).await?;
+            frames
+                .read_exact(&mut json[start..])
+                .await
+                .map_err(to_refusal)?;
         }
         // The event is in memory as JSON values and as OTLP values.
         let tree_bytes = 2 * json_tree_size(&json) as u64;
@@ -451,4 +453,17 @@ fn wrap_in_field(field: u32, content: Vec<u8>) -> Vec<u8> {
     let mut message = Vec::new();
     write::bytes(&mut message, field, &content);
     message
+}
+
+fn connection_error(error: io::Error) -> Refusal {
+    to_refusal(FrameError::Connection(error))
+}
+
+fn to_refusal(error: FrameError) -> Refusal {
+    let message = error.to_string();
+    match error {
+        FrameError::Connection(_) => Refusal::unavailable("broken", message),
+        FrameError::Malformed(_) => Refusal::invalid("malformed", message),
+        FrameError::TooLarge => Refusal::invalid("too_large", message),
+    }
 }

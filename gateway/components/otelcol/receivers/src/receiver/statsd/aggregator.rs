@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, mem, net::SocketAddr};
 
+use decoders::statsd::receiver::{LineError, StatsdSample, StatsdSeries, StatsdType, parse_line};
 use engine::batch::{OtlpPayload, Payload};
 use indexmap::IndexMap;
 use otelcol_shared::string_value::string_attribute;
@@ -20,7 +21,6 @@ use support::{ArgumentError, clock, source_output::Drops};
 use super::{
     Arguments, CounterRounding,
     distribution::{DistributionEncoder, ObserverType},
-    line::{LineError, StatsdSample, StatsdSeries, StatsdType, parse_line},
 };
 
 /// Estimates of the memory of a point, one of its tags and a distinct value, while they are encoded.

@@ -1,6 +1,7 @@
 //! Turns the values of a timer or histogram into a summary or a histogram.
 
 use connectors::{SCALE_MAX, finest_index};
+use decoders::statsd::receiver::StatsdType;
 use engine::relabel::search;
 use protos::otlp::metrics::v1::{
     AggregationTemporality, ExponentialHistogram, ExponentialHistogramDataPoint, Histogram,
@@ -9,8 +10,6 @@ use protos::otlp::metrics::v1::{
 };
 use regex::Regex;
 use support::ArgumentError;
-
-use super::line::StatsdType;
 
 const DEFAULT_PERCENTILES: [f64; 6] = [0.0, 10.0, 50.0, 90.0, 95.0, 100.0];
 

@@ -7,7 +7,7 @@ use jiff::{
 };
 use uuid::Uuid;
 
-use super::tokens::TokenReader;
+use super::TokenReader;
 
 /// The type and length encoding of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

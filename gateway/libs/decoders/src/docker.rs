@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use support::time::parse_rfc3339;
+use gocompat::time::parse_rfc3339;
 
 /// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
@@ -23,22 +23,22 @@ const HEADER_BYTES: usize = 8;
 
 /// Stdout or stderr. A TTY has only stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OutputStream {
+pub enum OutputStream {
     Out,
     Error,
 }
 
 /// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DockerLine {
-    pub(super) stream: OutputStream,
-    pub(super) time: i64,
-    pub(super) line: String,
+pub struct DockerLine {
+    pub stream: OutputStream,
+    pub time: i64,
+    pub line: String,
 }
 
 /// An incremental decoder.
 #[derive(Debug)]
-pub(super) struct LogDecoder {
+pub struct LogDecoder {
     has_terminal: bool,
     buffer: Vec<u8>,
     start: usize,
@@ -47,7 +47,7 @@ pub(super) struct LogDecoder {
     /// Complete lines.
     found: VecDeque<DockerLine>,
     /// Number of chunks without a timestamp.
-    pub(super) invalid_chunks: u64,
+    pub invalid_chunks: u64,
 }
 
 /// An incomplete line.
@@ -61,10 +61,10 @@ struct PartialLine {
 
 /// The input is not a Docker log stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct InvalidStreamError;
+pub struct InvalidStreamError;
 
 impl LogDecoder {
-    pub(super) fn new(has_terminal: bool) -> Self {
+    pub fn new(has_terminal: bool) -> Self {
         Self {
             has_terminal,
             buffer: Vec::new(),
@@ -75,7 +75,7 @@ impl LogDecoder {
         }
     }
 
-    pub(super) fn push(&mut self, bytes: &[u8]) {
+    pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.start = 0;
         self.buffer.extend_from_slice(bytes);
@@ -85,7 +85,7 @@ impl LogDecoder {
     ///
     /// # Errors
     /// Fails if the framing is invalid.
-    pub(super) fn next(&mut self) -> Result<Option<DockerLine>, InvalidStreamError> {
+    pub fn next_line(&mut self) -> Result<Option<DockerLine>, InvalidStreamError> {
         loop {
             if let Some(found) = self.found.pop_front() {
                 return Ok(Some(found));
@@ -127,7 +127,7 @@ impl LogDecoder {
     }
 
     /// Flushes the incomplete lines of a stopped container.
-    pub(super) fn rest(&mut self) -> Vec<DockerLine> {
+    pub fn rest(&mut self) -> Vec<DockerLine> {
         if self.has_terminal {
             let rest = self.buffer.split_off(self.start);
             self.add(OutputStream::Out, &rest);
@@ -278,7 +278,7 @@ mod tests {
         let mut found = Vec::new();
         for chunk in bytes.chunks(size) {
             output.push(chunk);
-            while let Some(DockerLine { stream, time, line }) = output.next()? {
+            while let Some(DockerLine { stream, time, line }) = output.next_line()? {
                 assert_eq!(Some(time), parse_rfc3339(TIME));
                 found.push((stream, line));
             }
@@ -349,7 +349,7 @@ mod tests {
             let mut output = LogDecoder::new(has_terminal);
             output.push(&bytes);
             let mut found = Vec::new();
-            while let Some(line) = output.next().unwrap() {
+            while let Some(line) = output.next_line().unwrap() {
                 found.push(line.line);
             }
             found.extend(output.rest().into_iter().map(|line| line.line));
@@ -370,7 +370,7 @@ mod tests {
         );
         let mut output = LogDecoder::new(false);
         output.push(&encode_frame(1, "no time\n"));
-        assert_eq!((output.next(), output.invalid_chunks), (Ok(None), 1));
+        assert_eq!((output.next_line(), output.invalid_chunks), (Ok(None), 1));
         let endless = format!("{TIME} {}", "x".repeat(LINE_BYTES_MAX + 100));
         let found = decode_lines(true, endless.as_bytes(), 1 << 16).unwrap();
         assert!(found[0].1.len() > LINE_BYTES_MAX);

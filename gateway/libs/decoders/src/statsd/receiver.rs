@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum StatsdType {
+pub enum StatsdType {
     Counter,
     Gauge,
     Timing,
@@ -13,7 +13,7 @@ pub(super) enum StatsdType {
 }
 
 impl StatsdType {
-    pub(super) fn attribute_value(self) -> &'static str {
+    pub fn attribute_value(self) -> &'static str {
         match self {
             Self::Counter => "counter",
             Self::Gauge => "gauge",
@@ -23,13 +23,13 @@ impl StatsdType {
         }
     }
 
-    pub(super) fn is_timer(self) -> bool {
+    pub fn is_timer(self) -> bool {
         matches!(self, Self::Timing | Self::Timer)
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LineError {
+pub enum LineError {
     #[error("expected NAME:VALUE|TYPE")]
     Format,
     #[error("expected the type c, g, ms, h or d")]
@@ -43,21 +43,21 @@ pub(super) enum LineError {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct StatsdSeries {
-    pub(super) name: String,
-    pub(super) kind: StatsdType,
-    pub(super) tags: BTreeMap<String, String>,
+pub struct StatsdSeries {
+    pub name: String,
+    pub kind: StatsdType,
+    pub tags: BTreeMap<String, String>,
 }
 
-pub(super) struct StatsdSample {
-    pub(super) value: f64,
+pub struct StatsdSample {
+    pub value: f64,
     /// Whether the value has a sign, so that it changes a gauge instead of setting it.
-    pub(super) is_relative: bool,
-    pub(super) rate: f64,
-    pub(super) unix_nanoseconds: Option<u64>,
+    pub is_relative: bool,
+    pub rate: f64,
+    pub unix_nanoseconds: Option<u64>,
 }
 
-pub(super) fn parse_line(
+pub fn parse_line(
     line: &str,
     allows_simple_tags: bool,
 ) -> Result<(StatsdSeries, StatsdSample), LineError> {

@@ -31,14 +31,14 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The incomplete messages.
 #[derive(Default)]
-pub(super) struct ChunkAssembler {
+pub struct ChunkAssembler {
     waiting: HashMap<u64, PartialMessage>,
     /// The arrival times and IDs of the messages in `waiting`.
     arrivals: BTreeSet<(Instant, u64)>,
     bytes: usize,
     charge: StateCharge,
     /// Number of dropped messages.
-    pub(super) lost: u64,
+    pub lost: u64,
 }
 
 struct PartialMessage {
@@ -54,7 +54,7 @@ impl PartialMessage {
 }
 
 impl ChunkAssembler {
-    pub(super) fn new(charge: StateCharge) -> Self {
+    pub fn new(charge: StateCharge) -> Self {
         Self {
             charge,
             ..Self::default()
@@ -62,7 +62,7 @@ impl ChunkAssembler {
     }
 
     /// Adds a packet. Returns a message if the packet is unchunked or completes one.
-    pub(super) fn add(&mut self, datagram: Bytes) -> Option<Bytes> {
+    pub fn add(&mut self, datagram: Bytes) -> Option<Bytes> {
         self.evict();
         let Some(mut rest) = datagram.strip_prefix(&MAGIC) else {
             return Some(datagram);

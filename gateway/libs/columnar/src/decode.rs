@@ -7,12 +7,15 @@ use super::{
     COLUMNS_MAX, ColumnKind, DEPTH_MAX, DICTIONARY_MAX, MARKER, TIME_LENGTH, TIME_MICROSECONDS,
     TIME_NEGATIVE, read_bytes, read_prefixed, read_value, read_varint,
 };
-use crate::batch::{BudgetExhausted, Codec, CodecError};
 
-const CORRUPT: CodecError = CodecError::Corrupt {
-    codec: Codec::Zstd,
-    reason: "its columns are corrupt",
-};
+/// The reason that a message was not restored.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RestoreError<E> {
+    Corrupt,
+    TooLarge,
+    /// The caller refused an allocation.
+    Refused(E),
+}
 
 struct ColumnReader<'a> {
     tag: u64,
@@ -31,38 +34,39 @@ struct BoundedOutput(Vec<u8>);
 ///
 /// # Errors
 /// If the body is corrupt or exceeds the limit, or if `admit` fails.
-pub fn restore(
+pub fn restore<E>(
     body: &[u8],
     limit: u64,
-    admit: &mut dyn FnMut(u64) -> Result<(), BudgetExhausted>,
-) -> Result<Vec<u8>, CodecError> {
-    let mut input = body.strip_prefix(&[MARKER]).ok_or(CORRUPT)?;
-    let mut next_varint = || read_varint(&mut input).ok_or(CORRUPT);
+    admit: &mut dyn FnMut(u64) -> Result<(), E>,
+) -> Result<Vec<u8>, RestoreError<E>> {
+    let mut input = body.strip_prefix(&[MARKER]).ok_or(RestoreError::Corrupt)?;
+    let mut next_varint = || read_varint(&mut input).ok_or(RestoreError::<E>::Corrupt);
     let length = next_varint()?;
     let checksum = next_varint()?;
     let count = next_varint()?;
     if length > limit {
-        return Err(CodecError::TooLarge { limit });
+        return Err(RestoreError::TooLarge);
     }
     if count > COLUMNS_MAX as u64 {
-        return Err(CORRUPT);
+        return Err(RestoreError::Corrupt);
     }
 
-    let mut shape = read_prefixed(&mut input).ok_or(CORRUPT)?;
-    admit(length.saturating_add(count * size_of::<ColumnReader<'_>>() as u64))?;
+    let mut shape = read_prefixed(&mut input).ok_or(RestoreError::Corrupt)?;
+    admit(length.saturating_add(count * size_of::<ColumnReader<'_>>() as u64))
+        .map_err(RestoreError::Refused)?;
     let mut columns = Vec::with_capacity(count as usize);
     for _ in 0..count {
-        let mut column = ColumnReader::parse(&mut input).ok_or(CORRUPT)?;
+        let mut column = ColumnReader::parse(&mut input).ok_or(RestoreError::Corrupt)?;
         let entries = column.codes.len().min(DICTIONARY_MAX);
-        admit((entries * size_of::<&[u8]>()) as u64)?;
+        admit((entries * size_of::<&[u8]>()) as u64).map_err(RestoreError::Refused)?;
         column.dictionary.reserve_exact(entries);
         columns.push(column);
     }
 
     let mut out = BoundedOutput(Vec::with_capacity(length as usize));
-    write_message(&mut shape, &mut columns, &mut out, 0).ok_or(CORRUPT)?;
+    write_message(&mut shape, &mut columns, &mut out, 0).ok_or(RestoreError::Corrupt)?;
     if out.0.len() as u64 != length || xxh3_64(&out.0) != checksum {
-        return Err(CORRUPT);
+        return Err(RestoreError::Corrupt);
     }
     Ok(out.0)
 }

@@ -1,8 +1,7 @@
 //! Splits a message into columns. Its guesses about field types affect only the size.
 
-use std::{collections::HashMap, io::Write};
+use std::collections::HashMap;
 
-use bytes::Bytes;
 use prost::encoding::encode_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -10,9 +9,6 @@ use super::{
     COLUMNS_MAX, ColumnKind, DEPTH_MAX, DICTIONARY_MAX, MARKER, TIME_MICROSECONDS, TIME_NEGATIVE,
     read_value, read_varint,
 };
-
-/// A buffer of this size ends a zstd block, so that the next one gets its own entropy tables.
-const BLOCK_MIN: usize = 256;
 
 /// The tags of the key and the value of an OTLP attribute.
 const KEY_TAG: u64 = 10;
@@ -40,9 +36,9 @@ struct ColumnEncoder<'a> {
     shape: Vec<u8>,
 }
 
-/// Rearranges a message and compresses it as one zstd frame. Returns `None` if it is not canonical
-/// protobuf, or has too many different fields.
-pub fn compress(message: &[u8], level: i32) -> Option<Bytes> {
+/// Returns the body in parts, each of which holds similar bytes. Returns `None` if the message is
+/// not canonical protobuf, or has too many different fields.
+pub fn rearrange(message: &[u8]) -> Option<Vec<Vec<u8>>> {
     let mut encoder = ColumnEncoder::default();
     encoder.add_message(message, usize::MAX, 0)?;
 
@@ -66,16 +62,7 @@ pub fn compress(message: &[u8], level: i32) -> Option<Bytes> {
         ]);
     }
 
-    let length: usize = parts.iter().map(Vec::len).sum();
-    let mut frame = zstd::stream::write::Encoder::new(Vec::new(), level).ok()?;
-    frame.set_pledged_src_size(Some(length as u64)).ok()?;
-    for part in parts {
-        frame.write_all(&part).ok()?;
-        if part.len() >= BLOCK_MIN {
-            frame.flush().ok()?;
-        }
-    }
-    frame.finish().ok().map(Bytes::from)
+    Some(parts)
 }
 
 fn append_prefixed(mut out: Vec<u8>, bytes: &[u8]) -> Vec<u8> {

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::counts::StatsdCounts;
-
 /// Maximum number of events per sample, which corresponds to a sample rate of one in a million.
 const TIMES_MAX: f64 = 1e6;
 
@@ -22,7 +20,7 @@ pub struct TagFormats {
 
 /// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum EventKind {
+pub enum EventKind {
     Counter,
     Gauge,
     /// A relative gauge update.
@@ -33,21 +31,34 @@ pub(super) enum EventKind {
 
 /// A parsed sample.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct StatsdEvent {
-    pub(super) name: String,
-    pub(super) kind: EventKind,
-    pub(super) value: f64,
+pub struct StatsdEvent {
+    pub name: String,
+    pub kind: EventKind,
+    pub value: f64,
     /// The number of occurrences, derived from the sample rate.
-    pub(super) times: u64,
-    pub(super) labels: BTreeMap<String, String>,
+    pub times: u64,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The parser's counters.
+#[derive(Clone, Debug, Default)]
+pub struct ParseCounts {
+    pub samples: f64,
+    /// Samples that have tags.
+    pub tags: f64,
+    pub tag_errors: f64,
+    /// Invalid samples by reason.
+    pub invalid: BTreeMap<&'static str, f64>,
+}
+
+impl ParseCounts {
+    fn invalid(&mut self, reason: &'static str) {
+        *self.invalid.entry(reason).or_default() += 1.0;
+    }
 }
 
 /// Parses a line, counting errors in `counts`.
-pub(super) fn parse_line(
-    line: &[u8],
-    tags: TagFormats,
-    counts: &mut StatsdCounts,
-) -> Vec<StatsdEvent> {
+pub fn parse_line(line: &[u8], tags: TagFormats, counts: &mut ParseCounts) -> Vec<StatsdEvent> {
     if line.is_empty() {
         return Vec::new();
     }
@@ -62,7 +73,7 @@ pub(super) fn parse_line(
     };
 
     let mut labels = BTreeMap::new();
-    let name = tags.of_name(name, &mut labels, counts);
+    let name = tags.extract_tags(name, &mut labels, counts);
     let has_own_tags = rest.contains("|#");
     if has_own_tags && !labels.is_empty() {
         counts.invalid("mixed_tagging_styles");
@@ -109,7 +120,7 @@ impl TagFormats {
         value: &str,
         suffix: &str,
         labels: &mut BTreeMap<String, String>,
-        counts: &mut StatsdCounts,
+        counts: &mut ParseCounts,
     ) -> Result<Option<StatsdEvent>, &'static str> {
         let parts: Vec<&str> = suffix.split('|').collect();
         let (kind, more) = parts.split_first().ok_or("malformed_component")?;
@@ -174,11 +185,11 @@ impl TagFormats {
     }
 
     /// Moves the tags embedded in `name` to `labels` and returns the remaining name.
-    fn of_name(
+    fn extract_tags(
         self,
         name: &str,
         labels: &mut BTreeMap<String, String>,
-        counts: &mut StatsdCounts,
+        counts: &mut ParseCounts,
     ) -> String {
         if self.signalfx && name.contains(['[', ']']) {
             let inner = name.split_once('[').and_then(|(before, rest)| {
@@ -213,7 +224,7 @@ fn add_tags<'a>(
     tags: impl Iterator<Item = &'a str>,
     separator: char,
     labels: &mut BTreeMap<String, String>,
-    counts: &mut StatsdCounts,
+    counts: &mut ParseCounts,
 ) {
     let mut tags = tags.peekable();
     while let Some(tag) = tags.next() {
@@ -236,21 +247,21 @@ fn add_tags<'a>(
 }
 
 /// Replaces invalid characters with underscores, collapsing consecutive dashes.
-pub(super) fn sanitize_name(name: &str) -> String {
-    let mut sanitize_name = String::with_capacity(name.len() + 1);
+pub fn sanitize_name(name: &str) -> String {
+    let mut sanitized = String::with_capacity(name.len() + 1);
     if name.starts_with(|first: char| first.is_ascii_digit()) {
-        sanitize_name.push('_');
+        sanitized.push('_');
     }
     let mut last = ' ';
     for character in name.chars() {
         if character.is_ascii_alphanumeric() || character == '_' {
-            sanitize_name.push(character);
+            sanitized.push(character);
         } else if character != '-' || last != '-' {
-            sanitize_name.push('_');
+            sanitized.push('_');
         }
         last = character;
     }
-    sanitize_name
+    sanitized
 }
 
 #[cfg(test)]
@@ -267,8 +278,8 @@ mod tests {
     };
 
     /// Formats events as `name{labels} kind value`, followed by `* times` if repeated.
-    fn render_events(line: &str, tags: TagFormats) -> (Vec<String>, StatsdCounts) {
-        let mut counts = StatsdCounts::default();
+    fn render_events(line: &str, tags: TagFormats) -> (Vec<String>, ParseCounts) {
+        let mut counts = ParseCounts::default();
         let events = parse_line(line.as_bytes(), tags, &mut counts)
             .into_iter()
             .map(|event| {
@@ -370,7 +381,7 @@ mod tests {
             tags in r"(\|#[aä1.,:|]{0,8})?",
         ) {
             let line = [name, samples, tags].concat();
-            for event in parse_line(line.as_bytes(), ALL, &mut StatsdCounts::default()) {
+            for event in parse_line(line.as_bytes(), ALL, &mut ParseCounts::default()) {
                 for label in event.labels.keys() {
                     prop_assert!(label.starts_with(|first: char| !first.is_ascii_digit()));
                     prop_assert!(label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'));

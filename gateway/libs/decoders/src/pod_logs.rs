@@ -1,6 +1,6 @@
 //! Splits a container log from the API server into timestamped lines.
 
-use support::time::parse_rfc3339;
+use gocompat::time::parse_rfc3339;
 
 /// Longer lines are split, so that output without newlines cannot exhaust memory.
 const LINE_BYTES_MAX: usize = 2 << 20;
@@ -10,14 +10,14 @@ const MESSAGE_BYTES_MAX: usize = 512;
 
 /// A line with its Unix time in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TimestampedLine {
-    pub(super) time: u64,
-    pub(super) line: String,
+pub struct TimestampedLine {
+    pub time: u64,
+    pub line: String,
 }
 
 /// An incremental decoder.
 #[derive(Debug, Default)]
-pub(super) struct LineDecoder {
+pub struct LineDecoder {
     buffer: Vec<u8>,
     start: usize,
     /// The buffer has no newline before this offset.
@@ -25,11 +25,11 @@ pub(super) struct LineDecoder {
     /// The timestamp of a split line, for its remainder.
     cut: Option<u64>,
     /// Lines without a timestamp, which are error messages from the kubelet.
-    pub(super) messages: Vec<String>,
+    pub messages: Vec<String>,
 }
 
 impl LineDecoder {
-    pub(super) fn push(&mut self, bytes: &[u8]) {
+    pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..self.start);
         self.searched -= self.start;
         self.start = 0;
@@ -37,7 +37,7 @@ impl LineDecoder {
     }
 
     /// Returns the next complete or oversized line.
-    pub(super) fn next(&mut self) -> Option<TimestampedLine> {
+    pub fn next_line(&mut self) -> Option<TimestampedLine> {
         loop {
             let end = self.buffer[self.searched..]
                 .iter()
@@ -61,7 +61,7 @@ impl LineDecoder {
     }
 
     /// Returns the incomplete last line.
-    pub(super) fn rest(&mut self) -> Option<TimestampedLine> {
+    pub fn rest(&mut self) -> Option<TimestampedLine> {
         let end = self.buffer.len();
         let found = self.line(end, false);
         (self.start, self.searched) = (end, end);
@@ -112,7 +112,7 @@ mod tests {
         let mut found = Vec::new();
         for piece in bytes.chunks(size) {
             lines.push(piece);
-            while let Some(TimestampedLine { time, line }) = lines.next() {
+            while let Some(TimestampedLine { time, line }) = lines.next_line() {
                 assert_eq!(i64::try_from(time).ok(), parse_rfc3339(TIME));
                 found.push(line);
             }

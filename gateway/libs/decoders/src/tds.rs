@@ -1,23 +1,26 @@
 //! Parses the TDS token stream: rows, errors and redirects.
 
-use super::values::{ColumnType, decode_utf16};
-use crate::sql::ResultSet;
+mod values;
+
+use values::{ColumnType, decode_utf16};
 
 /// A parsed response.
 #[derive(Debug, Default)]
-pub(super) struct TdsResponse {
-    /// The first result set.
-    pub(super) rows: ResultSet,
+pub struct TdsResponse {
+    /// The column names of the first result set.
+    pub columns: Vec<String>,
+    /// Its rows. `None` is `NULL`.
+    pub rows: Vec<Vec<Option<String>>>,
     /// The first error message.
-    pub(super) error: Option<String>,
-    pub(super) is_logged_in: bool,
+    pub error: Option<String>,
+    pub is_logged_in: bool,
     /// The server to reconnect to, as Azure SQL may request.
-    pub(super) redirect: Option<(String, u16)>,
+    pub redirect: Option<(String, u16)>,
 }
 
 impl TdsResponse {
     /// Parses a response, or returns `None` if it is malformed.
-    pub(super) fn read(message: &[u8]) -> Option<Self> {
+    pub fn read(message: &[u8]) -> Option<Self> {
         let mut response = Self::default();
         let mut reader = TokenReader::new(message);
         let mut columns = Vec::new();
@@ -28,11 +31,11 @@ impl TdsResponse {
             match token {
                 // Column names and types.
                 0x81 => {
-                    is_first = response.rows.columns.is_empty();
+                    is_first = response.columns.is_empty();
                     columns = read_columns(&mut reader)?;
                     if is_first {
                         let names = columns.iter().map(|(name, _)| name.clone());
-                        response.rows.columns = names.collect();
+                        response.columns = names.collect();
                     }
                 }
                 // A row, with or without a null bitmap.
@@ -53,7 +56,7 @@ impl TdsResponse {
                         });
                     }
                     if is_first {
-                        response.rows.rows.push(row);
+                        response.rows.push(row);
                     }
                 }
                 0xaa => {
@@ -120,47 +123,47 @@ fn read_columns(reader: &mut TokenReader<'_>) -> Option<Vec<(String, ColumnType)
 
 /// The unread input.
 #[derive(Debug)]
-pub(super) struct TokenReader<'a>(&'a [u8]);
+struct TokenReader<'a>(&'a [u8]);
 
 impl<'a> TokenReader<'a> {
-    pub(super) fn new(text: &'a [u8]) -> Self {
+    fn new(text: &'a [u8]) -> Self {
         Self(text)
     }
 
-    pub(super) fn rest(&self) -> &'a [u8] {
+    fn rest(&self) -> &'a [u8] {
         self.0
     }
 
-    pub(super) fn take(&mut self, count: usize) -> Option<&'a [u8]> {
+    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
         Some(taken)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.take(N)?.try_into().ok()
     }
 
-    pub(super) fn byte(&mut self) -> Option<u8> {
+    fn byte(&mut self) -> Option<u8> {
         self.array().map(|[byte]| byte)
     }
 
-    pub(super) fn short(&mut self) -> Option<u16> {
+    fn short(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
-    pub(super) fn long(&mut self) -> Option<u32> {
+    fn long(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
     /// Reads a string with a one-byte length.
-    pub(super) fn byte_text(&mut self) -> Option<String> {
+    fn byte_text(&mut self) -> Option<String> {
         let length = self.byte()?;
         self.take(usize::from(length) * 2).map(decode_utf16)
     }
 
     /// Reads a string with a two-byte length.
-    pub(super) fn short_text(&mut self) -> Option<String> {
+    fn short_text(&mut self) -> Option<String> {
         let length = self.short()?;
         self.take(usize::from(length) * 2).map(decode_utf16)
     }

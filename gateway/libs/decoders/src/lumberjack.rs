@@ -9,15 +9,25 @@
 
 use std::io;
 
-use engine::batch::Refusal;
 use flate2::{Decompress, FlushDecompress, Status};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
+/// A failure that ends the connection.
+#[derive(Debug, thiserror::Error)]
+pub enum FrameError {
+    #[error("the connection failed inside a window: {0}")]
+    Connection(io::Error),
+    #[error("{0}")]
+    Malformed(String),
+    #[error("a frame exceeds max_decompressed_size: lower the client's bulk_max_size")]
+    TooLarge,
+}
+
 /// Reads frames from a connection, and decompresses them as they arrive.
-pub(super) struct FrameReader<R> {
+pub struct FrameReader<R> {
     stream: BufReader<R>,
     /// Inside a compressed frame, its decoder and the number of its unread bytes.
     compressed: Option<(Decompress, usize)>,
@@ -25,7 +35,7 @@ pub(super) struct FrameReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    pub(super) fn new(stream: R, decompressed_max: u64) -> Self {
+    pub fn new(stream: R, decompressed_max: u64) -> Self {
         Self {
             stream: BufReader::new(stream),
             compressed: None,
@@ -34,18 +44,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Returns the number of events in the next window, or `None` if the client has disconnected.
-    pub(super) async fn window(&mut self) -> Result<Option<u32>, Refusal> {
+    pub async fn window(&mut self) -> Result<Option<u32>, FrameError> {
         let mut header = [0; 2];
         match self.read_exact(&mut header).await {
             Ok(()) if &header == b"2W" => self.number().await.map(Some),
             Ok(()) => Err(unexpected_frame(header, "a window")),
-            Err(refusal) if refusal.is_retryable() => Ok(None),
-            Err(refusal) => Err(refusal),
+            Err(FrameError::Connection(_)) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
     /// Returns the sequence number and the length of the next event, which must be read next.
-    pub(super) async fn event(&mut self) -> Result<(u32, usize), Refusal> {
+    pub async fn event(&mut self) -> Result<(u32, usize), FrameError> {
         loop {
             let mut header = [0; 2];
             self.read_exact(&mut header).await?;
@@ -61,17 +71,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Reads the checksum of a window's last compressed frame, which can arrive after its last event.
-    pub(super) async fn end_window(&mut self) -> Result<(), Refusal> {
+    pub async fn end_window(&mut self) -> Result<(), FrameError> {
         while self.compressed.is_some() {
             if self.read(&mut [0]).await? > 0 {
                 let message = "a compressed frame continues after the last event of its window";
-                return Err(Refusal::invalid("malformed", message));
+                return Err(FrameError::Malformed(message.to_owned()));
             }
         }
         Ok(())
     }
 
-    pub(super) async fn read_exact(&mut self, out: &mut [u8]) -> Result<(), Refusal> {
+    pub async fn read_exact(&mut self, out: &mut [u8]) -> Result<(), FrameError> {
         let mut filled = 0;
         while filled < out.len() {
             filled += self.read(&mut out[filled..]).await?;
@@ -81,26 +91,30 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(())
     }
 
-    async fn number(&mut self) -> Result<u32, Refusal> {
+    async fn number(&mut self) -> Result<u32, FrameError> {
         let mut bytes = [0; 4];
         self.read_exact(&mut bytes).await?;
         Ok(u32::from_be_bytes(bytes))
     }
 
     /// Makes progress in the stream, and returns the number of bytes written, which may be zero.
-    async fn read(&mut self, out: &mut [u8]) -> Result<usize, Refusal> {
+    async fn read(&mut self, out: &mut [u8]) -> Result<usize, FrameError> {
         let Some((decoder, unread)) = &mut self.compressed else {
-            return self.stream.read_exact(out).await.map_err(connection_error);
+            return self
+                .stream
+                .read_exact(out)
+                .await
+                .map_err(FrameError::Connection);
         };
         if *unread > 0
             && self
                 .stream
                 .fill_buf()
                 .await
-                .map_err(connection_error)?
+                .map_err(FrameError::Connection)?
                 .is_empty()
         {
-            return Err(connection_error(io::ErrorKind::UnexpectedEof.into()));
+            return Err(FrameError::Connection(io::ErrorKind::UnexpectedEof.into()));
         }
 
         let input = self.stream.buffer();
@@ -114,16 +128,14 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         *unread -= read;
 
         if decoder.total_out() > self.decompressed_max {
-            let message = "a frame exceeds max_decompressed_size: lower the client's bulk_max_size";
-            return Err(Refusal::invalid("too_large", message));
+            return Err(FrameError::TooLarge);
         }
         match status {
             Ok(Status::StreamEnd) if *unread == 0 => self.compressed = None,
             Ok(Status::Ok | Status::BufError) if read + written > 0 => {}
             _ => {
-                return Err(Refusal::invalid(
-                    "malformed",
-                    "a compressed frame is corrupt",
+                return Err(FrameError::Malformed(
+                    "a compressed frame is corrupt".to_owned(),
                 ));
             }
         }
@@ -131,20 +143,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-pub(super) fn ack_frame(sequence: u32) -> [u8; 6] {
+pub fn ack_frame(sequence: u32) -> [u8; 6] {
     let mut frame = *b"2A\0\0\0\0";
     frame[2..].copy_from_slice(&sequence.to_be_bytes());
     frame
 }
 
-pub(super) fn connection_error(error: io::Error) -> Refusal {
-    Refusal::unavailable(
-        "broken",
-        format!("the connection failed inside a window: {error}"),
-    )
-}
-
-fn unexpected_frame(header: [u8; 2], expected: &str) -> Refusal {
+fn unexpected_frame(header: [u8; 2], expected: &str) -> FrameError {
     let cause = match header[0] {
         TLS_HANDSHAKE => "the client uses TLS, but the receiver has no tls block",
         b'1' => "Lumberjack v1 is not supported",
@@ -155,7 +160,7 @@ fn unexpected_frame(header: [u8; 2], expected: &str) -> Refusal {
         "expected {expected}, but received \"{}\": {cause}",
         header.escape_ascii()
     );
-    Refusal::invalid("malformed", message)
+    FrameError::Malformed(message)
 }
 
 #[cfg(test)]

@@ -1,0 +1,15 @@
+//! Decoders of the network protocols that components receive or query.
+//!
+//! They open no sockets and do not depend on the engine, so their fuzz targets build without
+//! RocksDB. Formats that translate directly to OTLP are in `protos`.
+
+pub mod docker;
+pub mod gelf;
+pub mod heroku;
+pub mod kafka;
+pub mod lumberjack;
+pub mod pod_logs;
+pub mod resp;
+pub mod statsd;
+pub mod tds;
+pub mod zookeeper;
