@@ -1,6 +1,12 @@
-//! Properties that hold for every syslog stream. The fuzz target and `tests/syslog.rs` share them.
+//! Properties that hold for every input. The fuzz targets and the property tests share them.
 
-use stanza::syslog::{CiscoOptions, FrameDecoder, FramingConfig, SyslogMessage};
+use protos::{Budget, Signal, write};
+use stanza::{
+    beats,
+    syslog::{CiscoOptions, FrameDecoder, FramingConfig, SyslogMessage},
+};
+
+const NOW: u64 = 1_700_000_000_000_000_000;
 
 const CISCO: CiscoOptions = CiscoOptions {
     message_counter: true,
@@ -15,6 +21,24 @@ const TCP: FramingConfig = FramingConfig {
     joins_lines: true,
     message_bytes_max: 200,
 };
+
+/// Every Beats event becomes one valid log record. Returns 1 if it was parsed, and 0 if stored as text.
+pub fn check_beats(input: &[u8]) -> u64 {
+    let parsed = beats::encode_record(input, NOW);
+    let is_parsed = parsed.is_ok();
+    let record = parsed
+        .unwrap_or_else(|error| beats::encode_unparsed_record(input, &error.to_string(), NOW));
+
+    // The field numbers of `log_records`, `scope_logs` and `resource_logs`.
+    let request = [2, 2, 1].into_iter().fold(record, |inner, number| {
+        let mut outer = Vec::new();
+        write::bytes(&mut outer, number, &inner);
+        outer
+    });
+    let checked = protos::check(Signal::Logs, &request, &Budget::UNLIMITED);
+    assert_eq!(checked.expect("the output is valid OTLP").items, 1);
+    u64::from(is_parsed)
+}
 
 /// Framing does not depend on how the bytes arrive, and every frame can be parsed. Returns the number of frames.
 pub fn check_syslog(input: &[u8]) -> u64 {

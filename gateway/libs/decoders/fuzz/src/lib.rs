@@ -1,0 +1,274 @@
+//! Properties that hold for every input. The fuzz targets and the property tests share them.
+//!
+//! Each function panics on a violation, and returns the number of items that it decoded.
+
+use std::{
+    io,
+    pin::{Pin, pin},
+    task::{Context, Poll, Waker},
+};
+
+use bytes::Bytes;
+use decoders::{docker, gelf, heroku, kafka, lumberjack, pod_logs, resp, statsd, tds, zookeeper};
+use tokio::io::{AsyncRead, BufReader, ReadBuf};
+
+const EVENT_BYTES_MAX: usize = 1 << 16;
+
+/// Returns one byte per read.
+struct BytewiseReader<'a>(&'a [u8]);
+
+impl AsyncRead for BytewiseReader<'_> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        buffer.put_slice(self.0.split_off(..1).unwrap_or_default());
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn expect_ready<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("the decoder waits although all input has arrived"),
+    }
+}
+
+/// The lines and the error do not depend on how the bytes arrive.
+pub fn check_docker(input: &[u8]) -> u64 {
+    let decode = |has_terminal, read_size| {
+        let mut decoder = docker::LogDecoder::new(has_terminal);
+        let mut lines = Vec::new();
+        for bytes in input.chunks(read_size) {
+            decoder.push(bytes);
+            while let Ok(Some(line)) = decoder.next_line() {
+                lines.push(line);
+            }
+        }
+
+        let error = decoder.next_line().err();
+        lines.extend(decoder.rest());
+        (lines, error, decoder.invalid_chunks)
+    };
+
+    let mut lines = 0;
+    for has_terminal in [false, true] {
+        let decoded = decode(has_terminal, usize::MAX);
+        assert_eq!(decode(has_terminal, 7), decoded);
+        lines += decoded.0.len() as u64;
+    }
+    lines
+}
+
+/// Unchunked packets are unchanged, and no packet is used or counted twice. In the input, each
+/// packet follows its one-byte length.
+pub fn check_gelf(mut input: &[u8]) -> u64 {
+    let mut assembler = gelf::ChunkAssembler::default();
+    let mut packets = 0;
+    let mut messages = 0;
+    let mut unused_bytes = 0;
+
+    while let Some(&length) = input.split_off_first()
+        && let Some(packet) = input.split_off(..usize::from(length))
+    {
+        packets += 1;
+        unused_bytes += packet.len();
+
+        let message = assembler.add(Bytes::copy_from_slice(packet));
+        if !packet.starts_with(b"\x1e\x0f") {
+            assert_eq!(message.as_deref(), Some(packet));
+        }
+        if let Some(message) = message {
+            assert!(message.len() <= unused_bytes);
+            unused_bytes -= message.len();
+            messages += 1;
+        }
+    }
+
+    assert!(messages + assembler.lost <= packets);
+    messages
+}
+
+/// Every step advances, also past a malformed message, until the body is consumed.
+pub fn check_heroku(mut input: &[u8]) -> u64 {
+    let mut messages = 0;
+    let mut previous_length = input.len();
+    while let Some(message) = heroku::next_message(&mut input).transpose() {
+        assert!(input.len() < previous_length);
+        previous_length = input.len();
+        messages += u64::from(message.is_ok());
+    }
+
+    assert!(input.is_empty());
+    messages
+}
+
+/// A rewritten response is valid and names only the tunnel. The first byte is the API version.
+pub fn check_kafka(input: &[u8]) -> u64 {
+    let Some((&version, body)) = input.split_first() else {
+        return 0;
+    };
+    let expect_tunnel = |broker: &str| {
+        assert_eq!(broker, "127.0.0.1:7");
+        Ok(7)
+    };
+
+    let mut responses = 0;
+    for key in [
+        kafka::METADATA,
+        kafka::FIND_COORDINATOR,
+        kafka::API_VERSIONS,
+    ] {
+        if let Ok(rewritten) = kafka::rewrite_response(key, version.into(), body, &|_| Ok(7)) {
+            let repeated = kafka::rewrite_response(key, version.into(), &rewritten, &expect_tunnel);
+            assert_eq!(repeated.ok(), Some(rewritten));
+            responses += 1;
+        }
+    }
+
+    let partitions = kafka::read_assignment(input).unwrap_or_default();
+    assert!(partitions.len() * size_of::<i32>() <= input.len());
+    responses + partitions.len() as u64
+}
+
+/// The complete windows do not depend on how the bytes arrive.
+pub fn check_lumberjack(input: &[u8]) -> u64 {
+    let mut whole = lumberjack::FrameReader::new(input, EVENT_BYTES_MAX as u64);
+    let mut bytewise = lumberjack::FrameReader::new(BytewiseReader(input), EVENT_BYTES_MAX as u64);
+
+    let mut events = 0;
+    loop {
+        let window = expect_ready(read_window(&mut whole));
+        assert_eq!(expect_ready(read_window(&mut bytewise)), window);
+        match window {
+            Some(window) => events += window.len() as u64,
+            None => return events,
+        }
+    }
+}
+
+async fn read_window(
+    frames: &mut lumberjack::FrameReader<impl AsyncRead + Unpin>,
+) -> Option<Vec<(u32, Vec<u8>)>> {
+    let mut events = Vec::new();
+    for _ in 0..frames.window().await.ok()?? {
+        let (sequence, length) = frames.event().await.ok()?;
+        let mut event = (length <= EVENT_BYTES_MAX).then(|| vec![0; length])?;
+        frames.read_exact(&mut event).await.ok()?;
+        events.push((sequence, event));
+    }
+
+    frames.end_window().await.ok()?;
+    Some(events)
+}
+
+/// Every line that is not empty becomes an entry or a message, however the bytes arrive.
+pub fn check_pod_logs(input: &[u8]) -> u64 {
+    let decode = |read_size| {
+        let mut decoder = pod_logs::LineDecoder::default();
+        let mut lines = Vec::new();
+        for bytes in input.chunks(read_size) {
+            decoder.push(bytes);
+            lines.extend(std::iter::from_fn(|| decoder.next_line()));
+        }
+        lines.extend(decoder.rest());
+        (lines, decoder.messages)
+    };
+    let decoded = decode(usize::MAX);
+    assert_eq!(decode(1), decoded);
+
+    let (lines, messages) = decoded;
+    let expected = input
+        .split(|byte| *byte == b'\n')
+        .filter(|line| !matches!(line, [] | [b'\r']));
+    assert_eq!(lines.len() + messages.len(), expected.count());
+    lines.len() as u64
+}
+
+/// A reply needs exactly the bytes that it consumed, however they arrive.
+pub fn check_resp(input: &[u8]) -> u64 {
+    let read_bytewise =
+        |bytes| expect_ready(resp::read_reply(&mut BufReader::new(BytewiseReader(bytes))));
+    let mut rest = input;
+    let reply = expect_ready(resp::read_reply(&mut rest));
+
+    let length = input.len() - rest.len();
+    assert_eq!(read_bytewise(&input[..length]), reply);
+    assert!(read_bytewise(&input[..length.saturating_sub(1)]).is_err());
+    u64::from(reply.is_ok())
+}
+
+/// In both dialects, accepted lines have valid names, and values that cannot corrupt a sum.
+pub fn check_statsd(input: &[u8]) -> u64 {
+    let lines = input.split(|byte| *byte == b'\n');
+    lines
+        .map(|line| check_receiver_line(line) + check_exporter_line(line))
+        .sum()
+}
+
+fn check_receiver_line(line: &[u8]) -> u64 {
+    let Ok((series, sample)) = statsd::receiver::parse_line(&String::from_utf8_lossy(line), true)
+    else {
+        return 0;
+    };
+
+    assert!(!series.name.is_empty() && !series.tags.contains_key(""));
+    assert!(sample.value.is_finite());
+    assert!(sample.rate > 0.0 && sample.rate <= 1.0);
+    1
+}
+
+fn check_exporter_line(line: &[u8]) -> u64 {
+    use statsd::exporter::{EventKind, ParseCounts, TagFormats, parse_line};
+
+    let formats = TagFormats {
+        dogstatsd: true,
+        influxdb: true,
+        librato: true,
+        signalfx: true,
+    };
+    let mut counts = ParseCounts::default();
+    let events = parse_line(line, formats, &mut counts);
+    assert!(events.len() as f64 <= counts.samples);
+
+    for event in &events {
+        assert!(event.times > 0);
+        assert!(event.kind == EventKind::Gauge || event.value.is_finite());
+        for name in event.labels.keys() {
+            assert!(!name.starts_with("__"));
+            assert!(name.starts_with(|first: char| !first.is_ascii_digit()));
+            assert!(
+                name.bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            );
+        }
+    }
+    events.len() as u64
+}
+
+/// Every row has a value for each column.
+pub fn check_tds(input: &[u8]) -> u64 {
+    let response = tds::TdsResponse::read(input).unwrap_or_default();
+    for row in &response.rows {
+        assert_eq!(row.len(), response.columns.len());
+    }
+    response.rows.len() as u64
+}
+
+/// A truncated list of children is an error, and never a shorter list.
+pub fn check_zookeeper(input: &[u8]) -> u64 {
+    let read_children = |frame: &mut Bytes| {
+        zookeeper::read_error_code(frame)?;
+        zookeeper::read_strings(frame)
+    };
+    let frame = Bytes::copy_from_slice(input);
+    let mut rest = frame.clone();
+    let Ok(children) = read_children(&mut rest) else {
+        return 0;
+    };
+
+    let length = frame.len() - rest.len();
+    assert!(read_children(&mut frame.slice(..length - 1)).is_err());
+    children.len() as u64
+}

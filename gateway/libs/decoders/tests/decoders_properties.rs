@@ -1,0 +1,58 @@
+//! Property tests of the decoders of network input.
+
+#![cfg(test)]
+
+#[path = "../../../../protos/tests/decoders/mutation.rs"]
+mod mutation;
+#[path = "../fuzz/src/lib.rs"]
+pub mod properties;
+
+#[test]
+fn mutated_docker_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("docker", properties::check_docker);
+}
+
+#[test]
+fn mutated_gelf_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("gelf", properties::check_gelf);
+}
+
+#[test]
+fn mutated_heroku_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("heroku", properties::check_heroku);
+}
+
+#[test]
+fn mutated_kafka_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("kafka", properties::check_kafka);
+}
+
+#[test]
+fn mutated_lumberjack_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("lumberjack", properties::check_lumberjack);
+}
+
+#[test]
+fn mutated_pod_logs_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("pod_logs", properties::check_pod_logs);
+}
+
+#[test]
+fn mutated_resp_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("resp", properties::check_resp);
+}
+
+#[test]
+fn mutated_statsd_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("statsd", properties::check_statsd);
+}
+
+#[test]
+fn mutated_tds_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("tds", properties::check_tds);
+}
+
+#[test]
+fn mutated_zookeeper_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("zookeeper", properties::check_zookeeper);
+}
