@@ -39,7 +39,7 @@ impl TdsResponse {
                     }
                 }
                 // A row, with or without a null bitmap.
-                0xd1 | 0xd2 => {
+                0xd1 | 0xd2 if !columns.is_empty() => {
                     let missing = match token {
                         0xd2 => reader.take(columns.len().div_ceil(8))?,
                         _ => &[],
@@ -174,6 +174,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn row_without_columns_is_malformed() {
+        assert!(TdsResponse::read(&[0xd1]).is_none());
+    }
 
     proptest! {
         #[test]

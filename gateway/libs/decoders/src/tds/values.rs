@@ -190,6 +190,10 @@ impl ColumnType {
                     .zip(&bytes[1..])
                     .for_each(|(all, byte)| *all = *byte);
                 let value = i128::from_le_bytes(all);
+                // A valid magnitude has at most 38 digits, so it never reaches the sign bit.
+                if value < 0 {
+                    return String::new();
+                }
                 format_decimal(if bytes[0] == 0 { -value } else { value }, self.scale)
             }
             (0x24, 16) => format!("{:X}", Uuid::from_bytes_le(first_bytes(bytes))),
@@ -206,7 +210,8 @@ impl ColumnType {
 
     /// Formats a date or time, with a zone only if the type has one.
     fn time(self, bytes: &[u8]) -> Option<String> {
-        let days = |first: Date, days: u32| first.checked_add(Span::new().days(i64::from(days)));
+        let days =
+            |first: Date, days: u32| first.checked_add(Span::new().try_days(i64::from(days))?);
         let number = |bytes: &[u8]| {
             let bytes = bytes.iter().rev();
             bytes.fold(0_i64, |value, byte| value << 8 | i64::from(*byte))
@@ -214,7 +219,9 @@ impl ColumnType {
         // The scale determines the fraction of a second.
         let since_midnight = |bytes: &[u8]| {
             let parts = 10_i64.checked_pow(9_u32.checked_sub(self.scale.into())?)?;
-            Some(SignedDuration::from_nanos(number(bytes) * parts))
+            Some(SignedDuration::from_nanos(
+                number(bytes).checked_mul(parts)?,
+            ))
         };
         let old = date(1900, 1, 1);
         let new = date(1, 1, 1);
@@ -234,7 +241,9 @@ impl ColumnType {
             }
             (0x3d | 0x6f, 8) => {
                 let (day, ticks) = bytes.split_at(4);
-                let day = Span::new().days(i64::from(i32::from_le_bytes(first_bytes(day))));
+                let day = Span::new()
+                    .try_days(i32::from_le_bytes(first_bytes(day)))
+                    .ok()?;
                 let ticks = i64::from(u32::from_le_bytes(first_bytes(ticks)));
                 let time = SignedDuration::from_millis((ticks * 1000 + 150) / 300);
                 Some(at(old.checked_add(day).ok()?, time)?.to_string())
@@ -360,5 +369,19 @@ mod tests {
 
         let kind = ColumnType::read(&mut TokenReader::new(&[0x26, 8])).unwrap();
         assert_eq!(kind.value(&mut TokenReader::new(&[0])), Some(None));
+    }
+
+    #[test]
+    fn out_of_range_values_do_not_overflow() {
+        let decode = |kind: &[u8], value: &[u8]| {
+            let kind = ColumnType::read(&mut TokenReader::new(kind)).unwrap();
+            kind.text(value)
+        };
+        assert_eq!(decode(&[0x28], &[0xff; 3]), "");
+        assert_eq!(decode(&[0x29, 0], &[0xff; 5]), "");
+        assert_eq!(decode(&[0x3d], &[0x7f; 8]), "");
+
+        let decimal = [&[0][..], &i128::MIN.to_le_bytes()].concat();
+        assert_eq!(decode(&[0x6a, 17, 38, 0], &decimal), "");
     }
 }
