@@ -252,6 +252,8 @@ impl std::error::Error for CodecError {}
 
 #[cfg(test)]
 mod tests {
+    use rand::{Rng, SeedableRng, rngs::StdRng};
+
     use super::*;
 
     /// Returns text that compresses like telemetry: repetitive, but without identical lines.
@@ -461,6 +463,25 @@ mod tests {
             corrupt[middle] ^= 0x10;
             let response = codec.decompress(&corrupt.into(), 1 << 20);
             assert!(response.as_deref() != Ok(&plain[..]), "{codec}");
+        }
+    }
+
+    #[test]
+    fn mutated_body_stays_within_the_limit_and_does_not_affect_the_next() {
+        let mut random = StdRng::seed_from_u64(1);
+        let plain = sample_text(200);
+        for codec in compressing_codecs() {
+            let valid = codec.compress(&plain);
+            for _ in 0..300 {
+                let mut body = valid.repeat(random.random_range(1..=2));
+                let offset = random.random_range(0..body.len());
+                body[offset] = random.random();
+
+                if let Ok(output) = codec.decompress(&Bytes::from(body), 300) {
+                    assert!(output.len() <= 300, "{codec}");
+                }
+                assert_eq!(codec.decompress(&valid, 300).unwrap(), plain, "{codec}");
+            }
         }
     }
 
