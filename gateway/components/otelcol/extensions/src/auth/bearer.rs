@@ -29,7 +29,7 @@ use support::ArgumentError;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-const NO_TOKEN: &str = "content has no valid token; add one token per line";
+const NO_TOKEN: &str = "there is no valid token, so receivers admit no client";
 
 /// The arguments of `otelcol.auth.bearer`. Set exactly one of `token`, `tokens` and `content`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -138,10 +138,17 @@ impl BearerTokens {
             .iter()
             .chain(arguments.tokens.iter().flatten())
         {
+            if token.expose().is_empty() {
+                return Err("token is empty".to_owned());
+            }
             tokens.add_token(super::trim_credential(token.expose()))?;
         }
         if let Some(content) = &arguments.content {
             tokens.add_lines(content.expose());
+        }
+
+        if tokens.entries.is_empty() {
+            tokens.problems.push(NO_TOKEN.to_owned());
         }
         Ok(tokens)
     }
@@ -150,22 +157,16 @@ impl BearerTokens {
     fn add_lines(&mut self, content: &str) {
         for (index, line) in content.lines().enumerate() {
             let token = strip_comment(super::trim_credential(line));
-            if !token.is_empty()
-                && let Err(error) = self.add_token(token)
-            {
+            if let Err(error) = self.add_token(token) {
                 self.problems
                     .push(format!("content, line {}: {error}", index + 1));
             }
-        }
-
-        if self.entries.is_empty() {
-            self.problems.push(NO_TOKEN.to_owned());
         }
     }
 
     fn add_token(&mut self, token: &str) -> Result<(), &'static str> {
         if token.is_empty() {
-            return Err("token is empty");
+            return Ok(());
         }
 
         let text = format!("{} {token}", self.scheme);
@@ -192,11 +193,13 @@ impl ClientAuth for BearerTokens {
         _metadata: &RequestMetadata,
         headers: &mut HeaderMap,
     ) -> Result<(), ClientAuthError> {
-        let (_, value) = self
-            .entries
-            .first()
-            .ok_or_else(|| ClientAuthError::Token(NO_TOKEN.into()))?;
-        headers.insert(self.header.clone(), value.clone());
+        let value = match self.entries.first() {
+            Some((_, value)) => value.clone(),
+            // The backend may need no token. If it does, the request is retried.
+            None => HeaderValue::from_str(self.scheme.trim())
+                .map_err(|error| ClientAuthError::Token(error.into()))?,
+        };
+        headers.insert(self.header.clone(), value);
         Ok(())
     }
 
@@ -293,7 +296,6 @@ mod tests {
     fn invalid_arguments_are_rejected_without_revealing_the_token() {
         for (secret, header) in [
             ("", "Authorization"),
-            ("\n", "Authorization"),
             ("a\nb", "Authorization"),
             ("a", "a b"),
         ] {
@@ -313,15 +315,22 @@ mod tests {
             ),
             (r#"content = "x\ry\na""#, &["a"][..], 1),
             (r#"content = "\n""#, &[][..], 1),
+            (r#"token = "\n""#, &[][..], 1),
         ] {
             let arguments: Arguments = support::testing::decode(text).unwrap();
             let tokens = BearerTokens::new(&arguments).unwrap();
             assert_eq!(tokens.problems.len(), problems, "{text}");
 
             let mut headers = HeaderMap::new();
-            let sent = tokens.apply(&RequestMetadata::default(), &mut headers);
-            assert_eq!(sent.is_err(), accepted.is_empty(), "{text}");
-            assert!(sent.is_err() || headers["authorization"] == "Bearer a");
+            tokens
+                .apply(&RequestMetadata::default(), &mut headers)
+                .unwrap();
+            let expected = if accepted.is_empty() {
+                "Bearer"
+            } else {
+                "Bearer a"
+            };
+            assert_eq!(headers["authorization"], expected, "{text}");
 
             for token in ["", "a", "b", "b#c", "#d", "shop"] {
                 headers.insert("authorization", format!("Bearer {token}").parse().unwrap());
