@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Time limit for membership to converge, which includes a three-second check for name conflicts.
-const AGREE_LIMIT: Duration = Duration::from_secs(60);
+const AGREE_LIMIT: Duration = Duration::from_secs(120);
 
 /// The polling interval.
 const AGREE_INTERVAL: Duration = Duration::from_millis(100);

@@ -72,6 +72,9 @@ const SCRAPE_GAP_MAX: f64 = 2.1;
 /// busy machine.
 const AGREE_MAX: Duration = Duration::from_secs(20);
 
+/// How long a node that withdrew stays out of the ring. The delay doubles with each withdrawal.
+const RETURN_DELAY: Duration = Duration::from_secs(10);
+
 /// Time limit for nodes to detect a fault.
 const NOTICE_LIMIT: Duration = Duration::from_secs(60);
 
@@ -261,6 +264,8 @@ impl TestCluster {
         let mut left = Vec::new();
         let mut disturbed = 0;
         let mut slowest = Duration::ZERO;
+        // Assumes that every withdrawal since the last restart was of the same node.
+        let mut return_delay = RETURN_DELAY;
         for _ in 0..options.count {
             if left.is_empty() {
                 left = faults.to_vec();
@@ -274,9 +279,19 @@ impl TestCluster {
                 .perform(fault, options.duration, &mut rng, outcome)
                 .await?;
 
+            let mut limit = AGREE_MAX;
+            match fault {
+                ClusterFault::Muted | ClusterFault::FullDisk => {
+                    limit += return_delay - RETURN_DELAY;
+                    return_delay = return_delay.saturating_mul(2);
+                }
+                ClusterFault::Roll => return_delay = RETURN_DELAY,
+                _ => {}
+            }
+
             let agreed = self.agree(&self.hosts()).await?;
             slowest = slowest.max(agreed);
-            outcome.require(agreed <= AGREE_MAX, || {
+            outcome.require(agreed <= limit, || {
                 format!("membership took {agreed:.1?} to converge after: {fault}")
             });
 
