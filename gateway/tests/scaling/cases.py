@@ -124,18 +124,23 @@ def receivers() -> Iterator[Case]:
     yield case("loki.source.gcplog", (Input("push", "/gcp/api/v1/push", {"labels": payloads.gcplog}),), block("push", HTTP), TO_LOKI)
     faro = Input("collect", "/collect", dimensions(payloads.faro, "events", "attributes"))
     yield case("faro.receiver", (faro,), block("server", LISTEN), block("output", "logs = [loki.write.sink.receiver]"))
+    yield case("otelcol.receiver.faro", (replace(faro, route="/"),), ENDPOINT, TO_LOGS)
+    records = Input("json", "/tag", dimensions(payloads.datadog_logs, "records", "attributes"))
+    yield case("otelcol.receiver.fluenthttp", (records,), ENDPOINT, TO_LOGS)
     yield case("prometheus.receive_http", (WRITE,), HTTP, TO_PROMETHEUS)
     page = Input("text", "scrape", dimensions(payloads.exposition, "series", "metrics", "labels"), "text/plain; version=0.0.4")
     timing = 'scrape_interval = "1s"\nscrape_timeout = "1s"'
     yield case("prometheus.scrape", (page,), 'targets = [{__address__ = "@SINK@"}]', timing, TO_PROMETHEUS)
     statsd = Input("tcp", "tcp", dimensions(payloads.statsd, "lines"))
     yield case("prometheus.exporter.statsd", (statsd,), 'listen_tcp = "127.0.0.1:@PORT@"', 'listen_udp = ""')
+    yield case("otelcol.receiver.statsd", (statsd,), ENDPOINT, 'transport = "tcp"', 'aggregation_interval = "100ms"', TO_METRICS)
     yield case("pyroscope.receive_http", (PROFILES,), HTTP, TO_PYROSCOPE)
 
 
 def remote() -> Iterator[Case]:
     yield case("loki.source.gelf", (Input("udp", "gelf", {"fields": payloads.gelf}),), ADDRESS, TO_LOKI)
     yield case("loki.source.journal", (Input("export", "file", dimensions(payloads.journal, "entries", "fields")),), TO_LOKI)
+    yield case("otelcol.receiver.journald", (Input("json", "file", dimensions(payloads.journal_json, "entries", "fields")),), TO_LOGS)
     container = 'host = "tcp://@API@"\ntargets = [{__meta_docker_container_id = "app", job = "a"}]'
     yield case("loki.source.docker", (Input("logs", "stream", {"lines": payloads.docker_log}),), container, TO_LOKI)
     client = block("client", 'api_server = "http://@API@"')
@@ -186,6 +191,7 @@ def otelcol() -> Iterator[Case]:
         ("probabilistic_sampler", (TRACES,), 'sampling_percentage = 99.99\nmode = "proportional"'),
         ("redaction (mask)", SIGNALS, 'allow_all_keys = true\nblocked_values = ["v"]\nsummary = "debug"'),
         ("redaction (remove)", (LOGS,), 'allowed_keys = ["id"]\nsummary = "debug"'),
+        ("resource", (LOGS,), block("action", 'pattern = "^k"', 'action = "hash"')),
         ("resourcedetection", (LOGS,), 'detectors = ["env"]'),
         ("span", (TRACES,), block("name", 'from_attributes = ["id"]')),
         ("tail_sampling", (TRACES,), 'decision_wait = "100ms"\n' + policy),
@@ -213,23 +219,33 @@ def otelcol() -> Iterator[Case]:
     backend = block('otelcol.receiver.otlp "backend"', block("grpc", grpc), output())
     resolver = block("resolver", block("static", 'hostnames = ["127.0.0.1:@GRPC@", "localhost:@GRPC@"]'))
     yield after_otlp("exporter.otlp", (TRACES,), block("client", grpc, plain), others=backend)
+    jaeger = block('otelcol.receiver.jaeger "backend"', block("protocols", block("grpc", grpc)), TO_TRACES)
+    yield after_otlp("exporter.jaeger", (TRACES,), block("client", grpc, plain), others=jaeger)
     yield after_otlp("exporter.loadbalancing", (TRACES,), resolver, block("protocol", block("otlp", block("client", plain))), others=backend)
 
 
 def stores() -> Iterator[Case]:
     client = block("client", 'endpoint = "http://@SINK@"')
     queue = block("sending_queue", block("batch", 'flush_timeout = "10ms"', "max_size = 0"))
-    uploader = block("s3_uploader", 'endpoint = "http://@SINK@"', 's3_bucket = "bucket"', "s3_force_path_style = true")
+    bucket = 'endpoint = "http://@SINK@"\ns3_bucket = "bucket"\ns3_force_path_style = true'
+    uploader = block("s3_uploader", bucket)
     for name, inputs, arguments in [
         ("awss3", SIGNALS, uploader),
+        ("clickhouse", SIGNALS, "create_schema = false\n" + client),
         ("elasticsearch", (LOGS, TRACES), client),
+        ("httplog", (LOGS,), client),
         ("influxdb", SIGNALS, 'org = "org"\nbucket = "bucket"\n' + client),
         ("opensearch", (LOGS, TRACES), client),
+        ("s3logs", (LOGS,), bucket + '\nregion = "mock"\npath = "%{uuid_flush}"'),
         ("splunkhec", SIGNALS, client + block("splunk", 'token = "token"')),
         ("zipkin", (TRACES,), client),
     ]:
         yield replace(after_otlp(f"exporter.{name}", inputs, arguments, queue), forwards=True)
     yield after_otlp("exporter.file", SIGNALS, 'path = "@FILE@"')
+    yield after_otlp("exporter.logfile", (LOGS,), 'path = "@FILE@"', queue)
+    for exporter, receiver in [("fluentforward", "fluentforward"), ("logstash", "beats")]:
+        server = block(f'otelcol.receiver.{receiver} "backend"', 'endpoint = "127.0.0.1:@GRPC@"', TO_LOGS)
+        yield after_otlp(f"exporter.{exporter}", (LOGS,), 'endpoints = ["127.0.0.1:@GRPC@"]', queue, others=server)
     server = block('otelcol.receiver.tcplog "backend"', 'listen_address = "127.0.0.1:@GRPC@"', TO_LOGS)
     yield after_otlp("exporter.syslog", (LOGS,), 'endpoint = "127.0.0.1"\nport = @GRPC@', block("tls", "insecure = true"), others=server)
     yield after_otlp("connector.failover", (LOGS,), block("priority_level", "logs = [otelcol.exporter.otlphttp.sink.input]"))
@@ -338,7 +354,7 @@ def labelled() -> Iterator[Case]:
     yield after("loki.source.api", "otelcol.receiver.loki", LOKI, TO_LOGS)
     yield after("prometheus.receive_http", "prometheus.tenant", WRITE, 'from_label = "job"', TO_PROMETHEUS)
     aggregation = block("rule", 'match = `{__name__=~".+"}`', 'type = "counter"', "by = []")
-    yield after("prometheus.receive_http", "prometheus.aggregate", WRITE, aggregation, TO_PROMETHEUS)
+    yield after("prometheus.receive_http", "prometheus.aggregate", WRITE, 'interval = "1s"', 'delay = "1s"', aggregation, TO_PROMETHEUS)
     yield after("prometheus.receive_http", "prometheus.echo", WRITE)
     yield after("prometheus.receive_http", "otelcol.receiver.prometheus", WRITE, TO_METRICS)
 
@@ -398,6 +414,7 @@ OMITTED = (
     *("database_observability.", "loki.source.cloudflare", "prometheus.exporter."),
     *(f"otelcol.receiver.{name}" for name in ("awss3", "docker_stats", "hostmetrics", "httpcheck", "nginx", "postgresql", "redis")),
     *("otelcol.receiver.awscloudwatch", "otelcol.receiver.awsecscontainermetrics"),
+    *("loki.source.azure_event_hubs", "otelcol.receiver.googlecloudpubsub"),
     "otelcol.receiver.k8s",
     *(f"otelcol.receiver.{name}" for name in ("kafkametrics", "profiling", "receiver_creator")),
     *("pyroscope.ebpf", "pyroscope.java"),

@@ -234,6 +234,11 @@ def journal(entries: int = 1, fields: int = 1) -> bytes:
     return repeat(entries, lambda n: f"__CURSOR=s=1;i={NONCE}{n:08x}\n{rest}\n".encode())
 
 
+def journal_json(entries: int = 1, fields: int = 1) -> bytes:
+    rest = {"__REALTIME_TIMESTAMP": f"{SECONDS}000000", "MESSAGE": "line", **pairs(fields)}
+    return repeat(entries, lambda n: dump({"__CURSOR": f"s=1;i={NONCE}{n:08x};b=1;m=1;t=1;x=1", **rest}) + b"\n")
+
+
 def kubernetes_events(events: int = 1) -> bytes:
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(SECONDS))
 
