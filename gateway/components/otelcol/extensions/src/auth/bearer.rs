@@ -29,7 +29,7 @@ use support::ArgumentError;
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 
-const NO_TOKEN: &str = "there is no valid token, so receivers admit no client";
+const NO_TOKEN: &str = "the token is empty or invalid, so receivers admit no client";
 
 /// The arguments of `otelcol.auth.bearer`. Set exactly one of `token`, `tokens` and `content`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -138,9 +138,6 @@ impl BearerTokens {
             .iter()
             .chain(arguments.tokens.iter().flatten())
         {
-            if token.expose().is_empty() {
-                return Err("token is empty".to_owned());
-            }
             tokens.add_token(super::trim_credential(token.expose()))?;
         }
         if let Some(content) = &arguments.content {
@@ -294,11 +291,7 @@ mod tests {
 
     #[test]
     fn invalid_arguments_are_rejected_without_revealing_the_token() {
-        for (secret, header) in [
-            ("", "Authorization"),
-            ("a\nb", "Authorization"),
-            ("a", "a b"),
-        ] {
+        for (secret, header) in [("a\nb", "Authorization"), ("a", "a b")] {
             let refusal = bearer_token(secret, header, "Bearer").err().unwrap();
             assert!(!refusal.contains("a\nb"), "{refusal}");
         }
@@ -316,6 +309,7 @@ mod tests {
             (r#"content = "x\ry\na""#, &["a"][..], 1),
             (r#"content = "\n""#, &[][..], 1),
             (r#"token = "\n""#, &[][..], 1),
+            (r#"token = """#, &[][..], 1),
         ] {
             let arguments: Arguments = support::testing::decode(text).unwrap();
             let tokens = BearerTokens::new(&arguments).unwrap();
