@@ -138,7 +138,11 @@ async fn oidc_extension_verifies_tokens_and_exposes_the_subject() {
 
     let address = test_support::free_address().to_string();
     let yaml = "
-extensions: {oidc: {issuer_url: 'ISSUER', audience: corten, username_claim: email}}
+extensions:
+  oidc:
+    providers:
+      - {issuer_url: 'ISSUER', audience: corten, username_claim: email}
+      - {issuer_url: 'ISSUER', audience: second}
 receivers: {otlp: {protocols: {http: {endpoint: 'ADDRESS', auth: {authenticator: oidc}}}}}
 processors: {attributes: {actions: [{key: user, from_context: auth.subject, action: upsert}]}}
 exporters: {debug: {verbosity: detailed}}
@@ -161,6 +165,7 @@ service:
         (&key, "iss", json!("other"), 401),
         (&key, "exp", json!(1), 401),
         (&key, "sub", json!("a"), 200),
+        (&key, "aud", json!("second"), 200),
     ] {
         let mut claims =
             json!({"iss": issuer.url, "aud": "corten", "exp": u32::MAX, "email": "pat@shop"});

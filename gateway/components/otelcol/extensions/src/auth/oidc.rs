@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 
 use config::tenancy::{jwks::KeyCache, jwt::ClaimRules};
 use engine::{
-    batch::Refusal,
+    batch::{Refusal, RefusalKind},
     graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
 };
 use futures::future::BoxFuture;
@@ -148,19 +148,27 @@ impl OidcAuthenticator {
         // The unverified claims only select the issuer.
         let unverified = insecure_decode::<Value>(token)
             .map_err(|_| unauthenticated("the bearer token is not a JWT"))?;
-        let (provider, keys) = self
-            .providers
-            .iter()
-            .find(|(provider, _)| unverified.claims["iss"] == provider.issuer_url)
-            .ok_or_else(|| unauthenticated("the JWT's issuer is not trusted"))?;
 
-        let rules = ClaimRules {
-            issuer: &provider.issuer_url,
-            audience: (!provider.ignore_audience).then_some(&provider.audience),
-            clock_skew: CLOCK_SKEW,
-        };
-        let (claims, _) = rules.verify(keys, token, &unverified.header).await?;
-        provider.read_identity(&claims)
+        // An issuer can have one provider for each audience.
+        let mut refusal = unauthenticated("the JWT's issuer is not trusted");
+        for (provider, keys) in &self.providers {
+            if unverified.claims["iss"] != provider.issuer_url {
+                continue;
+            }
+
+            let rules = ClaimRules {
+                issuer: &provider.issuer_url,
+                audience: (!provider.ignore_audience).then_some(&provider.audience),
+                clock_skew: CLOCK_SKEW,
+            };
+            match rules.verify(keys, token, &unverified.header).await {
+                Ok((claims, _)) => return provider.read_identity(&claims),
+                Err(error) if refusal.kind == RefusalKind::Unauthenticated => refusal = error,
+                // An earlier provider has no keys yet, so the client must retry.
+                Err(_) => {}
+            }
+        }
+        Err(refusal)
     }
 }
 
