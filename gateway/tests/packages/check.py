@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import ClassVar
 
-from machine import Machine, end, until
+from machine import Machine, end, extract_root, until
 
 ADMIN = "http://127.0.0.1:12345"
 DATA = "/var/lib/corten"
@@ -262,7 +262,7 @@ def image(archive: Path, folder: Path) -> None:
         for layer in manifest["Layers"]:
             size += files.getmember(layer).size
             with tarfile.open(fileobj=files.extractfile(layer)) as content:
-                content.extractall(folder, filter="fully_trusted")
+                extract_root(content, folder)
     assert size < IMAGE_BYTES_MAX, size
     # `loki.source.journal` needs the first, and `pyroscope.java` the second.
     for program in ("journalctl", "asprof"):

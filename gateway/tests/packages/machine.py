@@ -45,7 +45,7 @@ class Machine:
     def __init__(self, root: Path, folder: Path) -> None:
         self.root = folder
         with tarfile.open(root) as files:
-            files.extractall(folder, filter="fully_trusted")
+            extract_root(files, folder)
         mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
         above = next(mount[1] for mount in mounts if mount[2] == "cgroup2")
         self.group = Path(above) / f"corten-{folder.name}"
@@ -91,6 +91,13 @@ class Machine:
     def ask(self, *command: str) -> str:
         """Returns the output of a command, whatever its exit status."""
         return self.enter(*command).stdout.strip()
+
+
+def extract_root(archive: tarfile.TarFile, directory: Path) -> None:
+    """Extracts a root file system with its owners, devices and absolute links."""
+    # Debian 12's Python has no `filter` argument, and Python 3.14 filters by default.
+    archive.extraction_filter = lambda member, _: member
+    archive.extractall(directory, numeric_owner=True)
 
 
 def child(running: subprocess.Popen[bytes]) -> int | None:
