@@ -48,7 +48,7 @@ class Machine:
             extract_root(files, folder)
         mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
         above = next(mount[1] for mount in mounts if mount[2] == "cgroup2")
-        self.group = Path(above) / f"corten-{folder.name}"
+        self.group = Path(above) / f"corten-{folder.name}-{os.getpid()}"
 
     def __enter__(self) -> Self:
         self.group.mkdir()
