@@ -193,6 +193,9 @@ def gateway(program: bytes, notices: bytes) -> Layer:
     layer.file("usr/bin/corten", program, 0o755)
     # For manifests that name the entry point of Alloy's image, /bin/alloy.
     layer.add("usr/bin/alloy", tarfile.SYMTYPE, 0o777, target="corten")
+    # The entry points of the Collector's images.
+    for name in ("otelcol", "otelcol-contrib", "otelcol-k8s"):
+        layer.add(name, tarfile.SYMTYPE, 0o777, target="usr/bin/corten")
     layer.file("etc/corten/config.alloy", (ROOT / "examples/default.alloy").read_bytes())
     layer.file("usr/share/doc/corten/copyright", (ROOT / "LICENSE").read_bytes())
     layer.file("usr/share/doc/corten/THIRD-PARTY-NOTICES", notices)
@@ -210,7 +213,7 @@ def configuration(architecture: str, version: str, layers: list[str]) -> dict[st
         "created": created,
         "config": {
             "User": str(USER),
-            "Env": ["PATH=/usr/bin"],
+            "Env": ["PATH=/usr/bin", f"CORTEN_COLLECTOR_STORAGE_PATH=/{DATA}"],
             "Entrypoint": ["corten"],
             "Cmd": [
                 "run",
