@@ -25,7 +25,8 @@ contents:
     dst: /etc/default/corten
     type: config|noreplace
     file_info: {mode: 0640}
-  - {dst: /var/lib/corten, type: dir, file_info: {mode: 0700, owner: corten, group: corten}}
+  # An RPM upgrade would reset the owner, and lock a service with another `User=` out of its WAL. See postinstall.
+  - {dst: /var/lib/corten, type: dir, packager: deb, file_info: {mode: 0700, owner: corten, group: corten}}
 
 scripts:
   preinstall: gateway/package/scripts/preinstall

@@ -199,8 +199,12 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     assert number(machine) == after
     machine.run("systemctl", "stop", "corten")
     change(settings, "RESTART_ON_UPGRADE='false'", "RESTART_ON_UPGRADE=true")
+    machine.run("chown", "nobody", DATA)
     manager.install(new)
     assert active(machine) == "inactive"
+    # The storage directory keeps its owner, which differs if the unit has another `User=`.
+    assert machine.ask("stat", "--format=%U", DATA) == "nobody"
+    machine.run("chown", "corten", DATA)
 
     # Remove the package while the service runs.
     machine.run("systemctl", "start", "corten")
