@@ -4,7 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use rdkafka::{ClientConfig, mocking::MockCluster, producer::FutureProducer};
 
 use crate::{
-    harness::assert_bounded,
+    harness::{assert_bounded, budget_mib, peak_mib, start_gateway},
     inputs::*,
     pipelines::*,
     transport::Transport::{File, Grpc, Gzip, Http, Kafka, ManyTcp, Tcp, Udp},
@@ -418,6 +418,31 @@ async fn otlp_grpc() {
         gzip(&records(1)).repeat(count)
     })
     .await;
+}
+
+/// Concurrent requests of this size usually exhaust the budget for each other, so it is sent alone.
+#[tokio::test]
+async fn request_that_decompresses_to_nearly_the_budget_is_refused() {
+    let resource = records(1);
+    let request_bytes = usize::try_from(budget_mib() << 20).unwrap() / 8 * 7;
+    let body = bytes::Bytes::from(gzip(&resource).repeat(request_bytes / resource.len()));
+    let export = Grpc("opentelemetry.proto.collector.logs.v1.LogsService/Export");
+
+    for (block, transport) in [("grpc", export), ("http", Gzip("/v1/logs", PROTOBUF))] {
+        let directory = tempfile::tempdir().unwrap();
+        let address = test_support::free_address();
+        let server =
+            format!("{block} {{ {ENDPOINT} }}").replace("PORT", &address.port().to_string());
+        let pipeline = to_otlp("otelcol.receiver.otlp", &server, "logs");
+        let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+
+        let response = transport
+            .send(&gateway, &address.to_string(), "a", body.clone())
+            .await;
+        let refusal = response.unwrap_err();
+        assert!(refusal.contains("decompressed"), "{block}: {refusal}");
+        assert!(peak_mib(&gateway) <= 2 * budget_mib(), "{block}");
+    }
 }
 
 #[tokio::test]

@@ -23,9 +23,14 @@ const GRPC_MESSAGE_SIZE: u64 = 4 << 20;
 /// The HTTP body size limit if the argument is zero, which is the Collector's default.
 const HTTP_BODY_SIZE: u64 = 20 << 20;
 
-/// The limit on a decompressed body, as recommended by the OTLP specification. A larger wire limit
-/// raises it.
+/// The limit on a decompressed body, as recommended by the OTLP specification.
 const PLAIN_SIZE: u64 = 64 << 20;
+
+/// The WAL and the exporters copy a request outside the memory budget, so a request that nearly
+/// filled a small budget would take three times that budget.
+fn decompressed_max(wire_max: u64, memory_budget: u64) -> u64 {
+    PLAIN_SIZE.min(memory_budget / 2).max(wire_max)
+}
 
 /// A name in `compression_algorithms` is unknown.
 #[derive(Debug, thiserror::Error)]
@@ -51,8 +56,8 @@ pub struct GrpcSettings {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or this
-    /// value, whichever is larger.
+    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or half of
+    /// `--memory.budget`, whichever is smaller, but at least this value.
     #[attr(default = "4MiB")]
     pub max_recv_msg_size: ByteSize,
     /// Bytes read from a connection at a time; 64 KiB by default. Idle connections use no buffer.
@@ -145,8 +150,8 @@ pub struct HttpSettings {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or this value,
-    /// whichever is larger.
+    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or half of
+    /// `--memory.budget`, whichever is smaller, but at least this value.
     #[attr(default = "20MiB")]
     pub max_request_body_size: ByteSize,
     /// Timeout for reading the request headers.
@@ -202,8 +207,8 @@ impl GrpcSettings {
     }
 
     /// Maximum message size after decompression, in bytes.
-    pub fn plain_max(&self) -> u64 {
-        self.message_max().max(PLAIN_SIZE)
+    pub fn plain_max(&self, memory_budget: u64) -> u64 {
+        decompressed_max(self.message_max(), memory_budget)
     }
 
     /// Returns the connection limits.
@@ -289,8 +294,8 @@ impl HttpSettings {
     }
 
     /// Maximum body size after decompression, in bytes.
-    pub fn plain_max(&self) -> u64 {
-        self.body_max().max(PLAIN_SIZE)
+    pub fn plain_max(&self, memory_budget: u64) -> u64 {
+        decompressed_max(self.body_max(), memory_budget)
     }
 
     /// Returns the connection limits.

@@ -54,13 +54,14 @@ impl GrpcService {
         identification: ClientIdentifier,
         methods: Vec<UnaryMethod>,
     ) -> Self {
+        let plain_max = settings.plain_max(admission.memory.limit());
         Self {
             admission,
             identification,
             methods,
             reflection: None,
             message_max: settings.message_max(),
-            plain_max: settings.plain_max(),
+            plain_max,
         }
     }
 

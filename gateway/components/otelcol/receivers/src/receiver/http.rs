@@ -111,6 +111,7 @@ impl HttpIngest {
             .filter(|name| !name.is_empty())
             .collect();
         let positive = |time: Duration| Some(time).filter(|time| !time.is_zero());
+        let plain_max = settings.plain_max(admission.memory.limit());
         Ok(Self {
             admission,
             identification,
@@ -119,7 +120,7 @@ impl HttpIngest {
                 .map_err(|error| format!("compression_algorithms: {error}"))?,
             response_headers: settings.response_headers()?,
             body_max: settings.body_max(),
-            plain_max: settings.plain_max(),
+            plain_max,
             read_timeout: positive(settings.read_timeout),
             write_timeout: positive(settings.write_timeout),
         })
