@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use decoders::http2::{Http2FrameTracker, PREFACE, TYPE_GO_AWAY};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep},
@@ -222,78 +223,6 @@ fn go_away(last_stream: u32) -> Vec<u8> {
     [&head, &numbers[..], DEBUG_DATA].concat()
 }
 
-/// Length of the HTTP/2 client preface.
-pub(super) const PREFACE: usize = 24;
-
-/// Length of a frame header: length, type, flags and stream ID.
-pub(super) const HEADER: usize = 9;
-
-const TYPE_HEADERS: u8 = 1;
-const TYPE_PING: u8 = 6;
-const TYPE_GO_AWAY: u8 = 7;
-const FLAG_ACK: u8 = 1;
-
-/// Tracks frame boundaries without parsing payloads.
-#[derive(Debug)]
-struct Http2FrameTracker {
-    /// Bytes until the next header.
-    skip: usize,
-    header: [u8; HEADER],
-    header_filled: usize,
-    /// Whether the preface and the first frame header have been seen.
-    has_begun: bool,
-    /// The highest stream ID of a request.
-    last_stream: u32,
-}
-
-impl Http2FrameTracker {
-    /// Expects the first frame after `skip` bytes.
-    fn after(skip: usize) -> Self {
-        Self {
-            skip,
-            header: [0; HEADER],
-            header_filled: 0,
-            has_begun: false,
-            last_stream: 0,
-        }
-    }
-
-    /// Whether the stream is at a frame boundary.
-    fn is_at_boundary(&self) -> bool {
-        self.skip == 0 && self.header_filled == 0
-    }
-
-    /// Returns the number of pings that start in `bytes`, excluding acknowledgements.
-    fn count_pings(&mut self, mut bytes: &[u8]) -> u32 {
-        let mut pings = 0;
-        while !bytes.is_empty() {
-            let skipped = self.skip.min(bytes.len());
-            self.skip -= skipped;
-            bytes = &bytes[skipped..];
-            if self.skip > 0 || bytes.is_empty() {
-                break;
-            }
-
-            let copied = (HEADER - self.header_filled).min(bytes.len());
-            self.header[self.header_filled..self.header_filled + copied]
-                .copy_from_slice(&bytes[..copied]);
-            self.header_filled += copied;
-            bytes = &bytes[copied..];
-            if self.header_filled == HEADER {
-                let [high, middle, low, kind, flags, stream @ ..] = self.header;
-                if kind == TYPE_HEADERS {
-                    self.last_stream = self.last_stream.max(u32::from_be_bytes(stream));
-                }
-                self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
-                self.header_filled = 0;
-                self.has_begun = true;
-                pings += u32::from(kind == TYPE_PING && flags & FLAG_ACK == 0);
-            }
-        }
-        pings
-    }
-}
-
 #[derive(Debug)]
 struct PingEnforcer {
     policy: PingPolicy,
@@ -335,6 +264,7 @@ impl PingEnforcer {
 
 #[cfg(test)]
 mod tests {
+    use decoders::http2::{HEADER, TYPE_HEADERS, TYPE_PING};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;

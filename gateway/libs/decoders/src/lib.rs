@@ -6,6 +6,7 @@
 pub mod docker;
 pub mod gelf;
 pub mod heroku;
+pub mod http2;
 pub mod kafka;
 pub mod lumberjack;
 pub mod pod_logs;
