@@ -1,5 +1,6 @@
 //! Parses the TDS token stream: rows, errors and redirects.
 
+pub mod packets;
 mod values;
 
 use values::{ColumnType, decode_utf16};

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use decoders::tds::TdsResponse;
+use decoders::tds::{
+    TdsResponse,
+    packets::{self, PacketKind, TdsTlsStream, parse_encryption},
+};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     net::UdpSocket,
@@ -10,10 +13,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use super::{
-    packets::{self, PacketKind, TdsTlsStream},
-    source::{DataSource, EncryptionMode},
-};
+use super::source::{DataSource, EncryptionMode};
 use crate::{
     BoxError,
     dial::{DialError, Dialer, LIMIT, Stream},
@@ -260,16 +260,6 @@ async fn negotiate_login(
             },
         )),
     }
-}
-
-/// Returns the encryption option of a pre-login response.
-fn parse_encryption(greeting: &[u8]) -> Option<u8> {
-    let mut options = greeting.chunks(5);
-    let offset = options.find_map(|option| match option {
-        [1, high, low, ..] => Some(u16::from_be_bytes([*high, *low])),
-        _ => None,
-    });
-    greeting.get(usize::from(offset?)).copied()
 }
 
 async fn encrypt_stream(

@@ -6,7 +6,6 @@
 //! system's CAs even if `certificate` is set.
 
 mod connection;
-mod packets;
 mod queries;
 mod source;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use decoders::tds::packets::{self, TdsTlsStream};
 use protos::prometheus::exposition::Exposition;
 use rustls::{
     RootCertStore, ServerConfig,
@@ -11,7 +12,7 @@ use rustls::{
 use tokio::io::{AsyncWriteExt, duplex};
 use tokio_rustls::TlsAcceptor;
 
-use super::{packets::TdsTlsStream, *};
+use super::*;
 use crate::dial::{DialFuture, Stream};
 
 /// Sends a message as one packet.

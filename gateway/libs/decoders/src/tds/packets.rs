@@ -8,8 +8,6 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
-use crate::dial::{ReadWrite, Stream};
-
 /// The default packet size.
 const PACKET: usize = 4096;
 
@@ -23,7 +21,7 @@ const LAST: u8 = 1;
 
 /// The message type.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum PacketKind {
+pub enum PacketKind {
     Batch = 0x01,
     Login = 0x10,
     Greeting = 0x12,
@@ -42,8 +40,8 @@ fn encode_header(kind: PacketKind, length: usize, is_last: bool, number: usize) 
 ///
 /// # Errors
 /// If the connection fails.
-pub(super) async fn send_message(
-    stream: &mut Stream,
+pub async fn send_message(
+    stream: &mut (impl AsyncWrite + Unpin),
     kind: PacketKind,
     message: &[u8],
 ) -> io::Result<()> {
@@ -66,7 +64,7 @@ pub(super) async fn send_message(
 ///
 /// # Errors
 /// If the connection fails or the response is not valid TDS.
-pub(super) async fn receive_message(stream: &mut Stream) -> io::Result<Vec<u8>> {
+pub async fn receive_message(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut message = Vec::new();
     loop {
         let mut head = [0; HEAD];
@@ -88,9 +86,19 @@ pub(super) async fn receive_message(stream: &mut Stream) -> io::Result<Vec<u8>> 
     }
 }
 
+/// Returns the encryption option of a pre-login response.
+pub fn parse_encryption(greeting: &[u8]) -> Option<u8> {
+    let mut options = greeting.chunks(5);
+    let offset = options.find_map(|option| match option {
+        [1, high, low, ..] => Some(u16::from_be_bytes([*high, *low])),
+        _ => None,
+    });
+    greeting.get(usize::from(offset?)).copied()
+}
+
 /// A stream that wraps the TLS handshake in TDS packets and passes data through afterwards.
-pub(super) struct TdsTlsStream {
-    inner: Stream,
+pub struct TdsTlsStream<S> {
+    inner: S,
     is_open: bool,
     /// The packet being sent.
     out: Vec<u8>,
@@ -100,8 +108,8 @@ pub(super) struct TdsTlsStream {
     left: usize,
 }
 
-impl TdsTlsStream {
-    pub(super) fn new(inner: Stream) -> Self {
+impl<S: AsyncRead + Unpin> TdsTlsStream<S> {
+    pub fn new(inner: S) -> Self {
         Self {
             inner,
             is_open: false,
@@ -113,12 +121,12 @@ impl TdsTlsStream {
     }
 
     /// Ends the handshake and switches to pass-through.
-    pub(super) fn open(&mut self) {
+    pub fn open(&mut self) {
         self.is_open = true;
     }
 
-    fn inner(&mut self) -> Pin<&mut (dyn ReadWrite + 'static)> {
-        Pin::new(&mut *self.inner)
+    fn inner(&mut self) -> Pin<&mut S> {
+        Pin::new(&mut self.inner)
     }
 
     /// Reads up to `bytes.len()` bytes.
@@ -129,7 +137,7 @@ impl TdsTlsStream {
     }
 }
 
-impl AsyncRead for TdsTlsStream {
+impl<S: AsyncRead + Unpin> AsyncRead for TdsTlsStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -165,7 +173,7 @@ impl AsyncRead for TdsTlsStream {
     }
 }
 
-impl AsyncWrite for TdsTlsStream {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TdsTlsStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
