@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use decoders::memcached::{ResponseError, Stats, read_stats};
 use protos::prometheus::{MetricKind, exposition::Exposition};
 use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncWriteExt, BufReader},
     sync::Mutex,
     time::{Instant, timeout},
 };
@@ -14,12 +15,6 @@ use crate::{
     log_once::LogOnce,
     page::{ExpositionWriter, Labels},
 };
-
-/// Maximum response size. There are about 60 lines for each of up to 63 slab classes.
-const MAX_RESPONSE_BYTES: u64 = 4 << 20;
-
-/// Statistics by name.
-type Stats = BTreeMap<String, String>;
 
 // Each table row has a statistic, its metric name, the metric type and the HELP text.
 
@@ -145,12 +140,8 @@ enum StatsError {
     Io(#[from] std::io::Error),
     #[error("no response within {0:?}")]
     Timeout(Duration),
-    #[error("response is larger than {MAX_RESPONSE_BYTES} bytes")]
-    TooLarge,
-    #[error("the server closed the connection")]
-    Closed,
-    #[error("unexpected response {line:?} to {command}")]
-    Unexpected { line: String, command: String },
+    #[error(transparent)]
+    Response(#[from] ResponseError),
 }
 
 /// The memcached collector.
@@ -238,35 +229,12 @@ impl MemcachedConnection {
         result.unwrap_or(Err(StatsError::Timeout(limit)))
     }
 
-    /// Sends a `stats` command and reads lines such as `STAT uptime 7` until `END`.
+    /// Sends a `stats` command and reads its response.
     async fn stats(&mut self, command: &str) -> Result<Stats, StatsError> {
         let request = format!("{command}\r\n");
         self.0.write_all(request.as_bytes()).await?;
         self.0.flush().await?;
-        let mut stats = Stats::new();
-        let mut response = (&mut self.0).take(MAX_RESPONSE_BYTES);
-        loop {
-            let mut line = Vec::new();
-            response.read_until(b'\n', &mut line).await?;
-            let line = String::from_utf8_lossy(&line);
-            match line.trim_end().split_once(' ') {
-                None if line.starts_with("END") => return Ok(stats),
-                Some(("STAT", stat)) => {
-                    let (name, value) = stat.split_once(' ').unwrap_or((stat, ""));
-                    stats.insert(name.to_owned(), value.to_owned());
-                }
-                _ if response.limit() == 0 => {
-                    return Err(StatsError::TooLarge);
-                }
-                _ if line.is_empty() => return Err(StatsError::Closed),
-                _ => {
-                    return Err(StatsError::Unexpected {
-                        line: line.trim_end().to_owned(),
-                        command: command.to_owned(),
-                    });
-                }
-            }
-        }
+        Ok(read_stats(&mut self.0, command).await?)
     }
 }
 
@@ -440,7 +408,7 @@ fn by_slab(stats: &Stats, prefix: &str) -> BTreeMap<String, Stats> {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use tokio::io::{DuplexStream, duplex};
+    use tokio::io::{AsyncBufReadExt, DuplexStream, duplex};
 
     use super::*;
     use crate::dial::{DialFuture, LIMIT};

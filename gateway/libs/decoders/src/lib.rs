@@ -9,6 +9,7 @@ pub mod heroku;
 pub mod http2;
 pub mod kafka;
 pub mod lumberjack;
+pub mod memcached;
 pub mod pod_logs;
 pub mod resp;
 pub mod statsd;
