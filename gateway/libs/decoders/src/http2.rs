@@ -18,6 +18,9 @@ pub const FLAG_ACK: u8 = 1;
 pub const FLAG_END_STREAM: u8 = 1;
 pub const FLAG_PADDED: u8 = 8;
 
+/// The highest bit of a stream ID is reserved, and a receiver must ignore it (RFC 9113, 4.1).
+const STREAM_ID_MASK: u32 = u32::MAX >> 1;
+
 /// A frame header: length (3 bytes), type, flags, stream ID (4 bytes).
 pub type Header = [u8; HEADER];
 
@@ -70,7 +73,8 @@ impl Http2FrameTracker {
             if self.header_filled == HEADER {
                 let [high, middle, low, kind, flags, stream @ ..] = self.header;
                 if kind == TYPE_HEADERS {
-                    self.last_stream = self.last_stream.max(u32::from_be_bytes(stream));
+                    let stream_id = u32::from_be_bytes(stream) & STREAM_ID_MASK;
+                    self.last_stream = self.last_stream.max(stream_id);
                 }
                 self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
                 self.header_filled = 0;
