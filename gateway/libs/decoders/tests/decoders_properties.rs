@@ -56,3 +56,18 @@ fn mutated_tds_input_is_decoded_or_rejected() {
 fn mutated_zookeeper_input_is_decoded_or_rejected() {
     mutation::check_mutated_seeds("zookeeper", properties::check_zookeeper);
 }
+
+#[test]
+fn mutated_http2_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("http2", properties::check_http2);
+}
+
+#[test]
+fn mutated_memcached_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("memcached", properties::check_memcached);
+}
+
+#[test]
+fn mutated_tds_packets_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("tds_packets", properties::check_tds_packets);
+}

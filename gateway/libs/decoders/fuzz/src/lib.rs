@@ -5,14 +5,24 @@
 use std::{
     io,
     pin::{Pin, pin},
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
 use bytes::Bytes;
-use decoders::{docker, gelf, heroku, kafka, lumberjack, pod_logs, resp, statsd, tds, zookeeper};
-use tokio::io::{AsyncRead, BufReader, ReadBuf};
+use decoders::{
+    docker, gelf, heroku, http2, kafka, lumberjack, memcached, pod_logs, resp, statsd, tds,
+    zookeeper,
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, BufReader, ReadBuf},
+    sync::Semaphore,
+};
 
 const EVENT_BYTES_MAX: usize = 1 << 16;
+
+/// Small enough that short inputs have frames to split.
+const HTTP2_FRAME_SIZE: u32 = 16;
 
 /// Returns one byte per read.
 struct BytewiseReader<'a>(&'a [u8]);
@@ -104,6 +114,74 @@ pub fn check_heroku(mut input: &[u8]) -> u64 {
     messages
 }
 
+/// Splitting frames preserves payloads and pings, and does not depend on how the bytes arrive.
+pub fn check_http2(input: &[u8]) -> u64 {
+    let track = |bytes: &[u8], read_size| {
+        let mut tracker = http2::Http2FrameTracker::after(http2::PREFACE);
+        let pings: u32 = bytes
+            .chunks(read_size)
+            .map(|chunk| tracker.count_pings(chunk))
+            .sum();
+        assert_eq!(tracker.last_stream >> 31, 0);
+        (pings, tracker.last_stream, tracker.is_at_boundary())
+    };
+    assert_eq!(track(input, 1), track(input, usize::MAX));
+
+    // With a permit, only an incomplete header is withheld.
+    let unsplit = limit_frames(input, 1, 4096);
+    assert!(input.starts_with(&unsplit) && input.len() - unsplit.len() < http2::HEADER);
+
+    let split = limit_frames(input, 0, 4096);
+    assert_eq!(limit_frames(BytewiseReader(input), 0, 4096), split);
+    assert_eq!(limit_frames(input, 0, 5), split);
+
+    let frames = parse_frames(&split);
+    for (header, _) in &frames {
+        if http2::length(*header) > http2::FRAME_MAX {
+            // h2 closes the connection here.
+            return 0;
+        }
+        assert!(http2::length(*header) <= HTTP2_FRAME_SIZE);
+    }
+
+    let sent_payload = parse_frames(input)
+        .into_iter()
+        .flat_map(|(_, payload)| payload);
+    assert!(sent_payload.eq(frames.iter().flat_map(|(_, payload)| *payload)));
+    assert_eq!(track(&split, usize::MAX), track(&unsplit, usize::MAX));
+    frames.len() as u64
+}
+
+fn limit_frames(mut stream: impl AsyncRead + Unpin, permits: usize, read_size: usize) -> Vec<u8> {
+    let permits = Arc::new(Semaphore::new(permits));
+    let mut limiter = http2::LargeFrameLimiter::new(HTTP2_FRAME_SIZE, permits);
+    let mut context = Context::from_waker(Waker::noop());
+    let mut storage = vec![0; read_size];
+    let mut output = Vec::new();
+
+    loop {
+        let mut buffer = ReadBuf::new(&mut storage);
+        let result = limiter.poll_read_from(&mut stream, &mut context, &mut buffer);
+        assert!(matches!(result, Poll::Ready(Ok(()))));
+        if buffer.filled().is_empty() {
+            return output;
+        }
+        output.extend_from_slice(buffer.filled());
+    }
+}
+
+/// The last payload may be truncated.
+fn parse_frames(connection: &[u8]) -> Vec<(http2::Header, &[u8])> {
+    let mut remaining = connection.get(http2::PREFACE..).unwrap_or_default();
+    let mut frames = Vec::new();
+    while let Some((&header, rest)) = remaining.split_first_chunk() {
+        let length = rest.len().min(http2::length(header) as usize);
+        frames.push((header, &rest[..length]));
+        remaining = &rest[length..];
+    }
+    frames
+}
+
 /// A rewritten response is valid and names only the tunnel. The first byte is the API version.
 pub fn check_kafka(input: &[u8]) -> u64 {
     let Some((&version, body)) = input.split_first() else {
@@ -161,6 +239,29 @@ async fn read_window(
 
     frames.end_window().await.ok()?;
     Some(events)
+}
+
+/// Statistics survive a round trip, need their `END`, and do not depend on how the bytes arrive.
+pub fn check_memcached(input: &[u8]) -> u64 {
+    let decode = |bytes: &[u8], read_size| {
+        let mut stream = BufReader::with_capacity(read_size, bytes);
+        expect_ready(memcached::read_stats(&mut stream, "stats")).map_err(|error| error.to_string())
+    };
+    let decoded = decode(input, 4096);
+    assert_eq!(decode(input, 1), decoded);
+    let Ok(stats) = &decoded else {
+        return 0;
+    };
+
+    let mut encoded = String::new();
+    for (name, value) in stats {
+        encoded.extend(["STAT ", name, " ", value, "\r\n"]);
+    }
+    assert!(decode(encoded.as_bytes(), 4096).is_err());
+
+    encoded.push_str("END\r\n");
+    assert_eq!(decode(encoded.as_bytes(), 4096), decoded);
+    stats.len() as u64
 }
 
 /// Every line that is not empty becomes an entry or a message, however the bytes arrive.
@@ -254,6 +355,42 @@ pub fn check_tds(input: &[u8]) -> u64 {
         assert_eq!(row.len(), response.columns.len());
     }
     response.rows.len() as u64
+}
+
+/// Both packet readers return the same message however the bytes arrive, and it survives a round trip.
+pub fn check_tds_packets(input: &[u8]) -> u64 {
+    use tds::packets::{PacketKind, parse_encryption, receive_message, send_message};
+
+    let read_bytewise =
+        |bytes: &[u8]| expect_ready(receive_message(&mut BytewiseReader(bytes))).ok();
+    let mut rest = input;
+    let message = expect_ready(receive_message(&mut rest)).ok();
+    assert_eq!(read_bytewise(input), message);
+    assert_eq!(
+        read_tds_handshake(BytewiseReader(input)),
+        read_tds_handshake(input)
+    );
+    let Some(message) = message.filter(|message| !message.is_empty()) else {
+        return 0;
+    };
+
+    let length = input.len() - rest.len();
+    assert_eq!(read_tds_handshake(&input[..length]), message);
+    assert_eq!(read_bytewise(&input[..length - 1]), None);
+    assert!(parse_encryption(&message).is_none_or(|option| message.contains(&option)));
+
+    let mut encoded = Vec::new();
+    expect_ready(send_message(&mut encoded, PacketKind::Batch, &message))
+        .expect("writing to memory succeeds");
+    assert_eq!(read_bytewise(&encoded), Some(message));
+    1
+}
+
+fn read_tds_handshake(stream: impl AsyncRead + Unpin) -> Vec<u8> {
+    let mut stream = tds::packets::TdsTlsStream::new(stream);
+    let mut handshake = Vec::new();
+    expect_ready(stream.read_to_end(&mut handshake)).expect("reading from memory succeeds");
+    handshake
 }
 
 /// A truncated list of children is an error, and never a shorter list.
