@@ -1,0 +1,66 @@
+//! Properties that hold for every input. The fuzz targets and the property tests share them.
+//!
+//! Each function panics on a violation, and returns the number of items that it decoded.
+
+use aggregate::{Arrival, Clock, GroupTable, SampleCounts, Timing, partition};
+
+const EPOCH: i64 = 1_800_000_000_000;
+const TIMING: Timing = Timing {
+    interval: 60_000,
+    delay: 30_000,
+    baseline_expiry: 3_600_000,
+};
+
+/// Partitioning entries by owner and transferring their groups does not change the output.
+pub fn check_aggregate_entries(input: &[u8]) -> u64 {
+    let arrival = Arrival {
+        time: EPOCH + 60_000,
+        sequence: 1,
+        tracked_since: &|_| EPOCH,
+    };
+    let mut single_table = GroupTable::default();
+    let counts = single_table.ingest(input, &arrival, &TIMING);
+
+    let mut shard_counts = SampleCounts::default();
+    let mut state = Vec::new();
+    for shard in partition(input, &|key| (key % 3) as usize).values() {
+        let mut table = GroupTable::default();
+        shard_counts += table.ingest(&shard.body, &arrival, &TIMING);
+        for key in table.keys() {
+            table.export(key, &mut state);
+        }
+    }
+    assert_eq!(shard_counts, counts);
+
+    let mut merged_table = GroupTable::default();
+    merged_table
+        .import(&state, arrival.time)
+        .expect("exported state is valid");
+    for minute in [2, 3, 15] {
+        let now = EPOCH + minute * 60_000;
+        assert_eq!(
+            flush_groups(&mut merged_table, now),
+            flush_groups(&mut single_table, now)
+        );
+    }
+    counts.aggregated
+}
+
+fn flush_groups(table: &mut GroupTable, now: i64) -> Vec<u8> {
+    let clock = Clock {
+        now,
+        receiving_since: EPOCH,
+    };
+    let mut keys = table.keys();
+    keys.sort_unstable();
+
+    let mut output = Vec::new();
+    while !keys.is_empty() {
+        let flush = table.flush(&mut keys, clock, &TIMING);
+        GroupTable::default()
+            .restore(flush.number, &flush.state)
+            .expect("saved state is valid");
+        output.extend_from_slice(flush.output.bytes());
+    }
+    output
+}
