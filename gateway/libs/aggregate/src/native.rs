@@ -64,6 +64,7 @@ impl NativeHistogram {
             has_reset_hint: message.reset_hint == 1,
         };
         let is_valid = matches!(histogram.schema, CUSTOM_SCHEMA | SCHEMA_MIN..=SCHEMA_MAX)
+            && histogram.counts().all(|count| count >= 0.0)
             && histogram
                 .counts()
                 .chain([histogram.count, histogram.zero_threshold])
