@@ -11,8 +11,30 @@ const TIMING: Timing = Timing {
     baseline_expiry: 3_600_000,
 };
 
-/// Partitioning entries by owner and transferring their groups does not change the output.
+/// Reads the input in both formats that peers send: entries and transferred groups.
 pub fn check_aggregate_entries(input: &[u8]) -> u64 {
+    check_partitioning(input) + check_import(input)
+}
+
+/// Rejected state leaves the table empty, and accepted state can be restored from the WAL.
+fn check_import(input: &[u8]) -> u64 {
+    let mut table = GroupTable::default();
+    let Ok(flush) = table.import(input, EPOCH) else {
+        assert!(table.is_empty());
+        return 0;
+    };
+
+    let mut restored = GroupTable::default();
+    restored
+        .restore(flush.number, &flush.state)
+        .expect("saved state is valid");
+    assert_eq!(restored.input_count(), table.input_count());
+    assert_eq!(restored.output_count(), table.output_count());
+    table.input_count() as u64
+}
+
+/// Partitioning entries by owner and transferring their groups does not change the output.
+fn check_partitioning(input: &[u8]) -> u64 {
     let arrival = Arrival {
         time: EPOCH + 60_000,
         sequence: 1,
