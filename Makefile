@@ -40,7 +40,7 @@ SUITES := aggregation azure-gcp bench-aggregation bench-collector \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
-SUITES += databases kafka-recovery
+SUITES += databases kafka-recovery upstream-exporters
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
@@ -136,6 +136,10 @@ clients: tested
 exporters: tested
 	original=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools node_exporter github.com/prometheus/node_exporter@v1.10.2); \
 	gateway/tests/exporters_compare/run $(TESTED) $$original
+
+.PHONY: upstream-exporters
+upstream-exporters: tested
+	gateway/tests/exporters_compare/run-upstream $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
 
 kafka: tested
 	gateway/tests/kafka/run $(TESTED)
