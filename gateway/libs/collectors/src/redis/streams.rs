@@ -70,6 +70,12 @@ pub(super) async fn collect_streams(
         ] {
             metrics.gauge(name, help, &labels, value);
         }
+        metrics.counter(
+            "stream_entries_added_total",
+            "Number of entries added to the stream since its creation.",
+            &labels,
+            read_number(&info, "entries-added"),
+        );
 
         let groups = run_xinfo(client, &[b"GROUPS", stream]).await?;
         for info in groups.iter().flat_map(RespReply::list) {
