@@ -8,6 +8,7 @@ modules. Exits with 0 if all differences are known.
 
 import json
 import re
+import subprocess
 import sys
 import tempfile
 import urllib.parse
@@ -176,6 +177,19 @@ def without_modules(found: Exposition) -> Exposition:
     return Exposition(found.types, values)
 
 
+def remove_unsupported_fields(file: Path, exporter: str) -> None:
+    """Removes the fields that snmp_exporter 0.29 cannot parse, if this exporter rejects them."""
+    errors = subprocess.run([exporter, "--dry-run", f"--config.file={file}"], capture_output=True, text=True, check=False).stderr
+    text = file.read_text()
+    if "field enum_values not found" in errors:
+        # Only this module has enum_values in a lookup, and it is not in MODULES.
+        text = re.sub(r"(?m)^  printer_mib:\n(?:    .*\n|\n)*", "", text)
+    if "field display_hint not found" in errors:
+        print("display_hint is not compared: this snmp_exporter does not support it")
+        text = re.sub(r"(?m)^ +display_hint: .*\n", "", text)
+    file.write_text(text)
+
+
 def main(program: str, exporter: str, snmpd: str, modules: str = str(BUILT_IN)) -> int:
     """Runs the comparison and prints the differences."""
     port, failed = free_port(), 0
@@ -186,6 +200,7 @@ def main(program: str, exporter: str, snmpd: str, modules: str = str(BUILT_IN)) 
         # Replace the file's credentials. JSON is valid YAML and fits on one line.
         text = re.sub(r"^auths:\n(?:[ #].*\n|\n)*", "", Path(modules).read_text(), flags=re.MULTILINE)
         file.write_text(f"auths: {json.dumps(credentials())}\n{text}{SPECIAL}")
+        remove_unsupported_fields(file, exporter)
         flags = ("-f", "-Lo", "-C", "-c", f"{folder}/snmpd.conf", "-p", f"{folder}/pid")
         stack.enter_context(started(snmpd, *flags, environment={"SNMP_PERSISTENT_DIR": folder, "MIBS": ""}))
         ours = stack.enter_context(corten(program, "snmp", {"config_file": str(file)}, DEVICE % address))
