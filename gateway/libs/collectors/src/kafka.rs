@@ -309,8 +309,13 @@ impl MetricGroup<'_> {
             &[name],
             members,
         );
-        let topics: BTreeSet<&Arc<str>> =
-            offsets.keys().map(|partition| &partition.topic).collect();
+
+        // If every partition with a committed offset is offline, the lag is unknown, not zero.
+        let topics: BTreeSet<&Arc<str>> = offsets
+            .keys()
+            .filter(|partition| ends.latest.contains_key(*partition))
+            .map(|partition| &partition.topic)
+            .collect();
         for topic in topics {
             let mut offset_sum = 0;
             let mut lag_sum = 0;
