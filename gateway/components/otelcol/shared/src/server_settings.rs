@@ -26,8 +26,8 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 /// The limit on a decompressed body, as recommended by the OTLP specification.
 const PLAIN_SIZE: u64 = 64 << 20;
 
-/// The WAL and the exporters copy a request outside the memory budget, so a request that nearly
-/// filled a small budget would take three times that budget.
+/// Queues hold acknowledged requests outside the memory budget, so a few successive requests that
+/// each nearly filled a small budget would take several times that budget.
 fn decompressed_max(wire_max: u64, memory_budget: u64) -> u64 {
     PLAIN_SIZE.min(memory_budget / 2).max(wire_max)
 }
