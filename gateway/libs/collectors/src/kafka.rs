@@ -441,6 +441,31 @@ mod tests {
         assert_eq!((history.len(), time_of(&history, 0)), (1, None));
     }
 
+    #[test]
+    fn lag_is_omitted_if_all_committed_partitions_are_offline() {
+        let partition = |topic: &str| PartitionId {
+            topic: topic.into(),
+            number: 0,
+        };
+        let committed = GroupOffsets {
+            group: ConsumerGroup::default(),
+            offsets: [(partition("online"), 4), (partition("offline"), 4)].into(),
+        };
+        let mut ends = PartitionOffsets::default();
+        ends.latest.insert(partition("online"), 10);
+
+        let mut page = Exposition::new();
+        MetricGroup {
+            page: ExpositionWriter::new(&mut page),
+            common: Vec::new(),
+        }
+        .group(&committed, &ends, &BTreeMap::new(), 0.0);
+
+        let text = page.finish();
+        assert!(text.contains(r#"topic="online"} 6"#), "{text}");
+        assert!(!text.contains(r#"topic="offline""#), "{text}");
+    }
+
     #[tokio::test]
     async fn exposes_selected_topics() {
         let mock = MockCluster::new(1).unwrap();
