@@ -386,6 +386,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn growing_buffer_and_its_copy_fit_the_limit() {
+        let limit = 1 << 20;
+        let body = Codec::Gzip.compress(&sample_text(60_000)).repeat(20);
+        let mut capacity = 0;
+        let response = Codec::Gzip.inflate(&body.into(), limit, &mut |bytes| {
+            assert!(capacity <= limit / 2 + 1, "copied {capacity} bytes");
+            capacity += bytes;
+            Ok(())
+        });
+        assert_eq!(response.err(), Some(CodecError::TooLarge { limit }));
+    }
+
     /// A flood of identical stack traces compresses by a factor of several hundred.
     #[test]
     fn high_compression_ratios_are_accepted() {

@@ -156,8 +156,12 @@ impl<'a> OutputBuffer<'a> {
 
         let new_capacity = if capacity == 0 {
             self.guess.clamp(BUFFER_MIN, self.guess_max)
+        } else if capacity < self.limit / 2 {
+            // Growth copies the buffer. A last step from just below the limit would hold nearly
+            // twice the reserved memory, so that step starts at half of the limit.
+            (capacity * 2).min(self.limit / 2)
         } else {
-            capacity * 2
+            self.limit
         };
         let new_capacity = new_capacity.min(self.limit) + 1;
         (self.admit)((new_capacity - capacity) * self.copies)?;
