@@ -2,6 +2,7 @@
 
 import json
 import signal
+import socket
 import subprocess
 
 from harness import DiscoveryTest
@@ -23,6 +24,16 @@ class ZooKeeperTest(DiscoveryTest):
 
     def start_server(self) -> None:
         self.server = self.start(self.port, *JAVA, "org.apache.zookeeper.server.ZooKeeperServerMain", str(self.port), "zookeeper")
+        self.wait_until(self.is_serving)
+
+    def is_serving(self) -> bool:
+        """ZooKeeper opens its port before it has loaded its data, and closes connections until then."""
+        try:
+            with socket.create_connection(("127.0.0.1", self.port), timeout=5) as connection:
+                connection.sendall(b"srvr")
+                return connection.recv(4096).startswith(b"Zookeeper version")
+        except OSError:
+            return False
 
     def execute(self, *commands: str) -> None:
         client = [*JAVA, "org.apache.zookeeper.ZooKeeperMain", "-server", self.address]
