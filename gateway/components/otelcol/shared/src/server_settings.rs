@@ -27,9 +27,10 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 const PLAIN_SIZE: u64 = 64 << 20;
 
 /// Queues hold acknowledged requests outside the memory budget, so a few successive requests that
-/// each nearly filled a small budget would take several times that budget.
+/// each nearly filled a small budget would take several times that budget. A quarter is the
+/// proportion between the defaults.
 fn decompressed_max(wire_max: u64, memory_budget: u64) -> u64 {
-    PLAIN_SIZE.min(memory_budget / 2).max(wire_max)
+    PLAIN_SIZE.min(memory_budget / 4).max(wire_max)
 }
 
 /// A name in `compression_algorithms` is unknown.
@@ -56,7 +57,7 @@ pub struct GrpcSettings {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or half of
+    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or a quarter of
     /// `--memory.budget`, whichever is smaller, but at least this value.
     #[attr(default = "4MiB")]
     pub max_recv_msg_size: ByteSize,
@@ -150,7 +151,7 @@ pub struct HttpSettings {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or half of
+    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or a quarter of
     /// `--memory.budget`, whichever is smaller, but at least this value.
     #[attr(default = "20MiB")]
     pub max_request_body_size: ByteSize,
