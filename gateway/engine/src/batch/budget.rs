@@ -12,6 +12,7 @@ use std::{
     },
 };
 
+pub use compression::BudgetExhausted;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Tenant, TenantWeights};
@@ -158,27 +159,6 @@ impl MemoryBudget {
         self.shared.tenants.lock()
     }
 }
-
-/// A reservation did not fit into the available memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BudgetExhausted {
-    /// Bytes requested.
-    pub wanted: u64,
-    /// Bytes that were available.
-    pub free: u64,
-}
-
-impl std::fmt::Display for BudgetExhausted {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { wanted, free } = self;
-        write!(
-            formatter,
-            "memory budget is used up: {wanted} bytes requested, {free} free"
-        )
-    }
-}
-
-impl std::error::Error for BudgetExhausted {}
 
 /// Reserved memory, released on drop.
 #[derive(Debug)]

@@ -5,7 +5,6 @@
 //! its own copy.
 
 mod budget;
-mod codec;
 pub mod columns;
 mod consumer;
 mod effects;
@@ -27,7 +26,7 @@ mod weights;
 mod working_memory;
 
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
-pub use codec::{Codec, CodecError};
+pub use compression::{Codec, CodecError};
 pub use consumer::{
     ConsumeFuture, Consumer, OnFull, QueueRole, Refusal, RefusalKind, StagedWrites,
 };

@@ -28,6 +28,19 @@ pub struct OtlpFrame {
     pub plain_length: u64,
 }
 
+impl OtlpFrame {
+    /// Compresses the contents of several frames as one body.
+    pub(crate) fn recompress(frames: &[Self], codec: Codec) -> Result<Bytes, CodecError> {
+        let plain_bytes: u64 = frames.iter().map(|frame| frame.plain_length).sum();
+        let mut parts = frames.iter().map(|frame| match frame.codec {
+            Codec::Identity => Ok(frame.bytes.clone()),
+            stored => stored.decompress(&frame.bytes, frame.plain_length),
+        });
+
+        codec.compress_parts(plain_bytes as usize, &mut parts)
+    }
+}
+
 /// A validated OTLP request for one signal.
 ///
 /// The creator must have validated the body with `protos::check`, so readers can assume that it is
@@ -246,6 +259,24 @@ mod tests {
                 whole.frame_for_queue(destination, is_batched).await.codec,
                 Codec::Identity
             );
+        }
+    }
+
+    #[test]
+    fn frames_of_any_codec_are_recompressed_as_one_member() {
+        for length in [0, 50, 30_000] {
+            let lines = (0_u32..).flat_map(|n| format!("{n} request {}\n", n * 7919).into_bytes());
+            let plain: Vec<u8> = lines.take(length).collect();
+            let frames = Codec::ALL.map(|codec| OtlpFrame {
+                codec,
+                bytes: codec.compress(&plain),
+                plain_length: length as u64,
+            });
+            for codec in Codec::ALL {
+                let merged = OtlpFrame::recompress(&frames, codec).unwrap();
+                let body = codec.inflate(&merged, 1 << 20, &mut |_| Ok(())).unwrap();
+                assert!(body.is_usual && body.bytes == plain.repeat(frames.len()));
+            }
         }
     }
 }

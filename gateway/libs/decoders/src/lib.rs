@@ -3,6 +3,7 @@
 //! They open no sockets and do not depend on the engine, so their fuzz targets build without
 //! RocksDB. Formats that translate directly to OTLP are in `protos`.
 
+pub mod dns;
 pub mod docker;
 pub mod gelf;
 pub mod heroku;
@@ -12,6 +13,7 @@ pub mod lumberjack;
 pub mod memcached;
 pub mod pod_logs;
 pub mod resp;
+pub mod snmp;
 pub mod statsd;
 pub mod tds;
 pub mod zookeeper;

@@ -305,11 +305,14 @@ impl MergedRequest {
             .iter()
             .map(|record| record.frame.clone())
             .collect();
-        let bytes =
-            match offload(self.plain_bytes as usize, move || codec.recompress(&frames)).await {
-                Ok(bytes) => bytes?,
-                Err(error) => interrupted(error).await,
-            };
+        let bytes = match offload(self.plain_bytes as usize, move || {
+            OtlpFrame::recompress(&frames, codec)
+        })
+        .await
+        {
+            Ok(bytes) => bytes?,
+            Err(error) => interrupted(error).await,
+        };
         Ok(OtlpFrame {
             codec,
             bytes,

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_snmp::Oid;
+use decoders::snmp::ValueType;
 use regex::Regex;
 use syntax::stdlib::parse_yaml_texts;
 
-use super::{auth::AuthConfig, text::ValueType, yaml::YamlNode};
+use super::{auth::AuthConfig, yaml::YamlNode};
 use crate::BoxError;
 
 /// Compiles a pattern in Go's syntax.

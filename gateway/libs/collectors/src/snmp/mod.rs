@@ -5,7 +5,7 @@ mod client;
 mod config;
 mod samples;
 mod scrape;
-mod text;
+mod value;
 mod yaml;
 
 use std::{sync::Arc, time::Duration};

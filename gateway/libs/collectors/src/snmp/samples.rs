@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use async_snmp::{Oid, Value};
-use jiff::{civil, fmt::strtime::BrokenDownTime, tz::Offset};
+use decoders::snmp::{IndexEncoding, ValueType, decode_date, decode_ntp_time, parse_next};
+use jiff::{fmt::strtime::BrokenDownTime, tz::Offset};
 use protos::prometheus::MetricKind;
 
 use super::{
     config::{LabelLookup, SnmpMetric, SnmpModule, TableIndex, ValueConversion},
-    text::{IndexEncoding, ValueType, parse_next, to_number, value_text},
+    value::{to_number, value_text},
 };
 use crate::page::ExpositionWriter;
 
@@ -18,9 +19,6 @@ pub(super) type Objects = BTreeMap<Oid, Value>;
 /// The series written so far, used to drop duplicates.
 #[derive(Default)]
 pub(super) struct SeenSeries(HashSet<String>);
-
-/// Seconds between the NTP epoch (1900) and the Unix epoch.
-const NTP_EPOCH: f64 = 2_208_988_800.0;
 
 impl SnmpModule {
     /// Writes samples for every object that matches a metric.
@@ -274,34 +272,6 @@ fn as_octets(value: &Value) -> &[u8] {
     }
 }
 
-/// Converts a `DateAndTime` (RFC 2579) to Unix seconds. Assumes UTC if it has no offset.
-fn decode_date(bytes: &[u8]) -> Option<f64> {
-    let (&[high, low, month, day, hour, minute, second, _], zone) = bytes.split_first_chunk()?;
-    let part = |byte: u8| i8::try_from(byte).ok();
-    let offset = match *zone {
-        [] => 0,
-        [sign, hours, minutes] => {
-            let seconds = i32::from(hours) * 3600 + i32::from(minutes) * 60;
-            if sign == b'-' { -seconds } else { seconds }
-        }
-        _ => return None,
-    };
-    let year = i16::from_be_bytes([high, low]);
-    // Clamp leap seconds.
-    let second = part(second)?.min(59);
-    let time = civil::DateTime::new(
-        year,
-        part(month)?,
-        part(day)?,
-        part(hour)?,
-        part(minute)?,
-        second,
-        0,
-    );
-    let time = Offset::UTC.to_timestamp(time.ok()?).ok()?;
-    Some((time.as_second() - i64::from(offset)) as f64)
-}
-
 /// Parses a date string to Unix seconds. Assumes UTC if it has no offset.
 fn parsed_date(pattern: &str, text: &str) -> Option<f64> {
     let time = BrokenDownTime::parse(pattern, text).ok()?;
@@ -310,10 +280,4 @@ fn parsed_date(pattern: &str, text: &str) -> Option<f64> {
         Offset::UTC.to_timestamp(time.to_datetime().or_else(|_| date())?)
     });
     Some(time.ok()?.as_second() as f64)
-}
-
-/// Converts an NTP timestamp to Unix seconds.
-fn decode_ntp_time(bytes: &[u8]) -> Option<f64> {
-    let (seconds, fraction) = bytes.split_first_chunk()?;
-    (fraction.len() >= 4).then(|| f64::from(u32::from_be_bytes(*seconds)) - NTP_EPOCH)
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use async_snmp::{EngineCache, Oid, VarBind};
+use decoders::snmp::ValueType;
 use tokio::time::{Instant, sleep};
 use tracing::{instrument::WithSubscriber, subscriber::NoSubscriber};
 
@@ -16,7 +17,7 @@ use super::{
     client::{DeviceAddress, DeviceClient, DeviceError, PacketCounts},
     config::{RowFilter, SnmpModule, WalkParams},
     samples::Objects,
-    text::{ValueType, value_text},
+    value::value_text,
 };
 
 /// How long to wait for a device's first response. Just under the default scrape timeout of 10

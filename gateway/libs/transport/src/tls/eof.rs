@@ -11,8 +11,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A record's type, version and 16-bit length.
-const HEADER_BYTES: usize = 5;
+use super::record::RecordCursor;
 
 /// One of the two wrappers around a TLS layer.
 #[derive(Debug)]
@@ -20,36 +19,6 @@ pub struct EofStream<S> {
     inner: S,
     /// Present below TLS.
     cursor: Option<RecordCursor>,
-}
-
-#[derive(Debug, Default)]
-struct RecordCursor {
-    header: Vec<u8>,
-    payload_remaining: usize,
-}
-
-impl RecordCursor {
-    fn advance(&mut self, mut bytes: &[u8]) {
-        loop {
-            let skipped = self.payload_remaining.min(bytes.len());
-            self.payload_remaining -= skipped;
-            let Some((byte, rest)) = bytes[skipped..].split_first() else {
-                return;
-            };
-
-            bytes = rest;
-            self.header.push(*byte);
-            if self.header.len() == HEADER_BYTES {
-                self.payload_remaining =
-                    u16::from_be_bytes([self.header[3], self.header[4]]).into();
-                self.header.clear();
-            }
-        }
-    }
-
-    fn is_inside_record(&self) -> bool {
-        self.payload_remaining > 0 || !self.header.is_empty()
-    }
 }
 
 impl<S> EofStream<S> {

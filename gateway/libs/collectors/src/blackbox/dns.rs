@@ -1,10 +1,8 @@
 //! The DNS prober.
 
-mod names;
-mod records;
-
 use std::{io, net::SocketAddr, time::Duration};
 
+use decoders::dns::{format_record, names};
 use hickory_resolver::proto::{
     op::{Message, Query},
     rr::{Name, RData, Record},
@@ -397,7 +395,7 @@ struct RecordValidator {
 
 impl RecordValidator {
     fn validate(&self, records: &[Record]) -> Result<(), RecordsError> {
-        let texts: Vec<String> = records.iter().map(records::format_record).collect();
+        let texts: Vec<String> = records.iter().map(format_record).collect();
         self.validate_records(&texts)
     }
 

@@ -9,7 +9,6 @@ use libdeflater::{CompressionLvl, Compressor};
 use zstd::zstd_safe::{self, CCtx, CParameter};
 
 use super::{Codec, CodecError};
-use crate::batch::OtlpFrame;
 
 /// The cheapest level at public cloud prices for CPU and traffic.
 const DEFLATE_LEVEL: i32 = 6;
@@ -132,16 +131,16 @@ fn compress_gzip(plain: &[u8]) -> Bytes {
     compressed.into()
 }
 
-/// Compresses the contents of several frames as one body.
-pub(super) fn recompress(codec: Codec, frames: &[OtlpFrame]) -> Result<Bytes, CodecError> {
-    let plain_bytes = frames.iter().map(|frame| frame.plain_length).sum::<u64>() as usize;
-    let parts = frames.iter().map(|frame| match frame.codec {
-        Codec::Identity => Ok(frame.bytes.clone()),
-        stored => stored.decompress(&frame.bytes, frame.plain_length),
-    });
+pub(super) fn compress_parts(
+    codec: Codec,
+    plain_bytes: usize,
+    parts: &mut dyn Iterator<Item = Result<Bytes, CodecError>>,
+) -> Result<Bytes, CodecError> {
     if codec != Codec::Gzip || plain_bytes < SMALL_BODY_BYTES {
-        let plain = protos::merge(&parts.collect::<Result<Vec<_>, _>>()?);
-        return Ok(compress(codec, &plain, None));
+        return Ok(match parts.collect::<Result<Vec<_>, _>>()?.as_slice() {
+            [whole] => compress(codec, whole, None),
+            parts => compress(codec, &parts.concat(), None),
+        });
     }
 
     // Only one part is uncompressed at a time, so it stays in the CPU's cache.

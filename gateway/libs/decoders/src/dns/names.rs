@@ -134,15 +134,18 @@ fn find_name(table: &'static [(&str, u16)], number: u16) -> Option<&'static str>
     entry.map(|(name, _)| *name)
 }
 
-pub(super) fn type_number(name: &str) -> Option<u16> {
+/// Looks up a record type by its name.
+pub fn type_number(name: &str) -> Option<u16> {
     find_number(&TYPES, name)
 }
 
-pub(super) fn class_number(name: &str) -> Option<u16> {
+/// Looks up a class by its name.
+pub fn class_number(name: &str) -> Option<u16> {
     find_number(&CLASSES, name)
 }
 
-pub(super) fn code_number(name: &str) -> Option<u16> {
+/// Looks up a response code by its name.
+pub fn code_number(name: &str) -> Option<u16> {
     find_number(&CODES, name)
 }
 
@@ -154,6 +157,7 @@ pub(super) fn class_name(number: u16) -> String {
     find_name(&CLASSES, number).map_or_else(|| format!("CLASS{number}"), str::to_owned)
 }
 
-pub(super) fn code_name(number: u16) -> String {
+/// Returns the name of a response code, or its number if it is unknown.
+pub fn code_name(number: u16) -> String {
     find_name(&CODES, number).map_or_else(|| number.to_string(), str::to_owned)
 }

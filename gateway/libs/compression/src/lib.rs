@@ -11,8 +11,6 @@ use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
 
-use super::{BudgetExhausted, OtlpFrame};
-
 /// First bytes of every framed snappy stream.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 
@@ -138,9 +136,16 @@ impl Codec {
         compress::compress(self, plain, Some(level))
     }
 
-    /// Compresses the concatenated contents of frames at the default level.
-    pub(crate) fn recompress(self, frames: &[OtlpFrame]) -> Result<Bytes, CodecError> {
-        compress::recompress(self, frames)
+    /// Compresses the concatenation of `parts`, which is `plain_bytes` long, at the default level.
+    ///
+    /// # Errors
+    /// Returns the first error in `parts`.
+    pub fn compress_parts(
+        self,
+        plain_bytes: usize,
+        parts: &mut dyn Iterator<Item = Result<Bytes, CodecError>>,
+    ) -> Result<Bytes, CodecError> {
+        compress::compress_parts(self, plain_bytes, parts)
     }
 
     /// Joins compressed bodies without decompressing them. Returns `None` if the codec does not
@@ -207,6 +212,27 @@ impl fmt::Display for UnknownCodec {
 }
 
 impl std::error::Error for UnknownCodec {}
+
+/// A reservation did not fit into the available memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BudgetExhausted {
+    /// Bytes requested.
+    pub wanted: u64,
+    /// Bytes that were available.
+    pub free: u64,
+}
+
+impl fmt::Display for BudgetExhausted {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { wanted, free } = self;
+        write!(
+            formatter,
+            "memory budget is used up: {wanted} bytes requested, {free} free"
+        )
+    }
+}
+
+impl std::error::Error for BudgetExhausted {}
 
 /// Why a body could not be decompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -306,23 +332,6 @@ mod tests {
         assert_eq!(Codec::Gzip.join(compressed.iter()), None);
         let broken = Bytes::from_static(&[0xff; 12]);
         assert_eq!(Codec::Snappy.join([&broken].into_iter()), None);
-    }
-
-    #[test]
-    fn frames_of_any_codec_are_recompressed_as_one_member() {
-        for length in [0, 50, 30_000] {
-            let plain = sample_text(length);
-            let frames = Codec::ALL.map(|codec| OtlpFrame {
-                codec,
-                bytes: codec.compress(&plain),
-                plain_length: length as u64,
-            });
-            for codec in Codec::ALL {
-                let merged = codec.recompress(&frames).unwrap();
-                let body = codec.inflate(&merged, 1 << 20, &mut |_| Ok(())).unwrap();
-                assert!(body.is_usual && body.bytes == plain.repeat(frames.len()));
-            }
-        }
     }
 
     #[test]

@@ -1,25 +1,34 @@
-//! Formats object values and table indexes as strings.
+//! Decodes the octet strings and table indexes of SNMP objects.
 
 use std::collections::BTreeMap;
 
-use async_snmp::Value;
 use data_encoding::HEXUPPER;
+use jiff::{civil, tz::Offset};
 
 /// Maximum number of sub-identifiers in an OID, which also bounds any index component.
 const PARTS_MAX: usize = 128;
 
+/// Seconds between the NTP epoch (1900) and the Unix epoch.
+const NTP_EPOCH: f64 = 2_208_988_800.0;
+
 /// How to interpret the bytes of a value or index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ValueType {
+pub enum ValueType {
+    /// An integer.
     Number,
+    /// A MAC address.
     PhysicalAddress,
     /// Arbitrary bytes, formatted as hexadecimal.
     OctetString,
+    /// Text.
     DisplayString,
+    /// An IPv4 address.
     Ipv4,
+    /// An IPv6 address.
     Ipv6,
-    /// An address followed by a zone index.
+    /// An IPv4 address followed by a zone index.
     ZonedIpv4,
+    /// An IPv6 address followed by a zone index.
     ZonedIpv6,
     /// An integer with named values.
     Enum,
@@ -34,7 +43,7 @@ pub(super) enum ValueType {
 
 impl ValueType {
     /// Looks up a type by its name in `snmp.yml`.
-    pub(super) fn from_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "Integer32" | "Integer" | "gauge" | "counter" => Self::Number,
             "PhysAddress48" => Self::PhysicalAddress,
@@ -53,7 +62,7 @@ impl ValueType {
     }
 
     /// Whether the value is preceded by a number that selects its actual type.
-    pub(super) fn is_combined(self) -> bool {
+    pub fn is_combined(self) -> bool {
         matches!(
             self,
             Self::InetAddress | Self::InetAddressMissingSize | Self::LldpPortId
@@ -61,7 +70,7 @@ impl ValueType {
     }
 
     /// Resolves a combined type from the number that precedes it.
-    pub(super) fn by_number(self, number: i64) -> Option<Self> {
+    pub fn by_number(self, number: i64) -> Option<Self> {
         match (self, number) {
             (Self::InetAddress | Self::InetAddressMissingSize, 1) => Some(Self::Ipv4),
             (Self::InetAddress | Self::InetAddressMissingSize, 2) => Some(Self::Ipv6),
@@ -76,20 +85,17 @@ impl ValueType {
 
 /// The encoding of an index component.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct IndexEncoding<'a> {
+pub struct IndexEncoding<'a> {
     /// 0 if the component has a length prefix.
-    pub(super) fixed_size: usize,
+    pub fixed_size: usize,
     /// Whether the component consumes the rest of the index.
-    pub(super) is_implied: bool,
-    pub(super) names: Option<&'a BTreeMap<i64, String>>,
+    pub is_implied: bool,
+    /// The names of the values of an enumeration.
+    pub names: Option<&'a BTreeMap<i64, String>>,
 }
 
 /// Consumes one index component from `rest`. Returns its text and the consumed sub-identifiers.
-pub(super) fn parse_next(
-    rest: &mut &[u32],
-    kind: ValueType,
-    form: IndexEncoding,
-) -> (String, Vec<u32>) {
+pub fn parse_next(rest: &mut &[u32], kind: ValueType, form: IndexEncoding) -> (String, Vec<u32>) {
     match kind {
         ValueType::Number => {
             let used = take_arcs(rest, 1);
@@ -202,28 +208,8 @@ fn bytes_text(kind: ValueType, bytes: &[u8]) -> String {
     }
 }
 
-/// Formats an object's value.
-pub(super) fn value_text(value: &Value, kind: ValueType, display_hint: &str) -> String {
-    let bytes = match value {
-        Value::Integer(number) => return number.to_string(),
-        Value::Counter32(number)
-        | Value::Gauge32(number)
-        | Value::UInteger32(number)
-        | Value::TimeTicks(number) => return number.to_string(),
-        Value::Counter64(number) => return number.to_string(),
-        Value::ObjectIdentifier(oid) => return oid.to_string(),
-        Value::IpAddress(address) => return bytes_text(ValueType::Ipv4, address),
-        Value::OctetString(bytes) | Value::Nsap(bytes) => bytes,
-        Value::Opaque(bytes) => {
-            let float = value.as_opaque_float().map(|float| float.to_string());
-            let double = || value.as_opaque_double().map(|double| double.to_string());
-            match float.or_else(double) {
-                Some(number) => return number,
-                None => bytes,
-            }
-        }
-        _ => return String::new(),
-    };
+/// Formats an octet string. The display hint applies only to [`ValueType::OctetString`].
+pub fn format_octets(bytes: &[u8], kind: ValueType, display_hint: &str) -> String {
     if kind == ValueType::OctetString
         && let Some(text) = format_with_hint(display_hint.as_bytes(), bytes)
     {
@@ -236,23 +222,6 @@ pub(super) fn value_text(value: &Value, kind: ValueType, display_hint: &str) -> 
             let parts: Vec<u32> = bytes.iter().map(|byte| u32::from(*byte)).collect();
             parse_next(&mut &*parts, kind, IndexEncoding::default()).0
         }
-    }
-}
-
-/// Converts an object's value to a number, or 0 if it is not numeric.
-pub(super) fn to_number(value: &Value) -> f64 {
-    match value {
-        Value::Integer(number) => f64::from(*number),
-        Value::Counter32(number)
-        | Value::Gauge32(number)
-        | Value::UInteger32(number)
-        | Value::TimeTicks(number) => f64::from(*number),
-        Value::Counter64(number) => crate::files::count(*number),
-        Value::Opaque(_) => {
-            let float = value.as_opaque_float().map(f64::from);
-            float.or_else(|| value.as_opaque_double()).unwrap_or(0.0)
-        }
-        _ => 0.0,
     }
 }
 
@@ -355,9 +324,42 @@ impl DisplayHintSpec {
     }
 }
 
+/// Converts a `DateAndTime` (RFC 2579) to Unix seconds. Assumes UTC if it has no offset.
+pub fn decode_date(bytes: &[u8]) -> Option<f64> {
+    let (&[high, low, month, day, hour, minute, second, _], zone) = bytes.split_first_chunk()?;
+    let part = |byte: u8| i8::try_from(byte).ok();
+    let offset = match *zone {
+        [] => 0,
+        [sign, hours, minutes] => {
+            let seconds = i32::from(hours) * 3600 + i32::from(minutes) * 60;
+            if sign == b'-' { -seconds } else { seconds }
+        }
+        _ => return None,
+    };
+    let year = i16::from_be_bytes([high, low]);
+    // Clamp leap seconds.
+    let second = part(second)?.min(59);
+    let time = civil::DateTime::new(
+        year,
+        part(month)?,
+        part(day)?,
+        part(hour)?,
+        part(minute)?,
+        second,
+        0,
+    );
+    let time = Offset::UTC.to_timestamp(time.ok()?).ok()?;
+    Some((time.as_second() - i64::from(offset)) as f64)
+}
+
+/// Converts an NTP timestamp to Unix seconds.
+pub fn decode_ntp_time(bytes: &[u8]) -> Option<f64> {
+    let (seconds, fraction) = bytes.split_first_chunk()?;
+    (fraction.len() >= 4).then(|| f64::from(u32::from_be_bytes(*seconds)) - NTP_EPOCH)
+}
+
 #[cfg(test)]
 mod tests {
-    use async_snmp::Oid;
     use proptest::prelude::*;
 
     use super::*;
@@ -440,71 +442,6 @@ mod tests {
     }
 
     #[test]
-    fn converts_values_to_text_and_numbers() {
-        let bytes = |text: &[u8]| Value::OctetString(text.to_vec().into());
-        let opaque = Value::Opaque(vec![0x9f, 0x78, 4, 0x3f, 0x80, 0, 0].into());
-        for (value, kind, hint, text, expected) in [
-            (Value::Integer(-3), ValueType::DisplayString, "", "-3", -3.0),
-            (
-                Value::Counter64(1 << 60),
-                ValueType::Number,
-                "",
-                "1152921504606846976",
-                1.152_921_504_606_847e18,
-            ),
-            (bytes(b"eth0"), ValueType::DisplayString, "", "eth0", 0.0),
-            (
-                bytes(b"\xff"),
-                ValueType::DisplayString,
-                "",
-                "\u{fffd}",
-                0.0,
-            ),
-            (bytes(&[0, 1]), ValueType::OctetString, "", "0x0001", 0.0),
-            (
-                bytes(&[0, 26, 43]),
-                ValueType::OctetString,
-                "1x:",
-                "00:1A:2B",
-                0.0,
-            ),
-            (
-                bytes(&[0, 26, 43]),
-                ValueType::OctetString,
-                "no",
-                "0x001A2B",
-                0.0,
-            ),
-            (
-                bytes(&[1, 2, 3, 4, 5, 6]),
-                ValueType::PhysicalAddress,
-                "",
-                "01:02:03:04:05:06",
-                0.0,
-            ),
-            (
-                Value::IpAddress([10, 0, 0, 1]),
-                ValueType::Ipv4,
-                "",
-                "10.0.0.1",
-                0.0,
-            ),
-            (
-                Value::ObjectIdentifier(Oid::parse("1.3.6").unwrap()),
-                ValueType::OctetString,
-                "",
-                "1.3.6",
-                0.0,
-            ),
-            (opaque, ValueType::OctetString, "", "1", 1.0),
-            (Value::Null, ValueType::OctetString, "", "", 0.0),
-        ] {
-            assert_eq!(value_text(&value, kind, hint), text, "{value:?}");
-            assert_eq!(to_number(&value), expected, "{value:?}");
-        }
-    }
-
-    #[test]
     fn applies_display_hints() {
         let date = &[7, 0xe8, 5, 1, 13, 30, 15, 0, b'+', 2, 0][..];
         for (hint, bytes, expected) in [
@@ -549,7 +486,7 @@ mod tests {
                 let form = IndexEncoding { fixed_size, is_implied, names: None };
                 let (text, _) = parse_next(&mut &*parts, kind, form);
                 prop_assert!(text.len() <= 4 * PARTS_MAX);
-                let text = value_text(&Value::OctetString(bytes.clone().into()), kind, &hint);
+                let text = format_octets(&bytes, kind, &hint);
                 prop_assert!(text.len() <= 4 * PARTS_MAX + 40 * bytes.len());
             }
         }

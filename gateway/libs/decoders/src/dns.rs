@@ -1,6 +1,8 @@
 //! Formats DNS records for regular expression checks. As in blackbox_exporter, tabs separate the
 //! header fields.
 
+pub mod names;
+
 use base64::{Engine, prelude::BASE64_STANDARD};
 use data_encoding::HEXUPPER;
 use hickory_resolver::proto::{
@@ -9,13 +11,14 @@ use hickory_resolver::proto::{
 };
 use jiff::{Timestamp, tz::TimeZone};
 
-use super::names::{class_name, type_name};
+use self::names::{class_name, type_name};
 
 const DS: u16 = 43;
 const RRSIG: u16 = 46;
 const DNSKEY: u16 = 48;
 
-pub(super) fn format_record(record: &Record) -> String {
+/// Formats a record as one line of a zone file.
+pub fn format_record(record: &Record) -> String {
     let kind = type_name(record.record_type().into());
     let class = class_name(record.dns_class.into());
     let data = format_data(&record.data);

@@ -7,8 +7,7 @@ use flate2::{Decompress, FlushDecompress, Status};
 use libdeflater::Decompressor;
 use zstd::zstd_safe::{self, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{Codec, CodecError, DecompressedBody};
-use crate::batch::BudgetExhausted;
+use super::{BudgetExhausted, Codec, CodecError, DecompressedBody};
 
 /// Base-2 logarithm of the largest zstd window: 128 MiB, the default limit of zstd's own tools. The
 /// Collector's encoder uses 16 or 32 MiB at its higher levels, regardless of the body size.
