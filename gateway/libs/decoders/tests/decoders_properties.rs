@@ -71,3 +71,13 @@ fn mutated_memcached_input_is_decoded_or_rejected() {
 fn mutated_tds_packets_input_is_decoded_or_rejected() {
     mutation::check_mutated_seeds("tds_packets", properties::check_tds_packets);
 }
+
+#[test]
+fn mutated_dns_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("dns", properties::check_dns);
+}
+
+#[test]
+fn mutated_snmp_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("snmp", properties::check_snmp);
+}

@@ -11,9 +11,10 @@ use std::{
 
 use bytes::Bytes;
 use decoders::{
-    docker, gelf, heroku, http2, kafka, lumberjack, memcached, pod_logs, resp, statsd, tds,
-    zookeeper,
+    dns, docker, gelf, heroku, http2, kafka, lumberjack, memcached, pod_logs, resp, snmp, statsd,
+    tds, zookeeper,
 };
+use hickory_resolver::proto::{rr::Record, serialize::binary::BinDecodable};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, BufReader, ReadBuf},
     sync::Semaphore,
@@ -408,4 +409,71 @@ pub fn check_zookeeper(input: &[u8]) -> u64 {
     let length = frame.len() - rest.len();
     assert!(read_children(&mut frame.slice(..length - 1)).is_err());
     children.len() as u64
+}
+
+/// Every record that the DNS library accepts can be formatted.
+pub fn check_dns(input: &[u8]) -> u64 {
+    let Ok(record) = Record::from_bytes(input) else {
+        return 0;
+    };
+
+    let line = dns::format_record(&record);
+    let fields: Vec<_> = line.splitn(5, '\t').collect();
+    assert_eq!(fields.len(), 5);
+    assert_eq!(fields[1], record.ttl.to_string());
+    1
+}
+
+/// An index reports the sub-identifiers that it consumed, and text is bounded by the input. The
+/// first line is a display hint.
+pub fn check_snmp(input: &[u8]) -> u64 {
+    use snmp::ValueType::*;
+
+    let Some(line_end) = input.iter().position(|byte| *byte == b'\n') else {
+        return 0;
+    };
+    let hint = String::from_utf8_lossy(&input[..line_end.min(32)]);
+    let octets = &input[line_end + 1..];
+    let widen = |&byte: &u8| {
+        if byte == u8::MAX {
+            u32::MAX
+        } else {
+            byte.into()
+        }
+    };
+    let index: Vec<u32> = octets.iter().map(widen).collect();
+
+    for kind in [
+        Number,
+        PhysicalAddress,
+        OctetString,
+        DisplayString,
+        Ipv4,
+        Ipv6,
+        ZonedIpv4,
+        ZonedIpv6,
+        Enum,
+        InetAddress,
+        InetAddressMissingSize,
+        LldpPortId,
+    ] {
+        // One octet can request 255 repetitions of a digit and a separator.
+        assert!(snmp::format_octets(octets, kind, &hint).len() <= 1100 * (octets.len() + 1));
+
+        for (fixed_size, is_implied) in [(0, false), (0, true), (line_end, false)] {
+            let encoding = snmp::IndexEncoding {
+                fixed_size,
+                is_implied,
+                names: None,
+            };
+            let mut rest = &index[..];
+            let (text, consumed) = snmp::parse_next(&mut rest, kind, encoding);
+            assert!(consumed.starts_with(&index[..index.len() - rest.len()]));
+            assert!(text.len() <= 512);
+        }
+    }
+
+    assert_eq!(snmp::decode_ntp_time(octets).is_some(), octets.len() >= 8);
+    assert!(snmp::decode_date(octets).is_none() || [8, 11].contains(&octets.len()));
+    1
 }

@@ -1,0 +1,58 @@
+//! Properties that hold for every input. The fuzz targets and the property tests share them.
+//!
+//! Each function panics on a violation, and returns the number of items that it decoded.
+
+use std::io::Read;
+
+use bytes::Bytes;
+use compression::{Codec, CodecError};
+
+const LIMIT: u64 = 1 << 16;
+
+/// Decompression reserves its output and observes the limit exactly, and compression restores the
+/// output. The first byte selects the codec.
+pub fn check_decompress(input: &[u8]) -> u64 {
+    let Some((&selector, body)) = input.split_first() else {
+        return 0;
+    };
+    let codec = Codec::ALL[usize::from(selector) % Codec::ALL.len()];
+    let body = Bytes::copy_from_slice(body);
+
+    let mut reserved = 0;
+    let inflated = codec.inflate(&body, LIMIT, &mut |bytes| {
+        reserved += bytes;
+        Ok(())
+    });
+    // A large zstd window holds a second copy.
+    assert!(reserved <= 2 * (LIMIT + 1));
+    let Ok(plain) = inflated.map(|inflated| inflated.bytes) else {
+        return 0;
+    };
+
+    let length = plain.len() as u64;
+    assert!(codec == Codec::Identity || reserved >= length);
+    // Delivery decompresses a queued body with its length as the limit.
+    assert_eq!(codec.decompress(&body, length).as_ref(), Ok(&plain));
+    if let Some(limit) = length.checked_sub(1) {
+        assert_eq!(
+            codec.decompress(&body, limit),
+            Err(CodecError::TooLarge { limit })
+        );
+    }
+
+    assert_eq!(
+        codec.decompress(&codec.compress(&plain), length).as_ref(),
+        Ok(&plain)
+    );
+    check_gzip_encoder(&plain);
+    1
+}
+
+/// The default gzip encoder is hand-written, so an independent decoder reads its output.
+fn check_gzip_encoder(plain: &[u8]) {
+    let compressed = Codec::Gzip.compress(plain);
+    let mut restored = Vec::new();
+    let result = flate2::read::GzDecoder::new(&compressed[..]).read_to_end(&mut restored);
+
+    assert!(result.is_ok() && restored == plain);
+}
