@@ -258,7 +258,7 @@ def running_clients_use_recreated_topic(test: Fixture) -> None:
     test.expect_received(items("old", 3) + items("new", 10))
 
 
-def recreate_topic_unnoticed(test: Fixture, consumer: str) -> None:
+def recreate_topic_unnoticed(test: Fixture, consumer: str, frozen_seconds: float = 0) -> None:
     """The new topic passes the consumer's offset while the consumer is frozen."""
     test.create()
     test.produce(items("old", 3))
@@ -268,6 +268,7 @@ def recreate_topic_unnoticed(test: Fixture, consumer: str) -> None:
     test.delete()
     test.create()
     test.produce(items("new", 10))
+    time.sleep(frozen_seconds)
     test.tier.processes[test.name].send_signal(signal.SIGCONT)
     test.expect_received(items("old", 3) + items("new", 10))
 
@@ -275,6 +276,12 @@ def recreate_topic_unnoticed(test: Fixture, consumer: str) -> None:
 @CONCURRENT.append
 def receiver_rewinds_recreated_topic(test: Fixture) -> None:
     recreate_topic_unnoticed(test, test.receiver())
+
+
+@CONCURRENT.append
+def rewind_after_metadata_refresh_duplicates_nothing(test: Fixture) -> None:
+    """The refresh is overdue, so the client can fetch with the new topic ID before any fetch fails."""
+    recreate_topic_unnoticed(test, test.receiver(), frozen_seconds=6)
 
 
 @CONCURRENT.append

@@ -95,6 +95,11 @@ impl<R> CallbackContext<R> {
         std::mem::take(&mut self.recreated_topics.lock())
     }
 
+    /// Whether [`Self::take_recreated_topics`] would return this topic.
+    pub(crate) fn is_recreated(&self, topic: &str) -> bool {
+        self.recreated_topics.lock().contains(topic)
+    }
+
     /// Logs a warning, unless one of the same kind was logged recently.
     pub(crate) fn warn(&self, kind: &str, message: &str) {
         let mut last = self.last_warnings.lock();

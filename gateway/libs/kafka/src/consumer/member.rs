@@ -384,9 +384,11 @@ impl GroupMember {
     }
 
     fn poll(&mut self) -> BTreeMap<PartitionId, FetchedRecords> {
-        let (batch, error) = poll_batch(&self.consumer);
+        // One poll can report a topic's new ID, and then return a record from the old offset.
+        let context = self.consumer.context();
+        let (batch, error) = poll_batch(&self.consumer, |topic| context.is_recreated(topic));
         if let Some(error) = error {
-            let error = self.consumer.context().recent_error().unwrap_or(error);
+            let error = context.recent_error().unwrap_or(error);
             // A topic may be created later.
             if error.code != ErrorCode::UnknownTopicOrPartition {
                 self.has_failed = true;

@@ -86,7 +86,7 @@ impl OffsetReader {
         let started = Instant::now();
         let mut failure = KafkaError::new(ErrorCode::OperationTimedOut, "fetching timed out");
         while started.elapsed() < self.timeout {
-            let (batch, error) = poll_batch(&*self.consumer);
+            let (batch, error) = poll_batch(&*self.consumer, |_| false);
             if !batch.is_empty() {
                 let ends = batch.iter().map(|(id, fetched)| (id.clone(), fetched.next));
                 self.positions.extend(ends);

@@ -46,9 +46,11 @@ pub struct FetchedRecords {
     pub next: i64,
 }
 
-/// Returns the queued records, up to the next error or rebalance.
+/// Returns the queued records, up to the next error or rebalance. A record whose topic is about to
+/// be rewound also ends the batch, and is left out because it will be fetched again.
 pub(super) fn poll_batch<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
+    will_rewind: impl Fn(&str) -> bool,
 ) -> (BTreeMap<PartitionId, FetchedRecords>, Option<KafkaError>) {
     let mut batch = BTreeMap::<PartitionId, FetchedRecords>::new();
     let mut bytes = 0;
@@ -66,6 +68,9 @@ pub(super) fn poll_batch<C: ConsumerContext>(
         };
         if *topic != *message.topic() {
             topic = message.topic().into();
+        }
+        if will_rewind(&topic) {
+            break;
         }
 
         let record = ConsumedRecord::copy_of(&message);
