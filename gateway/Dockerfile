@@ -27,10 +27,14 @@ RUN mvn --quiet --batch-mode dependency:copy -Dartifact=me.bechberger:ap-loader-
 
 FROM debian:bookworm-slim AS base
 # `loki.source.journal` runs systemd's journalctl, and `import.git` runs ssh.
-RUN apt-get update \
+# ssh exits unless its user ID has an account. libnss-unknown provides one for any `runAsUser`.
+# It is installed last, so that it cannot affect the creation of accounts.
+ENV NSS_UNKNOWN_HOME=/var/lib/corten
+RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/corten --shell /usr/sbin/nologin corten \
+    && apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates libstdc++6 openssh-client systemd \
+    && apt-get install --yes --no-install-recommends libnss-unknown \
     && rm -rf /var/lib/apt/lists/* \
-    && useradd --uid 10001 --no-create-home --home-dir /var/lib/corten --shell /usr/sbin/nologin corten \
     && install --directory --owner=corten --group=corten --mode=0700 /var/lib/corten
 COPY LICENSE /usr/share/doc/corten/copyright
 COPY --from=build /out/THIRD-PARTY-NOTICES /usr/share/doc/corten/

@@ -39,7 +39,8 @@ DATA = "var/lib/corten"
 ACCOUNTS = {
     "etc/passwd": f"root:x:0:0:root:/root:/sbin/nologin\ncorten:x:{USER}:{USER}::/{DATA}:/sbin/nologin\n",
     "etc/group": f"root:x:0:\ncorten:x:{USER}:\n",
-    "etc/nsswitch.conf": "hosts: files dns\n",
+    # ssh exits unless its user ID has an account. libnss-unknown provides one for any `runAsUser`.
+    "etc/nsswitch.conf": "hosts: files dns\npasswd: files unknown\n",
 }
 TIME = int(os.environ.get("SOURCE_DATE_EPOCH", "0"))
 
@@ -101,7 +102,7 @@ def add_programs(layer: Layer, libraries: set[str]) -> None:
     """Adds `journalctl` and `ssh`, with their licences and the libraries that the layer still lacks."""
     closure = ["apt-cache", "depends", "--recurse", "--important", "libsystemd-shared", "openssh-client"]
     names = subprocess.run(closure, capture_output=True, check=True, text=True).stdout.splitlines()
-    packages = ["systemd", "openssh-client", "zlib1g"]
+    packages = ["systemd", "openssh-client", "libnss-unknown", "zlib1g"]
     packages += [name for name in names if name.startswith("lib") and name not in PACKAGES]
     found: dict[str, tuple[Path, Path, str]] = {}
     with tempfile.TemporaryDirectory() as folder:
@@ -112,7 +113,7 @@ def add_programs(layer: Layer, libraries: set[str]) -> None:
                 for path in root.glob(pattern):
                     found[path.name] = (package, path, re.sub("^(usr/)?", "usr/", str(path.relative_to(root))))
         # `import.git` runs `ssh` for SSH repositories.
-        wanted = [*JOURNALCTL, "ssh"]
+        wanted = [*JOURNALCTL, "ssh", "libnss_unknown.so.2"]
         sources: set[Path] = set()
         for name in wanted:
             if name in libraries or name not in found:
@@ -213,7 +214,7 @@ def configuration(architecture: str, version: str, layers: list[str]) -> dict[st
         "created": created,
         "config": {
             "User": str(USER),
-            "Env": ["PATH=/usr/bin", f"CORTEN_COLLECTOR_STORAGE_PATH=/{DATA}"],
+            "Env": ["PATH=/usr/bin", f"CORTEN_COLLECTOR_STORAGE_PATH=/{DATA}", f"NSS_UNKNOWN_HOME=/{DATA}"],
             "Entrypoint": ["corten"],
             "Cmd": [
                 "run",

@@ -276,6 +276,10 @@ def image(archive: Path, folder: Path) -> None:
     (folder / "dev").mkdir(exist_ok=True)
     (folder / "dev/null").touch()
     subprocess.run(["/usr/sbin/chroot", folder, "/usr/bin/ssh", "-V"], check=True)
+    (folder / "dev/null").chmod(0o666)
+    unlisted_user = ["env", *config["Env"], "/usr/sbin/chroot", "--userspec=4242:4242", str(folder)]
+    ssh_settings = subprocess.check_output([*unlisted_user, "/usr/bin/ssh", "-G", "localhost"], text=True)
+    assert f"userknownhostsfile {DATA}/.ssh/known_hosts" in ssh_settings, ssh_settings
     check_notices(folder)
     for entry_point in ("/bin/alloy", "/otelcol", "/otelcol-contrib", "/otelcol-k8s"):
         subprocess.run(["/usr/sbin/chroot", folder, entry_point, "--version"], check=True, stdout=subprocess.DEVNULL)
