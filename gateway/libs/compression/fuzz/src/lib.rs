@@ -34,10 +34,12 @@ pub fn check_decompress(input: &[u8]) -> u64 {
     // Delivery decompresses a queued body with its length as the limit.
     assert_eq!(codec.decompress(&body, length).as_ref(), Ok(&plain));
     if let Some(limit) = length.checked_sub(1) {
-        assert_eq!(
-            codec.decompress(&body, limit),
-            Err(CodecError::TooLarge { limit })
-        );
+        // An oversized gzip body goes to the streaming decoder, which is stricter than libdeflate
+        // about reserved symbols. It can therefore refuse the body as corrupt instead.
+        let error = codec
+            .decompress(&body, limit)
+            .expect_err("the body exceeds the limit");
+        assert!(codec == Codec::Gzip || error == CodecError::TooLarge { limit });
     }
 
     assert_eq!(
