@@ -210,7 +210,8 @@ impl DnsDiscovery {
 /// Converts a record to a target. Returns `None` for a CNAME.
 fn record_target(name: &str, data: &RData, port: u16) -> Option<Target> {
     let rooted = |name: &hickory_resolver::proto::rr::Name| {
-        let mut text = name.to_string();
+        // `Display` would decode Punycode, and the result cannot be dialled.
+        let mut text = name.to_ascii();
         if !text.ends_with('.') {
             text.push('.');
         }

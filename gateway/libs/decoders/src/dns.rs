@@ -1,12 +1,15 @@
 //! Formats DNS records for regular expression checks. As in blackbox_exporter, tabs separate the
-//! header fields.
+//! header fields, and names stay in Punycode, which their `Display` implementation would decode.
 
 pub mod names;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use data_encoding::HEXUPPER;
 use hickory_resolver::proto::{
-    rr::{Name, RData, Record},
+    rr::{
+        Name, RData, Record,
+        rdata::{ANAME, CNAME, HTTPS, NS, PTR},
+    },
     serialize::binary::{BinDecodable, BinDecoder},
 };
 use jiff::{Timestamp, tz::TimeZone};
@@ -22,11 +25,50 @@ pub fn format_record(record: &Record) -> String {
     let kind = type_name(record.record_type().into());
     let class = class_name(record.dns_class.into());
     let data = format_data(&record.data);
-    format!("{}\t{}\t{class}\t{kind}\t{data}", record.name, record.ttl)
+    format!(
+        "{}\t{}\t{class}\t{kind}\t{data}",
+        record.name.to_ascii(),
+        record.ttl
+    )
 }
 
 fn format_data(data: &RData) -> String {
     match data {
+        RData::ANAME(ANAME(name))
+        | RData::CNAME(CNAME(name))
+        | RData::NS(NS(name))
+        | RData::PTR(PTR(name)) => name.to_ascii(),
+        RData::MX(mail) => format!("{} {}", mail.preference, mail.exchange.to_ascii()),
+        RData::SRV(service) => format!(
+            "{} {} {} {}",
+            service.priority,
+            service.weight,
+            service.port,
+            service.target.to_ascii()
+        ),
+        RData::SOA(zone) => format!(
+            "{} {} {} {} {} {} {}",
+            zone.mname.to_ascii(),
+            zone.rname.to_ascii(),
+            zone.serial,
+            zone.refresh,
+            zone.retry,
+            zone.expire,
+            zone.minimum
+        ),
+        RData::SVCB(binding) | RData::HTTPS(HTTPS(binding)) => {
+            let mut fields = vec![
+                binding.svc_priority.to_string(),
+                binding.target_name.to_ascii(),
+            ];
+            fields.extend(
+                binding
+                    .svc_params
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}")),
+            );
+            fields.join(" ")
+        }
         RData::TXT(strings) => quote_strings(&strings.txt_data),
         RData::HINFO(machine) => quote_strings([&machine.cpu, &machine.os]),
         RData::CAA(authority) => {
@@ -37,7 +79,10 @@ fn format_data(data: &RData) -> String {
             let strings = quote_strings([&rule.flags, &rule.services, &rule.regexp]);
             let order = rule.order;
             let preference = rule.preference;
-            format!("{order} {preference} {strings} {}", rule.replacement)
+            format!(
+                "{order} {preference} {strings} {}",
+                rule.replacement.to_ascii()
+            )
         }
         RData::Unknown { code, rdata } => {
             let bytes = &rdata.anything;
@@ -101,7 +146,7 @@ fn format_dnssec(code: u16, bytes: &[u8]) -> Option<String> {
                 return None;
             };
             let mut rest = BinDecoder::new(bytes.get(18..)?);
-            let signer = Name::read(&mut rest).ok()?;
+            let signer = Name::read(&mut rest).ok()?.to_ascii();
             let signature = BASE64_STANDARD.encode(&bytes[18 + rest.index()..]);
             Some(format!(
                 "{} {algorithm} {labels} {} {} {} {} {signer} {signature}",
@@ -113,5 +158,38 @@ fn format_dnssec(code: u16, bytes: &[u8]) -> Option<String> {
             ))
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_resolver::proto::rr::rdata::{MX, SOA, SRV, SVCB};
+
+    use super::*;
+
+    #[test]
+    fn names_stay_in_punycode() {
+        let host = "xn--bcher-kva.example.";
+        let name = || Name::from_ascii(host).unwrap();
+
+        for (data, expected) in [
+            (RData::CNAME(CNAME(name())), format!("CNAME\t{host}")),
+            (RData::MX(MX::new(1, name())), format!("MX\t1 {host}")),
+            (
+                RData::SRV(SRV::new(1, 2, 3, name())),
+                format!("SRV\t1 2 3 {host}"),
+            ),
+            (
+                RData::SOA(SOA::new(name(), name(), 1, 2, 3, 4, 5)),
+                format!("SOA\t{host} {host} 1 2 3 4 5"),
+            ),
+            (
+                RData::SVCB(SVCB::new(1, name(), Vec::new())),
+                format!("SVCB\t1 {host}"),
+            ),
+        ] {
+            let line = format_record(&Record::from_rdata(name(), 60, data));
+            assert_eq!(line, format!("{host}\t60\tIN\t{expected}"));
+        }
     }
 }

@@ -116,7 +116,7 @@ pub fn resolver() -> Result<TokioResolver, NetError> {
 pub async fn services(name: &str) -> Result<Vec<(String, u16)>, NetError> {
     let answer = resolver()?.lookup(name, RecordType::SRV).await?;
     let record = |data: &RData| match data {
-        RData::SRV(record) => Some((record.target.to_string(), record.port)),
+        RData::SRV(record) => Some((record.target.to_ascii(), record.port)),
         _ => None,
     };
     Ok(answer
@@ -141,7 +141,7 @@ pub async fn names_of(address: IpAddr) -> Vec<String> {
 
     let name = |data: &RData| match data {
         RData::PTR(name) => {
-            let name = name.to_string();
+            let name = name.to_ascii();
             let short = name.strip_suffix('.').filter(|short| !short.contains('.'));
             Some(short.map_or_else(|| name.clone(), str::to_owned))
         }

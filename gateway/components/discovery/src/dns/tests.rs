@@ -194,3 +194,15 @@ fn each_record_type_has_its_labels() {
         assert_eq!(record_target("n", &data, 80), expected, "{data:?}");
     }
 }
+
+#[test]
+fn internationalised_host_stays_in_punycode() {
+    let host = Name::from_ascii("xn--bcher-kva.example.").unwrap();
+    let expected = Target::new([
+        ("__meta_dns_name", "n"),
+        ("__address__", "xn--bcher-kva.example:80"),
+        ("__meta_dns_ns_record_target", "xn--bcher-kva.example."),
+    ]);
+
+    assert_eq!(record_target("n", &RData::NS(NS(host)), 80), Some(expected));
+}

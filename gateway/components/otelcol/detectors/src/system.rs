@@ -142,7 +142,7 @@ async fn canonical_name(name: &str) -> Result<String, String> {
     let mut records = lookup.answers().iter();
     let record = records.find(|record| matches!(record.data, RData::A(_)));
     let record = record.ok_or_else(|| format!("{name} has no address in DNS"))?;
-    Ok(record.name.to_string().trim_end_matches('.').to_owned())
+    Ok(record.name.to_ascii().trim_end_matches('.').to_owned())
 }
 
 /// Returns the first successful reverse lookup of the addresses of `name`.
