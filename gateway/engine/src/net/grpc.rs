@@ -10,10 +10,15 @@ use std::{
     time::Duration,
 };
 
+use base64::{
+    Engine,
+    prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD},
+};
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header::CONTENT_TYPE};
 use http_body::{Body, Frame, SizeHint};
-use tonic::{Code, Status};
+use percent_encoding::percent_decode;
+use tonic::{Code, Status, metadata::MetadataMap};
 use tonic_types::{ErrorDetails, StatusExt};
 
 use super::{
@@ -398,7 +403,7 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
     timeout: Option<Duration>,
 ) -> Result<GrpcMessage, Status> {
     let (head, body) = response.into_parts();
-    if let Some(status) = Status::from_header_map(&head.headers) {
+    if let Some(status) = parse_status(&head.headers) {
         return Err(if status.code() == Code::Ok {
             no_message()
         } else {
@@ -425,7 +430,7 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
     };
 
     match result {
-        Ok((message, trailers)) => match Status::from_header_map(&trailers) {
+        Ok((message, trailers)) => match parse_status(&trailers) {
             Some(status) if status.code() == Code::Ok => message.ok_or_else(no_message),
             Some(status) => Err(status),
             None => Err(Status::unavailable("response ended without a gRPC status")),
@@ -434,6 +439,33 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
             "failed to read the response: {error}"
         ))),
     }
+}
+
+/// Reads a status, whose code holds even if the rest is malformed. `Status::from_header_map` panics
+/// on invalid details, and turns a retryable code into `UNKNOWN` if the message is not UTF-8.
+fn parse_status(headers: &HeaderMap) -> Option<Status> {
+    let code = Code::from_bytes(headers.get(STATUS)?.as_bytes());
+    let mut metadata = headers.clone();
+    metadata.remove(STATUS);
+
+    let message = metadata.remove("grpc-message").map(|value| {
+        percent_decode(value.as_bytes())
+            .decode_utf8_lossy()
+            .into_owned()
+    });
+    let details = metadata
+        .remove("grpc-status-details-bin")
+        .and_then(|value| {
+            let unpadded = BASE64_STANDARD_NO_PAD.decode(&value);
+            unpadded.or_else(|_| BASE64_STANDARD.decode(&value)).ok()
+        });
+
+    Some(Status::with_details_and_metadata(
+        code,
+        message.unwrap_or_default(),
+        details.unwrap_or_default().into(),
+        MetadataMap::from_headers(metadata),
+    ))
 }
 
 /// Skips to the trailers, and returns them with an empty message.
@@ -710,5 +742,20 @@ mod tests {
         };
         assert!(read(&mut body, 16 << 20, &mut admit).await.is_err());
         assert_eq!(reserved, 8192);
+    }
+
+    #[test]
+    fn status_code_holds_despite_malformed_message_and_details() {
+        for (encoded, details) in [("YQ", "a"), ("YQ==", "a"), ("not base64", "")] {
+            let mut headers = HeaderMap::new();
+            headers.insert(STATUS, HeaderValue::from_static("14"));
+            headers.insert("grpc-message", HeaderValue::from_static("cut%20%E2%82"));
+            headers.insert("grpc-status-details-bin", HeaderValue::from_static(encoded));
+
+            let status = parse_status(&headers).unwrap();
+            assert_eq!(status.code(), Code::Unavailable);
+            assert_eq!(status.message(), "cut \u{fffd}");
+            assert_eq!(status.details(), details.as_bytes());
+        }
     }
 }
