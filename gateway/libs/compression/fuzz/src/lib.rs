@@ -39,22 +39,28 @@ pub fn check_decompress(input: &[u8]) -> u64 {
         let error = codec
             .decompress(&body, limit)
             .expect_err("the body exceeds the limit");
-        assert!(codec == Codec::Gzip || error == CodecError::TooLarge { limit });
+        assert!(
+            error == CodecError::TooLarge { limit }
+                || codec == Codec::Gzip && read_gzip_strictly(&body).is_none()
+        );
     }
 
     assert_eq!(
         codec.decompress(&codec.compress(&plain), length).as_ref(),
         Ok(&plain)
     );
-    check_gzip_encoder(&plain);
+    // The default gzip encoder is hand-written, so an independent decoder reads its output.
+    assert_eq!(
+        read_gzip_strictly(&Codec::Gzip.compress(&plain)),
+        Some(plain)
+    );
     1
 }
 
-/// The default gzip encoder is hand-written, so an independent decoder reads its output.
-fn check_gzip_encoder(plain: &[u8]) {
-    let compressed = Codec::Gzip.compress(plain);
-    let mut restored = Vec::new();
-    let result = flate2::read::GzDecoder::new(&compressed[..]).read_to_end(&mut restored);
-
-    assert!(result.is_ok() && restored == plain);
+fn read_gzip_strictly(body: &[u8]) -> Option<Bytes> {
+    let mut plain = Vec::new();
+    flate2::read::MultiGzDecoder::new(body)
+        .read_to_end(&mut plain)
+        .ok()?;
+    Some(plain.into())
 }
