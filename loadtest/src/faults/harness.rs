@@ -261,13 +261,19 @@ impl FaultHarness {
         self.scan_files();
         let sent = self.test_bed.sent();
         let settled = sent.acked + sent.rejected + sent.refused + sent.abandoned;
-        let sending = sent.items - settled;
+        for allowed in &mut self.allowed {
+            *allowed += sent.items - settled;
+        }
+        self.allow_recent_deliveries_again();
+    }
+
+    pub(super) fn allow_recent_deliveries_again(&mut self) {
         let (Some((_, before)), Some((_, now))) = (self.samples.front(), self.samples.back())
         else {
             return;
         };
         for index in 0..self.allowed.len() {
-            self.allowed[index] += sending + now[index] - before[index];
+            self.allowed[index] += now[index] - before[index];
         }
     }
 

@@ -154,6 +154,12 @@ async fn run_storm(
 
     let start = Instant::now();
     harness.wait(IN_FLIGHT_TIME).await?;
+    if kind.absurd {
+        // A request can overtake the first refused one. A crash resends everything after the oldest
+        // unfinished request, however long ago it was delivered.
+        harness.allow_recent_deliveries_again();
+    }
+
     let quiet = Instant::now()..quiet_until;
     if kind.quiet {
         harness.wait(QUIET).await?;
