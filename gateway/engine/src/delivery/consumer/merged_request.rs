@@ -305,11 +305,8 @@ impl MergedRequest {
             .iter()
             .map(|record| record.frame.clone())
             .collect();
-        let bytes = match offload(self.plain_bytes as usize, move || {
-            OtlpFrame::recompress(&frames, codec)
-        })
-        .await
-        {
+        let recompress = move || OtlpFrame::recompress(&frames, codec);
+        let bytes = match offload(self.plain_bytes as usize, recompress).await {
             Ok(bytes) => bytes?,
             Err(error) => interrupted(error).await,
         };
