@@ -73,7 +73,6 @@ pub(super) fn inflate_body(
     let mut output = OutputBuffer::new(codec, body.len() as u64, limit, admit);
     let has_header = codec != Codec::Deflate || has_zlib_header(body);
     let members = match codec {
-        Codec::Gzip if inflate_single_member(body, &mut output)? => Ok(1),
         Codec::Gzip => GZIP.with_borrow_mut(|context| inflate_gzip(context, body, &mut output)),
         Codec::Deflate => {
             ZLIB.with_borrow_mut(|context| inflate_deflate(context, has_header, body, &mut output))
@@ -124,9 +123,7 @@ impl<'a> OutputBuffer<'a> {
             codec,
             bytes: Vec::new(),
             guess,
-            guess_max: compressed_bytes
-                .saturating_mul(TRUSTED_RATIO_MAX)
-                .max(UNTRUSTED_BUFFER_MAX),
+            guess_max: trusted_length_max(compressed_bytes),
             limit,
             copies: 1,
             admit,
@@ -207,35 +204,33 @@ impl<'a> OutputBuffer<'a> {
 }
 
 /// Decompresses the usual gzip body with libdeflate, which takes about half as long as a streaming
-/// decoder. Returns `false` unless the body is exactly one valid member of a plausible length.
-fn inflate_single_member(body: &[u8], out: &mut OutputBuffer<'_>) -> Result<bool, CodecError> {
-    let Some(length_field) = body
+/// decoder, but accepts reserved symbols. Returns `None` unless the body is exactly one member of a
+/// plausible length.
+pub(super) fn inflate_single_member(body: &[u8], limit: u64) -> Option<Bytes> {
+    let length_field = body
         .last_chunk()
-        .filter(|_| body.starts_with(PLAIN_GZIP_HEADER))
-    else {
-        return Ok(false);
-    };
+        .filter(|_| body.starts_with(PLAIN_GZIP_HEADER))?;
     let length = u32::from_le_bytes(*length_field);
-    if u64::from(length) > out.guess_max.min(out.limit) {
-        return Ok(false);
+    if u64::from(length) > trusted_length_max(body.len() as u64).min(limit) {
+        return None;
     }
 
     // libdeflate ignores whatever follows the first member. A member ends with its length, so one
     // of this length is the whole body if these bytes occur nowhere else.
     if memchr::memmem::find(&body[..body.len() - 1], length_field).is_some() {
-        return Ok(false);
+        return None;
     }
 
-    out.guess = length.into();
-    out.ensure_capacity()?;
-    out.bytes.resize(length as usize, 0);
-    let written =
-        WHOLE_GZIP.with_borrow_mut(|context| context.gzip_decompress(body, &mut out.bytes));
-    let is_complete = written.is_ok_and(|written| written == out.bytes.len());
-    if !is_complete {
-        out.bytes.clear();
-    }
-    Ok(is_complete)
+    let mut plain = vec![0; length as usize];
+    let written = WHOLE_GZIP.with_borrow_mut(|context| context.gzip_decompress(body, &mut plain));
+    (written.ok()? == plain.len()).then(|| plain.into())
+}
+
+/// The largest declared length for which the whole buffer is allocated at once.
+fn trusted_length_max(compressed_bytes: u64) -> u64 {
+    compressed_bytes
+        .saturating_mul(TRUSTED_RATIO_MAX)
+        .max(UNTRUSTED_BUFFER_MAX)
 }
 
 fn inflate_gzip(

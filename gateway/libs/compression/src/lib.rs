@@ -158,11 +158,18 @@ impl Codec {
         }
     }
 
-    /// Decompresses to at most `limit` bytes.
+    /// Decompresses to at most `limit` bytes. It tolerates some invalid gzip, so use
+    /// [`Codec::inflate`] to validate a body that will be forwarded.
     ///
     /// # Errors
     /// If the body is corrupt or exceeds the limit.
     pub fn decompress(self, body: &Bytes, limit: u64) -> Result<Bytes, CodecError> {
+        if self == Self::Gzip
+            && let Some(plain) = inflate::inflate_single_member(body, limit)
+        {
+            return Ok(plain);
+        }
+
         self.inflate(body, limit, &mut |_| Ok(()))
             .map(|inflated| inflated.bytes)
     }
@@ -338,11 +345,20 @@ mod tests {
     fn data_after_a_gzip_member_is_read_even_if_it_ends_like_that_member() {
         let plain = sample_text(5000);
         let member = Codec::Gzip.compress(&plain);
-        let inflate = |body: Vec<u8>| Codec::Gzip.inflate(&body.into(), 1 << 20, &mut |_| Ok(()));
+        let decompress = |body: Vec<u8>| Codec::Gzip.decompress(&body.into(), 1 << 20);
 
-        let twice = inflate(member.repeat(2)).unwrap();
-        assert!(!twice.is_usual && twice.bytes == plain.repeat(2));
-        assert!(inflate([&member[..], &member[member.len() - 8..]].concat()).is_err());
+        assert!(decompress(member.repeat(2)).unwrap() == plain.repeat(2));
+        assert!(decompress([&member[..], &member[member.len() - 8..]].concat()).is_err());
+    }
+
+    /// Backends reject such a body, but one that is already in a WAL must stay readable.
+    #[test]
+    fn gzip_with_a_reserved_symbol_fails_validation() {
+        let body = Bytes::from_static(include_bytes!("../tests/reserved-symbol.gz"));
+
+        let validated = Codec::Gzip.inflate(&body, 1 << 20, &mut |_| Ok(()));
+        assert!(matches!(validated, Err(CodecError::Corrupt { .. })));
+        assert_eq!(Codec::Gzip.decompress(&body, 1140).unwrap().len(), 1140);
     }
 
     #[test]

@@ -29,19 +29,17 @@ pub fn check_decompress(input: &[u8]) -> u64 {
         return 0;
     };
 
+    // An accepted body can be forwarded unchanged.
+    assert!(codec != Codec::Gzip || read_gzip_strictly(&body).as_ref() == Some(&plain));
+
     let length = plain.len() as u64;
     assert!(codec == Codec::Identity || reserved >= length);
     // Delivery decompresses a queued body with its length as the limit.
     assert_eq!(codec.decompress(&body, length).as_ref(), Ok(&plain));
     if let Some(limit) = length.checked_sub(1) {
-        // An oversized gzip body goes to the streaming decoder, which is stricter than libdeflate
-        // about reserved symbols. It can therefore refuse the body as corrupt instead.
-        let error = codec
-            .decompress(&body, limit)
-            .expect_err("the body exceeds the limit");
-        assert!(
-            error == CodecError::TooLarge { limit }
-                || codec == Codec::Gzip && read_gzip_strictly(&body).is_none()
+        assert_eq!(
+            codec.decompress(&body, limit),
+            Err(CodecError::TooLarge { limit })
         );
     }
 
