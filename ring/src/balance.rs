@@ -273,7 +273,7 @@ mod tests {
     }
 
     fn numbered_key(number: u64) -> RingKey {
-        RingKey::of(&number.to_be_bytes())
+        RingKey::from_identity(&number.to_be_bytes())
     }
 
     /// The work that members would report for keys with these costs.

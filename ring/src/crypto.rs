@@ -393,7 +393,7 @@ mod tests {
 
     #[test]
     fn message_is_delivered_once_and_complete() {
-        let keys = KeyRing::of(&Key::generate());
+        let keys = KeyRing::from_key(&Key::generate());
         let mut encryptor = Encryptor::new();
         let mut decryptor = Decryptor::default();
         let short = SAFE_MESSAGE_BYTES_MAX;
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn parts_of_different_messages_are_not_mixed() {
-        let keys = KeyRing::of(&Key::generate());
+        let keys = KeyRing::from_key(&Key::generate());
         let mut encryptor = Encryptor::new();
         let mut decryptor = Decryptor::default();
         let mut seal = |byte| encryptor.seal(&keys, NOW, &[byte; 3000]).unwrap();
@@ -480,7 +480,7 @@ mod tests {
 
     #[test]
     fn clock_is_checked_only_for_new_sessions() {
-        let keys = KeyRing::of(&Key::generate());
+        let keys = KeyRing::from_key(&Key::generate());
         let mut encryptor = Encryptor::new();
         let mut decryptor = Decryptor::default();
         let datagram = seal_single(&mut encryptor, &keys, b"");
@@ -500,7 +500,7 @@ mod tests {
 
     #[test]
     fn least_recently_seen_session_is_evicted() {
-        let keys = KeyRing::of(&Key::generate());
+        let keys = KeyRing::from_key(&Key::generate());
         let mut decryptor = Decryptor::default();
         let first = seal_single(&mut Encryptor::new(), &keys, b"");
         decryptor.open(&keys, NOW, &first).unwrap();
@@ -522,7 +522,7 @@ mod tests {
     proptest! {
         #[test]
         fn flipped_bit_fails_authentication(at in 0_usize..60, bit in 0_u8..8) {
-            let keys = KeyRing::of(&Key::generate());
+            let keys = KeyRing::from_key(&Key::generate());
             let mut datagram = seal_single(&mut Encryptor::new(), &keys, b"hello");
             let at = at % datagram.len();
             datagram[at] ^= 1 << bit;
@@ -532,7 +532,7 @@ mod tests {
 
         #[test]
         fn noise_is_dropped(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let keys = KeyRing::of(&Key::generate());
+            let keys = KeyRing::from_key(&Key::generate());
             let opened = Decryptor::default().open(&keys, NOW, &bytes);
             prop_assert_eq!(opened, Err(DatagramRejection::Unauthenticated));
         }

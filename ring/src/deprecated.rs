@@ -1,6 +1,6 @@
 //! Deprecated names of public items.
 
-use crate::{Decryptor, EncryptedUdp, Encryptor, Ring, View};
+use crate::{Decryptor, EncryptedUdp, Encryptor, Key, KeyChecksum, KeyRing, Ring, RingKey, View};
 
 /// Alias of [`Encryptor`].
 #[deprecated(note = "renamed to `Encryptor`")]
@@ -22,9 +22,9 @@ pub type Rejected = crate::DatagramRejection;
 #[deprecated = "renamed to `ShardWorkload`"]
 pub type Work = crate::ShardWorkload;
 
-/// Former name of [`KeyChecksum`](crate::KeyChecksum).
+/// Former name of [`KeyChecksum`].
 #[deprecated = "renamed to `KeyChecksum`"]
-pub type Claim = crate::KeyChecksum;
+pub type Claim = KeyChecksum;
 
 impl Ring {
     /// Equivalent to [`Ring::new`].
@@ -40,5 +40,29 @@ impl View {
     #[deprecated(note = "use `View::ring`")]
     pub fn ring_after(&self, _previous: &Ring) -> Ring {
         self.ring()
+    }
+}
+
+impl KeyChecksum {
+    /// Former name of [`KeyChecksum::from_keys`].
+    #[deprecated = "renamed to `KeyChecksum::from_keys`"]
+    pub fn of(keys: impl IntoIterator<Item = RingKey>) -> Self {
+        Self::from_keys(keys)
+    }
+}
+
+impl KeyRing {
+    /// Former name of [`KeyRing::from_key`].
+    #[deprecated = "renamed to `KeyRing::from_key`"]
+    pub fn of(key: &Key) -> Self {
+        Self::from_key(key)
+    }
+}
+
+impl RingKey {
+    /// Former name of [`RingKey::from_identity`].
+    #[deprecated = "renamed to `RingKey::from_identity`"]
+    pub fn of(identity: &[u8]) -> Self {
+        Self::from_identity(identity)
     }
 }

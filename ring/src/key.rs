@@ -94,7 +94,7 @@ impl fmt::Debug for Key {
 
 impl KeyRing {
     /// A key ring with one key.
-    pub fn of(key: &Key) -> Self {
+    pub fn from_key(key: &Key) -> Self {
         Self {
             keys: vec![key.prepare()],
         }

@@ -149,8 +149,8 @@ pub(crate) fn read_handover(node: &NodeState) -> Option<&str> {
 // === impl Claim ===
 
 impl KeyChecksum {
-    /// The claim for these keys.
-    pub fn of(keys: impl IntoIterator<Item = RingKey>) -> Self {
+    /// The checksum of these keys.
+    pub fn from_keys(keys: impl IntoIterator<Item = RingKey>) -> Self {
         keys.into_iter().fold(Self::default(), |claim, key| {
             claim.and(Self {
                 keys: 1,
@@ -283,13 +283,15 @@ mod tests {
 
     #[test]
     fn claims_sum_to_the_full_set() {
-        let keys: Vec<RingKey> = (0..10_u8).map(|number| RingKey::of(&[number])).collect();
-        let all = KeyChecksum::of(keys.iter().copied());
+        let keys: Vec<RingKey> = (0..10_u8)
+            .map(|number| RingKey::from_identity(&[number]))
+            .collect();
+        let all = KeyChecksum::from_keys(keys.iter().copied());
         let (some, others) = keys.split_at(4);
-        let parts = [some, others].map(|keys| KeyChecksum::of(keys.iter().copied()));
+        let parts = [some, others].map(|keys| KeyChecksum::from_keys(keys.iter().copied()));
         assert_eq!(parts[0].and(parts[1]), all);
         // One duplicate and one missing key are detected although the count matches.
-        let different = KeyChecksum::of(keys[1..].iter().chain(&keys[1..2]).copied());
+        let different = KeyChecksum::from_keys(keys[1..].iter().chain(&keys[1..2]).copied());
         assert!(different.keys == all.keys && different != all);
         let mut state = NodeState::for_test();
         state.set(format!("{CLAIM}a.b"), all);

@@ -75,7 +75,7 @@ struct IdentityHasher(u64);
 
 impl RingKey {
     /// Hashes the stable identity of an item.
-    pub fn of(identity: &[u8]) -> Self {
+    pub fn from_identity(identity: &[u8]) -> Self {
         Self(xxh3_64(identity))
     }
 
@@ -279,14 +279,17 @@ mod tests {
     }
 
     fn numbered_keys(count: u64) -> impl Iterator<Item = RingKey> {
-        (0..count).map(|number| RingKey::of(&number.to_be_bytes()))
+        (0..count).map(|number| RingKey::from_identity(&number.to_be_bytes()))
     }
 
     #[test]
     fn empty_ring_has_no_owner() {
-        assert_eq!(Ring::new(member_names(0)).owner(RingKey::of(b"key")), None);
         assert_eq!(
-            Ring::new(member_names(1)).owner(RingKey::of(b"key")),
+            Ring::new(member_names(0)).owner(RingKey::from_identity(b"key")),
+            None
+        );
+        assert_eq!(
+            Ring::new(member_names(1)).owner(RingKey::from_identity(b"key")),
             Some("corten-0")
         );
     }
@@ -297,7 +300,10 @@ mod tests {
         let ring = Ring::new(member_names(5));
         let owners: Vec<_> = ["a", "b", "target", "trace", ""]
             .iter()
-            .map(|key| ring.owner_index(RingKey::of(key.as_bytes())).unwrap())
+            .map(|key| {
+                ring.owner_index(RingKey::from_identity(key.as_bytes()))
+                    .unwrap()
+            })
             .collect();
         assert_eq!(owners, OWNERS_OF_VERSION_1);
     }
@@ -326,7 +332,7 @@ mod tests {
         let pins: Pins = format!(
             "1\n{}, corten-1\n{}, corten-9",
             numbered_keys(1).next().unwrap(),
-            RingKey::of(b"x")
+            RingKey::from_identity(b"x")
         )
         .parse()
         .unwrap();
@@ -337,7 +343,10 @@ mod tests {
             let owner = |key| ring.owner(key).unwrap();
             let pinned = numbered_keys(1).next().unwrap();
             assert_eq!(owner(pinned) == "corten-1", members > 1);
-            assert_eq!(owner(RingKey::of(b"x")) == "corten-9", members > 9);
+            assert_eq!(
+                owner(RingKey::from_identity(b"x")) == "corten-9",
+                members > 9
+            );
             for key in numbered_keys(10_000).skip(1) {
                 assert_eq!(ring.owner(key), plain.owner(key));
             }
@@ -378,7 +387,7 @@ mod tests {
                 let mut loads = [0_u64; 5];
                 for target in 0..targets {
                     let key = [component.to_be_bytes(), target.to_be_bytes()].concat();
-                    loads[ring.owner_index(RingKey::of(&key)).unwrap()] += cost(target);
+                    loads[ring.owner_index(RingKey::from_identity(&key)).unwrap()] += cost(target);
                 }
                 let mean = loads.iter().sum::<u64>() as f64 / 5.0;
                 loads.into_iter().max().unwrap() as f64 / mean

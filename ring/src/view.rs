@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn first_member_balances_and_newest_pins_win() {
-        let key = RingKey::of(b"heavy");
+        let key = RingKey::from_identity(b"heavy");
         let member = |name, state, pins: String, work: String| {
             let (id, mut values) = test_node(name, 1, state);
             values.set(PINS, pins);

@@ -65,7 +65,7 @@ fn member_names(view: &View) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_join_agree_on_owners_and_leave() {
-    let keys = KeyRing::of(&Key::generate());
+    let keys = KeyRing::from_key(&Key::generate());
     let transports = [EncryptedUdp::new(keys.clone()), EncryptedUdp::new(keys)];
     let one = free_address().await;
     let two = free_address().await;
@@ -96,7 +96,7 @@ async fn members_join_agree_on_owners_and_leave() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicate_name_is_refused() {
-    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let transport = EncryptedUdp::new(KeyRing::from_key(&Key::generate()));
     let one = free_address().await;
     let two = free_address().await;
     let _a = Cluster::join(member_options("a", one, &[]), &transport)
@@ -117,8 +117,8 @@ async fn duplicate_name_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_another_key_cannot_join() {
-    let ours = EncryptedUdp::new(KeyRing::of(&Key::generate()));
-    let theirs = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let ours = EncryptedUdp::new(KeyRing::from_key(&Key::generate()));
+    let theirs = EncryptedUdp::new(KeyRing::from_key(&Key::generate()));
     let one = free_address().await;
     let two = free_address().await;
     let (a, b) = tokio::join!(
@@ -141,7 +141,7 @@ async fn member_with_another_key_cannot_join() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_and_replayed_datagrams_are_dropped() {
-    let keys = KeyRing::of(&Key::generate());
+    let keys = KeyRing::from_key(&Key::generate());
     let transport = EncryptedUdp::new(keys.clone());
     let address = free_address().await;
     let a = Cluster::join(member_options("a", address, &[]), &transport)
@@ -200,7 +200,7 @@ async fn invalid_and_replayed_datagrams_are_dropped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_of_another_cluster_is_counted_and_ignored() {
-    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let transport = EncryptedUdp::new(KeyRing::from_key(&Key::generate()));
     let one = free_address().await;
     let two = free_address().await;
     let foreign = Options {
@@ -219,14 +219,14 @@ async fn member_of_another_cluster_is_counted_and_ignored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_larger_than_a_datagram_is_replicated() {
-    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let transport = EncryptedUdp::new(KeyRing::from_key(&Key::generate()));
     let one = free_address().await;
     let two = free_address().await;
     let a = Cluster::join(member_options("a", one, &[]), &transport)
         .await
         .unwrap();
     for component in 0..200_u8 {
-        let claim = KeyChecksum::of([RingKey::of(&[component])]);
+        let claim = KeyChecksum::from_keys([RingKey::from_identity(&[component])]);
         a.set_claim(&component.to_string(), Some(claim)).await;
     }
     a.set_claim("0", None).await;
@@ -241,7 +241,7 @@ async fn state_larger_than_a_datagram_is_replicated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_gossip_over_ipv6() {
-    let transport = EncryptedUdp::new(KeyRing::of(&Key::generate()));
+    let transport = EncryptedUdp::new(KeyRing::from_key(&Key::generate()));
     let ipv6 = |address: SocketAddr| SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
     let one = ipv6(free_address().await);
     let two = ipv6(free_address().await);
@@ -257,7 +257,7 @@ async fn members_gossip_over_ipv6() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_a_skewed_clock_is_reported_and_can_connect() {
-    let keys = KeyRing::of(&Key::generate());
+    let keys = KeyRing::from_key(&Key::generate());
     let transport = EncryptedUdp::new(keys.clone());
     let address = free_address().await;
     let _member = Cluster::join(member_options("a", address, &[]), &transport)

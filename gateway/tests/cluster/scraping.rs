@@ -311,7 +311,7 @@ async fn heavy_targets_move_to_less_loaded_nodes() {
     let ring = Ring::new((0..3).map(|number| format!("node-{number}")));
     let owner = |number: &usize| {
         let url = format!("http://{}/{number}", targets.address);
-        ring.owner_index(RingKey::of(
+        ring.owner_index(RingKey::from_identity(
             format!("prometheus.scrape.shared\n{url}").as_bytes(),
         ))
     };

@@ -9,7 +9,7 @@ use ring::{DatagramRejection, Decryptor, Encryptor, Key, KeyRing, MessageCodec};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
-static KEYS: LazyLock<KeyRing> = LazyLock::new(|| KeyRing::of(&Key::public()));
+static KEYS: LazyLock<KeyRing> = LazyLock::new(|| KeyRing::from_key(&Key::public()));
 
 /// Messages of one session, with one, two and three UDP packets.
 static MESSAGES: LazyLock<[EncryptedMessage; 3]> = LazyLock::new(|| {

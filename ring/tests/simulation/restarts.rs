@@ -79,7 +79,7 @@ async fn digest_stays_bounded_while_two_members_crash_loop() {
 async fn pins_survive_a_rolling_restart() {
     let mut nodes = SimulatedNodes::start(&SimulatedNetwork::new(1), 4).await;
     nodes.converge("the start").await;
-    let key = RingKey::of(b"heavy");
+    let key = RingKey::from_identity(b"heavy");
     let pins: Pins = format!("7\n{key}, corten-2").parse().unwrap();
     nodes.cluster(3).pin(&pins).await;
     sleep(CONVERGE_WITHIN).await;

@@ -89,7 +89,11 @@ mod tests {
     use super::*;
 
     fn checksum_keys(numbers: impl IntoIterator<Item = u8>) -> KeyChecksum {
-        KeyChecksum::of(numbers.into_iter().map(|number| RingKey::of(&[number])))
+        KeyChecksum::from_keys(
+            numbers
+                .into_iter()
+                .map(|number| RingKey::from_identity(&[number])),
+        )
     }
 
     #[tokio::test]

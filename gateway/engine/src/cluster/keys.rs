@@ -34,7 +34,7 @@ impl ClusterKeys {
     /// If the file is unreadable or invalid. The message contains no key material.
     pub(super) async fn read(&self) -> Result<KeyRing, KeyFileError> {
         match self {
-            Self::Public => Ok(KeyRing::of(&Key::public())),
+            Self::Public => Ok(KeyRing::from_key(&Key::public())),
             Self::File(path) => {
                 let text = tokio::fs::read_to_string(path).await;
                 let text = text.map_err(|source| KeyFileError::Read {

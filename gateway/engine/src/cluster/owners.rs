@@ -153,11 +153,11 @@ mod tests {
             .map(|me| member_snapshot(me, &names, true))
             .collect();
         for number in 0..1000_u32 {
-            let key = RingKey::of(&number.to_be_bytes());
+            let key = RingKey::from_identity(&number.to_be_bytes());
             let owners = members.iter().filter(|owners| owners.has(key));
             assert_eq!(owners.count(), 1, "{number}");
         }
-        let key = RingKey::of(b"x");
+        let key = RingKey::from_identity(b"x");
         assert!(OwnershipSnapshot::alone().has(key));
         assert!(!member_snapshot("a", &["a"], false).has(key));
         assert!(!member_snapshot("a", &[], true).has(key));

@@ -60,7 +60,7 @@ mod tests {
         );
         let previous = PreviousRing::if_changed(&pinned, &three).unwrap();
         for number in 0..100_u32 {
-            let key = RingKey::of(&number.to_be_bytes());
+            let key = RingKey::from_identity(&number.to_be_bytes());
             let (owner, _) = previous.owner(key).unwrap();
             assert_eq!(Some(&*owner), pinned.owner(key));
         }

@@ -79,7 +79,10 @@ async fn find_owners(app: &App, query: &str) -> OwnerQuery {
 
 /// Returns the owner of a trace, or `None` without a cluster.
 pub(super) fn trace_owner(app: &App, id: &TraceId) -> Option<TraceOwner> {
-    let ownership = app.services().cluster().ownership(RingKey::of(id))?;
+    let ownership = app
+        .services()
+        .cluster()
+        .ownership(RingKey::from_identity(id))?;
     Some(TraceOwner {
         now: ownership.now,
         before: ownership.before,

@@ -207,7 +207,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let targets = targets.into_iter().take(TARGETS_MAX);
         let targets = targets.map(|(name, target)| {
             let number = xxh64(name.as_bytes(), 0).max(1);
-            let key = RingKey::of(format!("{}\n{name}", self.ctx.id()).as_bytes());
+            let key = RingKey::from_identity(format!("{}\n{name}", self.ctx.id()).as_bytes());
             (number, (key, target))
         });
         self.targets = targets.collect();

@@ -67,7 +67,7 @@ impl ShardingKey {
         match self {
             Self::Resource => RingKey::from_hash(resource(piece)),
             Self::Service => service_key(piece),
-            Self::TraceId => RingKey::of(Span::new(piece).trace_id()),
+            Self::TraceId => RingKey::from_identity(Span::new(piece).trace_id()),
         }
     }
 }
@@ -91,7 +91,7 @@ fn service_key(piece: &[u8]) -> RingKey {
     };
     let namespace = text("service.namespace");
     let name = text("service.name");
-    RingKey::of(format!("{namespace}\0{name}").as_bytes())
+    RingKey::from_identity(format!("{namespace}\0{name}").as_bytes())
 }
 
 impl ShardFormat for ShardingKeys {

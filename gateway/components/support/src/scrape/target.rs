@@ -90,7 +90,7 @@ impl ResolvedTarget {
     /// The cluster ring key. It uses the component and URL, so that a label change does not move
     /// the target.
     pub fn key(&self, component: &str) -> RingKey {
-        RingKey::of(format!("{component}\n{}", self.url).as_bytes())
+        RingKey::from_identity(format!("{component}\n{}", self.url).as_bytes())
     }
 }
 

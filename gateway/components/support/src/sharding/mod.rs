@@ -147,8 +147,8 @@ impl LocalShard {
         };
         let owned: Vec<bool> = keys.iter().map(|key| owners.has(*key)).collect();
         let mine = keys.iter().zip(&owned).filter(|(_, is_mine)| **is_mine);
-        let mine = KeyChecksum::of(mine.map(|(key, _)| *key));
-        let all = KeyChecksum::of(keys.iter().copied());
+        let mine = KeyChecksum::from_keys(mine.map(|(key, _)| *key));
+        let all = KeyChecksum::from_keys(keys.iter().copied());
         tier.claim(&self.component, mine, all).await;
         (owned, lease)
     }
@@ -190,7 +190,7 @@ impl LocalShard {
         W: Future<Output = Result<(), ComponentError>>,
     {
         let mut share = Self::new(ctx, Some(&ClusteringBlock { enabled: true }));
-        let key = RingKey::of(ctx.id().as_bytes());
+        let key = RingKey::from_identity(ctx.id().as_bytes());
         let result = loop {
             if !share.acquire(&[key]).await.contains(&true) {
                 ctx.report(Health::healthy(elsewhere));

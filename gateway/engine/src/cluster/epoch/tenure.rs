@@ -110,7 +110,7 @@ mod tests {
         for epoch in 1..rings.len() {
             tenure.record("a", Some(&rings[epoch - 1]), &rings[epoch], epoch as u64);
 
-            let keys = (0..200_u32).map(|number| RingKey::of(&number.to_be_bytes()));
+            let keys = (0..200_u32).map(|number| RingKey::from_identity(&number.to_be_bytes()));
             for key in keys.filter(|key| rings[epoch].owner(*key) == Some("a")) {
                 let elsewhere = rings[..epoch]
                     .iter()

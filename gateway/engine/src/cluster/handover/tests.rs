@@ -114,7 +114,9 @@ async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
     current.agreed().await;
     let schedule = schedule.borrow();
     assert_eq!(
-        schedule.tenure.owned_since(ring::RingKey::of(b"key")),
+        schedule
+            .tenure
+            .owned_since(ring::RingKey::from_identity(b"key")),
         schedule.epoch
     );
 }

@@ -147,7 +147,7 @@ fn stream_key(labels: &Labels) -> RingKey {
     let identity: Vec<u8> = texts
         .flat_map(|text| text.bytes().chain([SEPARATOR]))
         .collect();
-    RingKey::of(&identity)
+    RingKey::from_identity(&identity)
 }
 
 fn line_bytes(stream: &LokiStream) -> u64 {
@@ -178,7 +178,7 @@ mod tests {
         let labels = [("pod", "a"), ("job", "b")].into_iter().collect();
         assert_eq!(
             stream_key(&labels),
-            RingKey::of(b"job\xffb\xffpod\xffa\xff")
+            RingKey::from_identity(b"job\xffb\xffpod\xffa\xff")
         );
     }
 

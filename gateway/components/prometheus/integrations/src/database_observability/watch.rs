@@ -148,7 +148,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         let mut share = LocalShard::new(&self.ctx, self.clustering.as_ref());
         let keys = self.databases.iter();
         let keys: Vec<_> = keys
-            .map(|database| RingKey::of(database.instance.as_bytes()))
+            .map(|database| RingKey::from_identity(database.instance.as_bytes()))
             .collect();
         loop {
             let owned = share.acquire(&keys).await;

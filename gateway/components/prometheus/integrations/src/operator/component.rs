@@ -284,7 +284,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         let clustering = M::common(&self.operator.arguments).clustering.as_ref();
         let shard = LocalShard::new(ctx, clustering);
         let refused = self.jobs.refusals(&reports).filter(|refusal| {
-            let key = RingKey::of(refusal.resource_path().as_bytes());
+            let key = RingKey::from_identity(refusal.resource_path().as_bytes());
             shard.other(key).is_none()
         });
         self.refusals.are(refused.collect());

@@ -9,7 +9,7 @@ use support::clock;
 use super::Aggregator;
 
 pub(super) fn ring_key(group: GroupKey) -> RingKey {
-    RingKey::of(&group.to_le_bytes())
+    RingKey::from_identity(&group.to_le_bytes())
 }
 
 pub(super) fn is_in_ring(owners: &OwnershipSnapshot) -> bool {

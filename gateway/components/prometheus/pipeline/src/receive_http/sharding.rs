@@ -31,7 +31,7 @@ impl ShardFormat for SeriesShards {
         let mut scratch = Vec::new();
         Ok(request.partition(
             |labels| owner_of(series_key(labels, &mut scratch)),
-            |family| owner_of(RingKey::of(family.as_bytes())),
+            |family| owner_of(RingKey::from_identity(family.as_bytes())),
         ))
     }
 
@@ -86,7 +86,7 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
             scratch.push(SEPARATOR);
         }
     }
-    RingKey::of(scratch)
+    RingKey::from_identity(scratch)
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
         let key = |pairs: &[(&str, &str)]| {
             series_key(Labels::new(&encode_labels(pairs)), &mut Vec::new())
         };
-        let expected = RingKey::of(b"__name__\xfflatency\xffpod\xffa\xff");
+        let expected = RingKey::from_identity(b"__name__\xfflatency\xffpod\xffa\xff");
         for (name, extra) in [
             ("latency_bucket", Some(("le", "1"))),
             ("latency", Some(("quantile", "0.5"))),

@@ -358,7 +358,7 @@ impl ClusterSimulation {
         let ring = Ring::new((0..self.plan.skews.len()).map(|index| index.to_string()));
         (0..SERIES)
             .map(|series| {
-                ring.owner_index(RingKey::of(format!("s{series}").as_bytes()))
+                ring.owner_index(RingKey::from_identity(format!("s{series}").as_bytes()))
                     .unwrap()
             })
             .collect()

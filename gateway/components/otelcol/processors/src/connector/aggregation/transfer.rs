@@ -51,7 +51,11 @@ impl<A: SpanAggregator> AggregationWorker<A> {
 
         let owners = export.clone();
         let take_moved = move |counts: &mut TenantAggregate<A>| {
-            let new_owner = |trace: &[u8]| owners.new_owner(RingKey::of(trace)).map(str::to_owned);
+            let new_owner = |trace: &[u8]| {
+                owners
+                    .new_owner(RingKey::from_identity(trace))
+                    .map(str::to_owned)
+            };
             let metadata = counts.metadata.clone().unwrap_or_default();
             (counts.aggregate.take_unpaired(&new_owner), metadata)
         };

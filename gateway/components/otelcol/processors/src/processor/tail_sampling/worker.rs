@@ -563,7 +563,7 @@ impl SamplingWorker {
             return Ok(());
         }
 
-        let owner = |id: &TraceId| export.new_owner(RingKey::of(id));
+        let owner = |id: &TraceId| export.new_owner(RingKey::from_identity(id));
         let leaving = self.traces.leaving(|id| owner(id).is_some());
         if leaving.is_empty() {
             return Ok(());

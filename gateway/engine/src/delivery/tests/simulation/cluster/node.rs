@@ -157,7 +157,7 @@ impl SimulatedNode {
             balance_interval: Duration::ZERO,
             order_timeout: ORDER_TIMEOUT,
             cluster: cluster.clone(),
-            transport: EncryptedUdp::new(KeyRing::of(&Key::public())),
+            transport: EncryptedUdp::new(KeyRing::from_key(&Key::public())),
             link: Arc::new(self.host.clone()),
             disk: Arc::new(self.host.clone()),
             clock: Arc::new(move || time + instant.elapsed()),
@@ -253,7 +253,10 @@ impl ShardFormat for SeriesShards {
         ring: &Ring,
         _: &Workload,
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
-        let owner = |name: &str| ring.owner_index(RingKey::of(name.as_bytes())).unwrap();
+        let owner = |name: &str| {
+            ring.owner_index(RingKey::from_identity(name.as_bytes()))
+                .unwrap()
+        };
         Ok(payload
             .prometheus()?
             .partition(|labels| owner(labels.get("__name__")), owner))
