@@ -157,6 +157,30 @@ async fn series_that_ends_during_a_handoff_is_marked_stale_once() {
     assert_eq!(lines_of(&nodes, "answered_total", " NaN "), [0; TARGETS]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn new_owner_catches_up_only_on_missed_scrapes() {
+    let targets = MockTargets::start(TARGETS).await;
+    let cluster = TestCluster::new(3, &scraped_every("15s", &targets));
+    let mut nodes = cluster.start(&[]).await;
+    until_active(&nodes).await;
+    until_sharded(&nodes).await;
+    after_scrapes(&targets, 1).await;
+
+    // A repeated scrape makes three within one interval. A slow handoff can cause a few.
+    targets.forget_older_scrapes();
+    nodes[2].process.terminate(TIMEOUT).await.unwrap();
+    after_scrapes(&targets, 2).await;
+    let spans = targets.spans_of_scrapes(3);
+    let repeated = spans.iter().filter(|span| span.as_secs() < 16).count();
+    assert!(repeated <= 2, "{spans:?}");
+
+    // A skipped scrape leaves a gap of two intervals.
+    nodes[1].process.kill().await.unwrap();
+    after_scrapes(&targets, 1).await;
+    let gaps = targets.spans_of_scrapes(2);
+    assert!(gaps.iter().all(|gap| gap.as_secs() < 29), "{gaps:?}");
+}
+
 /// For each target, the number of output lines of the series `name` that contain `words`.
 fn lines_of(nodes: &[TestNode], name: &str, words: &str) -> Vec<usize> {
     let output: String = nodes.iter().map(TestNode::output).collect();

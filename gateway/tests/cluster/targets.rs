@@ -1,6 +1,10 @@
 //! Scrape targets that record which node scraped them.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     Router,
@@ -22,6 +26,7 @@ type Shared = Arc<Mutex<Vec<MockTarget>>>;
 struct MockTarget {
     /// The bearer token of each scrape, which identifies the node.
     scrapers: Vec<String>,
+    scrape_times: Vec<Instant>,
     extra_series: u64,
     has_removed_passing: bool,
 }
@@ -65,6 +70,22 @@ impl MockTargets {
         }
     }
 
+    /// The duration of each run of `count` consecutive scrapes of a target.
+    pub(crate) fn spans_of_scrapes(&self, count: usize) -> Vec<Duration> {
+        let targets = self.targets.lock();
+        let runs = targets
+            .iter()
+            .flat_map(|target| target.scrape_times.windows(count));
+        runs.map(|times| times[count - 1] - times[0]).collect()
+    }
+
+    /// Keeps only the time of each target's latest scrape.
+    pub(crate) fn forget_older_scrapes(&self) {
+        for target in self.targets.lock().iter_mut() {
+            target.scrape_times = target.scrape_times.pop().into_iter().collect();
+        }
+    }
+
     /// Adds series to one target.
     pub(crate) fn grow(&self, number: usize, series: u64) {
         self.targets.lock()[number].extra_series = series;
@@ -86,6 +107,8 @@ async fn respond(
     let target = &mut targets.lock()[number];
     let scraper = headers[AUTHORIZATION].to_str().unwrap();
     target.scrapers.push(scraper.to_owned());
+    target.scrape_times.push(Instant::now());
+
     let count = target.scrapers.len();
     let mut text = format!("# TYPE answered counter\nanswered_total {count}\n");
     if !target.has_removed_passing {

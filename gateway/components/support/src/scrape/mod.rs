@@ -1,5 +1,6 @@
 //! Code shared by the components that scrape targets periodically.
 
+mod catch_up;
 pub mod output;
 pub mod schedule;
 pub mod status;

@@ -2,7 +2,7 @@
 //! it.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
+    catch_up::CatchUp,
     status::{LastScrape, TargetStatuses},
     target::ResolvedTarget,
 };
@@ -75,6 +76,12 @@ pub trait Scraper: Send + Sync + 'static {
         std::future::ready(())
     }
 
+    /// Whether a new owner should make up for the scrape that was due at this time, in Unix
+    /// milliseconds. Never true by default, because a repeated profile would be counted twice.
+    fn needs_catch_up(&self, _memory: &Self::Memory, _due: i64) -> bool {
+        false
+    }
+
     /// Builds the handover request for the target's next owner.
     fn hand_off(
         &self,
@@ -99,6 +106,8 @@ pub trait Scraper: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct ScrapePool<M> {
     memories: Mutex<HashMap<u64, M>>,
+    /// The targets that another node has owned since this node last had a scrape of them due.
+    foreign: Mutex<HashSet<u64>>,
     /// When the component started scraping, in Unix milliseconds.
     pub since: i64,
 }
@@ -107,6 +116,7 @@ impl<M> Default for ScrapePool<M> {
     fn default() -> Self {
         Self {
             memories: Mutex::default(),
+            foreign: Mutex::default(),
             since: clock::milliseconds(),
         }
     }
@@ -274,9 +284,17 @@ impl<W: Scraper> ScrapeLoops<W> {
         for (wanted, is_owned) in self.wanted.values_mut().zip(owned) {
             wanted.is_owned = is_owned || wanted.target.is_host_local();
         }
+
         let others = self.wanted.iter().filter(|(_, wanted)| !wanted.is_owned);
         let others = others.filter_map(|(hash, it)| Some((*hash, self.share.other(it.key)?)));
-        self.statuses.set_elsewhere(others.collect());
+        let others: HashMap<u64, String> = others.collect();
+        {
+            let mut foreign = self.pool.foreign.lock();
+            foreign.retain(|hash| self.wanted.contains_key(hash));
+            foreign.extend(others.keys());
+        }
+        self.statuses.set_elsewhere(others);
+
         for (hash, running) in &mut self.running {
             let wanted = self.wanted.get(hash);
             if !wanted.is_some_and(|wanted| running.is(wanted)) {
@@ -284,6 +302,7 @@ impl<W: Scraper> ScrapeLoops<W> {
                 running.lease.get_or_insert_with(|| previous.clone());
             }
         }
+
         let due = self.wanted.iter().filter(|(_, wanted)| wanted.is_owned);
         let due = due.map(|(hash, _)| *hash);
         let due: Vec<u64> = due
@@ -322,6 +341,7 @@ impl<W: Scraper> ScrapeLoops<W> {
             statuses: self.statuses.clone(),
             hash,
             offset_seed: hash ^ self.seed,
+            pool: self.pool.clone(),
         };
 
         let stop = self.stop.clone();
@@ -391,7 +411,7 @@ impl<W: Scraper> ScrapeLoops<W> {
 }
 
 /// The scrape loop of one target.
-struct ScrapeLoop<W> {
+struct ScrapeLoop<W: Scraper> {
     ctx: ComponentContext,
     work: Arc<W>,
     /// Measures the target's load.
@@ -401,6 +421,7 @@ struct ScrapeLoop<W> {
     hash: u64,
     /// The hash that determines the offset in the interval.
     offset_seed: u64,
+    pool: Arc<ScrapePool<W::Memory>>,
 }
 
 impl<W: Scraper> ScrapeLoop<W> {
@@ -421,12 +442,19 @@ impl<W: Scraper> ScrapeLoop<W> {
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut was_up = true;
         let mut agreed = Some(Box::pin(agreed));
+        let mut has_moved_here = self.pool.foreign.lock().contains(&self.hash);
+        let mut catch_up = CatchUp::plan(interval, offset).filter(|_| has_moved_here);
 
         loop {
             let due = async {
-                timer.tick().await;
+                if catch_up.is_none() {
+                    timer.tick().await;
+                }
                 if let Some(agreed) = agreed.take() {
                     agreed.await;
+                }
+                if let Some(catch_up) = &catch_up {
+                    catch_up.wait_for_turn().await;
                 }
                 self.ctx.services().cluster().wait_for_rejoin().await;
             };
@@ -442,6 +470,15 @@ impl<W: Scraper> ScrapeLoop<W> {
             }
 
             self.work.inherit(self.hash, &mut memory).await;
+            if std::mem::take(&mut has_moved_here) {
+                self.pool.foreign.lock().remove(&self.hash);
+            }
+            if let Some(catch_up) = catch_up.take()
+                && (catch_up.has_expired() || !self.work.needs_catch_up(&memory, catch_up.due))
+            {
+                continue;
+            }
+
             let time = align_timestamp(clock::milliseconds(), base, interval);
             let at = SystemTime::now();
             let started = Instant::now();

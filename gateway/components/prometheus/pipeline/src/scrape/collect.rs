@@ -78,6 +78,8 @@ pub struct ScrapeCollector {
     good: u32,
     /// Time of the current scrape, in Unix milliseconds.
     time: i64,
+    /// Time of the latest known scrape by any node, in Unix milliseconds, or zero.
+    pub(super) last_scraped: i64,
     counts: ScrapeCounts,
     set: LabelSet,
     scratch: Vec<u8>,
@@ -149,6 +151,7 @@ impl ScrapeCollector {
             scrape: 0,
             good: 0,
             time: 0,
+            last_scraped: 0,
             counts: ScrapeCounts::default(),
             set: LabelSet::new(),
             scratch: Vec::new(),
@@ -199,6 +202,7 @@ impl ScrapeCollector {
             // Cached labels must be validated again, but their series still need staleness markers.
             let mut collector = Self::new(settings);
             collector.inherit(self.hand_off());
+            collector.last_scraped = self.last_scraped;
             return collector;
         }
         self.settings = settings;
@@ -221,6 +225,7 @@ impl ScrapeCollector {
     pub(super) fn begin(&mut self, time: i64) {
         self.scrape += 1;
         self.time = time;
+        self.last_scraped = time;
         self.counts = ScrapeCounts::default();
         self.cache.rewind();
         self.known.rewind();

@@ -309,11 +309,21 @@ impl Scraper for JobContext {
     }
 
     async fn inherit(&self, target: u64, collector: &mut ScrapeCollector) {
-        collector.inherit(staleness_handoff::receive_series(&self.handoffs, target).await);
+        let handoff = staleness_handoff::receive_handoff(&self.handoffs, target).await;
+        collector.inherit(handoff.series);
+        collector.last_scraped = collector.last_scraped.max(handoff.last_scraped);
+    }
+
+    fn needs_catch_up(&self, collector: &ScrapeCollector, due: i64) -> bool {
+        collector.last_scraped < due
     }
 
     async fn hand_off(&self, target: u64, mut collector: ScrapeCollector) -> Option<PeerRequest> {
-        staleness_handoff::encode_handoff(self.ctx.id(), target, collector.hand_off()).await
+        let handoff = staleness_handoff::TargetHandoff {
+            series: collector.hand_off(),
+            last_scraped: collector.last_scraped,
+        };
+        staleness_handoff::encode_handoff(self.ctx.id(), target, handoff).await
     }
 
     /// Marks all series of removed targets stale.

@@ -15,7 +15,7 @@ use prost::Message;
 use protos::Signal;
 use support::sharding::{Handoffs, peer_request};
 
-/// Maximum total label size of a handoff, about 100,000 series. Larger targets are not handed off.
+/// Maximum total label size of a handoff, about 100,000 series. More series are not handed off.
 const BYTES_MAX: usize = 16 << 20;
 
 /// A series that needs a staleness marker when it disappears.
@@ -29,38 +29,50 @@ pub(super) struct ActiveSeries {
     pub(super) histogram: bool,
 }
 
+/// The state that a target's new owner receives.
 #[derive(Clone, PartialEq, Message)]
-struct HandoffMessage {
+pub(super) struct TargetHandoff {
     #[prost(message, repeated, tag = "1")]
-    series: Vec<ActiveSeries>,
+    pub(super) series: Vec<ActiveSeries>,
+    /// Time of the last scrape in Unix milliseconds, or zero if it is unknown.
+    #[prost(int64, tag = "2")]
+    pub(super) last_scraped: i64,
 }
 
-/// Encodes a handoff with the target's hash and its compressed series. Returns `None` if there are
-/// no series or too many.
+/// Encodes a handoff with the target's hash, and omits the series if there are too many. Returns
+/// `None` if it is empty.
 pub(super) async fn encode_handoff(
     component: &str,
     target: u64,
-    series: Vec<ActiveSeries>,
+    mut handoff: TargetHandoff,
 ) -> Option<PeerRequest> {
-    let bytes = series.iter().map(|series| series.labels.len()).sum();
-    if series.is_empty() || bytes > BYTES_MAX {
+    let bytes = handoff
+        .series
+        .iter()
+        .map(|series| series.labels.len())
+        .sum();
+    if bytes > BYTES_MAX {
+        handoff.series.clear();
+    }
+    if handoff == TargetHandoff::default() {
         return None;
     }
-    let pack = move || Codec::Zstd.compress(&HandoffMessage { series }.encode_to_vec());
+
+    let pack = move || Codec::Zstd.compress(&handoff.encode_to_vec());
     let packed = offload(bytes, pack).await.ok()?;
     Some(peer_request(component, Signal::Metrics, target, &packed))
 }
 
-/// Takes the series that were handed off for a target.
-pub(super) async fn receive_series(handoffs: &Handoffs, target: u64) -> Vec<ActiveSeries> {
-    let Some(letter) = handoffs.take(target) else {
-        return Vec::new();
+/// Takes the handoff for a target. It is empty if none has arrived.
+pub(super) async fn receive_handoff(handoffs: &Handoffs, target: u64) -> TargetHandoff {
+    let Some(handoff) = handoffs.take(target) else {
+        return TargetHandoff::default();
     };
-    let packed = letter.text.clone();
+    let packed = handoff.text.clone();
     let read = offload(packed.len(), move || {
         // Twice the label limit allows for the encoding overhead.
         let plain = Codec::Zstd.decompress(&packed, 2 * BYTES_MAX as u64).ok()?;
-        Some(HandoffMessage::decode(plain).ok()?.series)
+        TargetHandoff::decode(plain).ok()
     });
     // A corrupt handoff is treated as lost.
     read.await.ok().flatten().unwrap_or_default()
@@ -87,29 +99,60 @@ mod tests {
     async fn handoff_round_trips() {
         let handoffs = Arc::new(Handoffs::default());
         let handoff_inbox = HandoffInbox(handoffs.clone());
-        let left = sample_series(1000, 50);
+        let left = TargetHandoff {
+            series: sample_series(1000, 50),
+            last_scraped: 9,
+        };
         let peer_request = encode_handoff("prometheus.scrape.a", 7, left.clone()).await;
         let peer_request = peer_request.unwrap();
         assert_eq!(peer_request.component, "prometheus.scrape.a");
         handoff_inbox.handle(peer_request, None).await.unwrap();
-        assert_eq!(receive_series(&handoffs, 7).await, left);
-        assert_eq!(receive_series(&handoffs, 7).await, []);
+        assert_eq!(receive_handoff(&handoffs, 7).await, left);
+        assert_eq!(
+            receive_handoff(&handoffs, 7).await,
+            TargetHandoff::default()
+        );
+    }
+
+    #[tokio::test]
+    async fn oversized_handoff_keeps_the_time_of_the_last_scrape() {
+        let handoffs = Arc::new(Handoffs::default());
+        let oversized = TargetHandoff {
+            series: sample_series(17, BYTES_MAX / 16),
+            last_scraped: 9,
+        };
+        let request = encode_handoff("c", 1, oversized).await.unwrap();
+        HandoffInbox(handoffs.clone())
+            .handle(request, None)
+            .await
+            .unwrap();
+
+        let received = receive_handoff(&handoffs, 1).await;
+        assert!(received.series.is_empty());
+        assert_eq!(received.last_scraped, 9);
     }
 
     #[tokio::test]
     async fn empty_oversized_and_corrupt_handoffs_are_skipped() {
-        assert!(encode_handoff("c", 1, Vec::new()).await.is_none());
+        let oversized = TargetHandoff {
+            series: sample_series(17, BYTES_MAX / 16),
+            last_scraped: 0,
+        };
         assert!(
-            encode_handoff("c", 1, sample_series(17, BYTES_MAX / 16))
+            encode_handoff("c", 1, TargetHandoff::default())
                 .await
                 .is_none()
         );
+        assert!(encode_handoff("c", 1, oversized).await.is_none());
         let handoffs = Arc::new(Handoffs::default());
         let nonsense = peer_request("c", Signal::Metrics, 1, b"nonsense");
         HandoffInbox(handoffs.clone())
             .handle(nonsense, None)
             .await
             .unwrap();
-        assert_eq!(receive_series(&handoffs, 1).await, []);
+        assert_eq!(
+            receive_handoff(&handoffs, 1).await,
+            TargetHandoff::default()
+        );
     }
 }
