@@ -138,6 +138,8 @@ def main(program: str, exporter: str, jars: str = "") -> int:
             command = ["mvn", "-q", "-f", str(PROJECT), "dependency:copy-dependencies", f"-DoutputDirectory={jars}"]
             subprocess.run(command, check=True)
         kafka = Kafka(jars, folder, stack)
+        # Kafka places group coordinators at random. That of the active group, partition 0, must outlive broker 2.
+        kafka.run("TopicCommand", "--create", "--topic", "__consumer_offsets", "--replica-assignment", "1,2,1,2")
         for topic, partitions, replicas in (("lines", 3, 2), ("other", 2, 1), ("empty", 1, 1)):
             layout = ("--partitions", str(partitions), "--replication-factor", str(replicas))
             kafka.run("TopicCommand", "--create", "--topic", topic, *layout)
