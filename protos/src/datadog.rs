@@ -64,7 +64,8 @@ pub struct Tracer {
 #[derive(Debug)]
 pub struct TraceIds {
     size: usize,
-    /// The current and the previous generation.
+    /// The current and the previous generation. With the mutex of `parking_lot`, this public type
+    /// would not be `RefUnwindSafe`.
     known: Mutex<[HashMap<u64, u64>; 2]>,
 }
 
