@@ -128,9 +128,12 @@ impl SquidCollector {
         let is_up = f64::from(u8::from(counters.is_some()));
         let help = "Whether the counters report could be fetched from Squid.";
         page.gauge("squid_up", help, &[("host", &self.host)], is_up);
-        write_counters(&counters.unwrap_or_default(), page);
-        write_times(&times.unwrap_or_default(), page);
-        write_info(&info.unwrap_or_default(), page);
+        write_reports(
+            &counters.unwrap_or_default(),
+            &times.unwrap_or_default(),
+            &info.unwrap_or_default(),
+            exposition,
+        );
     }
 
     async fn report(&self, name: &str) -> Option<String> {
@@ -148,6 +151,14 @@ impl SquidCollector {
         self.error_log.failed(&part, error.as_ref());
         Some(String::from_utf8_lossy(&response.ok()?).into_owned())
     }
+}
+
+/// Writes the metrics of the `counters`, `service_times` and `info` reports.
+pub fn write_reports(counters: &str, times: &str, info: &str, exposition: &mut Exposition) {
+    let page = &mut ExpositionWriter::new(exposition);
+    write_counters(counters, page);
+    write_times(times, page);
+    write_info(info, page);
 }
 
 /// Exposes lines such as `client_http.requests = 12`.

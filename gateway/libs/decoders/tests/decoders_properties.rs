@@ -81,3 +81,8 @@ fn mutated_dns_input_is_decoded_or_rejected() {
 fn mutated_snmp_input_is_decoded_or_rejected() {
     mutation::check_mutated_seeds("snmp", properties::check_snmp);
 }
+
+#[test]
+fn mutated_probe_replies_are_decoded_or_rejected() {
+    mutation::check_mutated_seeds("probe_replies", properties::check_probe_replies);
+}

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use decoders::icmp::{ECHO_REQUEST_V4, ECHO_REQUEST_V6, HEADER_BYTES, is_echo_reply};
 use nix::sys::socket::{
     AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType,
     SockaddrStorage, bind, recvmsg, sendmsg, setsockopt, socket, sockopt,
@@ -38,9 +39,6 @@ const HOP_LIMIT: ProbeGauge = ProbeGauge::new(
 
 /// The same payload as blackbox_exporter's.
 const PAYLOAD: &[u8] = b"Prometheus Blackbox Exporter";
-
-/// Size of an echo header: type, code, checksum, identifier and sequence number.
-const HEAD: usize = 8;
 
 /// Maximum size of an IP packet.
 const PACKET_BYTES: usize = 65_535;
@@ -89,8 +87,8 @@ impl ValidateSettings for IcmpSettings {
         match self.ttl {
             ..0 => Err(SettingsError::Constraint("\"ttl\" cannot be negative")),
             256.. => Err(SettingsError::Constraint("\"ttl\" cannot exceed 255")),
-            _ if self.payload_size > PACKET_BYTES - HEAD => {
-                Err(SettingsError::PayloadSize(PACKET_BYTES - HEAD))
+            _ if self.payload_size > PACKET_BYTES - HEADER_BYTES => {
+                Err(SettingsError::PayloadSize(PACKET_BYTES - HEADER_BYTES))
             }
             _ => Ok(()),
         }
@@ -134,12 +132,15 @@ impl IcmpSettings {
             0 => PAYLOAD.len(),
             size => size,
         };
-        let kind = socket.kinds().0;
+        let kind = match socket.address {
+            SocketAddr::V4(_) => ECHO_REQUEST_V4,
+            SocketAddr::V6(_) => ECHO_REQUEST_V6,
+        };
         // Random for each probe, because NAT routers tell hosts apart by the identifier.
-        let (asker, number): (u16, u16) = rand::random();
+        let (identifier, sequence): (u16, u16) = rand::random();
         let mut packet = vec![kind, 0, 0, 0];
-        packet.extend(asker.to_be_bytes());
-        packet.extend(number.to_be_bytes());
+        packet.extend(identifier.to_be_bytes());
+        packet.extend(sequence.to_be_bytes());
         packet.extend(
             PAYLOAD
                 .iter()
@@ -218,14 +219,6 @@ impl IcmpSocket {
         })
     }
 
-    /// The ICMP types of echo request and echo reply.
-    fn kinds(&self) -> (u8, u8) {
-        match self.address {
-            SocketAddr::V4(_) => (8, 0),
-            SocketAddr::V6(_) => (128, 129),
-        }
-    }
-
     /// Sends a request and waits for the reply. Returns the round-trip time and the reply's hop
     /// limit.
     async fn exchange(&self, request: &[u8]) -> io::Result<(Duration, Option<u8>)> {
@@ -243,25 +236,11 @@ impl IcmpSocket {
             let receive = || receive_packet(descriptor, &mut packet);
             let (length, from, hops) = self.socket.async_io(Interest::READABLE, receive).await?;
             if from.is_none_or(|from| from == self.address.ip())
-                && self.is_reply_to(request, &packet[..length])
+                && is_echo_reply(request, &packet[..length], self.is_raw)
             {
                 return Ok((started_at.elapsed(), hops));
             }
         }
-    }
-
-    fn is_reply_to(&self, request: &[u8], packet: &[u8]) -> bool {
-        // A raw IPv4 socket also returns the IP header.
-        let head = match packet.first() {
-            Some(first) if self.is_raw && self.address.is_ipv4() => usize::from(first & 0xf) * 4,
-            _ => 0,
-        };
-        let Some(packet) = packet.get(head..).filter(|packet| packet.len() >= HEAD) else {
-            return false;
-        };
-        // On an unprivileged socket, the kernel sets the identifier and filters replies.
-        let from = if self.is_raw { 4 } else { 6 };
-        packet[0] == self.kinds().1 && packet[from..] == request[from..]
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protos::prometheus::MetricKind;
+use protos::prometheus::{MetricKind, exposition::Exposition};
 
 use super::{metrics::RedisMetrics, names};
 
@@ -177,6 +177,11 @@ impl InfoReply {
             write_field(name, value, false, metrics);
         }
     }
+}
+
+/// Writes the metrics of an `INFO` reply without a connection, for the fuzz target.
+pub fn write_info(reply: &str, exposition: &mut Exposition) {
+    InfoReply::new(reply.to_owned()).write(0, true, &mut RedisMetrics::new(exposition, "redis"));
 }
 
 /// Writes a field with a single numeric value.

@@ -19,6 +19,7 @@ mod tests;
 
 pub use address::{AddressError, PasswordError, PasswordSource, RedisAddress, account};
 pub use client::query_info;
+pub use info::write_info;
 pub use keys::{KeyListError, KeyPattern};
 pub use resp::RespError;
 

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use decoders::ntp::{NtpResponse, PACKET_BYTES, decode_response, encode_request};
 use rustix::net::sockopt::set_ipv6_unicast_hops;
 
 use super::{CollectError, UnixCollector};
@@ -13,9 +14,6 @@ use crate::page::ExpositionWriter;
 
 const PORT: u16 = 123;
 const TIMEOUT: Duration = Duration::from_secs(1);
-const PACKET_BYTES: usize = 48;
-const MODE_CLIENT: u8 = 3;
-const MODE_SERVER: u8 = 4;
 const LEAP_UNSYNCHRONIZED: u8 = 3;
 const MAX_STRATUM: u8 = 16;
 const MAX_DISPERSION: f64 = 16.0;
@@ -43,7 +41,7 @@ pub struct NtpOptions {
 
 /// A response and the local send and receive times.
 struct NtpExchange {
-    packet: [u8; PACKET_BYTES],
+    response: NtpResponse,
     sent: u64,
     received: u64,
 }
@@ -89,11 +87,9 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
     // The server echoes the transmit timestamp, so a random one guards against spoofed responses.
     let nonce: u64 = rand::random();
     let mut packet = [0; PACKET_BYTES];
-    packet[0] = (options.version << 3) | MODE_CLIENT;
-    packet[40..].copy_from_slice(&nonce.to_be_bytes());
 
     let sent = ntp_now();
-    socket.send(&packet)?;
+    socket.send(&encode_request(options.version, nonce))?;
     let length = loop {
         // A socket with a timeout is not restarted after a signal.
         match socket.recv(&mut packet) {
@@ -102,19 +98,14 @@ fn send_request(options: &NtpOptions) -> io::Result<NtpExchange> {
         }
     };
 
-    let exchange = NtpExchange {
-        packet,
+    let received = ntp_now();
+    let response = decode_response(&packet[..length], nonce)
+        .ok_or_else(|| io::Error::other("the response does not match the request"))?;
+    Ok(NtpExchange {
+        response,
         sent,
-        received: ntp_now(),
-    };
-    let is_valid = length == PACKET_BYTES
-        && packet[0] & 7 == MODE_SERVER
-        && exchange.timestamp(24) == nonce
-        && exchange.timestamp(40) != 0
-        && seconds_between(exchange.timestamp(32), exchange.timestamp(40)) >= 0.0;
-    is_valid
-        .then_some(exchange)
-        .ok_or_else(|| io::Error::other("the response does not match the request"))
+        received,
+    })
 }
 
 fn ntp_now() -> u64 {
@@ -135,39 +126,23 @@ fn unix_seconds(timestamp: u64) -> f64 {
     }
 }
 
-impl NtpExchange {
-    fn timestamp(&self, offset: usize) -> u64 {
-        self.packet[offset..]
-            .first_chunk()
-            .copied()
-            .map_or(0, u64::from_be_bytes)
-    }
-
-    /// Reads seconds in the NTP short format (16.16 fixed point).
-    fn short(&self, offset: usize) -> f64 {
-        f64::from(
-            self.packet[offset..]
-                .first_chunk()
-                .copied()
-                .map_or(0, u32::from_be_bytes),
-        ) / 65_536.0
-    }
-}
-
 fn write_metrics(
     page: &mut ExpositionWriter,
     options: &NtpOptions,
     exchange: &NtpExchange,
     leap_midnight: &mut f64,
 ) {
-    let leap = exchange.packet[0] >> 6;
-    let stratum = exchange.packet[1];
-    let delay = exchange.short(4);
-    let dispersion = exchange.short(8);
-    let reference = exchange.timestamp(16);
-    let transmitted = exchange.timestamp(40);
+    let NtpResponse {
+        leap,
+        stratum,
+        root_delay: delay,
+        root_dispersion: dispersion,
+        reference,
+        received,
+        transmitted,
+    } = exchange.response;
 
-    let there = seconds_between(exchange.sent, exchange.timestamp(32));
+    let there = seconds_between(exchange.sent, received);
     let back = seconds_between(transmitted, exchange.received);
     let round_trip = (there + back).max(0.0);
     // Servers may smear a leap second over the day before and the day after.
@@ -269,10 +244,10 @@ mod tests {
         let times = [TIME - (60 << 32), 0, time, time]
             .map(u64::to_be_bytes)
             .concat();
-        let packet = [&head[..], &times].concat().try_into().unwrap();
+        let packet = [&head[..], &times].concat();
 
         let exchange = NtpExchange {
-            packet,
+            response: decode_response(&packet, 0).unwrap(),
             sent: TIME,
             received: TIME + 2 * QUARTER,
         };
@@ -340,7 +315,7 @@ mod tests {
             server
         });
 
-        assert_eq!(send_request(&options).unwrap().packet[1], 5);
+        assert_eq!(send_request(&options).unwrap().response.stratum, 5);
         assert_eq!(
             send_request(&options).err().unwrap().kind(),
             io::ErrorKind::Other

@@ -11,8 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use decoders::{
-    dns, docker, gelf, heroku, http2, kafka, lumberjack, memcached, pod_logs, resp, snmp, statsd,
-    tds, zookeeper,
+    dns, docker, gelf, heroku, http2, icmp, kafka, lumberjack, memcached, ntp, pod_logs, resp,
+    snmp, statsd, tds, zookeeper,
 };
 use hickory_resolver::proto::{rr::Record, serialize::binary::BinDecodable};
 use tokio::{
@@ -476,4 +476,31 @@ pub fn check_snmp(input: &[u8]) -> u64 {
     assert_eq!(snmp::decode_ntp_time(octets).is_some(), octets.len() >= 8);
     assert!(snmp::decode_date(octets).is_none() || [8, 11].contains(&octets.len()));
     1
+}
+
+/// An NTP or ICMP reply is accepted only if it is complete and echoes the request.
+pub fn check_probe_replies(input: &[u8]) -> u64 {
+    let mut replies = 0;
+    if let Some(response) = ntp::decode_response(input, 7) {
+        assert!(response.leap <= 3 && response.transmitted != 0);
+        assert!(ntp::decode_response(input, 8).is_none());
+        assert!(ntp::decode_response(&input[..ntp::PACKET_BYTES - 1], 7).is_none());
+        replies += 1;
+    }
+
+    for request_type in [icmp::ECHO_REQUEST_V4, icmp::ECHO_REQUEST_V6] {
+        let request = [request_type, 0, 0, 0, 1, 2, 3, 4, 5];
+        for is_raw in [false, true] {
+            if icmp::is_echo_reply(&request, input, is_raw) {
+                assert!(input.ends_with(&request[6..]));
+                assert!(!icmp::is_echo_reply(
+                    &request,
+                    &input[..input.len() - 1],
+                    is_raw
+                ));
+                replies += 1;
+            }
+        }
+    }
+    replies
 }
