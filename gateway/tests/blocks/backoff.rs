@@ -2,14 +2,14 @@
 
 use std::{
     sync::{Arc, OnceLock},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use axum::{Router, body::Bytes};
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use test_support::{Gateway, free_address, http_request, wait_until};
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, time::Instant};
 
 /// The delays before jitter. Without a maximum, this many retries outlast the test's timeout.
 const DELAYS_MILLIS: [u64; 10] = [200, 400, 800, 800, 800, 800, 800, 800, 800, 800];

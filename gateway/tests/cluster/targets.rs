@@ -1,10 +1,6 @@
 //! Scrape targets that record which node scraped them.
 
-use std::{
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -13,6 +9,7 @@ use axum::{
     routing::get,
 };
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Several targets on one port, each with its own path.
 pub(crate) struct MockTargets {
