@@ -1,6 +1,6 @@
 //! Deprecated names of public items.
 
-use crate::{Decryptor, EncryptedUdp, Encryptor, Key, KeyChecksum, KeyRing, Ring, RingKey, View};
+use crate::{Decryptor, EncryptedUdp, Encryptor, Key, KeyRing, Ring, RingKey, View};
 
 /// Alias of [`Encryptor`].
 #[deprecated(note = "renamed to `Encryptor`")]
@@ -22,9 +22,9 @@ pub type Rejected = crate::DatagramRejection;
 #[deprecated = "renamed to `ShardWorkload`"]
 pub type Work = crate::ShardWorkload;
 
-/// Former name of [`KeyChecksum`].
+/// Former name of [`KeyChecksum`](crate::KeyChecksum).
 #[deprecated = "renamed to `KeyChecksum`"]
-pub type Claim = KeyChecksum;
+pub type Claim = crate::KeyChecksum;
 
 impl Ring {
     /// Equivalent to [`Ring::new`].
@@ -43,8 +43,8 @@ impl View {
     }
 }
 
-impl KeyChecksum {
-    /// Former name of [`KeyChecksum::from_keys`].
+impl crate::KeyChecksum {
+    /// Former name of [`Self::from_keys`].
     #[deprecated = "renamed to `KeyChecksum::from_keys`"]
     pub fn of(keys: impl IntoIterator<Item = RingKey>) -> Self {
         Self::from_keys(keys)
