@@ -106,8 +106,8 @@ pub trait Scraper: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct ScrapePool<M> {
     memories: Mutex<HashMap<u64, M>>,
-    /// The targets that another node has owned since this node last had a scrape of them due.
-    foreign: Mutex<HashSet<u64>>,
+    /// The targets that another node owns, or that have moved here and await their first scrape.
+    catch_up_candidates: Mutex<HashSet<u64>>,
     /// When the component started scraping, in Unix milliseconds.
     pub since: i64,
 }
@@ -116,7 +116,7 @@ impl<M> Default for ScrapePool<M> {
     fn default() -> Self {
         Self {
             memories: Mutex::default(),
-            foreign: Mutex::default(),
+            catch_up_candidates: Mutex::default(),
             since: clock::milliseconds(),
         }
     }
@@ -289,9 +289,9 @@ impl<W: Scraper> ScrapeLoops<W> {
         let others = others.filter_map(|(hash, it)| Some((*hash, self.share.other(it.key)?)));
         let others: HashMap<u64, String> = others.collect();
         {
-            let mut foreign = self.pool.foreign.lock();
-            foreign.retain(|hash| self.wanted.contains_key(hash));
-            foreign.extend(others.keys());
+            let mut candidates = self.pool.catch_up_candidates.lock();
+            candidates.retain(|hash| self.wanted.contains_key(hash));
+            candidates.extend(others.keys());
         }
         self.statuses.set_elsewhere(others);
 
@@ -442,7 +442,7 @@ impl<W: Scraper> ScrapeLoop<W> {
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut was_up = true;
         let mut agreed = Some(Box::pin(agreed));
-        let mut has_moved_here = self.pool.foreign.lock().contains(&self.hash);
+        let mut has_moved_here = self.pool.catch_up_candidates.lock().contains(&self.hash);
         let mut catch_up = CatchUp::plan(interval, offset).filter(|_| has_moved_here);
 
         loop {
@@ -471,7 +471,7 @@ impl<W: Scraper> ScrapeLoop<W> {
 
             self.work.inherit(self.hash, &mut memory).await;
             if std::mem::take(&mut has_moved_here) {
-                self.pool.foreign.lock().remove(&self.hash);
+                self.pool.catch_up_candidates.lock().remove(&self.hash);
             }
             if let Some(catch_up) = catch_up.take()
                 && (catch_up.has_expired() || !self.work.needs_catch_up(&memory, catch_up.due))
