@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use test_support::{Gateway, free_address, http_request, wait_until};
 use tokio::{net::TcpListener, time::Instant};
 
-/// The delays before jitter. Without a maximum, this many retries outlast the test's timeout.
+/// The delays before jitter.
 const DELAYS_MILLIS: [u64; 10] = [200, 400, 800, 800, 800, 800, 800, 800, 800, 800];
 
 /// The largest jitter of any sender, as a fraction of the delay.
@@ -154,6 +154,10 @@ async fn all_senders_apply_their_backoff() {
             .map(|pair| pair[1] - pair[0])
             .collect();
         assert!(has_retried, "{component}: {delays:?}");
+
+        // With any default maximum, each of these delays would exceed three seconds.
+        let is_capped = delays[5..].iter().any(|delay| delay.as_secs() < 3);
+        assert!(is_capped, "{component}: {delays:?}");
 
         // A busy host can lengthen a delay, but cannot shorten it.
         for (delay, millis) in delays.iter().zip(DELAYS_MILLIS) {
