@@ -1,6 +1,8 @@
 //! The parts of Kafka's responses that Corten reads without librdkafka.
 //! See <https://kafka.apache.org/protocol>.
 
+pub mod relay;
+
 use std::{io, sync::Arc};
 
 use bytes::{Buf, BufMut};
@@ -200,7 +202,7 @@ impl<'a> ResponseEditor<'a> {
     }
 }
 
-pub fn malformed_response() -> io::Error {
+fn malformed_response() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         "the broker's response is malformed",

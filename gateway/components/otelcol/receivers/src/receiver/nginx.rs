@@ -16,6 +16,7 @@
 //! }
 //! ```
 
+use decoders::nginx::{FIELDS, parse_status_page};
 use engine::graph::ComponentError;
 use support::{blocks::http_client::HttpClientArguments, sharding::ClusteringBlock};
 
@@ -25,11 +26,6 @@ use crate::polling::{
     scrape::Scrape,
     scraper::{MetricsScraper, PodScraper, ScrapeArguments},
 };
-
-/// The numbers on the page, in order.
-const FIELDS: [&str; 7] = [
-    "active", "accepts", "handled", "requests", "reading", "writing", "waiting",
-];
 
 /// Arguments of `otelcol.receiver.nginx`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -80,15 +76,7 @@ impl MetricsScraper for NginxScraper {
 
     async fn scrape(&self, _: &mut (), scrape: &mut Scrape) -> Result<(), ComponentError> {
         let body = self.0.get(scrape.timeout).await?;
-        let page = String::from_utf8_lossy(&body);
-        let words = page
-            .strip_prefix("Active connections:")
-            .ok_or(StatusPageError)?
-            .split_whitespace();
-        let numbers: Vec<u64> = words.filter_map(|word| word.parse().ok()).collect();
-        if numbers.len() != FIELDS.len() {
-            return Err(StatusPageError.into());
-        }
+        let numbers = parse_status_page(&body).ok_or(StatusPageError)?;
         scrape.resource(&[]).record_group("status", &[], |key| {
             Some(numbers[FIELDS.iter().position(|field| *field == key)?].into())
         });
