@@ -86,3 +86,13 @@ fn mutated_snmp_input_is_decoded_or_rejected() {
 fn mutated_probe_replies_are_decoded_or_rejected() {
     mutation::check_mutated_seeds("probe_replies", properties::check_probe_replies);
 }
+
+#[test]
+fn mutated_nginx_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("nginx", properties::check_nginx);
+}
+
+#[test]
+fn mutated_kafka_relay_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("kafka_relay", properties::check_kafka_relay);
+}

@@ -11,8 +11,12 @@ use std::{
 
 use bytes::Bytes;
 use decoders::{
-    dns, docker, gelf, heroku, http2, icmp, kafka, lumberjack, memcached, ntp, pod_logs, resp,
-    snmp, statsd, tds, zookeeper,
+    dns, docker, gelf, heroku, http2, icmp,
+    kafka::{
+        self,
+        relay::{PendingRequests, relay_requests, relay_responses},
+    },
+    lumberjack, memcached, nginx, ntp, pod_logs, resp, snmp, statsd, tds, zookeeper,
 };
 use hickory_resolver::proto::{rr::Record, serialize::binary::BinDecodable};
 use tokio::{
@@ -211,6 +215,56 @@ pub fn check_kafka(input: &[u8]) -> u64 {
     responses + partitions.len() as u64
 }
 
+/// Only the responses to pending requests change, and no frame depends on how the bytes arrive.
+pub fn check_kafka_relay(input: &[u8]) -> u64 {
+    let pending = PendingRequests::default();
+    let mut requests = Vec::new();
+    expect_ready(relay_requests(
+        BytewiseReader(input),
+        &mut requests,
+        &pending,
+    ))
+    .expect_err("the input ends");
+    assert!(input.starts_with(&requests));
+    assert!(requests.len() >= count_framed_bytes(input, 8));
+
+    let unchanged = relay_kafka_responses(input, &PendingRequests::default());
+    assert!(input.starts_with(&unchanged));
+    assert!(unchanged.len() >= count_framed_bytes(input, 4));
+
+    // The input serves as both directions, so that a request in it can select a response in it.
+    let pending_copy = PendingRequests::new(pending.lock().clone());
+    let rewritten = relay_kafka_responses(input, &pending);
+    assert_eq!(
+        relay_kafka_responses(BytewiseReader(input), &pending_copy),
+        rewritten
+    );
+    if count_framed_bytes(input, 4) == input.len() {
+        assert_eq!(count_framed_bytes(&rewritten, 4), rewritten.len());
+    }
+    u64::from(!input.starts_with(&rewritten))
+}
+
+fn relay_kafka_responses(broker: impl AsyncRead + Unpin, pending: &PendingRequests) -> Vec<u8> {
+    let mut responses = Vec::new();
+    expect_ready(relay_responses(broker, &mut responses, pending, &|_| Ok(7)))
+        .expect_err("the input ends");
+    responses
+}
+
+/// The size of the leading Kafka frames that are complete and long enough for their header.
+fn count_framed_bytes(stream: &[u8], header_bytes: usize) -> usize {
+    let mut remaining = stream;
+    while let Some((&prefix, rest)) = remaining.split_first_chunk() {
+        let length = u32::from_be_bytes(prefix) as usize;
+        if !(header_bytes..=rest.len()).contains(&length) {
+            break;
+        }
+        remaining = &rest[length..];
+    }
+    stream.len() - remaining.len()
+}
+
 /// The complete windows do not depend on how the bytes arrive.
 pub fn check_lumberjack(input: &[u8]) -> u64 {
     let mut whole = lumberjack::FrameReader::new(input, EVENT_BYTES_MAX as u64);
@@ -263,6 +317,22 @@ pub fn check_memcached(input: &[u8]) -> u64 {
     encoded.push_str("END\r\n");
     assert_eq!(decode(encoded.as_bytes(), 4096), decoded);
     stats.len() as u64
+}
+
+/// The numbers survive a round trip, and a page with one more or one fewer is rejected.
+pub fn check_nginx(input: &[u8]) -> u64 {
+    let Some(numbers) = nginx::parse_status_page(input) else {
+        return 0;
+    };
+    assert_eq!(nginx::parse_status_page(&[input, b" 1"].concat()), None);
+
+    let mut page = String::from("Active connections:");
+    for number in numbers {
+        assert_eq!(nginx::parse_status_page(page.as_bytes()), None);
+        page.extend([" ", &number.to_string()]);
+    }
+    assert_eq!(nginx::parse_status_page(page.as_bytes()), Some(numbers));
+    1
 }
 
 /// Every line that is not empty becomes an entry or a message, however the bytes arrive.
