@@ -252,6 +252,11 @@ impl io::Write for LineWriter<'_> {
         if let Some(shared) = self.buffer {
             shared.push_line(line);
         }
+        if cfg!(test) {
+            // The simulations log thousands of lines. The test harness shows those of failed tests.
+            return tracing_subscriber::fmt::TestWriter::new().write(line);
+        }
+
         // A closed standard error must not stop buffering.
         let _ = io::stderr().write_all(line);
         Ok(line.len())
