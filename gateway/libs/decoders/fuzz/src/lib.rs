@@ -219,50 +219,66 @@ pub fn check_kafka(input: &[u8]) -> u64 {
 pub fn check_kafka_relay(input: &[u8]) -> u64 {
     let pending = PendingRequests::default();
     let mut requests = Vec::new();
-    expect_ready(relay_requests(
+    let result = expect_ready(relay_requests(
         BytewiseReader(input),
         &mut requests,
         &pending,
-    ))
-    .expect_err("the input ends");
-    assert!(input.starts_with(&requests));
-    assert!(requests.len() >= count_framed_bytes(input, 8));
-
-    let unchanged = relay_kafka_responses(input, &PendingRequests::default());
-    assert!(input.starts_with(&unchanged));
-    assert!(unchanged.len() >= count_framed_bytes(input, 4));
+    ));
+    assert!(result.is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof));
+    assert_eq!(
+        split_kafka_frames(&requests, 8),
+        split_kafka_frames(input, 8)
+    );
 
     // The input serves as both directions, so that a request in it can select a response in it.
-    let pending_copy = PendingRequests::new(pending.lock().clone());
-    let rewritten = relay_kafka_responses(input, &pending);
+    let responses = relay_kafka_responses(input, &pending);
     assert_eq!(
-        relay_kafka_responses(BytewiseReader(input), &pending_copy),
-        rewritten
+        relay_kafka_responses(BytewiseReader(input), &pending),
+        responses
     );
-    if count_framed_bytes(input, 4) == input.len() {
-        assert_eq!(count_framed_bytes(&rewritten, 4), rewritten.len());
+
+    let mut rewritten = 0;
+    let mut expected = Vec::new();
+    for frame in split_kafka_frames(input, 4) {
+        let (correlation_id, body) = frame.split_first_chunk().expect("the frame has a header");
+        let Some((key, version)) = pending.lock().remove(&i32::from_be_bytes(*correlation_id))
+        else {
+            expected.push(frame.to_vec());
+            continue;
+        };
+        let Ok(body) = kafka::rewrite_response(key, version, body, &|_| Ok(7)) else {
+            break;
+        };
+        expected.push([&correlation_id[..], &body].concat());
+        rewritten += 1;
     }
-    u64::from(!input.starts_with(&rewritten))
+
+    assert_eq!(split_kafka_frames(&responses, 4), expected);
+    rewritten
 }
 
 fn relay_kafka_responses(broker: impl AsyncRead + Unpin, pending: &PendingRequests) -> Vec<u8> {
+    let pending = PendingRequests::new(pending.lock().clone());
     let mut responses = Vec::new();
-    expect_ready(relay_responses(broker, &mut responses, pending, &|_| Ok(7)))
-        .expect_err("the input ends");
+    // The relay always stops with an error, at a malformed response or at the end of the input.
+    let _ = expect_ready(relay_responses(broker, &mut responses, &pending, &|_| {
+        Ok(7)
+    }));
     responses
 }
 
-/// The size of the leading Kafka frames that are complete and long enough for their header.
-fn count_framed_bytes(stream: &[u8], header_bytes: usize) -> usize {
-    let mut remaining = stream;
-    while let Some((&prefix, rest)) = remaining.split_first_chunk() {
+/// Returns the leading frames that are complete and long enough for their header.
+fn split_kafka_frames(mut stream: &[u8], header_bytes: usize) -> Vec<&[u8]> {
+    let mut frames = Vec::new();
+    while let Some((&prefix, rest)) = stream.split_first_chunk() {
         let length = u32::from_be_bytes(prefix) as usize;
         if !(header_bytes..=rest.len()).contains(&length) {
             break;
         }
-        remaining = &rest[length..];
+        frames.push(&rest[..length]);
+        stream = &rest[length..];
     }
-    stream.len() - remaining.len()
+    frames
 }
 
 /// The complete windows do not depend on how the bytes arrive.
