@@ -239,6 +239,53 @@ async fn initial_offsets_are_committed_but_unprocessed_records_are_not() {
 }
 
 #[tokio::test]
+async fn failed_lookup_of_the_latest_offset_replays_nothing() {
+    let cluster = TestCluster::start();
+    let handler = RecordingHandler::default();
+    cluster.write(&["a"]).await;
+    cluster.mock.request_errors(
+        RDKafkaApiKey::ListOffsets,
+        &[RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART; 4],
+    );
+
+    let scenario = async {
+        wait_until(async || cluster.committed().await.contains(&1)).await;
+        assert_eq!(handler.keys.lock().len(), 0);
+
+        cluster.write(&["b"]).await;
+        wait_until(async || cluster.committed().await == [1, 1]).await;
+    };
+    cluster
+        .consume(PartitionEnd::Latest, &handler, scenario)
+        .await;
+    assert_eq!(*handler.keys.lock(), ["b"]);
+}
+
+#[tokio::test]
+async fn partition_without_a_leader_delays_only_its_own_initial_offset() {
+    let cluster = TestCluster::start();
+    let handler = RecordingHandler::default();
+    cluster.write(&["a", "b"]).await;
+    cluster.mock.partition_leader("lines", 1, None).unwrap();
+
+    let scenario = async {
+        wait_until(async || cluster.committed().await == [1]).await;
+        cluster.write(&["a"]).await;
+        wait_until(async || cluster.committed().await == [2]).await;
+
+        // Without this commit, a rebalance before the first record would skip to the end again.
+        cluster.mock.partition_leader("lines", 1, Some(1)).unwrap();
+        wait_until(async || cluster.committed().await == [2, 1]).await;
+        cluster.write(&["b"]).await;
+        wait_until(async || cluster.committed().await == [2, 2]).await;
+    };
+    cluster
+        .consume(PartitionEnd::Latest, &handler, scenario)
+        .await;
+    assert_eq!(*handler.keys.lock(), ["a", "b"]);
+}
+
+#[tokio::test]
 async fn offset_out_of_range_resumes_at_the_oldest_record() {
     let cluster = TestCluster::start();
     let handler = RecordingHandler::default();

@@ -18,12 +18,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ConsumerOptions, DeliveryWindow, FetchedRecords, OffsetCommit,
+    initial_offsets::fetch_initial_offsets,
     pending::PendingBatch,
     rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
     records::poll_batch,
 };
 use crate::{
-    ClusterSettings, ErrorCode, KafkaError, PartitionId,
+    ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
     context::CallbackContext,
     partition::{list_offsets, to_list},
     tls::TlsOptions,
@@ -34,6 +35,9 @@ const TOPIC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The same interval while no topic matches.
 const TOPIC_WAIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often to retry a failed lookup of initial offsets.
+const INITIAL_OFFSET_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Timeout for counting partitions. It is short, because records and errors are not polled then.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,6 +109,10 @@ pub(super) struct GroupMember {
     /// The number of partitions of each topic at the last subscription or assignment.
     partition_counts: BTreeMap<String, usize>,
     assigned: BTreeMap<PartitionId, PartitionProgress>,
+    /// Assigned partitions that are paused until their latest offset is known. librdkafka's own lookup
+    /// falls back to the earliest offset, and does not report a result that could be committed.
+    unresolved: BTreeSet<PartitionId>,
+    next_offset_lookup: Instant,
     /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
     /// committed to it, the processed records are not read again.
     uncommitted: BTreeMap<PartitionId, FailedCommit>,
@@ -150,6 +158,8 @@ impl GroupMember {
             topics: Vec::new(),
             partition_counts: BTreeMap::new(),
             assigned: BTreeMap::new(),
+            unresolved: BTreeSet::new(),
+            next_offset_lookup: Instant::now(),
             uncommitted: BTreeMap::new(),
             once_committed: BTreeSet::new(),
             recreated: BTreeSet::new(),
@@ -211,6 +221,7 @@ impl GroupMember {
                 Some(Rebalance::Revoke(list)) => self.revoke(list)?,
                 None => {}
             }
+            self.start_unresolved_partitions()?;
 
             if let Some((code, reason)) = self.consumer.client().fatal_error() {
                 return Err(KafkaError::new(code, reason));
@@ -569,9 +580,55 @@ impl GroupMember {
         };
         Rebalance::Assign(list).apply(&self.consumer)?;
         self.assigned.extend(starts?);
+        self.pause_unresolved_partitions()?;
         self.has_joined = true;
         self.report_assignment();
         Ok(())
+    }
+
+    fn pause_unresolved_partitions(&mut self) -> Result<(), KafkaError> {
+        if self.options.initial == PartitionEnd::Earliest {
+            return Ok(());
+        }
+        self.unresolved
+            .extend(select_without_offset(&self.assigned));
+        self.next_offset_lookup = Instant::now() + INITIAL_OFFSET_INTERVAL;
+        Ok(self
+            .consumer
+            .pause(&to_list(&self.unresolved, |_| Offset::End))?)
+    }
+
+    fn start_unresolved_partitions(&mut self) -> Result<(), KafkaError> {
+        if self.unresolved.is_empty() || Instant::now() < self.next_offset_lookup {
+            return Ok(());
+        }
+        let mut offsets = self.look_up_initial_offsets(&self.unresolved);
+        self.next_offset_lookup = Instant::now() + INITIAL_OFFSET_INTERVAL;
+        if offsets.is_empty() {
+            return Ok(());
+        }
+
+        for (partition, offset) in &mut offsets {
+            self.unresolved.remove(partition);
+            if let Some(progress) = self.assigned.get_mut(partition) {
+                // A topic that was recreated in the meantime keeps its offset of 0.
+                *offset = *progress.next.get_or_insert(*offset);
+            }
+            self.open_window(partition, &OffsetCommit::at(*offset));
+        }
+        self.resume(&to_list(offsets.keys(), |id| Offset::Offset(offsets[id])))
+    }
+
+    fn look_up_initial_offsets(
+        &self,
+        partitions: &BTreeSet<PartitionId>,
+    ) -> BTreeMap<PartitionId, i64> {
+        fetch_initial_offsets(
+            &self.consumer,
+            partitions,
+            self.options.initial,
+            self.settings.timeout,
+        )
     }
 
     fn start_offsets(
@@ -628,20 +685,12 @@ impl GroupMember {
             );
         }
         // An initial offset is resolved so that it can be committed. Otherwise a restart before the
-        // first record would skip to the end again. If this fails, librdkafka resolves it later.
-        let new = starts
-            .iter()
-            .filter(|(_, progress)| progress.next.is_none());
-        let new = to_list(new.map(|(id, _)| id), |_| self.options.initial.offset());
-        if new.count() > 0
-            && let Ok(resolved) = self.consumer.offsets_for_times(new, self.settings.timeout)
-        {
-            for (partition, offset) in list_offsets(&resolved) {
-                self.open_window(&partition, &OffsetCommit::at(offset));
-                starts
-                    .entry(partition)
-                    .and_modify(|progress| progress.next = Some(offset));
-            }
+        // first record would skip to the end again.
+        for (partition, offset) in self.look_up_initial_offsets(&select_without_offset(&starts)) {
+            self.open_window(&partition, &OffsetCommit::at(offset));
+            starts
+                .entry(partition)
+                .and_modify(|progress| progress.next = Some(offset));
         }
         Ok(starts)
     }
@@ -685,8 +734,15 @@ impl GroupMember {
             }
         }
 
+        // librdkafka keeps a partition paused across assignments.
+        let paused: Vec<_> = self
+            .unresolved
+            .extract_if(.., |id| !self.assigned.contains_key(id))
+            .collect();
+        let resumed = self.consumer.resume(&to_list(&paused, |_| Offset::End));
+
         self.has_joined = false;
-        Ok(Rebalance::Revoke(list).apply(&self.consumer)?)
+        Ok(Rebalance::Revoke(list).apply(&self.consumer).and(resumed)?)
     }
 
     fn report_assignment(&mut self) {
@@ -697,6 +753,16 @@ impl GroupMember {
             self.assigned.keys().cloned().collect(),
         ));
     }
+}
+
+fn select_without_offset(
+    partitions: &BTreeMap<PartitionId, PartitionProgress>,
+) -> BTreeSet<PartitionId> {
+    partitions
+        .iter()
+        .filter(|(_, progress)| progress.next.is_none())
+        .map(|(id, _)| id.clone())
+        .collect()
 }
 
 /// Blocks until the condition is true or the timeout has passed.

@@ -5,6 +5,7 @@
 //! that stops or is killed before then receives them again. A [`DeliveryWindow`] delays commits
 //! further. Partitions with different tenants are processed independently, and pause while they wait.
 
+mod initial_offsets;
 mod member;
 mod offset_reader;
 mod options;
