@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use rdkafka::{
     Offset,
     consumer::{BaseConsumer, CommitMode, Consumer},
-    mocking::MockCluster,
+    mocking::{MockCluster, MockCoordinator},
     producer::DefaultProducerContext,
     types::{RDKafkaApiKey, RDKafkaRespErr::*},
 };
@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// One broker with the topic `lines`, which has two partitions.
+/// A cluster with the topic `lines`, which has two partitions.
 struct TestCluster {
     mock: MockCluster<'static, DefaultProducerContext>,
     settings: ClusterSettings,
@@ -41,7 +41,11 @@ struct TestCluster {
 
 impl TestCluster {
     fn start() -> Self {
-        let mock = MockCluster::new(1).unwrap();
+        Self::with_brokers(1)
+    }
+
+    fn with_brokers(count: i32) -> Self {
+        let mock = MockCluster::new(count).unwrap();
         mock.create_topic("lines", 2, 1).unwrap();
         let settings = ClusterSettings {
             timeout: TIMEOUT,
@@ -283,6 +287,31 @@ async fn partition_without_a_leader_delays_only_its_own_initial_offset() {
         .consume(PartitionEnd::Latest, &handler, scenario)
         .await;
     assert_eq!(*handler.keys.lock(), ["a", "b"]);
+}
+
+#[tokio::test]
+async fn unreachable_leader_delays_only_its_own_initial_offset() {
+    let mut cluster = TestCluster::with_brokers(2);
+    let handler = RecordingHandler::default();
+    cluster
+        .mock
+        .coordinator(MockCoordinator::Group("group".to_owned()), 1)
+        .unwrap();
+    cluster.mock.partition_leader("lines", 0, Some(1)).unwrap();
+    cluster.mock.partition_leader("lines", 1, Some(2)).unwrap();
+    cluster.write(&["a", "b"]).await;
+    cluster.mock.broker_down(2).unwrap();
+    cluster.settings.timeout = Duration::from_secs(10);
+
+    let scenario = async {
+        wait_until(async || cluster.committed().await == [1]).await;
+        cluster.mock.broker_up(2).unwrap();
+        wait_until(async || cluster.committed().await == [1, 1]).await;
+    };
+    cluster
+        .consume(PartitionEnd::Latest, &handler, scenario)
+        .await;
+    assert_eq!(handler.keys.lock().len(), 0);
 }
 
 #[tokio::test]

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use rdkafka::{consumer::Consumer, error::KafkaResult};
+use rdkafka::{
+    consumer::Consumer,
+    error::{KafkaError, KafkaResult},
+};
 
 use super::rebalance::GroupConsumer;
 use crate::{
@@ -24,27 +27,32 @@ pub(super) fn fetch_initial_offsets(
         return BTreeMap::new();
     }
 
-    let result = select_with_leader(consumer, partitions, timeout).and_then(|available| {
-        if available.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let request = to_list(&available, |_| end.offset());
-        Ok(list_offsets(&consumer.offsets_for_times(request, timeout)?))
-    });
-    result.unwrap_or_else(|error| {
+    let log_error = |error: &KafkaError| {
         let message = format!("failed to look up initial offsets, will retry: {error}");
         consumer.context().warn("initial offsets", &message);
-        BTreeMap::new()
-    })
+    };
+    let by_leader = group_by_leader(consumer, partitions, timeout)
+        .inspect_err(log_error)
+        .unwrap_or_default();
+
+    // librdkafka returns no offsets if any leader in a request is missing or fails.
+    let mut offsets = BTreeMap::new();
+    for partitions in by_leader.values() {
+        match consumer.offsets_for_times(to_list(partitions, |_| end.offset()), timeout) {
+            Ok(response) => offsets.extend(list_offsets(&response)),
+            Err(error) => log_error(&error),
+        }
+    }
+    offsets
 }
 
-/// librdkafka looks up no offset until every requested partition has a leader.
-fn select_with_leader(
+/// Omits the partitions that have no leader.
+fn group_by_leader(
     consumer: &GroupConsumer,
     partitions: &BTreeSet<PartitionId>,
     timeout: Duration,
-) -> KafkaResult<Vec<PartitionId>> {
-    let mut available = Vec::new();
+) -> KafkaResult<BTreeMap<i32, Vec<PartitionId>>> {
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     for topic in consumer.fetch_metadata(None, timeout)?.topics() {
         for partition in topic.partitions() {
             let id = PartitionId {
@@ -52,9 +60,9 @@ fn select_with_leader(
                 number: partition.id(),
             };
             if partition.leader() >= 0 && partitions.contains(&id) {
-                available.push(id);
+                by_leader.entry(partition.leader()).or_default().push(id);
             }
         }
     }
-    Ok(available)
+    Ok(by_leader)
 }

@@ -570,7 +570,12 @@ impl GroupMember {
 
     fn assign(&mut self, list: &TopicPartitionList) -> Result<(), KafkaError> {
         let starts = self.start_offsets(list);
-        let initial = self.options.initial.offset();
+        let initial = match self.options.initial {
+            PartitionEnd::Earliest => Offset::Beginning,
+            // A placeholder for a partition that is paused below. `Offset::End` would start
+            // librdkafka's own lookup, whose result can override a later seek.
+            PartitionEnd::Latest => Offset::Offset(0),
+        };
         let list = match &starts {
             Ok(starts) => to_list(starts.keys(), |id| {
                 starts[id].next.map_or(initial, Offset::Offset)
@@ -602,8 +607,12 @@ impl GroupMember {
         if self.unresolved.is_empty() || Instant::now() < self.next_offset_lookup {
             return Ok(());
         }
+
+        let started = Instant::now();
         let mut offsets = self.look_up_initial_offsets(&self.unresolved);
-        self.next_offset_lookup = Instant::now() + INITIAL_OFFSET_INTERVAL;
+        // A lookup blocks polling, so an unreachable leader may take only a fifth of the time.
+        self.next_offset_lookup =
+            Instant::now() + INITIAL_OFFSET_INTERVAL.max(4 * started.elapsed());
         if offsets.is_empty() {
             return Ok(());
         }
