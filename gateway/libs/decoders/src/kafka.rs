@@ -1,4 +1,4 @@
-//! The parts of Kafka's responses that Corten reads without librdkafka.
+//! The parts of Kafka's protocol that Corten reads without librdkafka.
 //! See <https://kafka.apache.org/protocol>.
 
 pub mod relay;

@@ -16,7 +16,8 @@ const RESPONSE_BYTES_MAX: u64 = 100_000_000;
 /// The API key and version of the requests whose responses are rewritten, by correlation ID.
 pub type PendingRequests = Mutex<HashMap<i32, (i16, i16)>>;
 
-/// Copies requests until a stream fails or ends, and adds those with rewritten responses to `pending`.
+/// Copies requests until a stream fails or ends. Records in `pending` the requests whose responses
+/// must be rewritten.
 pub async fn relay_requests(
     mut client: impl AsyncRead + Unpin,
     mut broker: impl AsyncWrite + Unpin,
