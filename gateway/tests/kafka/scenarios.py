@@ -126,6 +126,17 @@ def leader_moves_before_first_offset(test: Fixture) -> None:
 
 
 @CONCURRENT.append
+def records_written_during_a_failed_offset_lookup_are_read(test: Fixture) -> None:
+    test.create(replicas=(2,))
+    test.produce(FIRST)
+    with test.proxy.hold(LIST_OFFSETS, test.name):
+        test.start(test.receiver('initial_offset = "latest"'))
+        test.expect_log("failed to look up initial offsets")
+        test.produce(SECOND)
+    test.expect_received(SECOND)
+
+
+@CONCURRENT.append
 def header_name_is_not_utf8(test: Fixture) -> None:
     test.create(partitions=2)
     test.produce(items("odd"), partition=0, headers=[(b"gr\xf6\xdfe", b"1")])

@@ -6,7 +6,7 @@ use std::{
         Arc,
         mpsc::{self, RecvTimeoutError},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use rdkafka::{
@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     ConsumerOptions, DeliveryWindow, FetchedRecords, OffsetCommit,
-    initial_offsets::fetch_initial_offsets,
+    initial_offsets::{StartPosition, fetch_initial_offsets},
     pending::PendingBatch,
     rebalance::{GroupConsumer, Rebalance, RebalanceSlot},
     records::poll_batch,
@@ -113,6 +113,8 @@ pub(super) struct GroupMember {
     /// falls back to the earliest offset, and does not report a result that could be committed.
     unresolved: BTreeSet<PartitionId>,
     next_offset_lookup: Instant,
+    /// Unresolved partitions start at this time, so that records written during the wait are read.
+    created_at: SystemTime,
     /// Revoked partitions whose last commit failed. If one is assigned again and no other member has
     /// committed to it, the processed records are not read again.
     uncommitted: BTreeMap<PartitionId, FailedCommit>,
@@ -160,6 +162,7 @@ impl GroupMember {
             assigned: BTreeMap::new(),
             unresolved: BTreeSet::new(),
             next_offset_lookup: Instant::now(),
+            created_at: SystemTime::now(),
             uncommitted: BTreeMap::new(),
             once_committed: BTreeSet::new(),
             recreated: BTreeSet::new(),
@@ -609,7 +612,8 @@ impl GroupMember {
         }
 
         let started = Instant::now();
-        let mut offsets = self.look_up_initial_offsets(&self.unresolved);
+        let mut offsets =
+            self.look_up_offsets(&self.unresolved, StartPosition::Since(self.created_at));
         // A lookup blocks polling, so an unreachable leader may take only a fifth of the time.
         self.next_offset_lookup =
             Instant::now() + INITIAL_OFFSET_INTERVAL.max(4 * started.elapsed());
@@ -628,16 +632,12 @@ impl GroupMember {
         self.resume(&to_list(offsets.keys(), |id| Offset::Offset(offsets[id])))
     }
 
-    fn look_up_initial_offsets(
+    fn look_up_offsets(
         &self,
         partitions: &BTreeSet<PartitionId>,
+        start: StartPosition,
     ) -> BTreeMap<PartitionId, i64> {
-        fetch_initial_offsets(
-            &self.consumer,
-            partitions,
-            self.options.initial,
-            self.settings.timeout,
-        )
+        fetch_initial_offsets(&self.consumer, partitions, start, self.settings.timeout)
     }
 
     fn start_offsets(
@@ -695,7 +695,8 @@ impl GroupMember {
         }
         // An initial offset is resolved so that it can be committed. Otherwise a restart before the
         // first record would skip to the end again.
-        for (partition, offset) in self.look_up_initial_offsets(&select_without_offset(&starts)) {
+        let start = StartPosition::At(self.options.initial);
+        for (partition, offset) in self.look_up_offsets(&select_without_offset(&starts), start) {
             self.open_window(&partition, &OffsetCommit::at(offset));
             starts
                 .entry(partition)
