@@ -6,11 +6,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
+use transport::backoff::Backoff;
 
 use crate::cluster::QueueHead;
 
-/// The wait doubles this often. Rare attempts seldom hit the moment at which an outage ends.
-const DOUBLINGS_MAX: u32 = 4;
+/// The longest wait, in timeouts. Rare attempts seldom hit the moment at which an outage ends.
+const BACKOFF_FACTOR_MAX: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct StallTracker {
@@ -97,9 +98,9 @@ impl StallTracker {
 
     pub(super) fn record_failure(&mut self, timeout: Duration) {
         if self.is_overtaking {
-            let factor = 1 << self.failed_attempts.min(DOUBLINGS_MAX);
-            self.backoff = Some((Instant::now(), timeout.saturating_mul(factor)));
             self.failed_attempts += 1;
+            let backoff = Backoff::new(timeout, timeout.saturating_mul(BACKOFF_FACTOR_MAX));
+            self.backoff = Some((Instant::now(), backoff.base_delay(self.failed_attempts)));
         }
     }
 }
