@@ -65,4 +65,10 @@ impl RingKey {
     pub fn of(identity: &[u8]) -> Self {
         Self::from_identity(identity)
     }
+
+    /// Former name of [`RingKey::position`].
+    #[deprecated = "renamed to `RingKey::position`"]
+    pub fn place(self) -> u64 {
+        self.position()
+    }
 }

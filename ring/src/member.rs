@@ -154,7 +154,7 @@ impl KeyChecksum {
         keys.into_iter().fold(Self::default(), |claim, key| {
             claim.and(Self {
                 keys: 1,
-                sum: key.place(),
+                sum: key.position(),
             })
         })
     }

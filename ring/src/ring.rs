@@ -85,7 +85,7 @@ impl RingKey {
     }
 
     /// The position on the ring.
-    pub fn place(self) -> u64 {
+    pub fn position(self) -> u64 {
         self.0
     }
 
@@ -439,7 +439,7 @@ mod tests {
             .keys()
             .step_by(50)
             .flat_map(|position| [position - 1, *position, position + 1]);
-        let positions = numbered_keys(10_000).map(RingKey::place).chain(edges);
+        let positions = numbered_keys(10_000).map(RingKey::position).chain(edges);
         for position in positions.chain([0, u64::MAX]) {
             let next = points.range(position..).next().or(points.first_key_value());
             let expected = next.map(|(_, name)| *name);

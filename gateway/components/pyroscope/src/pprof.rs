@@ -38,7 +38,9 @@ pub(super) fn validate_profile(
     let mut share = RequestReservation::new(memory.clone());
     // The buffer is copied when it grows.
     let plain = codec.inflate(profile, BYTES_MAX, &mut |bytes| share.try_grow(2 * bytes));
-    let bytes = plain.map_err(|error| share.undo(&error))?.bytes;
+    let bytes = plain
+        .map_err(|error| share.decompression_refusal(&error))?
+        .bytes;
     let time = protos::pprof::check(&bytes)
         .map_err(|malformed| Refusal::invalid("malformed", malformed.to_string()))?;
     Ok(ValidatedProfile {

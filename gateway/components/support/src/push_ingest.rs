@@ -121,7 +121,10 @@ impl PushIngest {
         let (inflated, share) = offload(body.len(), move || {
             let inflated =
                 Codec::Gzip.inflate(&body, bytes_max, &mut |bytes| share.try_grow(bytes));
-            (inflated.map_err(|error| share.undo(&error)), share)
+            (
+                inflated.map_err(|error| share.decompression_refusal(&error)),
+                share,
+            )
         })
         .await
         .map_err(|error| Refusal::unavailable("not_read", error.to_string()))?;

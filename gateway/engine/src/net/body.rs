@@ -116,7 +116,7 @@ impl<B: Body<Data = Bytes> + Unpin> PacedBodyReader<B> {
     }
 
     /// Enforces only the overall timeout, and no minimum rate.
-    pub fn patient(body: B, timeout: Option<Duration>) -> Self {
+    pub fn without_minimum_rate(body: B, timeout: Option<Duration>) -> Self {
         Self {
             strict: false,
             ..Self::new(body, timeout)
@@ -427,7 +427,7 @@ mod tests {
                 "{now} {received}"
             );
         }
-        let body = PacedBodyReader::patient(SlowBody::new(&[], None), None);
+        let body = PacedBodyReader::without_minimum_rate(SlowBody::new(&[], None), None);
         assert_eq!(body.frame_deadline(body.started), None);
     }
 

@@ -415,7 +415,7 @@ pub async fn read_response<B: Body<Data = Bytes> + Unpin>(
     }
 
     // A server may send its headers long before the message.
-    let mut body = PacedBodyReader::patient(body, timeout);
+    let mut body = PacedBodyReader::without_minimum_rate(body, timeout);
     let result = match read_with_trailers(&mut body, limit, &mut |_| Ok(())).await {
         // The status follows the message. A success must be reported even if its message is lost,
         // because a retry would duplicate the data.

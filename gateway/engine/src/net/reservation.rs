@@ -197,7 +197,7 @@ impl RequestReservation {
     }
 
     /// The refusal for a body that could not be decompressed.
-    pub fn undo(&self, error: &CodecError) -> Refusal {
+    pub fn decompression_refusal(&self, error: &CodecError) -> Refusal {
         match error {
             CodecError::TooLarge { .. } => too_large(error.to_string()),
             CodecError::Corrupt { .. } => Refusal::invalid("malformed", error.to_string()),

@@ -65,12 +65,12 @@ pub fn refuse(refusal: &Refusal) -> HttpResponse {
     };
 
     let mut response = plain(status, format!("{}\n", refusal.message));
-    delay(&mut response, refusal);
+    set_retry_after(&mut response, refusal);
     response
 }
 
 /// Adds `Retry-After` if the refusal is retryable.
-pub fn delay(response: &mut HttpResponse, refusal: &Refusal) {
+pub fn set_retry_after(response: &mut HttpResponse, refusal: &Refusal) {
     if let RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after } =
         refusal.kind
     {

@@ -32,7 +32,9 @@ pub fn decompress(
     reservation: &mut RequestReservation,
 ) -> Result<Bytes, Refusal> {
     let plain = codec.inflate(&message, limit, &mut |bytes| reservation.try_grow(bytes));
-    let plain = plain.map_err(|error| reservation.undo(&error))?.bytes;
+    let plain = plain
+        .map_err(|error| reservation.decompression_refusal(&error))?
+        .bytes;
     reservation.reserve(plain.len() as u64)?;
     Ok(plain)
 }

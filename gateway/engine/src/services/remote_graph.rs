@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::boxed;
 use crate::error::{ComponentError, ErrorContext};
@@ -31,7 +31,7 @@ pub struct RemoteGraph {
 
 #[derive(Default)]
 struct RemoteGraphState {
-    run: Mutex<Option<LoadRemoteConfig>>,
+    loader: Mutex<Option<LoadRemoteConfig>>,
     holders: AtomicUsize,
     /// Serialises changes.
     changing: tokio::sync::Mutex<()>,
@@ -39,14 +39,14 @@ struct RemoteGraphState {
 
 impl RemoteGraph {
     /// Installs the function that loads a configuration.
-    pub fn set_loader(&self, run: LoadRemoteConfig) {
-        *self.shared.run() = Some(run);
+    pub fn set_loader(&self, loader: LoadRemoteConfig) {
+        *self.shared.loader.lock() = Some(loader);
     }
 
     /// Rejects further changes, and waits for one that is in progress.
     #[boxed]
     pub async fn close(&self) {
-        *self.shared.run() = None;
+        *self.shared.loader.lock() = None;
         let _changing = self.shared.changing.lock().await;
     }
 
@@ -69,15 +69,11 @@ impl RemoteGraphState {
         self.holders.load(Ordering::SeqCst) > 0
     }
 
-    fn run(&self) -> MutexGuard<'_, Option<LoadRemoteConfig>> {
-        self.run.lock()
-    }
-
     /// Loads a configuration. The caller must hold `changing`.
     async fn change(&self, text: String) -> Result<(), ComponentError> {
-        let run = self.run().clone();
-        match run {
-            Some(run) => run(text).await,
+        let loader = self.loader.lock().clone();
+        match loader {
+            Some(load) => load(text).await,
             None => Err("a remote configuration cannot run during validation or shutdown".into()),
         }
     }
@@ -124,7 +120,7 @@ impl Drop for RemoteGraphHandle {
             return;
         };
         // During validation there is no remote graph to stop.
-        if was_last && self.shared.run().is_some() {
+        if was_last && self.shared.loader.lock().is_some() {
             let shared = self.shared.clone();
             runtime.spawn(async move {
                 let _changing = shared.changing.lock().await;

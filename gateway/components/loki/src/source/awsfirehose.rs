@@ -35,7 +35,7 @@ use engine::{
     net::{
         credential::is_right,
         reservation::RequestReservation,
-        response::{HttpResponse, delay, only_post, plain, refuse},
+        response::{HttpResponse, only_post, plain, refuse, set_retry_after},
     },
     relabel::RelabelRules,
 };
@@ -237,7 +237,7 @@ fn build_response(id: &str, refusal: Option<&Refusal>) -> HttpResponse {
     let mut body = serde_json::json!({ "requestId": id, "timestamp": now() / 1_000_000 });
     if let Some(refusal) = refusal {
         body["errorMessage"] = refusal.message.as_ref().into();
-        delay(&mut response, refusal);
+        set_retry_after(&mut response, refusal);
         if refusal.reason == AcceptedBatch::OVER_LIMIT {
             // Firehose retries every other error, which would duplicate the stored records.
             *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
@@ -410,7 +410,7 @@ fn read_subscription(
             Ok(serde_json::from_str(&json).ok())
         }
         Err(CodecError::Corrupt { .. }) => Ok(None),
-        Err(error) => Err(reservation.undo(&error)),
+        Err(error) => Err(reservation.decompression_refusal(&error)),
     }
 }
 

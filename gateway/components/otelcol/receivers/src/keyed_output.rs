@@ -40,7 +40,7 @@ impl KeyedOutput {
     /// Forwards one batch per key. All of them are committed together.
     async fn split_by_key(&self, mut batch: Batch) -> Result<StagedWrites, Refusal> {
         let body = batch.payload.otlp_body()?;
-        let key_of = |resource| self.keys.metrics.ring_key(resource).place();
+        let key_of = |resource| self.keys.metrics.ring_key(resource).position();
         let parts = protos::split(Signal::Metrics, &body, SplitGranularity::Resource, key_of);
         let routing = |hash| BatchRouting::Key(RingKey::from_hash(hash));
 

@@ -123,7 +123,7 @@ impl ShardFormat for ShardingKeys {
             if key != ShardingKey::TraceId {
                 costs.push((position, piece.len() as u64));
             }
-            position.place()
+            position.position()
         };
         let owner = |hash| {
             ring.owner_index(RingKey::from_hash(hash))

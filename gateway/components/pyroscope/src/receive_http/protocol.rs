@@ -144,7 +144,7 @@ fn connect_error(refusal: &Refusal) -> HttpResponse {
     let mut response = plain(status, error.to_string());
     let kind = HeaderValue::from_static("application/json");
     response.headers_mut().insert(CONTENT_TYPE, kind);
-    response::delay(&mut response, refusal);
+    response::set_retry_after(&mut response, refusal);
     response
 }
 

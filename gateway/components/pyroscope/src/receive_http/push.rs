@@ -61,7 +61,9 @@ pub(super) fn read_request(
     memory: &MemoryBudget,
 ) -> Result<DecodedPush, Refusal> {
     let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
-    let plain = plain.map_err(|error| share.undo(&error))?.bytes;
+    let plain = plain
+        .map_err(|error| share.decompression_refusal(&error))?
+        .bytes;
     let mut reader = PushReader {
         memory,
         push: DecodedPush {

@@ -215,7 +215,9 @@ impl PushService {
             let inflated = codec.inflate(&plain, self.body_max, &mut |bytes| {
                 reservation.try_grow(bytes)
             });
-            plain = inflated.map_err(|error| reservation.undo(&error))?.bytes;
+            plain = inflated
+                .map_err(|error| reservation.decompression_refusal(&error))?
+                .bytes;
         }
 
         let malformed = |error: ComponentError| Refusal::invalid("malformed", error.to_string());

@@ -183,14 +183,16 @@ impl IncomingRequest {
         let codec = codec.recognise(&body);
         let inflated = codec
             .inflate(&body, plain_max, &mut |bytes| share.try_grow(bytes))
-            .map_err(|error| share.undo(&error))?;
+            .map_err(|error| share.decompression_refusal(&error))?;
         let mut plain = inflated.bytes;
 
         let translated = match form {
             BodyFormat::Protobuf if codec == Codec::Zstd && columns::is_columnar(&plain) => {
                 let restored =
                     columns::restore(&plain, plain_max, &mut |bytes| share.try_grow(bytes));
-                Some(complete(restored.map_err(|error| share.undo(&error))?))
+                Some(complete(
+                    restored.map_err(|error| share.decompression_refusal(&error))?,
+                ))
             }
             BodyFormat::Protobuf => None,
             BodyFormat::Json => Some(share.translate(plain.len(), |budget| {
@@ -211,7 +213,7 @@ impl IncomingRequest {
             rejected = reason.map(|reason| (translated.dropped, reason.to_string()));
             plain = translated.body.into();
             if plain.len() as u64 > plain_max {
-                return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
+                return Err(share.decompression_refusal(&CodecError::TooLarge { limit: plain_max }));
             }
         }
 
@@ -300,7 +302,7 @@ fn accept_profiles(
         profiles::inline_strings(plain, budget)
     })?;
     if body.len() as u64 > plain_max {
-        return Err(share.undo(&CodecError::TooLarge { limit: plain_max }));
+        return Err(share.decompression_refusal(&CodecError::TooLarge { limit: plain_max }));
     }
     Ok((counts, Some(body)))
 }

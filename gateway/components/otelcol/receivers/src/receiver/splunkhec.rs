@@ -27,7 +27,7 @@ use engine::{
     batch::{Refusal, RefusalKind},
     delivery::AcceptedBatch,
     net::{
-        response::{HttpResponse, delay, plain},
+        response::{HttpResponse, plain, set_retry_after},
         url::query_pairs,
     },
 };
@@ -403,6 +403,6 @@ fn refusal_response(refusal: &Refusal) -> HttpResponse {
         RefusalKind::Denied => (StatusCode::FORBIDDEN, 4),
     };
     let mut response = hec_response(status, &refusal.message, code, None);
-    delay(&mut response, refusal);
+    set_retry_after(&mut response, refusal);
     response
 }

@@ -151,7 +151,7 @@ impl RemoteWriteService {
             .inflate(&body, PLAIN_BYTES_MAX, &mut |bytes| {
                 reservation.try_grow(bytes)
             })
-            .map_err(|error| reservation.undo(&error))?;
+            .map_err(|error| reservation.decompression_refusal(&error))?;
         let plain = inflated.bytes;
         if version == Version::V2 {
             // The series are copied when their buffer grows, and when metadata is removed.

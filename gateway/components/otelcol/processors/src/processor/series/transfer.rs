@@ -35,7 +35,7 @@ pub(in crate::processor) async fn admit(
     };
     match transfer.admit(key).await {
         Err(refusal) if context.held_by.is_none() => Err(refusal),
-        _ => Ok(Some(key.place())),
+        _ => Ok(Some(key.position())),
     }
 }
 
