@@ -101,6 +101,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
     let mut body = BlockBody::default();
+
     for instance in instances(root, "metrics") {
         converter.convert(METRICS, instance);
         let prefix = format!("metrics_{}", instance_name(&mut converter, instance));
@@ -111,6 +112,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
             &mut body,
         );
     }
+
     for instance in instances(root, "logs") {
         converter.convert(LOGS, instance);
         let prefix = format!("logs_{}", instance_name(&mut converter, instance));
@@ -121,7 +123,9 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
             &mut body,
         );
     }
+
     integrations::convert(&mut converter, root, &mut body);
+
     let all = instances(root, "traces");
     for instance in all {
         let collector = traces::collector(&mut converter, root, instance);
@@ -132,6 +136,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         };
         otelcol::add(&mut converter, &collector, prefix, &mut body);
     }
+
     convert_server(&mut converter, root, &mut body);
     (converter, body)
 }
@@ -201,6 +206,7 @@ fn build_promtail_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
         let file = YamlNode::string(instance.line, &file);
         YamlNode::map(instance.line, [("filename".to_owned(), Some(file))])
     });
+
     let own = |key: &str| (key.to_owned(), instance.get(key).cloned());
     YamlNode::map(
         instance.line,
@@ -245,12 +251,14 @@ fn convert_server(converter: &mut Converter, root: &YamlNode, body: &mut BlockBo
         ],
     )
     .named("tls")];
+
     let Some(server) = root.get("server") else {
         return;
     };
     if !matches!(server.content, NodeContent::Map(_)) {
         return;
     }
+
     converter.convert(SERVER, server);
     for (name, fields) in [("logging", LOGGING), ("http", HTTP)] {
         let arguments = converter.part(fields, server);

@@ -170,15 +170,18 @@ impl BlockBody {
                     if !out.is_empty() {
                         out.push('\n');
                     }
+
                     write_origin(block.origin, out);
                     out.push_str(&block.name);
                     if !block.label.is_empty() {
                         out.extend([" \"", &block.label, "\""]);
                     }
+
                     if block.body.is_empty() {
                         out.push_str(" { }\n");
                         continue;
                     }
+
                     out.push_str(" {\n");
                     block.body.write(out, write_origin);
                     out.push_str("}\n");

@@ -318,6 +318,7 @@ pub(crate) fn components(
     let mut targets = Vec::new();
     // Several keys can become the same component.
     let mut counts: HashMap<&str, usize> = HashMap::new();
+
     for kind in KINDS.iter().filter(|kind| except != Some(kind.key)) {
         let Some(entry) = job.entry(kind.key) else {
             continue;
@@ -326,6 +327,7 @@ pub(crate) fn components(
         if sources.is_empty() || !converter.has(kind.component, entry, ALTERNATIVES) {
             continue;
         }
+
         for source in sources {
             let count = counts.entry(kind.component).or_default();
             let label = numbered(label, *count);
@@ -336,6 +338,7 @@ pub(crate) fn components(
             targets.push(format!("{}.{label}.targets", kind.component));
         }
     }
+
     (blocks, targets)
 }
 
@@ -354,6 +357,7 @@ pub(crate) fn static_targets(
     lone: Option<&str>,
 ) -> Vec<String> {
     const GROUP: &[FieldMapping] = &[elsewhere("targets"), elsewhere("labels")];
+
     let mut found = Vec::new();
     for group in job
         .get("static_configs")
@@ -361,6 +365,7 @@ pub(crate) fn static_targets(
         .unwrap_or_default()
     {
         converter.convert(GROUP, group);
+
         let targets = group
             .get("targets")
             .map(YamlNode::elements)
@@ -372,6 +377,7 @@ pub(crate) fn static_targets(
         if addresses.is_empty() {
             addresses.extend(lone.map(quote));
         }
+
         let labels = group
             .get("labels")
             .map(YamlNode::entries)
@@ -380,6 +386,7 @@ pub(crate) fn static_targets(
             .iter()
             .map(|label| (label.key.clone(), converter.text(&label.value)))
             .collect();
+
         for address in addresses {
             let address = ("__address__".to_owned(), address);
             let others = labels
@@ -389,5 +396,6 @@ pub(crate) fn static_targets(
             found.push(sorted_object(others.chain([address.clone()]).collect()));
         }
     }
+
     found
 }

@@ -255,16 +255,19 @@ pub(crate) fn pods(
     rules: Vec<BlockBody>,
 ) -> String {
     let key = label(key);
+
     let mut selectors = BlockBody::default();
     selectors.set("role", quote("pod"));
     selectors.set("field", format!("\"spec.nodeName=\" + {node}"));
     selectors.append(selector);
+
     let mut discovery = BlockBody::default();
     discovery.set("role", quote("pod"));
     discovery.block("selectors", selectors);
     wiring
         .sources
         .push(GeneratedBlock::new("discovery.kubernetes", &key, discovery));
+
     let mut path = BlockBody::default();
     let meta = [
         "__meta_kubernetes_pod_uid",
@@ -274,6 +277,7 @@ pub(crate) fn pods(
     path.set("separator", quote("/"));
     path.set("target_label", quote("__path__"));
     path.set("replacement", quote("/var/log/pods/*$1/*.log"));
+
     let mut relabel = BlockBody::default();
     relabel.set("targets", format!("discovery.kubernetes.{key}.targets"));
     relabel.block("rule", path);

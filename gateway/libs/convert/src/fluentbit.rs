@@ -239,6 +239,7 @@ fn lowercase_keys(node: &mut YamlNode, depth: usize) {
 pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
+
     let nothing = YamlNode::default();
     let pipeline = root.get("pipeline").unwrap_or(&nothing);
     let list = |map: &'_ YamlNode, key: &str| {
@@ -249,6 +250,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     };
     let [inputs, filters, mut outputs] =
         ["inputs", "filters", "outputs"].map(|key| list(pipeline, key));
+
     // Fluent Bit connects a single input to a single output without `match`.
     if let ([_], [output]) = (inputs.as_slice(), outputs.as_mut_slice()) {
         let line = output.line;
@@ -258,6 +260,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
             value: YamlNode::string(line, "*"),
         });
     }
+
     let parsers = list(root, "parsers");
     let mut pipeline = FluentBitPipeline {
         inputs: label_plugins(&inputs),
@@ -267,6 +270,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         read: BTreeSet::new(),
         wiring: PipelineWiring::default(),
     };
+
     for output in &pipeline.outputs {
         outputs::reads(output.settings, &mut pipeline.read);
     }
@@ -274,11 +278,13 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         filters::reads(filter.settings, &mut pipeline.read);
     }
     check_routing(&pipeline, &mut converter);
+
     let mut body = BlockBody::default();
     convert_logging(root, &mut converter, &mut body);
     inputs::convert(&mut pipeline, &mut converter);
     filters::unused(&pipeline, &mut converter);
     outputs::convert(&mut pipeline, &mut converter);
+
     pipeline.wiring.append_to(&mut converter, &mut body);
     (converter, body)
 }

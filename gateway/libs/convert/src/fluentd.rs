@@ -318,6 +318,7 @@ impl<'a> EventRouter<'a> {
         if let Some(inputs) = self.converted.get(name) {
             return inputs.clone();
         }
+
         let scope = self
             .root
             .sections(&["label"])
@@ -331,6 +332,7 @@ impl<'a> EventRouter<'a> {
             from.reject("@label", "the labels form a cycle or too long a chain");
             return Vec::new();
         }
+
         self.in_progress.push(name);
         let mut rules = scope.sections(&["filter", "match"]);
         let catch_all = rules
@@ -342,6 +344,7 @@ impl<'a> EventRouter<'a> {
                 "this directive is ignored: an earlier `<match>` receives all events",
             );
         }
+
         // The graph cannot have a cycle, so each rewrite of a tag leads to another copy of the rules.
         let mut next = self.rules(&rules, &[]);
         if let Some(first) = rules.iter().find(|rule| count_rewriters(rule) > 0) {
@@ -352,6 +355,7 @@ impl<'a> EventRouter<'a> {
                 next = self.rules(&rules, &next);
             }
         }
+
         self.in_progress.pop();
         self.converted.insert(name, next.clone());
         next
@@ -363,6 +367,7 @@ impl<'a> EventRouter<'a> {
             it.name == "filter"
                 && matches!(it.plugin(), "concat" | "stdout" | "kubernetes_metadata")
         };
+
         let mut next = Vec::new();
         for run in rules
             .chunk_by(|a, b| a.name == b.name && !is_alone(a) && !is_alone(b))
@@ -391,6 +396,7 @@ impl<'a> EventRouter<'a> {
                 }
             };
         }
+
         next
     }
 
@@ -449,6 +455,7 @@ impl<'a> EventRouter<'a> {
         if let Some(inputs) = self.exporters.get(&directive.line) {
             return inputs.clone();
         }
+
         let inputs = match directive.plugin() {
             "elasticsearch" | "elasticsearch_dynamic" | "opensearch" => {
                 elasticsearch::convert(directive, &mut self.components)
@@ -481,6 +488,7 @@ impl<'a> EventRouter<'a> {
                 Vec::new()
             }
         };
+
         self.exporters.insert(directive.line, inputs.clone());
         inputs
     }

@@ -180,6 +180,7 @@ pub fn convert_at(
             );
         }
     }
+
     let convert_filebeat =
         |root: &YamlNode, exists: Exists| filebeat::convert(root, exists, read_files);
     let convert_prometheus =
@@ -200,6 +201,7 @@ pub fn convert_at(
         Format::Static => &agent::convert,
         Format::Vector => &vector::convert,
     };
+
     let root = match format {
         Format::Filebeat => filebeat::read(&text),
         Format::Fluentbit => fluentbit::read(&text),
@@ -212,6 +214,7 @@ pub fn convert_at(
         let reason = "this file is already in Alloy syntax and needs no conversion";
         return fail(None, reason.to_owned());
     }
+
     let root = match root {
         Ok(root) => root,
         Err(error) => return fail(Some(error.line), error.message),

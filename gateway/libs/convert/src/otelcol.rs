@@ -264,6 +264,7 @@ fn read_pipelines(
 ) -> Vec<CollectorPipeline> {
     let mut pipelines = Vec::new();
     let has_profiles = profiles::are_convertible(converter, root, service);
+
     for entry in service
         .get("pipelines")
         .map(YamlNode::entries)
@@ -278,6 +279,7 @@ fn read_pipelines(
             converter.report.error(entry.line, message);
             continue;
         }
+
         let ids = |key: &str| {
             let ids = entry
                 .value
@@ -299,6 +301,7 @@ fn read_pipelines(
                 .report
                 .add(DiagnosticLevel::Critical, entry.line, message);
         }
+
         pipelines.push(CollectorPipeline {
             group: group.to_owned(),
             processor_scope: group.to_owned(),
@@ -308,6 +311,7 @@ fn read_pipelines(
             exporters,
         });
     }
+
     let signal_rank = |signal: &str| {
         SIGNALS
             .iter()
@@ -317,6 +321,7 @@ fn read_pipelines(
     pipelines.sort_by(|a, b| {
         (&a.group, signal_rank(&a.signal)).cmp(&(&b.group, signal_rank(&b.signal)))
     });
+
     break_cycles(
         &mut pipelines,
         root.get("connectors").unwrap_or(&YamlNode::default()),
@@ -441,6 +446,7 @@ impl PipelineBuilder<'_> {
                 .iter()
                 .filter(move |pipeline| pipeline.group == group)
         };
+
         for id in deduplicate_ids(here().flat_map(|pipeline| &pipeline.receivers)) {
             if parts(id).0 != "nop" && !self.is_connector(id) && !used.contains(id) {
                 used.push(id.clone());
@@ -455,9 +461,11 @@ impl PipelineBuilder<'_> {
                 );
             }
         }
+
         for processor_scope in deduplicate_ids(here().map(|pipeline| &pipeline.processor_scope)) {
             self.processors(converter, processor_scope, body);
         }
+
         let exporters = || deduplicate_ids(here().flat_map(|pipeline| &pipeline.exporters));
         for id in exporters().into_iter().filter(|id| !self.is_connector(id)) {
             if self.exporter_group(group, id) != group {
@@ -472,6 +480,7 @@ impl PipelineBuilder<'_> {
                 body,
             );
         }
+
         for id in exporters().into_iter().filter(|id| self.is_connector(id)) {
             if self.first_group(id) == group {
                 let next = |signal: &str| self.after_source(id, signal);
@@ -525,6 +534,7 @@ impl PipelineBuilder<'_> {
                 .add(DiagnosticLevel::Critical, None, message);
             return;
         };
+
         let Some(component) = self::known(known, id) else {
             let message = format!(
                 "`{id}` is not converted: there is no equivalent component; {}",
@@ -536,6 +546,7 @@ impl PipelineBuilder<'_> {
         if !converter.has(component.component, entry, suggest_alternative(id)) {
             return;
         }
+
         let mut arguments = converter.convert(component.fields, &entry.value);
         let label = self.label(component, group, id);
         let mut blocks = BlockBody::default();
@@ -548,12 +559,14 @@ impl PipelineBuilder<'_> {
             let companions = companions(converter, &source, &mut arguments);
             companions.into_iter().for_each(|block| blocks.push(block));
         }
+
         if component.component == failover::CONNECTOR.component {
             arguments.append(self.priority_levels(converter, id, &entry.value));
         }
         if component.component == routing::CONNECTOR.component {
             arguments.append(self.routes(converter, id, &entry.value));
         }
+
         if !component.signals.is_empty() {
             for signal in SIGNALS {
                 if section == "receivers"
@@ -565,6 +578,7 @@ impl PipelineBuilder<'_> {
                     converter.report.inexact(entry.line, message);
                 }
             }
+
             let mut output = BlockBody::default();
             let stable = component
                 .signals
@@ -578,6 +592,7 @@ impl PipelineBuilder<'_> {
             }
             arguments.block("output", output);
         }
+
         blocks.push(GeneratedBlock::new(component.component, &label, arguments));
         self.names.borrow_mut().add(section, id, &blocks);
         blocks.set_origins(0, entry.line);
@@ -645,11 +660,13 @@ impl PipelineBuilder<'_> {
                 self.label(component, group, id)
             )
         };
+
         let mut rest = pipeline.processors.iter().skip(at);
         let next = rest.find_map(|id| Some((self.find(processors::ALL, id)?, id)));
         if let Some((component, id)) = next {
             return vec![input(component, &pipeline.processor_scope, id)];
         }
+
         let exporters = pipeline.exporters.iter().filter_map(|id| {
             if self.is_connector(id) {
                 Some(input(

@@ -274,6 +274,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
     let mut labels = Vec::new();
     let write_label = label(prefix);
     let receiver = format!("prometheus.remote_write.{write_label}.receiver");
+
     for node in root
         .get("scrape_configs")
         .map(YamlNode::elements)
@@ -287,6 +288,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
                 .report
                 .add(DiagnosticLevel::Critical, node.line, message);
         }
+
         let names = (label.as_str(), receiver.as_str());
         job(
             converter,
@@ -297,6 +299,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         );
         labels.push(label);
     }
+
     parts.append_to(body);
     write(converter, root, &write_label, body);
 }
@@ -394,6 +397,7 @@ pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, bod
     if endpoints.is_empty() && jobs.is_none() {
         return;
     }
+
     if let Some(jobs) = jobs.filter(|_| endpoints.is_empty()) {
         let message = format!(
             "there is no `remote_write`, so all series are discarded; add an `endpoint` to \
@@ -401,6 +405,7 @@ pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, bod
         );
         converter.report.warn(jobs.line, message);
     }
+
     let mut write = BlockBody::default();
     let labels = root
         .get("global")
@@ -417,6 +422,7 @@ pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, bod
         );
         converter.variables = variables;
     }
+
     for endpoint in endpoints {
         let mut endpoint = endpoint.clone();
         if uses_version_2(&endpoint) {
@@ -425,5 +431,6 @@ pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, bod
         let endpoint = converter.convert(ENDPOINT, &endpoint);
         write.block("endpoint", endpoint);
     }
+
     body.push(GeneratedBlock::new("prometheus.remote_write", label, write));
 }

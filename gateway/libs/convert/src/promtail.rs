@@ -124,6 +124,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
 pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
     let (writes, receivers) = write::components(converter, root, prefix);
     let mut labels = Vec::new();
+
     for node in root
         .get("scrape_configs")
         .map(YamlNode::elements)
@@ -139,6 +140,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
                 .add(DiagnosticLevel::Critical, node.line, message);
         }
         labels.push(label.clone());
+
         let mut job = JobConversion {
             root,
             node,
@@ -152,6 +154,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         job.convert(converter);
         body.append(job.body);
     }
+
     writes.into_iter().for_each(|write| body.push(write));
 }
 
@@ -236,11 +239,13 @@ impl JobConversion<'_> {
         ];
         const MATCH: &[FieldMapping] =
             &[duration("sync_period").default("10s"), elsewhere("stdin")];
+
         let receivers = self.receivers(converter);
         let targets = match self.rules(converter) {
             Some(rules) => format!("{rules}.output"),
             None => concat(&self.targets),
         };
+
         let mut source = BlockBody::default();
         source.set("targets", targets);
         source.set("forward_to", receivers);
@@ -250,6 +255,7 @@ impl JobConversion<'_> {
         if let Some(archive) = self.node.get("decompression") {
             source.block("decompression", converter.convert(ARCHIVE, archive));
         }
+
         let global = self.root.get("global");
         if let Some(watch) = global.and_then(|global| global.get("file_watch_config")) {
             let watch = converter.convert(WATCH, watch);
@@ -257,12 +263,14 @@ impl JobConversion<'_> {
                 source.block("file_watch", watch);
             }
         }
+
         let mut files = BlockBody::default();
         files.set("enabled", "true");
         if let Some(config) = self.root.get("target_config") {
             files.append(converter.convert(MATCH, config));
         }
         source.block("file_match", files);
+
         source.set("legacy_positions_file", self.positions(converter));
         self.push("loki.source.file", source);
     }
@@ -341,10 +349,12 @@ fn convert_limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
         elsewhere("max_line_size"),
         elsewhere("max_line_size_truncate"),
     ];
+
     let mut stages = BlockBody::default();
     let Some(limits) = root.get("limits_config") else {
         return stages;
     };
+
     let rate = converter.convert(RATE, limits);
     let is = |key| limits.text_of(key) == "true";
     if let Some(entry) = limits
@@ -356,6 +366,7 @@ fn convert_limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
         converter.report.warn(entry.line, message);
         stages.block("stage.limit", rate);
     }
+
     let size = limits
         .entry("max_line_size")
         .filter(|entry| !entry.value.is_null());
@@ -372,5 +383,6 @@ fn convert_limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
             stages.block("stage.drop", body);
         }
     }
+
     stages
 }

@@ -89,12 +89,14 @@ impl VariableSyntax {
             let default = String::new();
             return Some((ScalarPart::Variable { name, default }, after));
         };
+
         let inner = match self {
             Self::Collector => inner.strip_prefix("env:").unwrap_or(inner),
             _ => inner,
         };
         let (name, after) = parse_name(inner)?;
         let (default, after) = up_to_brace(after)?;
+
         let default = match (default.strip_prefix(':'), self) {
             _ if default.is_empty() => default,
             (Some(default), Self::Braces) => {
@@ -111,6 +113,7 @@ impl VariableSyntax {
             }
             _ => return None,
         };
+
         let default = default.to_owned();
         Some((ScalarPart::Variable { name, default }, after))
     }

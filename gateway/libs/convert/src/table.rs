@@ -306,6 +306,7 @@ impl Converter {
                 }
                 _ => {}
             }
+
             let counts = |entry: &&MapEntry| match field.kind {
                 FieldKind::Section(_) => true,
                 FieldKind::Text | FieldKind::Any | FieldKind::Custom(_) => !entry.value.is_null(),
@@ -355,6 +356,7 @@ impl Converter {
         body: &mut BlockBody,
     ) {
         let value = &entry.value;
+
         match field.kind {
             FieldKind::Block(fields) | FieldKind::Section(fields) => {
                 let inner = self.convert(fields, value);

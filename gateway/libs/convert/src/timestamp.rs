@@ -65,6 +65,7 @@ fn list_layouts(format: &str) -> Option<(String, Vec<String>)> {
         "%+" => return Some(("RFC3339Nano".to_owned(), Vec::new())),
         _ => {}
     }
+
     let mut layout = String::new();
     let mut rest = format;
     let mut zone = None;
@@ -84,6 +85,7 @@ fn list_layouts(format: &str) -> Option<(String, Vec<String>)> {
             rest = &rest[character.len_utf8()..];
         }
     }
+
     let Some(at) = zone else {
         return Some((layout, Vec::new()));
     };

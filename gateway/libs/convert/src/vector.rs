@@ -206,12 +206,14 @@ impl<'a> VectorTopology<'a> {
             let is_constant = |text: &&str| template(text) == [(true, "source_type".to_owned())];
             let templates = sinks::templates(&part.value).filter(|text| !is_constant(text));
             let mut paths: Vec<String> = templates.flat_map(fields).collect();
+
             let parses_time = part.value.text_of("source").contains("parse_timestamp");
             transforms::reads(&part.value, &mut |path| {
                 if path != "message" && !(path == "timestamp" && parses_time) {
                     paths.push(path.to_owned());
                 }
             });
+
             let kinds = self.source_kinds(part);
             for path in paths {
                 let is_ambiguous =
@@ -223,6 +225,7 @@ impl<'a> VectorTopology<'a> {
                 } else {
                     continue;
                 };
+
                 let key = &part.key;
                 let path = events::display(&path);
                 let message = format!("`{key}` uses the field `{path}`, {problem}");

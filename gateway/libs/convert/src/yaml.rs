@@ -181,6 +181,7 @@ fn write_at(node: &YamlNode, depth: usize, out: &mut String) {
             out.push('\n');
         }
     };
+
     match &node.content {
         NodeContent::Map(entries) if !entries.is_empty() => {
             begin(out);
@@ -258,6 +259,7 @@ impl<'a> YamlComposer<'a> {
             return Err(SyntaxError::new(line, reason));
         }
         self.count(1, line)?;
+
         let (anchor, content) = match event {
             Event::Alias(anchor) => {
                 let target = self.anchors.get(&anchor).cloned();
@@ -276,6 +278,7 @@ impl<'a> YamlComposer<'a> {
             Event::MappingStart(anchor, _) => (anchor, self.map(depth + 1)?),
             _ => return Err(SyntaxError::new(line, "expected a YAML value")),
         };
+
         let node = YamlNode { line, content };
         if anchor > 0 {
             self.anchors.insert(anchor, node.clone());
@@ -309,16 +312,19 @@ impl<'a> YamlComposer<'a> {
     fn map(&mut self, depth: usize) -> Result<NodeContent, SyntaxError> {
         let mut entries: Vec<MapEntry> = Vec::new();
         let mut merged = Vec::new();
+
         loop {
             let event = self.next()?;
             if matches!(event.0, Event::MappingEnd) {
                 break;
             }
+
             let line = event.1;
             let key = self.node(event, depth)?;
             let NodeContent::Scalar { text: key, plain } = key.content else {
                 return Err(SyntaxError::new(line, "a key must be a string"));
             };
+
             let value = self.next()?;
             let value = self.node(value, depth)?;
             if plain && key == "<<" {
@@ -333,6 +339,7 @@ impl<'a> YamlComposer<'a> {
                 entries.push(MapEntry { key, line, value });
             }
         }
+
         for map in merged {
             merge_entries(map, &mut entries)?;
         }

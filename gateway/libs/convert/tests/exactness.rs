@@ -94,6 +94,7 @@ fn vector_masking_fails_if_the_sink_encodes_fields() {
 #[test]
 fn vector_transform_and_sink_options() {
     let pass = "type: filter, condition: 'true'";
+
     for (transform, sink, cause) in [
         (pass, TEXT_SINK, ""),
         (
@@ -239,6 +240,7 @@ fn approximations_fail_a_conversion_but_still_run() {
     };
     let deleted = "type: remap, source: 'del(.host); .env = .host'";
     let pushed = "service: {telemetry: {metrics: {readers: [{periodic: {}}]}}}";
+
     for (format, source, cause) in [
         (
             Format::Vector,
@@ -293,6 +295,7 @@ fn approximations_fail_a_conversion_but_still_run() {
     ] {
         check_inexact(format, &source, cause);
     }
+
     check(Format::Fluentbit, &twice("Name modify;Set env b"), "");
     check(
         Format::Fluentbit,
@@ -319,16 +322,21 @@ fn vector_approximations() {
         let remap = format!("type: remap, source: '{program}'");
         check_inexact(Format::Vector, &vector(&remap, TEXT_SINK), cause);
     }
+
     let throttle = "type: throttle, threshold: 1, window_secs: 1, key_field: '{{ a }}'";
     check_inexact(Format::Vector, &vector(throttle, TEXT_SINK), "not limited");
+
     let parse = "type: remap, source: 'a = parse_json!(.message)'";
     let two_remaps = format!("{parse}}}\n  next: {{inputs: [step], {parse}");
     check_inexact(Format::Vector, &vector(&two_remaps, TEXT_SINK), "same name");
+
     let limited = format!("{TEXT_SINK}, request: {{rate_limit_num: 1}}");
     check_inexact(Format::Vector, &vector(parse, &limited), "rate_limit_num");
+
     let tenant = "sinks: {out: {type: prometheus_remote_write, tenant_id: a, \
         request: {headers: {b: c}}}}";
     check(Format::Vector, tenant, "move `tenant_id`");
+
     let headers = "sources: {in: {type: opentelemetry, http: {headers: [a]}}}";
     check_inexact(Format::Vector, headers, "headers");
     check_inexact(Format::Vector, "timezone: Asia/Tokyo", "timezone");
@@ -338,6 +346,7 @@ fn vector_approximations() {
 fn fluent_bit_approximations() {
     let pods = "Name tail;Path /var/log/containers/*.log;multiline.parser cri";
     let output = format!("{RAW};Label_Keys $env;auto_kubernetes_labels on");
+
     for (input, filter, cause) in [
         (TAIL, "Name grep;Regex log /a/i", "flags"),
         (TAIL, "Name modify;Set env \"a b\"", "quotes"),
@@ -366,6 +375,7 @@ fn fluent_bit_approximations() {
             cause,
         );
     }
+
     for (input, cause) in [
         (TAIL, "file name"),
         ("Name opentelemetry;profiles_support on", "profiles_support"),
@@ -388,6 +398,7 @@ fn unconverted_redactions_do_not_run() {
     let otlp = "sources: {in: {type: opentelemetry}}\n\
         sinks: {out: {type: opentelemetry, inputs: [in.logs], \
         protocol: {uri: 'http://a/v1/logs', encoding: {except_fields: [password]}}}}";
+
     for (format, source) in [
         (Format::Vector, otlp.to_owned()),
         (Format::Vector, otlp.replace("except_fields", "only_fields")),
@@ -580,6 +591,7 @@ fn fluentd_directives() {
         format!("<filter>;@type record_transformer;<record>;a {value};</record>;</filter>")
     };
     let output = |settings: &str| format!("<match a.**>;{settings};</match>");
+
     for (directives, cause) in [
         (grep("/^a#b$/i # comment"), ""),
         (grep("/a(?!b)/"), "specific to Ruby"),
@@ -776,6 +788,7 @@ fn annotations_cannot_name_other_hosts_or_files() {
             .into(),
             target,
         };
+
         let result = receiver.convert().unwrap_or_else(|error| error.to_string());
         assert!(result.contains(expected), "{config}: {result}");
     }

@@ -44,6 +44,7 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
     let nothing = YamlNode::default();
     let section = root.get("integrations").unwrap_or(&nothing);
     let mut jobs = Vec::new();
+
     for entry in section
         .entries()
         .iter()
@@ -59,6 +60,7 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
             );
             continue;
         }
+
         let Some((_, component, fields)) = exporters::ALL.iter().find(|(key, ..)| *key == name)
         else {
             let advice = match name.strip_suffix("_exporter") {
@@ -74,6 +76,7 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
         if !converter.has(component, entry, ALTERNATIVES) {
             continue;
         }
+
         let job_name = format!("integrations/{name}");
         let label = label(&job_name);
         let known = converter.convert(&[also(SCRAPE), also(fields)], settings);
@@ -82,6 +85,7 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
             &label,
             known.without_empty_blocks(),
         ));
+
         let job = build_job(section, settings, &job_name);
         let whole = YamlNode::map(job.line, [("global".to_owned(), defaults(root))]);
         let mut parts = GeneratedComponents::default();
@@ -97,9 +101,11 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
         parts.append_to(body);
         jobs.push(job);
     }
+
     if let Some(first) = jobs.first() {
         let write = section.get("prometheus_remote_write").cloned();
         let write = write.or_else(|| own_or_global(root, "metrics", &nothing, "remote_write"));
+
         let line = first.line;
         let content = NodeContent::List(jobs);
         let whole = YamlNode::map(
@@ -131,6 +137,7 @@ fn build_job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
             ],
         )
     };
+
     let mut rules = settings
         .get("relabel_configs")
         .map(YamlNode::elements)
@@ -145,6 +152,7 @@ fn build_job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
     if !names_job {
         rules.push(rule("job", name));
     }
+
     let content = NodeContent::List(rules);
     YamlNode::map(
         line,

@@ -107,6 +107,7 @@ pub(super) fn collector(
     instance: &YamlNode,
 ) -> YamlNode {
     converter.convert(TRACES, instance);
+
     let mut collector = CollectorConfig {
         line: instance.line,
         ..CollectorConfig::default()
@@ -121,6 +122,7 @@ pub(super) fn collector(
             collector.processors.push((id.to_owned(), Some(settings)));
         }
     }
+
     let there = |ids: &[&str]| -> Vec<String> {
         let there = ids
             .iter()
@@ -131,6 +133,7 @@ pub(super) fn collector(
     let mut first = there(&FIRST);
     let last = there(&LAST);
     let mut main = "traces";
+
     if let Some(balancing) = instance.get("load_balancing") {
         let others = collector.balance(converter, balancing, instance.text_of("name"));
         let sent = std::mem::replace(&mut sources, vec![others]);
@@ -139,6 +142,7 @@ pub(super) fn collector(
         collector.pipeline("traces", &sent, &processors, &[to.to_owned()]);
         main = "traces/balanced";
     }
+
     let mut exporters = collector.writes(converter, instance);
     if let Some(settings) = instance.get("spanmetrics")
         && let Some(connector) = collector.spanmetrics(converter, root, settings)
@@ -153,6 +157,7 @@ pub(super) fn collector(
     if let Some(settings) = instance.get("automatic_logging") {
         exporters.extend(collector.automatic_logging(converter, root, settings));
     }
+
     first.extend(last);
     collector.pipeline(main, &sources, &first, &exporters);
     collector.into_node()
@@ -183,9 +188,11 @@ fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
         settings.inherit(MapEntry { key, line, value });
         settings
     };
+
     if kind == "zipkin" {
         return at(&receiver.value, "9411");
     }
+
     let mut settings = receiver.value.clone();
     if let Some(protocols) = receiver.value.entry("protocols") {
         let opened = protocols.value.entries().iter().map(|protocol| {
@@ -197,6 +204,7 @@ fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
             (protocol.key.clone(), Some(settings))
         });
         let value = YamlNode::map(protocols.line, opened);
+
         settings.remove("protocols");
         settings.inherit(MapEntry {
             value,
@@ -298,6 +306,7 @@ impl CollectorConfig {
     fn exporter(&mut self, write: &YamlNode, id: &str) -> YamlNode {
         let line = write.line;
         let own = |key: &str| (key.to_owned(), write.get(key).cloned());
+
         let mut tls = write
             .get("tls_config")
             .cloned()
@@ -306,6 +315,7 @@ impl CollectorConfig {
             let entry = write.entry(key).cloned();
             entry.into_iter().for_each(|entry| tls.inherit(entry));
         }
+
         let credentials = write.get("basic_auth").cloned();
         let auth = credentials.is_some().then(|| {
             let authenticator = ("authenticator".to_owned(), Some(YamlNode::string(line, id)));
@@ -316,6 +326,7 @@ impl CollectorConfig {
             let extension = YamlNode::map(line, [client]);
             self.extensions.push((id.to_owned(), Some(extension)));
         }
+
         YamlNode::map(
             line,
             [
@@ -338,6 +349,7 @@ impl CollectorConfig {
         converter.convert(BALANCING, balancing);
         let line = balancing.line;
         let nothing = YamlNode::empty(line);
+
         let client = balancing.get("exporter").unwrap_or(&nothing);
         converter.convert(WRITE, client);
         let mut client = self.exporter(client, &format!("basicauth/{name}_balanced"));
@@ -345,6 +357,7 @@ impl CollectorConfig {
         let key = "compression".to_owned();
         let value = YamlNode::string(line, "none");
         client.inherit(MapEntry { key, line, value });
+
         let kinds = balancing.get("resolver").map(YamlNode::entries);
         let kinds = kinds.unwrap_or_default().iter().map(|kind| {
             let id = match kind.key.as_str() {
@@ -354,6 +367,7 @@ impl CollectorConfig {
             (id.to_owned(), Some(kind.value.clone()))
         });
         let resolver = YamlNode::map(line, kinds);
+
         let exporter = [
             (
                 "protocol".to_owned(),
@@ -368,6 +382,7 @@ impl CollectorConfig {
         let exporter = YamlNode::map(line, exporter);
         self.exporters
             .push(("loadbalancing".to_owned(), Some(exporter)));
+
         let port = match balancing.text_of("receiver_port") {
             "" => "4318",
             port => port,
@@ -390,6 +405,7 @@ impl CollectorConfig {
         let line = settings.line;
         let name = settings.get("metrics_instance")?;
         let own = |key: &str| (key.to_owned(), settings.get(key).cloned());
+
         let wanted = instances(root, "metrics")
             .iter()
             .find(|metrics| Some(metrics.text_of("name")) == name.text())
@@ -400,6 +416,7 @@ impl CollectorConfig {
             converter.report.error(name.line, message);
             return None;
         }
+
         let receiver = label(&format!("metrics_{}", name.text().unwrap_or_default()));
         let receiver = format!("prometheus.remote_write.{receiver}.receiver");
         let exporter = [
@@ -407,6 +424,7 @@ impl CollectorConfig {
             own("const_labels"),
         ];
         let exporter = YamlNode::map(line, exporter);
+
         let buckets = [(
             "buckets".to_owned(),
             settings.get("latency_histogram_buckets").cloned(),
@@ -430,9 +448,11 @@ impl CollectorConfig {
                 own("metrics_flush_interval"),
             ],
         );
+
         let key = "metrics_flush_interval".to_owned();
         let value = YamlNode::string(line, "15s");
         connector.inherit(MapEntry { key, line, value });
+
         let id = "spanmetrics".to_owned();
         let to = "metrics_instance".to_owned();
         self.connectors.push((id.clone(), Some(connector)));
@@ -459,6 +479,7 @@ impl CollectorConfig {
                 .iter()
                 .find(|logs| logs.text_of("name") == name);
             let clients = logs.and_then(|logs| own_or_global(root, "logs", logs, "clients"));
+
             let prefix = label(&format!("logs_{name}"));
             let clients = clients.as_ref().map(YamlNode::elements).unwrap_or_default();
             receivers.extend(
@@ -472,6 +493,7 @@ impl CollectorConfig {
                 return None;
             }
         }
+
         let overrides = settings.get("overrides");
         let tag = |key| overrides.map_or("", |overrides| overrides.text_of(key));
         let tag = match (tag("logs_instance_tag"), tag("loki_tag")) {
@@ -479,9 +501,11 @@ impl CollectorConfig {
             ("", old) => old,
             (tag, _) => tag,
         };
+
         let labels = settings.get("labels").map(YamlNode::elements);
         let labels = labels.unwrap_or_default().iter().filter_map(YamlNode::text);
         let labels: Vec<&str> = std::iter::once(tag).chain(labels).collect();
+
         let hints = [
             ("loki.attribute.labels", labels.join(",")),
             ("loki.format", "raw".to_owned()),
@@ -497,6 +521,7 @@ impl CollectorConfig {
         });
         let content = NodeContent::List(hints.into());
         let hints = [("actions".to_owned(), Some(YamlNode { line, content }))];
+
         let exporter = [("receivers".to_owned(), Some(self.list(&receivers)))];
         let [id, through, to] = ["automatic_logging", "attributes/lines", "logs_instance"];
         self.connectors

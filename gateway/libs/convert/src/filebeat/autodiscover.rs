@@ -55,12 +55,14 @@ pub(super) fn inputs(converter: &mut Converter, settings: &YamlNode) -> Vec<File
         "pod",
         "use an input for the files of the node",
     );
+
     let mut provider = ProviderInputs {
         name,
         blocks: MetadataBlocks::default(),
         inputs: Vec::new(),
     };
     provider.blocks.connect(converter, name, settings);
+
     let conditions: Vec<_> = list_at(settings, "templates")
         .iter()
         .map(|template| provider.add_template(converter, template))
@@ -73,6 +75,7 @@ pub(super) fn inputs(converter: &mut Converter, settings: &YamlNode) -> Vec<File
         let unmatched = (!conditions.is_empty()).then(|| json!({ "not": { "or": conditions } }));
         provider.add_hints(converter, hints, unmatched);
     }
+
     provider.inputs
 }
 

@@ -18,12 +18,14 @@ pub(super) fn entries(
     if !flag(converter, config, "enabled", true) {
         return entries;
     }
+
     let line = config.line;
     let report = &mut converter.report;
     let directory = at(root, "path.config").and_then(YamlNode::text);
     let pattern = config
         .text_of("path")
         .replace("${path.config}", directory.unwrap_or("."));
+
     if pattern.contains("${") {
         report.error(
             line,
@@ -37,6 +39,7 @@ pub(super) fn entries(
             format!("`{name}` is not watched: reload or convert again after a change"),
         );
     }
+
     let files = read_files(&pattern).unwrap_or_else(|error| {
         report.error(line, format!("cannot read `{name}`: {error}"));
         Vec::new()
@@ -44,6 +47,7 @@ pub(super) fn entries(
     if files.is_empty() {
         report.warn(line, format!("`{name}` matches no file, so nothing is loaded from it; if Filebeat's host has such files, convert there"));
     }
+
     for (path, text) in files {
         match read_at_line(&text, line) {
             Ok(list) => entries.extend(
@@ -55,5 +59,6 @@ pub(super) fn entries(
             Err(error) => report.error(line, format!("{}:{}: {error}", path.display(), error.line)),
         }
     }
+
     entries
 }

@@ -203,13 +203,16 @@ pub(super) fn convert(
 ) -> BlockBody {
     let mut components = BlockBody::default();
     let mut labels = HashSet::new();
+
     for (number, FilebeatInput { settings, blocks }) in (1..).zip(inputs) {
         let input = &settings;
         if !flag(converter, input, "enabled", true) {
             continue;
         }
+
         let kind = input.get("type").or(input.get("input_type"));
         let kind = kind.and_then(YamlNode::text).unwrap_or("log");
+
         // The label identifies the offsets, so it should survive a reordering of the inputs.
         let name = input.get("id").or(list_at(input, "paths").first());
         let mut name =
@@ -217,6 +220,7 @@ pub(super) fn convert(
         if !labels.insert(name.clone()) {
             name = format!("{name}_{number}");
         }
+
         if matches!(kind, "tcp" | "udp" | "syslog") {
             let body = super::network::convert(converter, root, input, kind, output);
             components.push(GeneratedBlock::new("otelcol.receiver.syslog", &name, body));
@@ -224,6 +228,7 @@ pub(super) fn convert(
             components.push(GeneratedBlock::new("otelcol.receiver.filelog", &name, body));
         }
     }
+
     let report = &mut converter.report;
     let no_input = "no input is enabled, so nothing is read: set `enabled: true` on an input";
     if !labels.is_empty() {
@@ -235,6 +240,7 @@ pub(super) fn convert(
     } else if report.errors() == 0 {
         report.error(root.line, no_input);
     }
+
     components
 }
 
@@ -270,6 +276,7 @@ fn build_receiver(
             return None;
         }
     };
+
     check_references(converter, input);
     let mut body = convert_section(converter, fields, input);
     for (key, value, alternative) in [
@@ -294,6 +301,7 @@ fn build_receiver(
             "remove it, and replace `**` with `*`",
         );
     }
+
     let paths: Vec<_> = list_at(input, "paths")
         .iter()
         .filter_map(YamlNode::text)
@@ -314,6 +322,7 @@ fn build_receiver(
         converter.report.error(input.line, message);
         return None;
     }
+
     let mut operators = exclude_files(list_at(input, excluded), &mut body);
     configure_reading(converter, input, kind, &mut body);
     operators.extend(parsers::operators(converter, input, kind));
@@ -326,15 +335,18 @@ fn build_receiver(
         &mut blocks,
     ));
     blocks.check_cloud(converter, input.line, &paths);
+
     let mut outputs = BlockBody::default();
     outputs.set(
         "logs",
         list(output.connect(converter, input, &mut operators).as_slice()),
     );
     body.set("operators", expression(&Value::Array(operators)));
+
     let mut selection = build_selection(converter, root, input, kind);
     blocks.append_to(&mut selection);
     body.block("filebeat", selection);
+
     // With autodiscover, each container has its own input ID in the registry.
     let has_id = kind == "filestream" && !blocks.has("autodiscover");
     body.block(
@@ -364,6 +376,7 @@ fn build_selection(
     if let Some(age) = duration(converter, input, "ignore_older") {
         body.set("ignore_older", quote(&age));
     }
+
     let scanner = match kind {
         "filestream" => at(input, "prospector.scanner"),
         _ => Some(input),
@@ -378,17 +391,20 @@ fn build_selection(
     }) {
         body.set("symlinks", "true");
     }
+
     let fingerprint = scanner.and_then(|it| it.get("fingerprint"));
     let fingerprint = fingerprint.filter(|it| it.get("enabled").is_some());
     let has_fingerprint = fingerprint.map(|it| flag(converter, it, "enabled", false));
     if let Some(is_enabled) = has_fingerprint {
         body.set("fingerprint", is_enabled.to_string());
     }
+
     let is_default = super::release() >= Some((9, 0));
     if kind == "filestream" && has_fingerprint.unwrap_or(is_default) {
         let message = "with fingerprints, the default since version 9, Filebeat waits until a file has 1,024 bytes; Corten sends its first lines without `log.file.fingerprint`";
         converter.report.inexact(input.line, message);
     }
+
     body
 }
 
@@ -484,9 +500,11 @@ fn build_registry_import(
             .collect()
     };
     check_references(converter, &YamlNode::string(root.line, &paths.concat()));
+
     let mut body = BlockBody::default();
     body.set("format", quote("filebeat"));
     body.set("paths", expression(&Value::from(paths)));
+
     if has_id {
         let id = input
             .get("id")
@@ -504,5 +522,6 @@ fn build_registry_import(
             "offsets with a custom `fingerprint` are not imported, so these files are read again";
         converter.report.inexact(fingerprint.line, message);
     }
+
     body
 }

@@ -160,6 +160,7 @@ impl MetadataBlocks {
             }
             _ => return None,
         };
+
         let mut fields = fields.to_vec();
         for key in copied_keys.into_iter().chain(["when"]) {
             fields.push(elsewhere(key));
@@ -167,6 +168,7 @@ impl MetadataBlocks {
                 remaining[key] = to_json(value);
             }
         }
+
         converter.convert(&fields, settings);
         Some(remaining)
     }

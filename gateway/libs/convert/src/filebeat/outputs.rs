@@ -70,6 +70,7 @@ impl<'a> FilebeatOutput<'a> {
         let cloud = root
             .entry("cloud")
             .filter(|it| it.value.get("id").is_some());
+
         let (entry, kind, settings) = match (enabled.as_slice(), cloud) {
             (&[entry], _) => (entry, entry.key.as_str(), &entry.value),
             (&[], Some(entry)) => (entry, "elasticsearch", &NO_SETTINGS),
@@ -80,6 +81,7 @@ impl<'a> FilebeatOutput<'a> {
                 return Self::default();
             }
         };
+
         let (kind, body) = match kind {
             "elasticsearch" => (kind, convert_elasticsearch(converter, root, settings)),
             "logstash" => (kind, convert_logstash(converter, settings)),
@@ -101,6 +103,7 @@ impl<'a> FilebeatOutput<'a> {
                 return Self::default();
             }
         };
+
         check_references(converter, settings);
         converter.has(
             &format!("otelcol.exporter.{kind}"),
@@ -112,6 +115,7 @@ impl<'a> FilebeatOutput<'a> {
                 .report
                 .error(entry.line, "this output needs `hosts`");
         }
+
         Self {
             exporter: Some((kind, settings)),
             body,
@@ -144,12 +148,14 @@ impl<'a> FilebeatOutput<'a> {
         let mut arguments = BlockBody::default();
         let own_index =
             non_empty(input, "index").map(|index| vec![json!({ "value": index.text() })]);
+
         if kind == "elasticsearch" {
             let mut indices = convert_rules(converter, settings, "indices", "index");
             if non_empty(settings, "index").is_none() {
                 indices.push(json!({ "value": self.default_index }));
             }
             let indices = own_index.unwrap_or(indices);
+
             operators.extend(build_select_operator(
                 converter,
                 settings,
@@ -158,12 +164,14 @@ impl<'a> FilebeatOutput<'a> {
                 true,
             ));
             operators.push(json!({ "type": "remove", "field": r#"body["@metadata"]"#, "on_error": "send_quiet" }));
+
             if let Some(pipeline) = non_empty(input, "pipeline").or(non_empty(settings, "pipeline"))
             {
                 let text = pipeline.text().unwrap_or_default();
                 if text.contains("%{") {
                     converter.report.error(pipeline.line, "a format string in `pipeline` is not converted: set `pipeline` on each input");
                 }
+
                 name = label(&format!(
                     "pipeline_{}",
                     text.replace(&format!("{VERSION}-"), "")
@@ -171,6 +179,7 @@ impl<'a> FilebeatOutput<'a> {
                 while self.pipelines.get(&name).is_some_and(|other| other != text) {
                     name.push('_');
                 }
+
                 self.pipelines.insert(name.clone(), text.to_owned());
                 arguments.set("pipeline", converter.text(pipeline));
             }
@@ -183,6 +192,7 @@ impl<'a> FilebeatOutput<'a> {
                 false,
             ));
         }
+
         if kind == "kafka" {
             let topics = convert_rules(converter, settings, "topics", "topic");
             if topics.is_empty() {
@@ -198,8 +208,10 @@ impl<'a> FilebeatOutput<'a> {
                 false,
             ));
         }
+
         let consumer = format!("otelcol.exporter.{kind}.{name}.input");
         self.instances.insert(name, arguments);
+
         if kind == "kafka" && at(settings, "codec.format").is_some() {
             let mut processors = ComponentList::default();
             let mut inputs =
@@ -313,6 +325,7 @@ fn convert_elasticsearch(
             "rejected documents become dead letters",
         ),
     ];
+
     let mut body = convert_section(converter, FIELDS, settings);
     set_credentials(converter, root, settings, &mut body);
     check_version(converter, root, settings);
@@ -322,6 +335,7 @@ fn convert_elasticsearch(
             format!("encoding.to_base64({})", converter.text(key)),
         );
     }
+
     let mut urls: Vec<_> = list_at(settings, "hosts")
         .iter()
         .map(|host| build_url(converter, settings, host))
@@ -334,6 +348,7 @@ fn convert_elasticsearch(
         }
         urls = Vec::from_iter(first_non_empty(Some(cloud_url(converter, id)), urls.pop()));
     }
+
     let mut client = converter.part(CLIENT, settings);
     if let Some((first, others)) = urls.split_first() {
         client.set("endpoint", first);
@@ -343,6 +358,7 @@ fn convert_elasticsearch(
     }
     configure_transport(converter, settings, "1m30s", &mut client);
     body.block("client", client);
+
     let mut mapping = BlockBody::default();
     mapping.set("mode", quote("bodymap"));
     body.block("mapping", mapping);
@@ -424,11 +440,13 @@ fn build_url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) ->
         .get("protocol")
         .and_then(YamlNode::text)
         .unwrap_or("http");
+
     if text.starts_with("${") && (text.ends_with('}') || text.contains("://")) {
         converter.report.warn(
             host.line,
             "this host must expand to one `host:port`, or to one URL with its port",
         );
+
         let path = format!("/{}", settings.text_of("path").trim_start_matches('/'));
         let expression = |text: String| converter.variables.expression(&text);
         let mut url = expression(format!("{protocol}://{text}{}", path.trim_end_matches('/')));
@@ -439,6 +457,7 @@ fn build_url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) ->
         }
         return url;
     }
+
     let (scheme, rest) = text.split_once("://").unwrap_or((protocol, text));
     let (authority, path) = rest
         .split_once('/')
@@ -448,6 +467,7 @@ fn build_url(converter: &mut Converter, settings: &YamlNode, host: &YamlNode) ->
             .report
             .warn(host.line, "this host must expand to one `host:port`");
     }
+
     let has_port =
         authority.ends_with('}') || (authority.contains(':') && !authority.ends_with(']'));
     let port = if has_port { "" } else { ":9200" };
@@ -566,17 +586,20 @@ fn configure_transport(
         unsupported("ca_trusted_fingerprint", "set `certificate_authorities`"),
         unsupported("supported_protocols", "set `min_version` and `max_version`"),
     ];
+
     let timeout = duration(converter, settings, "timeout");
     body.set(
         "timeout",
         quote(timeout.as_deref().unwrap_or(default_timeout)),
     );
+
     let Some(ssl) = settings
         .get("ssl")
         .filter(|ssl| flag(converter, ssl, "enabled", true))
     else {
         return;
     };
+
     let mut tls = converter.convert(FIELDS, ssl);
     for (key, name) in [
         ("certificate_authorities", "ca"),
@@ -596,6 +619,7 @@ fn configure_transport(
             ),
         }
     }
+
     match ssl.text_of("verification_mode") {
         "" | "full" | "strict" => {}
         "none" => tls.set("insecure_skip_verify", "true"),

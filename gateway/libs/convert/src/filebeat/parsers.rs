@@ -31,15 +31,18 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
                 .map(|settings| ("multiline", settings)),
         );
     }
+
     let mut operators = Vec::new();
     let mut event = json!({ "type": "beats_event" });
     event["filestream"] = is_filestream.then_some(true).into();
+
     let bytes_max = bytes_max(converter, input, is_filestream);
     event["max_bytes"] = bytes_max.into();
     if let Some(bytes) = bytes_max {
         // Filebeat skips a line that is this far above the limit.
         operators.push(json!({ "type": "filter", "expr": format!("len(body) > {}", 4 * bytes) }));
     }
+
     for (name, settings) in parsers {
         let json_key = event["json"]["message_key"].clone();
         match name {
@@ -73,11 +76,13 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
             }
         }
     }
+
     if bytes_max.is_some() && event["json"]["message_key"].is_string() {
         let message =
             "the size limit does not truncate the value of `message_key`: remove the limit";
         converter.report.inexact(input.line, message);
     }
+
     for key in ["include_lines", "exclude_lines"] {
         if let Some(patterns) = input.get(key) {
             event[key] = patterns.elements().iter().map(YamlNode::text).collect();
@@ -86,6 +91,7 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
     event["keep_null"] = flag(converter, input, "keep_null", false)
         .then_some(true)
         .into();
+
     operators.push(event);
     operators
 }
@@ -116,6 +122,7 @@ fn convert_container(converter: &mut Converter, settings: &YamlNode) -> Vec<Valu
         "cri" => Some("containerd"),
         _ => None,
     };
+
     let mut operators = vec![
         json!({ "type": "container", "format": format, "add_metadata_from_filepath": false, "on_error": "drop" }),
         // Docker omits the newline from all parts of a long line but the last.
@@ -129,6 +136,7 @@ fn convert_container(converter: &mut Converter, settings: &YamlNode) -> Vec<Valu
         }),
         json!({ "type": "regex_replace", "field": "body", "regex": r"\r?\n$", "replace_with": "" }),
     ];
+
     match settings.text_of("stream") {
         "" | "all" => {}
         stream @ ("stdout" | "stderr") => {
@@ -178,7 +186,9 @@ fn convert_ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream:
             "set the attribute `elasticsearch.document_id` and `logs_dynamic_id`",
         ),
     ];
+
     converter.convert(FIELDS, settings);
+
     let target = if is_filestream {
         settings.text_of("target")
     } else if flag(converter, settings, "keys_under_root", false) {
@@ -186,6 +196,7 @@ fn convert_ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream:
     } else {
         "json"
     };
+
     let mut options = json!({
         "target": target,
         "message_key": settings.get("message_key").and_then(YamlNode::text),

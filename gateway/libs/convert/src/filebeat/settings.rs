@@ -84,6 +84,7 @@ fn expand_dotted_keys(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxErr
 fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError> {
     let mut groups = Vec::<MapEntry>::new();
     let mut indexes = HashMap::new();
+
     for MapEntry { key, line, value } in entries {
         let (key, value) = match key.split_once('.') {
             Some((first, rest)) => (
@@ -92,6 +93,7 @@ fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError>
             ),
             None => (key, value),
         };
+
         let index = *indexes.entry(key.clone()).or_insert(groups.len());
         match groups.get_mut(index) {
             None => groups.push(MapEntry { key, line, value }),
@@ -111,6 +113,7 @@ fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError>
             },
         }
     }
+
     Ok(groups)
 }
 

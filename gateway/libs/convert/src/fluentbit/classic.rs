@@ -26,12 +26,14 @@ pub(crate) fn is(text: &str) -> bool {
 pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let mut root = YamlNode::empty(1);
     let mut section: Option<(&(&str, &str, &str), YamlNode)> = None;
+
     for (at, whole) in text.lines().enumerate() {
         let number = at + 1;
         let line = whole.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         if let Some(command) = line.strip_prefix('@') {
             let (name, value) = pair(command);
             push_setting(
@@ -66,6 +68,7 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
             push_setting(settings, number, &name.to_lowercase(), value);
         }
     }
+
     insert_section(&mut root, section);
     Ok(root)
 }
@@ -109,6 +112,7 @@ fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), Yam
     let Some(((name, parent, key), settings)) = section else {
         return;
     };
+
     let line = settings.line;
     let map = match *parent {
         "" => root,
@@ -125,6 +129,7 @@ fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), Yam
             }
         }
     };
+
     let NodeContent::Map(entries) = &mut map.content else {
         return;
     };
@@ -134,6 +139,7 @@ fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), Yam
         map.inherit(MapEntry { key, line, value });
         return;
     }
+
     match entries.iter_mut().find(|entry| entry.key == *key) {
         Some(entry) => {
             if let NodeContent::List(sections) = &mut entry.value.content {

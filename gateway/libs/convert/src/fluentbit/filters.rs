@@ -72,6 +72,7 @@ pub(super) fn stages(
     stages: &mut BlockBody,
 ) {
     check_key_reuse(pipeline, converter, input, tag);
+
     let is_parsed = records::keys(pipeline, input, tag).is_none();
     // The key that holds the unmodified line, if there is one.
     let line_key = match input.text_of("name").to_lowercase().as_str() {
@@ -80,6 +81,7 @@ pub(super) fn stages(
         "syslog" if !has(pipeline, "parser", tag) => Some("message"),
         _ => None,
     };
+
     for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         let settings = filter.settings;
         match filter.plugin.as_str() {
@@ -126,6 +128,7 @@ fn check_key_reuse(
 ) {
     let mut present = BTreeSet::from([path(input.text_of("path_key"))]);
     let mut removed = BTreeSet::new();
+
     for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         for entry in filter.settings.entries() {
             let operation = entry.key.as_str();
@@ -138,6 +141,7 @@ fn check_key_reuse(
                     _ if COPIES.contains(&operation) => (Some(&key), Some(&value)),
                     _ => (None, None),
                 };
+
                 let keeps_existing = matches!(operation, "add" | "record" | "copy" | "rename");
                 if read.is_some_and(|key| removed.contains(key))
                     || written.is_some_and(|key| keeps_existing && present.contains(key))
@@ -147,6 +151,7 @@ fn check_key_reuse(
                     );
                     converter.report.inexact(rule.line, message);
                 }
+
                 if let Some(key) = written {
                     removed.remove(key);
                     present.insert(key.clone());
@@ -199,6 +204,7 @@ fn convert_grep(
         elsewhere("logical_op"),
     ];
     convert_settings(converter, FIELDS, settings);
+
     let keeps = elements(settings, "regex");
     let drops = elements(settings, "exclude");
     let is_legacy =
@@ -207,9 +213,11 @@ fn convert_grep(
         let message = "this filter is not converted exactly: without `logical_op`, the outcome depends on the order of its rules; use one `grep` filter per rule";
         converter.report.inexact(settings.line, message);
     }
+
     for rule in keeps.iter().chain(drops) {
         let (field, pattern) = pair(rule);
         let field = path(field);
+
         let without_flags = pattern.trim_end_matches(['i', 'm', 'x']);
         if without_flags != pattern
             && without_flags
@@ -220,6 +228,7 @@ fn convert_grep(
                 "flags after a pattern are not converted; write `(?i)text` instead of `/text/i`";
             converter.report.inexact(rule.line, message);
         }
+
         let problem = if syntax::pattern::translate(pattern).is_err()
             || converter.variables.are_in(pattern)
         {
@@ -235,6 +244,7 @@ fn convert_grep(
             format!("this rule is not converted: {problem}; rewrite it as a `stage.drop`");
         converter.report.error(rule.line, message);
     }
+
     let tests = |key| {
         let tests = elements(settings, key).iter().map(pair);
         tests
@@ -257,6 +267,7 @@ fn convert_grep(
             })
             .collect::<Vec<_>>()
     };
+
     let any = settings.text_of("logical_op").eq_ignore_ascii_case("or");
     let all = |tests: Vec<String>, together: &str| match tests.as_slice() {
         [one] => one.clone(),
@@ -264,6 +275,7 @@ fn convert_grep(
     };
     let required = tests("regex");
     let dropped = tests("exclude");
+
     if !required.is_empty() {
         events::keep(&all(required, if any { "or" } else { "and" }), stages);
     }
@@ -301,6 +313,7 @@ fn convert_kubernetes(
             converter.report.error(entry.line, message);
         }
     }
+
     for key in ["labels", "annotations"] {
         let prefix = format!("kubernetes.{key}.");
         let is_used = pipeline.read.iter().any(|path| path.starts_with(&prefix));
@@ -310,6 +323,7 @@ fn convert_kubernetes(
             converter.report.inexact(settings.line, message);
         }
     }
+
     if is_on(settings, "merge_log") {
         add_json_stage(pipeline, stages);
     }
@@ -363,9 +377,12 @@ fn convert_modify(
         ignored("move_to_end", "key order does not affect the result"),
     ];
     const IN_LINE: &str = "the line keeps all its fields; remove them with `stage.replace`";
+
     convert_settings(converter, FIELDS, settings);
+
     let operations = ["record", "add", "set", "remove", "remove_key"];
     let mut touched = BTreeSet::new();
+
     for operation in operations.into_iter().chain(COPIES) {
         for rule in elements(settings, operation) {
             let (key, value) = pair(rule);
@@ -374,10 +391,12 @@ fn convert_modify(
                     format!("`{operation}` is not converted exactly: its quotes are kept");
                 converter.report.inexact(rule.line, message);
             }
+
             let field = path(key);
             let is_copy = COPIES.contains(&operation);
             let target = if is_copy { path(value) } else { field.clone() };
             let is_used = pipeline.read.contains(&target);
+
             let mut problem = (is_parsed || !is_used).then_some(
                 "the generated configuration sends the line as it was read, without this change",
             );
@@ -402,6 +421,7 @@ fn convert_modify(
                 let text = converter.variables.expression(value);
                 events::set(&name(&field), text, is_used, stages);
             }
+
             // Only a rule that removes or overwrites data of the line can hide a secret.
             let is_in_line = |key: &str| {
                 is_line(key)
@@ -409,6 +429,7 @@ fn convert_modify(
             };
             let may_redact =
                 !matches!(operation, "add" | "copy" | "record" | "rename") && is_in_line(&target);
+
             let fields = BTreeSet::from([field, target]);
             if !touched.is_disjoint(&fields) {
                 problem = Some(
@@ -416,6 +437,7 @@ fn convert_modify(
                 );
             }
             touched.extend(fields);
+
             if let Some(problem) = problem {
                 let message = format!("`{operation}` is not converted exactly: {problem}");
                 if may_redact {
@@ -442,6 +464,7 @@ fn convert_parser(
         ignored("unescape_key", "the line is not modified"),
     ];
     convert_settings(converter, FIELDS, settings);
+
     let key = path(settings.text_of("key_name"));
     if !is_line(&key) {
         let message = format!(
@@ -452,6 +475,7 @@ fn convert_parser(
         converter.report.error(settings.line, message);
         return;
     }
+
     for name in elements(settings, "parser")
         .iter()
         .filter_map(YamlNode::text)
@@ -493,6 +517,7 @@ pub(super) fn parse(
     let format = own
         .map_or(name, |parser| parser.text_of("format"))
         .to_lowercase();
+
     match format.as_str() {
         "cri" => stages.block("stage.cri", BlockBody::default()),
         "docker" => stages.block("stage.docker", BlockBody::default()),
@@ -528,6 +553,7 @@ pub(super) fn parse(
         format if format.starts_with("syslog") => {}
         _ => unknown_parser(converter, line),
     }
+
     if let Some(parser) = own {
         add_timestamp_stages(converter, parser, &format, stages);
     }
@@ -543,11 +569,13 @@ fn add_timestamp_stages(
     let Some(format) = parser.entry("time_format") else {
         return;
     };
+
     let key = match parser.text_of("time_key") {
         "" => "time",
         key => key,
     };
     let source = events::name(key);
+
     let mut stage = BlockBody::default();
     let mut found = BlockBody::default();
     let is_read = parser.get("time_offset").is_none()
@@ -557,6 +585,7 @@ fn add_timestamp_stages(
              add a `stage.timestamp`";
         return converter.report.inexact(format.line, message);
     }
+
     let path = sorted_object(vec![(source, quote(key))]);
     match form {
         "json" => {
@@ -572,6 +601,7 @@ fn add_timestamp_stages(
         // The container runtime stages set the timestamp themselves.
         _ => return,
     }
+
     stages.append(stage);
 }
 
@@ -583,12 +613,14 @@ fn convert_throttle(converter: &mut Converter, settings: &YamlNode, stages: &mut
         ignored("print_status", "dropped lines are counted in a metric"),
     ];
     convert_settings(converter, FIELDS, settings);
+
     let interval = match settings.text_of("interval") {
         "" => Some(1.0),
         text => crate::scalar::duration(text)
             .and_then(|text| syntax::parse_duration(&text).ok())
             .map(|time| time.as_secs_f64()),
     };
+
     match (settings.text_of("rate").parse::<f64>(), interval) {
         (Ok(rate), Some(interval)) if interval > 0.0 => {
             let mut stage = BlockBody::default();

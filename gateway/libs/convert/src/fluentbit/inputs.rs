@@ -105,9 +105,11 @@ fn add_log_source(
         &source.tag,
         &mut stages,
     );
+
     let line = source.settings.line;
     let mut last = BlockBody::default();
     pipeline.forward(converter, line, &source.tag, DataModel::Lines, &mut last);
+
     if stages.is_empty() {
         body.append(last);
     } else {
@@ -117,6 +119,7 @@ fn add_log_source(
         let process = GeneratedBlock::new("loki.process", &source.key, stages);
         pipeline.wiring.transforms.push(process);
     }
+
     pipeline
         .wiring
         .sources
@@ -199,8 +202,10 @@ fn convert_tail(
         ignored("file_cache_advise", TEXT),
         ignored("unicode.encoding", "UTF-16 is detected automatically"),
     ];
+
     convert_settings(converter, FIELDS, source.settings);
     converter.require(source.settings, "key", "log", "use the default key name");
+
     let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
     let mut body = BlockBody::default();
     if in_cluster {
@@ -214,6 +219,7 @@ fn convert_tail(
     if let Some(encoding) = source.settings.get("generic.encoding") {
         body.set("encoding", converter.text(encoding));
     }
+
     let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     if let Some(entry) = source
@@ -233,6 +239,7 @@ fn convert_tail(
         }
     }
     body.block("file_match", matching);
+
     let mut stages = BlockBody::default();
     add_parsers(pipeline, converter, source, &mut stages);
     // Container logs are always in the runtime's format.
@@ -242,6 +249,7 @@ fn convert_tail(
         converter.report.inexact(source.settings.line, message);
         stages.block("stage.cri", BlockBody::default());
     }
+
     let path_key = super::path(source.settings.text_of("path_key"));
     if pipeline.read.contains(&path_key) {
         let mut stage = BlockBody::default();
@@ -250,6 +258,7 @@ fn convert_tail(
         stages.block("stage.template", stage);
         events::labels(&[name(&path_key)], &mut stages);
     }
+
     add_log_source(
         pipeline,
         converter,
@@ -324,6 +333,7 @@ fn discover_pods(
         rule.set("regex", quote("__meta_kubernetes_pod_label_(.+)"));
         rules.push(rule);
     }
+
     let message = "the generated configuration reads all pods on this node; set the `NODE_NAME` \
         environment variable to the node's name";
     converter.report.warn(source.settings.line, message);
@@ -338,6 +348,7 @@ fn discover_pods(
             "on the first start, existing pod logs are read from the beginning rather than the end";
         converter.report.inexact(source.settings.line, message);
     }
+
     let node = "sys.env(\"NODE_NAME\")";
     let targets = events::pods(
         &mut pipeline.wiring,
@@ -360,6 +371,7 @@ fn add_parsers(
     let line = settings.line;
     let names = settings.text_of("multiline.parser").split(',');
     let names: Vec<_> = names.map(str::trim).collect();
+
     for name in &names {
         match *name {
             "" => {}
@@ -377,6 +389,7 @@ fn add_parsers(
             }
         }
     }
+
     let mut parser = settings.text_of("parser");
     if is_on(settings, "multiline") {
         parser = "";
@@ -415,7 +428,9 @@ fn convert_journal(
             "only the fields that are used become labels",
         ),
     ];
+
     let mut body = convert_settings(converter, FIELDS, source.settings);
+
     let filters = source
         .settings
         .get("systemd_filter")
@@ -425,6 +440,7 @@ fn convert_journal(
         .iter()
         .filter_map(YamlNode::text)
         .collect();
+
     let field_of = |filter: &str| filter.split('=').next().map(ToOwned::to_owned);
     let fields: BTreeSet<_> = filters.iter().copied().map(field_of).collect();
     let is_and = source
@@ -442,12 +458,14 @@ fn convert_journal(
             values of one field with OR, and different fields with AND";
         converter.report.inexact(source.settings.line, message);
     }
+
     if !filters.is_empty() {
         body.set(
             "matches",
             converter.variables.expression(&filters.join(" ")),
         );
     }
+
     let strip = is_on(source.settings, "strip_underscores");
     let rule = |path: &String| {
         let field = path.to_lowercase();
@@ -456,6 +474,7 @@ fn convert_journal(
                 .chars()
                 .all(|character| character.is_ascii_uppercase() || character == '_')
             || is_on(source.settings, "lowercase");
+
         // The journal's trusted fields start with an underscore.
         let own = [
             "systemd_unit",
@@ -475,6 +494,7 @@ fn convert_journal(
         };
         is_field.then(|| events::rule(&format!("__journal_{bar}{field}"), &name(path)))
     };
+
     let rules = pipeline.read.iter().filter_map(rule).collect();
     add_relabel(pipeline, source, rules, &mut body);
     add_log_source(
@@ -517,11 +537,13 @@ fn convert_syslog(
         ("pid", "__syslog_message_proc_id"),
         ("pri", "__syslog_message_severity"),
     ];
+
     convert_settings(converter, FIELDS, source.settings);
     if pipeline.read.contains("pri") {
         let message = "`pri` becomes the name of the severity rather than the numeric priority";
         converter.report.inexact(source.settings.line, message);
     }
+
     let mut listener = BlockBody::default();
     listener.set(
         "address",
@@ -536,6 +558,7 @@ fn convert_syslog(
             converter.report.error(source.settings.line, message);
         }
     }
+
     let mut body = BlockBody::default();
     body.block("listener", listener);
     let rules = events::rules(&pipeline.read, META);
@@ -594,11 +617,14 @@ fn kubernetes_events(
             "Corten watches Kubernetes events instead of polling for them",
         ),
     ];
+
     convert_settings(converter, FIELDS, source.settings);
+
     let mut body = BlockBody::default();
     if let Some(namespace) = source.settings.get("kube_namespace") {
         body.set("namespaces", list(&[converter.text(namespace)]));
     }
+
     let component = "loki.source.kubernetes_events";
     add_log_source(
         pipeline,
@@ -631,6 +657,7 @@ fn add_otlp_receiver(
                 &mut stages,
             );
         }
+
         let line = source.settings.line;
         let form = if stages.is_empty() {
             DataModel::Signal(signal)
@@ -638,21 +665,25 @@ fn add_otlp_receiver(
             DataModel::Lines
         };
         let receivers = pipeline.receivers(converter, line, &source.tag, form);
+
         if stages.is_empty() {
             if !receivers.is_empty() {
                 output.set(signal, list(&receivers));
             }
             continue;
         }
+
         stages.set("forward_to", list(&receivers));
         let process = GeneratedBlock::new("loki.process", &source.key, stages);
         pipeline.wiring.transforms.push(process);
+
         let consumer = wiring::DataConsumer::new(DataModel::Lines, "loki.process", &source.key);
         let receivers = pipeline
             .wiring
             .reach(DataModel::Signal(signal), &[consumer]);
         output.set(signal, list(&receivers));
     }
+
     body.block("output", output);
     pipeline
         .wiring
@@ -787,7 +818,9 @@ fn convert_scrape(
             "set `authorization` in the generated configuration",
         ),
     ];
+
     convert_settings(converter, FIELDS, source.settings);
+
     let settings = source.settings;
     let host = format!("{}:{}", settings.text_of("host"), settings.text_of("port"));
     let url = format!(
@@ -795,8 +828,10 @@ fn convert_scrape(
         host.trim_end_matches(':'),
         settings.text_of("metrics_path")
     );
+
     let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.inexact(settings.line, message);
+
     if let Some(target) = wiring::target(converter, settings.line, &url) {
         add_scrape(pipeline, converter, source, list(&[target]));
     }
@@ -849,12 +884,15 @@ fn convert_exporter(
         text("path.sysfs").named("sysfs_path"),
         text("path.rootfs").named("rootfs_path"),
     ];
+
     convert_settings(converter, FIELDS, source.settings);
+
     let body = converter.part(PATHS, source.settings);
     pipeline
         .wiring
         .sources
         .push(GeneratedBlock::new(component, &source.key, body));
+
     let targets = format!("{component}.{}.targets", source.key);
     add_scrape(pipeline, converter, source, targets);
 }

@@ -67,6 +67,7 @@ fn list_labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
     let mut found = Vec::new();
     // `$a['b']` is the label `a_b`.
     let own = |path: String| (label_name(&path), LabelValue::Field(path));
+
     // Grafana's plugin uses braces and quotes.
     let labels = settings.text_of("labels").trim_matches(['{', '}']);
     for label in labels
@@ -87,10 +88,12 @@ fn list_labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
             }
         });
     }
+
     for key in ["label_keys", "labelkeys"] {
         let keys = settings.text_of(key).split(',').map(str::trim);
         found.extend(keys.filter(|key| !key.is_empty()).map(|key| own(path(key))));
     }
+
     if found.is_empty() {
         found.push((
             "job".to_owned(),
@@ -135,6 +138,7 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
                     let message = format!("{AS_READ}, without the other keys of the record");
                     converter.report.inexact(output.settings.line, message);
                 }
+
                 for component in ["loki.echo", "prometheus.echo"] {
                     if pipeline
                         .wiring
@@ -168,6 +172,7 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
             }
         }
     }
+
     pipeline.outputs = outputs;
 }
 
@@ -342,7 +347,9 @@ fn convert_loki(
             "each tenant has its own queue",
         ),
     ];
+
     convert_settings(converter, FIELDS, output.settings);
+
     let uri = match output.settings.text_of("uri") {
         "" => "/loki/api/v1/push",
         uri => uri,
@@ -353,6 +360,7 @@ fn convert_loki(
     if let Some(tenant) = output.settings.get("tenant_id") {
         endpoint.set("tenant_id", converter.text(tenant));
     }
+
     let is_raw = output
         .settings
         .text_of("drop_single_key")
@@ -398,8 +406,10 @@ fn convert_grafana(
         ignored("dqueuename", super::QUEUED_IN_WAL),
     ];
     const ENDPOINT: &[FieldMapping] = &[text("url"), text("tenantid").named("tenant_id")];
+
     convert_settings(converter, FIELDS, output.settings);
     let endpoint = converter.part(ENDPOINT, output.settings);
+
     let is_raw =
         output.settings.get("dropsinglekey").is_none() || is_on(output.settings, "dropsinglekey");
     add_loki_write(pipeline, converter, output, is_raw, endpoint);
@@ -424,6 +434,7 @@ fn add_loki_write(
         stage.set("source", quote(&name(&path(tenant))));
         stages.block("stage.tenant", stage);
     }
+
     let mut found = Vec::new();
     let mut fixed = Vec::new();
     // Fluent Bit removes the keys that become labels from the record.
@@ -446,6 +457,7 @@ fn add_loki_write(
             }
         }
     }
+
     let all = ["auto_kubernetes_labels", "autokuberneteslabels"];
     if all.iter().any(|key| is_on(output.settings, key)) {
         events::with_pod_labels(
@@ -457,6 +469,7 @@ fn add_loki_write(
     } else {
         events::only(found, fixed, &mut stages);
     }
+
     let keys = ["remove_keys", "removekeys"]
         .into_iter()
         .flat_map(|key| output.settings.text_of(key).split(','));
@@ -466,6 +479,7 @@ fn add_loki_write(
     if !has_only_lines {
         keys.iter().for_each(|key| events::remove(key, &mut stages));
     }
+
     if !(has_only_lines && is_raw) {
         let message = "the line format is not converted: the generated configuration sends each \
             line as it was read, not the encoded record; the two agree only with `drop_single_key \
@@ -477,12 +491,14 @@ fn add_loki_write(
             converter.report.error(output.settings.line, message);
         }
     }
+
     let receiver = format!("[loki.write.{}.receiver]", output.key);
     stages.set("forward_to", receiver);
     pipeline
         .wiring
         .sinks
         .push(GeneratedBlock::new("loki.process", &output.key, stages));
+
     let mut write = BlockBody::default();
     write.block("endpoint", endpoint);
     pipeline
@@ -541,8 +557,10 @@ fn convert_otlp(
         ignored("logs_body_key_attributes", "labels become attributes"),
         unsupported("add_label", "use an `otelcol.processor.attributes`"),
     ];
+
     convert_settings(converter, PATHS, output.settings);
     let settings = output.settings;
+
     if !has_only_lines(pipeline, output, &[], |input| {
         input.plugin == "opentelemetry"
     }) {
@@ -558,6 +576,7 @@ fn convert_otlp(
             "the generated configuration adds the file name to the attributes of each record";
         converter.report.inexact(settings.line, message);
     }
+
     let grpc = is_on(settings, "grpc");
     let mut client = BlockBody::default();
     let endpoint = build_url(converter, settings, "80", "");
@@ -573,6 +592,7 @@ fn convert_otlp(
         },
     );
     convert_headers(converter, settings, &mut client);
+
     let mut tls = converter.part(TLS, settings);
     if grpc && !is_on(settings, "tls") {
         // A CA would override `insecure`.
@@ -582,12 +602,14 @@ fn convert_otlp(
     if !tls.is_empty() {
         client.block("tls", tls);
     }
+
     if settings.get("http_user").is_some() {
         let credentials = converter.part(BASIC, settings);
         client.set("auth", format!("otelcol.auth.basic.{}.handler", output.key));
         let credentials = GeneratedBlock::new("otelcol.auth.basic", &output.key, credentials);
         pipeline.wiring.sinks.push(credentials);
     }
+
     let mut exporter = BlockBody::default();
     for signal in ["logs", "metrics", "traces"] {
         let uri = settings.text_of(&format!("{signal}_uri"));
@@ -599,6 +621,7 @@ fn convert_otlp(
         }
     }
     exporter.block("client", client);
+
     let component = if grpc {
         "otelcol.exporter.otlp"
     } else {

@@ -34,6 +34,7 @@ pub(super) fn keys(
     if !input.text_of("name").eq_ignore_ascii_case("tail") || is_parsed {
         return None;
     }
+
     let mut keys = BTreeSet::from([
         "log",
         input.text_of("path_key"),
@@ -46,6 +47,7 @@ pub(super) fn keys(
     if multiline.contains("cri") {
         keys.insert("_p");
     }
+
     for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         let settings = filter.settings;
         match filter.plugin.as_str() {
@@ -71,6 +73,7 @@ pub(super) fn keys(
             _ => return None,
         }
     }
+
     keys.remove("");
     Some(keys.into_iter().map(ToOwned::to_owned).collect())
 }

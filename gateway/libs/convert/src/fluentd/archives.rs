@@ -174,6 +174,7 @@ fn format_lines(
         "time_slice_wait",
         "lines are written without waiting for the end of their period",
     );
+
     let (fixed, variable) = template.split_at(template.find(['%', '$']).unwrap_or(template.len()));
     let mut body = BlockBody::default();
     body.set(
@@ -189,9 +190,11 @@ fn format_lines(
         group.set(&member("attributes", PATH_ATTRIBUTE), &path);
         body.set("path_attribute", quote(PATH_ATTRIBUTE));
     }
+
     formatters::inject(output, group);
     let line = formatters::line(output);
     group.set("body", &line.expression);
+
     if !line.has_newline {
         body.set("line_ending", quote(""));
     }

@@ -43,6 +43,7 @@ fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
                 grep_test(rule, rule.required("key"), rule.required("pattern"), group)
             })
             .collect();
+
         for key in (1..=20)
             .filter(|_| has_top_level)
             .map(|number| format!("{kind}{number}"))
@@ -55,6 +56,7 @@ fn convert_grep(filter: &Directive, group: &mut StatementGroup) {
                 None => {}
             }
         }
+
         if !tests.is_empty() {
             group.drop_if(&format!(
                 "{negation}({})",
@@ -99,12 +101,14 @@ fn convert_parser(filter: &Directive, group: &mut StatementGroup) {
         "replace_invalid_sequence",
         "invalid UTF-8 is always replaced",
     );
+
     let field = RecordField::new(filter, "key_name", filter.required("key_name"));
     ParserSettings::from_plugin(filter, "").convert(
         &field.path(),
         !filter.flag("reserve_time", false),
         group,
     );
+
     if filter.flag("remove_key_name_field", false) {
         group.push(format!("{} where {IS_PARSED}", field.deletion()));
     }
@@ -117,6 +121,7 @@ fn convert_parser(filter: &Directive, group: &mut StatementGroup) {
             ),
         );
     }
+
     let values = match filter.text("hash_value_field") {
         Some(key) => format!("{{{}: {PARSED}}}", literal(key)),
         None => PARSED.to_owned(),

@@ -50,6 +50,7 @@ pub(super) fn line(output: &Directive) -> FormattedLine {
         None => (output, output.constant("format").unwrap_or_default(), None),
     };
     section.require("newline", "lf");
+
     let expression = match kind {
         "" | "out_file" => {
             let mut columns = Vec::new();
@@ -60,6 +61,7 @@ pub(super) fn line(output: &Directive) -> FormattedLine {
             columns.extend(section.flag("output_time", true).then_some(time));
             columns.extend(section.flag("output_tag", true).then(|| TAG.to_owned()));
             columns.push("RubyJSON(body)".to_owned());
+
             let delimiter = match section
                 .constant("delimiter")
                 .unwrap_or_default()
@@ -86,6 +88,7 @@ pub(super) fn line(output: &Directive) -> FormattedLine {
             "RubyJSON(body)".to_owned()
         }
     };
+
     section.ignore("utc localtime timezone", "");
     FormattedLine {
         expression,

@@ -14,10 +14,12 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
         "require_ack_response heartbeat_* phi_* recover_wait hard_timeout send_timeout connect_timeout keepalive* expire_dns_cache dns_round_robin ignore_network_errors_at_startup verify_connection_at_startup compress tls_allow_self_signed_cert",
         "each batch is sent uncompressed on its own connection, until a server acknowledges it",
     );
+
     let mut group = StatementGroup::default();
     if output.flag("time_as_integer", false) {
         group.set("time_unix_nano", "time_unix_nano / 1000000000 * 1000000000");
     }
+
     let mut active = Vec::new();
     let mut standby = Vec::new();
     let mut weights = Vec::new();
@@ -35,6 +37,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
             weights.push(weight);
         }
     }
+
     if active.is_empty() {
         output.report(
             DiagnosticLevel::Error,
@@ -47,6 +50,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
             "the servers receive equal shares; to give one more `weight`, repeat it in `endpoints`",
         );
     }
+
     let mut body = BlockBody::default();
     body.set("endpoints", list(&active));
     if !standby.is_empty() {
@@ -55,6 +59,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     if let Some(timeout) = output.duration("ack_response_timeout") {
         body.set("timeout", timeout);
     }
+
     if output.constant("transport") == Some("tls") {
         output.require("tls_verify_hostname", "true");
         let mut tls = output.arguments(&[
@@ -68,6 +73,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
         );
         body.block("tls", tls);
     }
+
     body.block("sending_queue", ordered_queue());
     components.add_exporter("otelcol.exporter.fluentforward", output, body, group)
 }

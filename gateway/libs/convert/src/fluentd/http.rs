@@ -19,9 +19,11 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
     );
     source.report(DiagnosticLevel::Warning, "multipart requests are refused");
     group.refuses_unparsed = true;
+
     let mut body = BlockBody::default();
     body.set("endpoint", address(source, "9880"));
     body.set("max_request_body_size", quote(&size_limit(source)));
+
     // The parameter `time` takes precedence over the record.
     let requested = group.variable(&["time_unix_nano"]);
     let parser = ParserSettings::from_plugin(source, "in_http");
@@ -47,8 +49,10 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
             group.fail_if(&format!("not {IS_PARSED}"));
         }
     }
+
     group.set("body", PARSED);
     group.set_if("time_unix_nano", &requested, &format!("{requested} != 0"));
+
     let origins = source.array("cors_allow_origins");
     if !origins.is_empty() {
         if !origins.iter().any(|it| it == "*") {
@@ -62,6 +66,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
         cors.set("allowed_headers", r#"["*"]"#);
         body.block("cors", cors);
     }
+
     server_tls(source, &mut body);
     body
 }

@@ -41,8 +41,10 @@ impl<'a> IncludedFiles<'a> {
             || PathBuf::from(glob),
             |file| file.path.with_file_name("").join(glob),
         );
+
         let mut found = (self.read)(&pattern.to_string_lossy())?;
         found.retain(|(path, _)| !is_hidden(path, Path::new(glob)));
+
         if found.is_empty() && !glob.contains(['*', '?', '[', '{']) {
             return Err(io::Error::other("the file does not exist"));
         }
@@ -51,6 +53,7 @@ impl<'a> IncludedFiles<'a> {
                 "more than {FILES_MAX} files are included"
             )));
         }
+
         let mut contents = Vec::new();
         for (path, text) in found {
             let first_line = self.next_line;

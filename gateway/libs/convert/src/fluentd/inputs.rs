@@ -69,12 +69,14 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
         "systemd" => return source.unsupported("add a `loki.source.journal`"),
         _ => return source.unsupported("keep it in a Fluentd that forwards to Corten"),
     };
+
     if matches!(source.plugin(), "tail" | "tcp") {
         source.report(
             DiagnosticLevel::Warning,
             "a line longer than 1 MiB is split; raise `max_log_size` if you have such lines",
         );
     }
+
     let label = components.label(source);
     let next = components.add_statements(&label, &[group], next);
     components.add_before(component, &label, body, &next);
@@ -221,6 +223,7 @@ fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
             "tcp"
         }
     };
+
     // The receiver's own parser names and splits the fields differently.
     group.push("keep_keys(attributes, [])");
     group.set("severity_number", "0");
@@ -228,9 +231,11 @@ fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     group.fail_if(&format!("{priority} == nil"));
     group.push(r#"replace_pattern(body, "^<[0-9]+>|\r?\n$", "")"#);
     group.set(SYSLOG_MESSAGE, "body");
+
     let parser = ParserSettings::from_plugin(source, "syslog");
     parser.section.require("with_priority", "true");
     parse_line(&parser, SYSLOG_MESSAGE, false, group);
+
     let mut name = |names: &str, number: String, key: &str| {
         let name = group.stringify(&format!(
             r#"Find(Split("{names}", " "), (index, name) => index == {number})"#
@@ -255,6 +260,7 @@ fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         TAG,
         &format!(r#"Concat([{prefix}, {facility}, {severity}], ".")"#),
     );
+
     let mut body = BlockBody::default();
     let mut listener = BlockBody::default();
     listener.set("listen_address", address(source, "5140"));
@@ -273,10 +279,12 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     );
     source.require("encoding", "utf-8");
     source.require("from_encoding", "utf-8");
+
     let mut body = file_selection(source);
     body.set("include_file_name", "false");
     body.set("include_file_path", "true");
     preserve_whitespace(&mut body);
+
     let parser = ParserSettings::from_plugin(source, "");
     if parser.kind == "multiline_grok" {
         parser.section.skip(DiagnosticLevel::Error, "`multiline_grok` is converted only in a `parser` filter; join the lines with the `multiline` parser first");
@@ -285,6 +293,7 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         .duration("multiline_flush_interval")
         .filter(|_| parser.kind == "multiline");
     body.set("force_flush_period", flush.unwrap_or_else(|| quote("0s")));
+
     if parser.kind == "multiline" {
         let key = "format_firstline";
         let mut multiline = BlockBody::default();
@@ -296,6 +305,7 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
             expression(&format!("^.*?(?:{regex})")),
         );
         body.block("multiline", multiline);
+
         if source.flag("emit_unmatched_lines", false) {
             source.report(DiagnosticLevel::Inexact, "the lines before a file's first entry become one `unmatched_line`, whereas Fluentd emits each");
         }
@@ -303,12 +313,14 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     } else {
         body.set("preserve_empty_lines", "true");
     }
+
     if let Some(path) = source.text("pos_file") {
         let mut positions = BlockBody::default();
         positions.set("format", quote("fluentd"));
         positions.set("paths", list(&[expression(path)]));
         body.block("legacy_positions", positions);
     }
+
     file_tag(source, group);
     parse_line(
         &parser,
@@ -329,6 +341,7 @@ fn file_selection(source: &Directive) -> BlockBody {
     if path.contains('%') || excluded.iter().any(|it| it.contains('%')) {
         source.reject("path", "replace the date directives with `*`");
     }
+
     let mut body = BlockBody::default();
     let delimiter = source.constant("path_delimiter").unwrap_or(",");
     let include = if is_dynamic(path) {
@@ -347,6 +360,7 @@ fn file_selection(source: &Directive) -> BlockBody {
         )
     };
     body.set("include", include);
+
     excluded.extend(hidden_paths(source, path, delimiter));
     if !excluded.is_empty() {
         body.set(
@@ -354,6 +368,7 @@ fn file_selection(source: &Directive) -> BlockBody {
             list(&excluded.iter().map(|it| expression(it)).collect::<Vec<_>>()),
         );
     }
+
     if let Some(age) = source.duration("limit_recently_modified") {
         body.set("exclude_older_than", age);
     }

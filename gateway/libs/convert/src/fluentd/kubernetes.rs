@@ -122,6 +122,7 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
     for (attribute, field) in POD_FIELDS {
         group.set(&member(TARGET, field), &member(RESOURCE, attribute));
     }
+
     let patterns: Vec<_> = filter
         .array("annotation_match")
         .iter()
@@ -129,6 +130,7 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
         .collect();
     let annotations = format!("(.*(?:{}).*)", patterns.join("|"));
     let has_labels = !filter.flag("skip_labels", false);
+
     for (from, prefix, is_read) in [
         ("pod", "", true),
         (
@@ -155,6 +157,7 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
             group.set_if(&member(TARGET, &field), &map, &format!("Len({map}) > 0"));
         }
     }
+
     extract
 }
 

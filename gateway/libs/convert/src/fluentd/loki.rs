@@ -72,6 +72,7 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
             );
             let name = crate::events::label_name(key);
             let path = field.path();
+
             group.set_if(
                 &member("attributes", &name),
                 &path,
@@ -86,6 +87,7 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
             names.push(name);
         }
     }
+
     for (name, value) in output.hash("extra_labels") {
         if value.contains("#{") {
             output.reject(
@@ -96,12 +98,14 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
         group.set(&member("attributes", &name), &quote(&value));
         names.push(name);
     }
+
     if names.is_empty() {
         output.report(
             DiagnosticLevel::Error,
             "Loki requires a label; set `extra_labels` or add a `<label>` section",
         );
     }
+
     group.set(
         r#"attributes["loki.attribute.labels"]"#,
         &quote(&names.join(",")),

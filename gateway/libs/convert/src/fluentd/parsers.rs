@@ -160,6 +160,7 @@ impl<'a> ParserSettings<'a> {
         call: &mut ParseCall,
     ) -> Option<DefaultTime> {
         let section = self.section;
+
         match self.kind {
             "in_http" => Some(DefaultTime::Number),
             "csv" | "tsv" => {
@@ -235,6 +236,7 @@ impl<'a> ParserSettings<'a> {
 
     fn built_in_regex(&self, source: &str) -> Option<(String, DefaultTime)> {
         let section = self.section;
+
         match self.kind {
             "apache2" => Some((
                 access_log(

@@ -28,6 +28,7 @@ impl<'a> ChunkKeys<'a> {
             period: DAY,
             zone: "",
         };
+
         if let Some(buffer) = output.section("buffer") {
             if !buffer.argument.is_empty() {
                 chunk.keys = buffer
@@ -36,6 +37,7 @@ impl<'a> ChunkKeys<'a> {
                     .map(|it| it.trim_matches([' ', '"']))
                     .collect();
             }
+
             if chunk.has("time") {
                 chunk.period = buffer.seconds("timekey").map_or(DAY, |it| it as u64);
                 chunk.zone = if buffer.flag("timekey_use_utc", false) {
@@ -53,6 +55,7 @@ impl<'a> ChunkKeys<'a> {
                 (chunk.period, chunk.zone) = (unit.map_or(DAY, |it| it.1), time::zone(output));
             }
         }
+
         chunk
     }
 

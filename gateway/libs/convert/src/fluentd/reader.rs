@@ -57,6 +57,7 @@ fn include_files(
             "`@include` is nested too deeply; check that no file includes itself",
         ));
     }
+
     let glob = glob.trim_start_matches("file://");
     let found = if is_dynamic(glob) || glob.contains("://") {
         Err(std::io::Error::other(
@@ -65,6 +66,7 @@ fn include_files(
     } else {
         files.open(line, glob)
     };
+
     match found {
         Err(error) => parent.report_line(
             DiagnosticLevel::Error,
@@ -136,6 +138,7 @@ impl<'a> DirectiveReader<'a> {
         loop {
             self.until(|it| !it.is_whitespace());
             let line = self.line;
+
             if self.rest.is_empty() {
                 return match depth - self.file_depth {
                     0 => Ok(directive),
@@ -166,6 +169,7 @@ impl<'a> DirectiveReader<'a> {
                     directive.push_parameter(key, value, line);
                 }
             }
+
             self.end_line()?;
         }
     }

@@ -11,6 +11,7 @@ use crate::{body::quote, events::escape, report::DiagnosticLevel};
 /// The first rule that matches sets the tag. An event whose tag stays the same is dropped.
 pub(super) fn convert(output: &Directive) -> StatementGroup {
     output.ignore("emit_mode", "");
+
     let mut group = StatementGroup::default();
     let old = group.variable(&[TAG]);
     let new = group.variable(&[]);
@@ -20,6 +21,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
             quote(&format!(r"^{}\.?", escape(prefix)))
         ));
     }
+
     let capitalizes = output.flag("capitalize_regex_backreference", false);
     let rules = output.sections(&["rule"]);
     if rules.is_empty() {
@@ -28,6 +30,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
             "a `<rule>` is required; write each `rewriteruleN` as one",
         );
     }
+
     for rule in rules {
         if rule.text("label").is_some() {
             rule.reject(
@@ -35,18 +38,21 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
                 "set `@label` on the output, or match the new tag with a `relabel` output",
             );
         }
+
         let value = group.stringify(&RecordField::new(rule, "key", rule.required("key")).path());
         let template = rule.required_text("tag");
         let is_inverted = rule.flag("invert", false);
         let Some(regex) = ruby_regex(rule, "pattern", rule.required("pattern")) else {
             continue;
         };
+
         let is_match = format!("IsMatch({value}, {})", quote(&regex));
         let condition = if is_inverted {
             format!("not {is_match}")
         } else {
             format!(r#"{value} != "" and {is_match}"#)
         };
+
         let sources = TagSources {
             tag: &old,
             value: &value,
@@ -58,6 +64,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
             None => rule.reject("tag", "the placeholders are `${tag}`, `${tag_parts[N]}`, `${hostname}`, and `$N` for a group of the pattern"),
         }
     }
+
     group.drop_if(&format!("{new} == nil or {new} == {TAG}"));
     group.set(TAG, &new);
     group

@@ -13,6 +13,7 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
         keeps_types: filter.flag("auto_typecast", true),
         has_bare_fields: false,
     };
+
     // All values are computed first, because they see the original record.
     let mut members = Vec::new();
     for record in filter.sections(&["record"]) {
@@ -23,6 +24,7 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
             }
         }
     }
+
     if filter.flag("renew_record", false) {
         let keep_keys: Vec<_> = filter
             .array("keep_keys")
@@ -31,6 +33,7 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
             .collect();
         group.push(format!("keep_keys(body, {})", list(&keep_keys)));
     }
+
     for member in members {
         // Unlike `set`, this also assigns null.
         group.push(format!(r#"merge_maps(body, {{{member}}}, "upsert")"#));
@@ -144,6 +147,7 @@ impl PlaceholderSyntax {
     fn placeholder(&self, code: &str) -> Option<String> {
         let code = if self.is_ruby { code.trim() } else { code };
         let inside = |open: &str, close: char| code.strip_prefix(open)?.strip_suffix(close);
+
         if let Some(index) = inside("tag_parts[", ']') {
             return tag_part(TAG, index);
         }
@@ -156,6 +160,7 @@ impl PlaceholderSyntax {
                 return Some(format!(r#"ExtractPatterns({TAG}, "{regex}")["part"]"#));
             }
         }
+
         if let Some(key) = inside("record[", ']').filter(|key| self.is_ruby || key.starts_with('"'))
         {
             return Some(member("body", ruby_string(key)?));
@@ -165,11 +170,13 @@ impl PlaceholderSyntax {
                 Some(member(&path, ruby_string(key)?))
             });
         }
+
         if self.is_ruby
             && let Some(time) = convert_time_call(code)
         {
             return Some(time);
         }
+
         match code {
             "tag" => Some(TAG.to_owned()),
             "time" if !self.is_ruby => Some(r#"RubyTime(time, "%F %T %z")"#.to_owned()),

@@ -114,6 +114,7 @@ fn series(
 ) -> Vec<GeneratedBlock> {
     let receiver = format!("prometheus.relabel.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
+
     let mut relabel = BlockBody::default();
     relabel.set("forward_to", list(&receivers(source)));
     let mut rule = |arguments: &[(&str, String)]| {
@@ -123,6 +124,7 @@ fn series(
             .for_each(|(name, value)| rule.set(name, value.as_str()));
         relabel.block("rule", rule);
     };
+
     rule(&[
         ("source_labels", list(&[quote("__name__")])),
         ("regex", quote("(.+)_duration_milliseconds(.*)")),
@@ -137,6 +139,7 @@ fn series(
         ("regex", quote("span_name")),
         ("action", quote("labeldrop")),
     ]);
+
     let labels = source.settings.get("const_labels");
     for label in labels.map(YamlNode::entries).unwrap_or_default() {
         rule(&[
@@ -144,6 +147,7 @@ fn series(
             ("replacement", converter.text(&label.value)),
         ]);
     }
+
     vec![GeneratedBlock::new(
         "prometheus.relabel",
         source.label,

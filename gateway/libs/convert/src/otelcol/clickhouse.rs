@@ -73,6 +73,7 @@ fn convert_client(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
     let endpoint = exporter.text_of("endpoint");
     let line = exporter.get("endpoint").unwrap_or(exporter).line;
     let (address, query) = endpoint.split_once('?').unwrap_or((endpoint, ""));
+
     let mut is_secure = exporter
         .get("tls")
         .is_some_and(|tls| tls.text_of("insecure") != "true");
@@ -83,6 +84,7 @@ fn convert_client(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
             (key, _) => converter.report.error(line, format!("the parameter `{key}` of `endpoint` is not converted; set the exporter's own key instead")),
         }
     }
+
     let mut url = address.to_owned();
     if let Some((scheme, rest)) = address.split_once("://") {
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -90,6 +92,7 @@ fn convert_client(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
             body.set("database", converter.variables.expression(database));
         }
         url = format!("{scheme}://{authority}");
+
         if !matches!(scheme, "http" | "https") {
             let (native, scheme, port) = if is_secure {
                 (":9440", "https", 8443)
@@ -106,6 +109,7 @@ fn convert_client(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
             }
         }
     }
+
     let mut client = BlockBody::default();
     client.set("endpoint", converter.variables.expression(&url));
     client.append(converter.part(CLIENT, exporter));

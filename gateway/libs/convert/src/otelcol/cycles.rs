@@ -21,6 +21,7 @@ pub(super) fn has_cycle(pipelines: &[CollectorPipeline], connectors: &YamlNode) 
                 .map(|id| vec![(processor_scope, id.as_str())]),
         );
         stages.push(connectors_in(&pipeline.exporters, connectors));
+
         for pair in stages.windows(2) {
             for source in &pair[0] {
                 consumers
@@ -30,10 +31,12 @@ pub(super) fn has_cycle(pipelines: &[CollectorPipeline], connectors: &YamlNode) 
             }
         }
     }
+
     let mut inputs: HashMap<Instance<'_>, usize> = HashMap::new();
     for consumer in consumers.values().flatten() {
         *inputs.entry(*consumer).or_default() += 1;
     }
+
     let mut ready: Vec<_> = consumers
         .keys()
         .copied()
@@ -48,6 +51,7 @@ pub(super) fn has_cycle(pipelines: &[CollectorPipeline], connectors: &YamlNode) 
             }
         }
     }
+
     !consumers.is_empty()
 }
 

@@ -89,6 +89,7 @@ fn configured_servers(
         return Vec::new();
     }
     converter.part(METRICS, metrics);
+
     let mut servers = Vec::new();
     let mut pushers = Vec::new();
     for reader in metrics
@@ -106,6 +107,7 @@ fn configured_servers(
             }
         }
     }
+
     let address = metrics.get("address").filter(|address| !address.is_off());
     if servers.is_empty() && (address.is_some() || metrics.get("readers").is_none()) {
         let mut server = BlockBody::default();
@@ -114,6 +116,7 @@ fn configured_servers(
         }
         servers.push(server);
     }
+
     servers.append(&mut pushers);
     if !servers.is_empty() {
         let message =

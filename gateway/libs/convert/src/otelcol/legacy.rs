@@ -29,6 +29,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
             }
         }
     }
+
     for receiver in children(root, "receivers") {
         if let Some(protocols) = receiver.value.get_mut("protocols") {
             apply_enabled(
@@ -54,6 +55,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
             upgrade_server(&mut protocol.value);
         }
     }
+
     for MapEntry { key, value, .. } in children(root, "exporters") {
         let kind = parts(key).0;
         if kind == "prometheus" {
@@ -64,6 +66,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         if matches!(kind, "debug" | "logging") {
             upgrade_log_level(value);
         }
+
         if let Some(queue) = value.get_mut("sending_queue") {
             apply_enabled(queue, &["batch"]);
             queue.relocate("blocking", &["block_on_overflow"]);
@@ -71,6 +74,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         if let Some(headers) = value.get_mut("headers") {
             header_pairs_to_map(headers);
         }
+
         if matches!(kind, "otlp" | "otlp_grpc") {
             value.relocate("user_agent", &["headers", "user-agent"]);
         }
@@ -87,6 +91,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
             }
         }
     }
+
     for processor in children(root, "processors") {
         split_list(converter, &mut processor.value, "detectors");
         // The Collector prefers the absolute limit.
@@ -106,6 +111,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
             upgrade_filter(&mut processor.value);
         }
     }
+
     let pipelines = root
         .get("service")
         .and_then(|service| service.get("pipelines"));
@@ -263,6 +269,7 @@ fn upgrade_filter(filter: &mut YamlNode) {
             ],
         )
     };
+
     if let Some(profiles) = filter
         .get_mut("profiles")
         .filter(|it| !it.entries().is_empty())
@@ -275,6 +282,7 @@ fn upgrade_filter(filter: &mut YamlNode) {
         *profiles = YamlNode::sequence(profiles.line, groups);
     }
     filter.relocate("profiles", &["profile_conditions"]);
+
     for list in filter
         .entries_mut()
         .iter_mut()
@@ -304,11 +312,13 @@ fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &M
             .filter_map(YamlNode::text)
             .collect()
     };
+
     let (retries, processors): (Vec<&str>, Vec<&str>) = ids("processors")
         .into_iter()
         .partition(|id| parts(id).0 == "queued_retry");
     let name = pipeline.key.as_str();
     let mut changes = json!({});
+
     if !retries.is_empty() {
         converter.report.add(
             DiagnosticLevel::Info,
@@ -317,6 +327,7 @@ fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &M
         );
         changes = json!({name: {"processors": processors}});
     }
+
     if let Some(at) = processors
         .iter()
         .position(|id| parts(id).0 == "spanmetrics")
@@ -335,6 +346,7 @@ fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &M
             rest: {"receivers": [forward], "processors": processors[at + 1..], "exporters": ids("exporters")},
         });
     }
+
     root.overlay_at(
         &["service", "pipelines"],
         YamlNode::from_json(pipeline.line, &changes),
@@ -354,6 +366,7 @@ fn add_spanmetrics(converter: &mut Converter, root: &mut YamlNode, id: &str) -> 
         "latency_histogram_buckets",
         &["histogram", "explicit", "buckets"],
     );
+
     let group = format!("{}_processor", id.replace('/', "_"));
     let [connector, transform, pipeline] =
         ["spanmetrics", "transform", "metrics"].map(|kind| format!("{kind}/{group}"));
@@ -380,8 +393,10 @@ fn add_spanmetrics(converter: &mut Converter, root: &mut YamlNode, id: &str) -> 
             "receivers": [connector], "processors": [transform], "exporters": [exporter],
         }}},
     });
+
     root.overlay(YamlNode::from_json(line, &added));
     root.overlay_at(&["connectors", connector.as_str()], settings);
+
     converter.report.inexact(line, format!("`{id}` becomes a connector: `calls_total` and `latency` have its scope name and no unit"));
     Some(connector)
 }

@@ -27,6 +27,7 @@ pub(super) fn configuration(converter: &mut Converter, root: &YamlNode) -> YamlN
             .collect(),
         _ => return root.clone(),
     };
+
     let [config] = candidates[..] else {
         let message = format!(
             "expected one Collector configuration in the {kind}, found {}",
@@ -37,6 +38,7 @@ pub(super) fn configuration(converter: &mut Converter, root: &YamlNode) -> YamlN
             .add(DiagnosticLevel::Critical, root.line, message);
         return YamlNode::default();
     };
+
     converter.report.warn(root.line, format!("only the Collector configuration in the first {kind} is converted, not the rest of the manifest"));
     let Some(text) = config.text() else {
         return config.clone();

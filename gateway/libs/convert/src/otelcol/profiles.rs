@@ -37,6 +37,7 @@ pub(super) fn are_convertible(
         .map(YamlNode::entries)
         .unwrap_or_default();
     let mut are_convertible = true;
+
     for entry in pipelines
         .iter()
         .filter(|entry| parts(&entry.key).0 == SIGNAL)
@@ -44,6 +45,7 @@ pub(super) fn are_convertible(
         let Some((section, id)) = first_unsupported(root, &entry.value) else {
             continue;
         };
+
         are_convertible = false;
         let message = format!("`{id}` is not supported for profiles; OTLP profiles are refused");
         // OTLP clients get an error, but the data of other receivers would be missing silently.
@@ -59,6 +61,7 @@ pub(super) fn are_convertible(
             converter.report.inexact(entry.line, message);
         }
     }
+
     are_convertible
 }
 
@@ -100,6 +103,7 @@ fn reads_profile_fields(processor: &YamlNode) -> bool {
             .collect()
     };
     let lists = ["profile_conditions", "profile_statements"].map(|key| processor.get(key));
+
     lists
         .into_iter()
         .flatten()
@@ -109,6 +113,7 @@ fn reads_profile_fields(processor: &YamlNode) -> bool {
             if !context.is_empty() {
                 return !matches!(context, "resource" | "scope");
             }
+
             let statements = texts(group.get("statements").or(Some(group)));
             let conditions = texts(group.get("conditions"));
             ottl::StatementSequence::for_profiles(

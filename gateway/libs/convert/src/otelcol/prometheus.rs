@@ -351,9 +351,11 @@ fn convert_credentials(
             ],
         ),
     ];
+
     // An extension without settings is null.
     let extension = &root.get("extensions")?.entry(id)?.value;
     let mut body = BlockBody::default();
+
     match parts(id).0 {
         "basicauth" | "basic_auth" => {
             let arguments = converter.part(BASIC, extension.get("client_auth")?);

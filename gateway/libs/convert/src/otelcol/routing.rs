@@ -53,6 +53,7 @@ impl PipelineBuilder<'_> {
             "true",
             "use `action: copy` to match several routes",
         );
+
         let mut body = BlockBody::default();
         for route in settings
             .get("table")
@@ -66,6 +67,7 @@ impl PipelineBuilder<'_> {
             );
             body.block("route", block);
         }
+
         body.block(
             "output",
             self.output_to(converter, id, settings.get("default_pipelines")),
@@ -95,6 +97,7 @@ impl PipelineBuilder<'_> {
                 ),
             }
         }
+
         let mut output = BlockBody::default();
         for signal in SIGNALS {
             let of_signal = pipelines

@@ -163,11 +163,13 @@ fn report_signals(
         .root
         .get("service")
         .and_then(|service| service.get("pipelines"));
+
     for pipeline in pipelines.map(YamlNode::entries).unwrap_or_default() {
         let ids = pipeline.value.get("exporters").map(YamlNode::elements);
         for id in ids.unwrap_or_default().iter().filter_map(YamlNode::text) {
             let entry = source.root.get("exporters").and_then(|all| all.entry(id));
             let is_this = entry.is_some_and(|entry| std::ptr::eq(&entry.value, source.settings));
+
             if is_this && parts(&pipeline.key).0 == "traces" && mode == Some("ecs") {
                 let message =
                     format!("`{id}` supports only logs in the `ecs` mode; use `otel` for traces");

@@ -153,6 +153,7 @@ pub(super) fn convert(converter: &mut Converter, stages: &YamlNode, body: &mut B
             converter.report.error(stage.line, message);
             continue;
         };
+
         let name = entry.key.as_str();
         let value = &entry.value;
         let known = STAGES.iter().find(|(key, ..)| *key == name);

@@ -62,6 +62,7 @@ pub(super) fn components(
     let single = root
         .get("client")
         .filter(|client| !client.text_of("url").is_empty());
+
     let mut blocks = Vec::new();
     let mut receivers = Vec::new();
     for (at, client) in clients.iter().chain(single).enumerate() {
@@ -73,11 +74,13 @@ pub(super) fn components(
         ));
         receivers.push(format!("loki.write.{label}.receiver"));
     }
+
     if let Some(wanted) = root.entry("scrape_configs").filter(|_| blocks.is_empty()) {
         let message = "there are no `clients`, so all lines are discarded; add a `loki.write` and list \
              its `receiver` in `forward_to`";
         converter.report.warn(wanted.line, message);
     }
+
     (blocks, receivers)
 }
 

@@ -38,10 +38,12 @@ impl ProgramEffects {
             VrlExpr::Field(path) if affects_output(path, read) => Some(path),
             _ => None,
         };
+
         let mut inputs = Vec::new();
         if let Some(value) = value {
             value.paths(&mut |path| inputs.push(path.to_owned()));
         }
+
         let may_be_missing = inputs.iter().any(|path| {
             !path.is_empty() && !is_from_source(path) && !self.constants.contains(path)
         });
@@ -51,6 +53,7 @@ impl ProgramEffects {
         // After a parser has failed, copying one of its fields has no effect either.
         let is_skipped = self.has_fallible_function
             || self.has_fallible_parser && inputs.iter().any(|path| is_from_source(path));
+
         let reason = if (is_parser || is_function) && !self.changed.is_empty() {
             Some("if it fails, Vector undoes the earlier statements, but stages do not")
         } else if is_skipped && target.is_some() {
@@ -62,6 +65,7 @@ impl ProgramEffects {
         } else {
             value.and_then(dialect_difference)
         };
+
         if matches!(value, Some(VrlExpr::Literal(_))) {
             self.constants.extend(target.cloned());
         }

@@ -86,8 +86,10 @@ pub(super) fn stages(
             });
         }
     }
+
     check_deleted_fields(converter, &statements);
     check_variables(vector, converter, &statements);
+
     let mut effects = ProgramEffects::default();
     for (line, statement) in statements {
         if matches!(&statement, VrlStatement::Do(VrlExpr::Call(call, _)) if call == "log") {
@@ -273,6 +275,7 @@ impl RemapConverter<'_> {
         if !matches!(input.bare(), VrlExpr::Field(path) if path == "message") {
             return Err(UNSUPPORTED);
         }
+
         let pattern = match (call.as_str(), options) {
             ("parse_json" | "parse_logfmt" | "parse_key_value", []) => None,
             ("parse_regex", [pattern]) => match self.resolve(pattern) {
@@ -283,6 +286,7 @@ impl RemapConverter<'_> {
             },
             _ => return Err(UNSUPPORTED),
         };
+
         // Each label with the name of its extracted value, and each value with its key in the line.
         let mut labels = Vec::new();
         let mut keys = Vec::new();
@@ -298,6 +302,7 @@ impl RemapConverter<'_> {
             if pattern.as_ref().is_some_and(|it| !has_group(it, key)) {
                 continue;
             }
+
             // A missing key must not erase the value that the source set.
             let is_source_field = SOURCE_FIELDS.contains(&path.as_str()) || path.starts_with('_');
             let value = match (&pattern, prefix) {
@@ -310,6 +315,7 @@ impl RemapConverter<'_> {
             labels.push((name(path), quote(source)));
             keys.push((value, key));
         }
+
         // A parsed `message` key replaces the event's message.
         let sets_message = prefix.is_empty()
             && !self.encodes_fields
@@ -320,6 +326,7 @@ impl RemapConverter<'_> {
         if keys.is_empty() {
             return Ok(());
         }
+
         let mut stage = BlockBody::default();
         let object = |format: fn(&str) -> String| {
             let keys = keys.iter();
@@ -347,6 +354,7 @@ impl RemapConverter<'_> {
             }
         };
         self.stages.block(block, stage);
+
         events::values("stage.labels", labels, self.stages);
         if sets_message {
             self.output("message");

@@ -108,6 +108,7 @@ pub(super) fn convert<'a>(
                     "lines are printed as they were read, without the other fields of the event";
                 converter.report.inexact(sink.line, message);
             }
+
             let key = label(&sink.key);
             for (component, port) in CONSOLES {
                 if vector.wiring.names(&format!("{component}.{key}.{port}")) {
@@ -301,6 +302,7 @@ fn convert_loki<'a>(
         ignored("remove_timestamp", "log lines have no named fields"),
         unsupported("proxy", "set `proxy_url` in the generated configuration"),
     ];
+
     let mut endpoint = BlockBody::default();
     let path = sink.value.get("path").and_then(YamlNode::text);
     let path = path.unwrap_or("/loki/api/v1/push");
@@ -309,6 +311,7 @@ fn convert_loki<'a>(
         "url",
         converter.variables.expression(&format!("{url}{path}")),
     );
+
     let mut stages = BlockBody::default();
     let tenant = template(sink.value.text_of("tenant_id"));
     match tenant.as_slice() {
@@ -324,15 +327,18 @@ fn convert_loki<'a>(
             endpoint.set("tenant_id", converter.variables.expression(tenant));
         }
     }
+
     endpoint.append(convert_settings(converter, ENDPOINT, &sink.value));
     add_label_stages(vector, converter, sink, &mut stages);
     check_encoding(converter, sink, &mut stages);
+
     let key = label(&sink.key);
     stages.set("forward_to", list(&[format!("loki.write.{key}.receiver")]));
     vector
         .wiring
         .sinks
         .push(block("loki.process", &sink.key, stages));
+
     let mut write = BlockBody::default();
     write.block("endpoint", endpoint);
     vector
@@ -352,10 +358,12 @@ fn check_encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut Block
             "the timestamp is sent separately from the line",
         ),
     ];
+
     let Some(encoding) = sink.value.get("encoding") else {
         return;
     };
     converter.part(ENCODING, encoding);
+
     if encodes_fields(sink) {
         let message = "this `codec` is not converted: the generated configuration sends each line \
             as it was read, not the encoded event; only `text` and `raw_message` are exact";
@@ -369,6 +377,7 @@ fn check_encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut Block
             converter.report.inexact(encoding.line, message);
         }
     }
+
     let fields = encoding.get("except_fields").map(YamlNode::elements);
     for field in fields.unwrap_or_default() {
         let path = field.text().unwrap_or_default().trim_start_matches('.');
@@ -396,9 +405,11 @@ fn add_label_stages<'a>(
         let Some(templates) = sink.value.get(key) else {
             continue;
         };
+
         let mut fixed = Vec::new();
         let mut found = Vec::new();
         let mut all = false;
+
         for entry in templates.entries() {
             let target = label_name(&entry.key);
             let text = entry.value.text().unwrap_or_default();
@@ -406,6 +417,7 @@ fn add_label_stages<'a>(
                 ([(true, path)], Some(kind)) if path == "source_type" => kind,
                 _ => text,
             };
+
             match template(text).as_slice() {
                 // The Kubernetes source creates these labels.
                 [(true, path)]
@@ -444,6 +456,7 @@ fn add_label_stages<'a>(
                         .map(|(_, path)| format!(" .{}", name(path)))
                         .collect();
                     let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
+
                     let mut stage = BlockBody::default();
                     // Another label may still need the field that has this label's name.
                     let rendered = format!("rendered_{target}");
@@ -455,6 +468,7 @@ fn add_label_stages<'a>(
                 _ => fixed.push((target, converter.variables.expression(text))),
             }
         }
+
         if all {
             events::with_pod_labels(found, fixed, &vector.read, stages);
         } else if key == "labels" {
@@ -506,6 +520,7 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
             "series go stale when they stop receiving samples",
         ),
     ];
+
     let write = convert_settings(converter, WRITE, &sink.value);
     vector
         .wiring
@@ -544,13 +559,16 @@ fn convert_otlp<'a>(
         unsupported("only_fields", ALL_FIELDS),
     ];
     const FIELDS: &[FieldMapping] = &[elsewhere("protocol")];
+
     convert_settings(converter, FIELDS, &sink.value);
+
     let nothing = YamlNode::default();
     let protocol = sink.value.get("protocol").unwrap_or(&nothing);
     converter.convert(PROTOCOL, protocol);
     if let Some(encoding) = protocol.get("encoding") {
         converter.part(ENCODING, encoding);
     }
+
     let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
     if vector.source_kinds(sink).iter().any(is_lines) {
         let message = "this sink is not converted exactly: the generated configuration builds \
@@ -561,6 +579,7 @@ fn convert_otlp<'a>(
         let message = "this sink is not converted exactly: `otelcol.receiver.fluentforward` maps records to OTLP in its own way";
         converter.report.inexact(sink.line, message);
     }
+
     let uri = protocol.text_of("uri");
     let mut client = BlockBody::default();
     let mut exporter = BlockBody::default();
@@ -582,11 +601,13 @@ fn convert_otlp<'a>(
             client.set("endpoint", converter.variables.expression(uri));
         }
     }
+
     convert_request(converter, protocol, &mut client);
     let tls = client_tls(converter, protocol);
     if !tls.is_empty() {
         client.block("tls", tls);
     }
+
     if let Some(auth) = protocol.get("auth") {
         let key = label(&sink.key);
         let (component, credentials) = match converter.constant(auth, "strategy") {
@@ -603,12 +624,14 @@ fn convert_otlp<'a>(
                 ("otelcol.auth.bearer", converter.convert(BEARER, auth))
             }
         };
+
         client.set("auth", format!("{component}.{key}.handler"));
         vector
             .wiring
             .sinks
             .push(block(component, &sink.key, credentials));
     }
+
     exporter.block("client", client);
     vector
         .wiring

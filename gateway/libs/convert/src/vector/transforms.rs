@@ -214,12 +214,14 @@ fn convert_metric_tags(
     transform: &MapEntry,
 ) {
     convert_settings(converter, REMAP, transform);
+
     let tag = |expression: &vrl::VrlExpr| match expression {
         vrl::VrlExpr::Field(path) => path.strip_prefix("tags.").map(label_name),
         _ => None,
     };
     let mut relabel = BlockBody::default();
     let program = transform.value.get("source").cloned().unwrap_or_default();
+
     for (line, statement) in remap::statements(&program) {
         let mut rule = BlockBody::default();
         match &statement {
@@ -249,6 +251,7 @@ fn convert_metric_tags(
         }
         relabel.block("rule", rule);
     }
+
     let receivers = vector.receivers(&transform.key, "", DataModel::Series);
     relabel.set("forward_to", list(&receivers));
     vector
@@ -308,7 +311,9 @@ fn convert_route(vector: &mut VectorTopology<'_>, converter: &mut Converter, tra
         elsewhere("routes"),
         elsewhere("reroute_unmatched"),
     ];
+
     convert_settings(converter, FIELDS, transform);
+
     let exclusive = transform.value.text_of("type") == "exclusive_route";
     let mut before: Vec<String> = Vec::new();
     for (output, condition) in list_routes(transform) {
@@ -332,6 +337,7 @@ fn convert_route(vector: &mut VectorTopology<'_>, converter: &mut Converter, tra
         }
         add_loki_process(vector, transform, output, stages);
     }
+
     let rest = vector.consumers(&transform.key, "_unmatched", DataModel::Lines);
     if !rest.is_empty() {
         let message = format!(
@@ -365,11 +371,14 @@ fn convert_sample(
             "the sample rate is not recorded in the lines",
         ),
     ];
+
     convert_settings(converter, FIELDS, transform);
+
     let number = |key| transform.value.text_of(key).parse::<f64>().ok();
     let rate = number("rate")
         .filter(|rate| *rate > 0.0)
         .map(|rate| 1.0 / rate);
+
     let mut stages = BlockBody::default();
     match number("ratio").or(rate) {
         Some(rate) => {
@@ -399,9 +408,12 @@ fn convert_throttle(
         unsupported("exclude", "wrap the `stage.limit` in a `stage.match`"),
         ignored("internal_metrics", "dropped lines are counted in a metric"),
     ];
+
     convert_settings(converter, FIELDS, transform);
+
     let number = |key| transform.value.text_of(key).parse::<f64>().ok();
     let window = number("window_secs").filter(|window| *window > 0.0);
+
     let mut stages = BlockBody::default();
     match (number("threshold"), window) {
         (Some(threshold), Some(window)) => {
@@ -409,6 +421,7 @@ fn convert_throttle(
             stage.set("rate", (threshold / window).to_string());
             stage.set("burst", format!("{}", threshold.round()));
             stage.set("drop", "true");
+
             let key = super::template(transform.value.text_of("key_field"));
             match key.as_slice() {
                 [(true, path)] if path != "message" => {
@@ -429,5 +442,6 @@ fn convert_throttle(
             converter.report.error(transform.line, message);
         }
     }
+
     add_loki_process(vector, transform, "", stages);
 }

@@ -117,6 +117,7 @@ fn lex(text: &str) -> Vec<(VrlToken, usize)> {
     let mut tokens = Vec::new();
     let mut rest = text;
     let mut line = 0;
+
     while let Some(first) = rest.chars().next() {
         let (token, length) = match first {
             '\n' => (Some(VrlToken::End), 1),
@@ -161,10 +162,12 @@ fn lex(text: &str) -> Vec<(VrlToken, usize)> {
                 None => (Some(VrlToken::Sign("%")), first.len_utf8()),
             },
         };
+
         tokens.extend(token.map(|token| (token, line)));
         line += rest[..length].matches('\n').count();
         rest = &rest[length..];
     }
+
     tokens.push((VrlToken::End, line));
     tokens
 }
@@ -362,6 +365,7 @@ impl<'a> VrlParser<'a> {
         if depth > NESTING_MAX {
             return None;
         }
+
         match self.next()? {
             VrlToken::Text(text) | VrlToken::Number(text) => Some(VrlExpr::Literal(text.clone())),
             VrlToken::Pattern(pattern) => Some(VrlExpr::Pattern(pattern.clone())),
@@ -388,6 +392,7 @@ impl<'a> VrlParser<'a> {
                     }
                     return Some(call);
                 }
+
                 if fails {
                     self.at = at;
                 }
@@ -416,11 +421,13 @@ impl<'a> VrlParser<'a> {
                     }
                     _ => return None,
                 };
+
                 if position != values.len() {
                     return None;
                 }
                 value = self.expression(depth + 1)?;
             }
+
             values.push(value);
             if !self.eat(",") {
                 return self.eat(end).then_some(values);
@@ -488,8 +495,10 @@ mod tests {
                     p, err = parse_regex(.message, r'it\\'s (?P<a>\\d+)')\nif .a == 1 {\n  .b = 2\n}\n.c = .d ?? \
                     \"x\"; .\"e f\".g = 1_000\n.h = .i\n  || .j\n";
         let found = program(text);
+
         let lines: Vec<_> = found.iter().map(|(line, _)| *line).collect();
         assert_eq!(lines, [1, 3, 4, 5, 6, 9, 9, 10]);
+
         let statements: Vec<_> = found.into_iter().map(|(_, statement)| statement).collect();
         assert_eq!(
             statements[0],
@@ -501,6 +510,7 @@ mod tests {
         assert!(
             matches!(&statements[2], VrlStatement::Merge(VrlExpr::Field(all), VrlExpr::Call(..)) if all.is_empty())
         );
+
         let VrlStatement::Set(VrlExpr::Variable(name), VrlExpr::Call(_, arguments)) =
             &statements[3]
         else {
@@ -511,6 +521,7 @@ mod tests {
             arguments[1],
             VrlExpr::Pattern("it's (?P<a>\\d+)".to_owned())
         );
+
         assert_eq!(statements[4], VrlStatement::Other);
         assert_eq!(statements[5], VrlStatement::Other);
         assert!(

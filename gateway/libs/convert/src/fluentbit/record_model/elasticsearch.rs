@@ -106,6 +106,7 @@ fn build_signer(output: &Directive) -> BlockBody {
 fn set_index(output: &Directive, group: &mut StatementGroup) {
     let index = if is_on(output, "logstash_format", false) {
         output.ignore("index", "`logstash_format` is on");
+
         let prefix = group.variable(&[&literal(
             output.text("logstash_prefix").unwrap_or("logstash"),
         )]);
@@ -118,6 +119,7 @@ fn set_index(output: &Directive, group: &mut StatementGroup) {
             );
             group.set_if(&prefix, &custom, &format!(r#"{custom} != """#));
         }
+
         let separator = literal(output.text("logstash_prefix_separator").unwrap_or("-"));
         concat(vec![
             prefix,
@@ -136,6 +138,7 @@ fn set_index(output: &Directive, group: &mut StatementGroup) {
             _ => format_time(output, "Now()", "index", "fluent-bit"),
         }
     };
+
     group.set(r#"attributes["elasticsearch.index"]"#, &index);
 }
 

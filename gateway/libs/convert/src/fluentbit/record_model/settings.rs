@@ -148,6 +148,7 @@ pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
         patterns
             .extend(ruby_regex(plugin, "match_regex", source).map(|regex| format!("^(?:{regex})")));
     }
+
     match plugin.constant("match") {
         Some("*" | "**") => return None,
         Some(wildcard) => {
@@ -170,6 +171,7 @@ pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
         }
         None => {}
     }
+
     Some(format!("IsMatch({TAG}, {})", quote(&patterns.join("|"))))
 }
 

@@ -70,6 +70,7 @@ fn set_conditions(
             continue;
         };
         converter.convert(fields, list);
+
         let is_regexp = list.text_of("match_type") == "regexp";
         let is_expr = argument == "metric" && list.text_of("match_type") == "expr";
         let unused_key = if is_expr {
@@ -80,6 +81,7 @@ fn set_conditions(
         if !is_regexp && !is_expr {
             converter.require(list, "match_type", "strict", "use `strict` or `regexp`");
         }
+
         // An item must match every property, and one alternative of each.
         let mut properties: Vec<_> = list
             .entries()
@@ -100,12 +102,14 @@ fn set_conditions(
         } else {
             properties.pop().unwrap_or_default()
         };
+
         if key == "exclude" {
             conditions.extend(tests);
         } else if !tests.is_empty() {
             conditions.push(format!("not ({})", tests.join(" or ")));
         }
     }
+
     if !conditions.is_empty() {
         if let Some(ottl) = lists.get(argument) {
             let message = format!(
@@ -150,6 +154,7 @@ fn list_alternatives(
         }
         _ => return Vec::new(),
     };
+
     let values = converter.list_elements(&property.value);
     let texts: Vec<_> = values
         .iter()
@@ -159,6 +164,7 @@ fn list_alternatives(
         let message = "a variable becomes part of an OTTL string, so its backslashes and quotes must be escaped; or run the file with `--config`";
         converter.report.warn(property.line, message);
     }
+
     texts
         .iter()
         .map(|value| build_comparison(path, &quote(value), is_regexp))

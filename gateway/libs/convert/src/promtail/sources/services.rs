@@ -107,10 +107,12 @@ fn convert_kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
 
 fn event_hubs(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const COMPONENT: &str = "loki.source.azure_event_hubs";
+
     let entry = job.node.entry("azure_event_hubs");
     let Some(hubs) = entry.filter(|entry| converter.has(COMPONENT, entry, MISSING)) else {
         return;
     };
+
     let mut source = converter.convert(EVENT_HUBS, &hubs.value);
     // The component's default would add a `job` label.
     if hubs
@@ -120,6 +122,7 @@ fn event_hubs(job: &mut JobConversion<'_>, converter: &mut Converter) {
     {
         source.set("labels", "{}");
     }
+
     let rules = job.node.get("relabel_configs").map(YamlNode::elements);
     if let Some(rule) = rules
         .unwrap_or_default()
@@ -130,11 +133,14 @@ fn event_hubs(job: &mut JobConversion<'_>, converter: &mut Converter) {
                        which Promtail does not";
         converter.report.inexact(rule.line, message);
     }
+
     connect(job, converter, &mut source);
+
     let mut authentication = BlockBody::default();
     authentication.set("mechanism", quote("connection_string"));
     authentication.append(converter.part(&[text("connection_string")], &hubs.value));
     source.block("authentication", authentication);
+
     job.push(COMPONENT, source);
 }
 

@@ -105,8 +105,10 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         unsupported("line_delimiter", "lines must end with a line feed"),
         elsewhere("encoding"),
     ];
+
     convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
+
     let exclude = source
         .value
         .get("exclude")
@@ -124,6 +126,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
             )
         }
     };
+
     let mut targets = Vec::new();
     for path in source
         .value
@@ -142,16 +145,19 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         }
         targets.push(sorted_object(target));
     }
+
     let mut body = BlockBody::default();
     body.set("targets", list(&targets));
     if converter.constant(&source.value, "read_from") == "end" {
         body.set("tail_from_end", "true");
     }
+
     let mut encoding = source.value.get("encoding");
     encoding = encoding.and_then(|encoding| encoding.get("charset"));
     if let Some(charset) = encoding {
         body.set("encoding", converter.text(charset));
     }
+
     let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     let age = ["ignore_older_secs", "ignore_older"].map(|key| source.value.text_of(key));
@@ -159,6 +165,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         matching.set("ignore_older_than", quote(&syntax::format_duration(age)));
     }
     body.block("file_match", matching);
+
     add_file_source(vector, converter, source, body, BlockBody::default());
 }
 
@@ -183,6 +190,7 @@ fn add_file_source(
                 configuration";
             converter.report.inexact(multiline.line, message);
         }
+
         let mut stage = BlockBody::default();
         let first = multiline.get(key).cloned().unwrap_or_default();
         stage.set("firstline", converter.text(&first));
@@ -193,9 +201,11 @@ fn add_file_source(
         stage.set("max_lines", "1000000");
         stages.block("stage.multiline", stage);
     }
+
     if stages.is_empty() {
         return add_log_source(vector, "loki.source.file", source, body);
     }
+
     let name = label(&source.key);
     body.set(
         "forward_to",
@@ -274,6 +284,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
             "only the fields that are used become labels",
         ),
     ];
+
     convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
     converter.require(
@@ -282,8 +293,10 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         "beginning",
         "set `tail_from_end` in the generated configuration",
     );
+
     let message = "the `vector.dev/exclude` namespace label and the `vector.dev/exclude-containers` annotation are not honoured; if you use them, add relabel rules";
     converter.report.inexact(source.line, message);
+
     let mut selector = BlockBody::default();
     let mut node = match source.value.get("self_node_name") {
         Some(node) => converter.text(node),
@@ -295,6 +308,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
     if let Some(labels) = source.value.get("extra_label_selector") {
         selector.set("label", converter.text(labels));
     }
+
     // As in Vector, a pod can exclude itself with this label.
     let mut rules = vec![choice(
         "__meta_kubernetes_pod_label_vector_dev_exclude",
@@ -312,6 +326,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         }
         rules.push(rule);
     }
+
     let targets = events::pods(&mut vector.wiring, &source.key, &node, selector, rules);
     for key in ["include_paths_glob_patterns", "exclude_paths_glob_patterns"] {
         if let Some(entry) = source.value.entry(key) {
@@ -321,11 +336,13 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
             converter.report.error(entry.line, message);
         }
     }
+
     let mut body = BlockBody::default();
     body.set("targets", targets);
     let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     body.block("file_match", matching);
+
     let mut stages = BlockBody::default();
     stages.block("stage.cri", BlockBody::default());
     add_file_source(vector, converter, source, body, stages);
@@ -362,7 +379,9 @@ pub(super) fn journal(
         ignored("emit_cursor", "positions are stored in the WAL"),
     ];
     const UNIT: &str = "__journal__systemd_unit";
+
     let mut body = convert_settings(converter, FIELDS, source);
+
     let whole = |unit: &str| {
         if unit.contains('.') {
             unit.to_owned()
@@ -385,6 +404,7 @@ pub(super) fn journal(
         let values = field.value.elements().iter().filter_map(YamlNode::text);
         matches.extend(values.map(|value| format!("{}={value}", field.key)));
     }
+
     let field_of = |one: &String| one.split('=').next().map(ToOwned::to_owned);
     if matches.iter().map(field_of).collect::<BTreeSet<_>>().len() > 1 {
         let message = "matches on several fields are not converted: Vector accepts an entry that \
@@ -394,12 +414,14 @@ pub(super) fn journal(
     }
     let message = "on the first start, the last 7 hours of the journal are read rather than the current boot; see `max_age`";
     converter.report.inexact(source.line, message);
+
     if !matches.is_empty() {
         body.set(
             "matches",
             converter.variables.expression(&matches.join(" ")),
         );
     }
+
     let fields: Vec<_> = vector
         .read
         .iter()
@@ -422,6 +444,7 @@ pub(super) fn journal(
         let units: Vec<_> = units.map(|unit| escape(&whole(unit))).collect();
         rules.push(choice(UNIT, &units.join("|"), "drop"));
     }
+
     add_relabel(vector, source, rules, &mut body);
     add_log_source(vector, "loki.source.journal", source, body);
 }
@@ -459,8 +482,10 @@ pub(super) fn docker(
         ("label.", "__meta_docker_container_label_"),
         ("stream", "__meta_docker_container_log_stream"),
     ];
+
     convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
+
     let key = label(&source.key);
     let host = match source.value.get("docker_host") {
         Some(host) => converter.text(host),
@@ -478,6 +503,7 @@ pub(super) fn docker(
         .wiring
         .sources
         .push(block("discovery.docker", &source.key, discovery));
+
     let mut targets = format!("discovery.docker.{key}.targets");
     let mut choices = Vec::new();
     for (setting, action) in [
@@ -506,12 +532,14 @@ pub(super) fn docker(
             .push(block("discovery.relabel", &source.key, relabel));
         targets = format!("discovery.relabel.{key}.output");
     }
+
     let mut body = BlockBody::default();
     body.set("host", host);
     body.set("targets", targets);
     if vector.read.contains("host") {
         body.set("labels", "{ host = constants.hostname }");
     }
+
     let mut rules = events::rules(&vector.read, META);
     if vector.read.contains("container_name") {
         let mut rule = events::rule(NAME, "container_name");
@@ -520,6 +548,7 @@ pub(super) fn docker(
         rules.push(rule);
     }
     add_relabel(vector, source, rules, &mut body);
+
     if let Some(multiline) = source.value.entry("multiline") {
         let message = "`multiline` is not converted: add a `loki.process` with a `stage.multiline`";
         converter.report.error(multiline.line, message);
@@ -560,9 +589,11 @@ pub(super) fn syslog(
         ("severity", "__syslog_message_severity"),
         ("source_ip", "__syslog_connection_ip_address"),
     ];
+
     require_defaults(converter, source);
     let mut listener = convert_settings(converter, FIELDS, source);
     listener.set("use_incoming_timestamp", "true");
+
     let mut body = BlockBody::default();
     body.block("listener", listener);
     let rules = events::rules(&vector.read, META);
@@ -594,10 +625,12 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         ("partition", "__meta_kafka_partition"),
         ("topic", "__meta_kafka_topic"),
     ];
+
     let missing = "keep it in Vector and forward its events as OTLP";
     if !converter.has("loki.source.kafka", source, missing) {
         return;
     }
+
     let mut body = convert_settings(converter, FIELDS, source);
     let brokers = source.value.text_of("bootstrap_servers").split(',');
     let brokers: Vec<_> = brokers
@@ -605,6 +638,7 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         .collect();
     body.set("brokers", list(&brokers));
     body.set("use_incoming_timestamp", "true");
+
     if let Some(decoding) = source.value.get("decoding") {
         converter.require(decoding, "codec", "bytes", "parse the messages with stages");
     }
@@ -615,6 +649,7 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         let message = "a consumer group without committed offsets starts at the oldest message, not the newest";
         converter.report.inexact(source.line, message);
     }
+
     let rules = events::rules(&vector.read, META);
     add_relabel(vector, source, rules, &mut body);
     add_log_source(vector, "loki.source.kafka", source, body);

@@ -57,6 +57,7 @@ pub(super) fn scrape(
             "the target's address is in the `instance` label; rename it with a relabel rule",
         ),
     ];
+
     let body = convert_settings(converter, FIELDS, source);
     converter.require(
         &source.value,
@@ -64,8 +65,10 @@ pub(super) fn scrape(
         "instance",
         "rename the label with a relabel rule",
     );
+
     let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.inexact(source.line, message);
+
     let mut targets = Vec::new();
     for url in source
         .value
@@ -79,6 +82,7 @@ pub(super) fn scrape(
             url.text().unwrap_or_default(),
         ));
     }
+
     add_scrape(vector, source, list(&targets), body);
 }
 
@@ -117,6 +121,7 @@ fn convert_own_metrics(
         ignored("network", NAMES),
         ignored("process", NAMES),
     ];
+
     convert_settings(converter, FIELDS, source);
     // This happens if the only consumer is an unconverted sink, such as `prometheus_exporter`.
     if vector
@@ -132,7 +137,9 @@ fn convert_own_metrics(
             .add(DiagnosticLevel::Info, source.line, message);
         return;
     }
+
     converter.report.error(source.line, NAMES);
+
     vector
         .wiring
         .sources
@@ -159,7 +166,9 @@ pub(super) fn written(
             "connections stay open until the client closes them",
         ),
     ];
+
     convert_settings(converter, FIELDS, source);
+
     let mut http = BlockBody::default();
     match wiring::address(source.value.text_of("address")) {
         Some((host, port)) => {
@@ -172,10 +181,12 @@ pub(super) fn written(
             converter.report.error(source.value.line, message);
         }
     }
+
     let message = "`path` is not converted: clients must write to `/api/v1/metrics/write`";
     if source.value.text_of("path") != "/api/v1/metrics/write" {
         converter.report.error(source.line, message);
     }
+
     let mut body = BlockBody::default();
     body.block("http", http);
     let receivers = vector.receivers(&source.key, "", DataModel::Series);

@@ -637,6 +637,7 @@ impl SubPolicyBlock {
         };
         let name = &self.name;
         let kind = self.kind.as_str();
+
         Ok(match self.kind {
             PolicyKind::AlwaysSample => policies::SamplingPolicy::Always,
             PolicyKind::TraceFlags => meets(SpanCondition::SampledFlag, false),

@@ -116,6 +116,7 @@ impl DecisionJournal {
         };
         let opened = opened.await?;
         let (queue, mark) = opened?;
+
         let reader = queue.reader()?;
         let unmarked = Some(mark.clone()).filter(|mark| mark.get() == 0);
         let mut journal = Self {
@@ -133,6 +134,7 @@ impl DecisionJournal {
             decisions: 0,
             keep,
         };
+
         let recovered = journal.read().await?;
         Ok((journal, recovered))
     }

@@ -63,6 +63,7 @@ impl SamplingMetrics {
             "otelcol_processor_tail_sampling_count_traces_sampled",
             "Number of traces evaluated by sampling policies, by policy and decision",
         );
+
         let component_id = || ctx.id().to_string();
         let of_decision = |answer: PolicyResult| {
             let (sampled, decision) = answer.words();
@@ -85,6 +86,7 @@ impl SamplingMetrics {
                 answered.get_or_create(&labels).clone()
             })
         };
+
         Self {
             open: gauge(
                 ctx,

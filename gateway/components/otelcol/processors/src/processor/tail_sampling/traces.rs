@@ -360,6 +360,7 @@ impl TraceTable {
         let rules = &self.rules;
         let sampled = &mut self.sampled;
         let due = &mut self.due;
+
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
             let at = if decision.is_some() { 0 } else { due_second };
@@ -371,6 +372,7 @@ impl TraceTable {
                 at,
             ))
         });
+
         if trace.scope != self.scopes {
             trace.scope = self.scopes;
             trace.summary.bytes += wrappers as u64;
@@ -382,6 +384,7 @@ impl TraceTable {
         rules
             .conditions
             .evaluate_span(&mut trace.summary.answers, known, span);
+
         let mut at = trace.due;
         if trace.is_undecided()
             && rules
@@ -396,6 +399,7 @@ impl TraceTable {
         {
             at = at.min(second_after(seconds + wait));
         }
+
         if at < trace.due {
             trace.due = at;
             due.entry(at).or_default().push(id);

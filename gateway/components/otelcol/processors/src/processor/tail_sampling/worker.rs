@@ -211,12 +211,14 @@ impl SamplingWorker {
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
         let mut questions = ctx.services().trace_tracker().register_sampler(ctx.id());
         let services = ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(self.common.transfer.as_deref());
         let mut overflow = self.common.overflow.subscribe();
+
         loop {
             let ended = tokio::select! {
                 biased;
@@ -243,6 +245,7 @@ impl SamplingWorker {
                     self.round().await
                 }
             };
+
             if ended.is_err() {
                 self.end().await;
                 return Ok(());
@@ -412,6 +415,7 @@ impl SamplingWorker {
             id_reader: self.traces.id_reader,
             attaches_arrival: self.budget.is_some() && !matches!(destination, SpanDestination::On),
         });
+
         let pieces = traces.iter().flat_map(|(.., trace)| &trace.pieces);
         let numbers: HashSet<u32> = pieces.map(|(record, _)| *record).collect();
         let records = numbers.into_iter().filter_map(|number| {
@@ -420,6 +424,7 @@ impl SamplingWorker {
         });
         // Read in WAL order, which is the order on disk.
         let mut records: BTreeMap<wal::Position, (u32, usize)> = records.collect();
+
         let mut failures = Vec::new();
         while !records.is_empty() {
             let mut at_once = BTreeMap::new();
@@ -430,6 +435,7 @@ impl SamplingWorker {
                 bytes += length;
                 at_once.insert(position, number);
             }
+
             let span_batches = self.gather(at_once, wanted.clone(), &mut failures).await?;
             let deliveries = span_batches
                 .into_iter()
@@ -439,6 +445,7 @@ impl SamplingWorker {
                 failures.extend(delivered?);
             }
         }
+
         Ok(failures)
     }
 
@@ -490,6 +497,7 @@ impl SamplingWorker {
             context: span_batch.context.clone(),
             payload: Payload::Otlp(part.clone()),
         };
+
         if let SpanDestination::Members(export, members) = destination {
             let given = self
                 .send_to_member(export, &members[to as usize], &batch(&spans))
@@ -497,6 +505,7 @@ impl SamplingWorker {
             let end = None;
             return Ok((!given).then_some(ForwardFailure { to, records, end }));
         }
+
         let output = &*self.common.output;
         let mut has_waited = false;
         let mut parts = vec![spans];
@@ -505,12 +514,14 @@ impl SamplingWorker {
             let Err(refusal) = self.common.intake.submit(output, batch(&part)).await else {
                 continue;
             };
+
             if refusal.kind == RefusalKind::TooLarge
                 && let Some(halves) = part.halves()
             {
                 parts.extend(halves.into_iter().rev());
                 continue;
             }
+
             let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
                 refusal.kind
             else {
@@ -519,6 +530,7 @@ impl SamplingWorker {
                 end = Some(SpanOutcome::Refused(refusal.reason));
                 continue;
             };
+
             if !std::mem::replace(&mut has_waited, true) {
                 let component = self.common.ctx.id();
                 tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
@@ -526,6 +538,7 @@ impl SamplingWorker {
             self.pause(retry_after).await?;
             parts.push(part);
         }
+
         Ok(end.is_some().then_some(ForwardFailure { to, records, end }))
     }
 
@@ -687,6 +700,7 @@ impl SharedState {
             }
             TraceStatus::Decided(is_sampled, reason) => (is_sampled, reason),
         };
+
         let name = |number: u16| {
             let policies = self.policies.lock();
             let name = policies.names().nth(number.into());

@@ -509,6 +509,7 @@ fn invalid_adaptive_policies_are_refused() {
             "and",
             &adaptive("and_sub_policy", 1),
         );
+
     for (blocks, expected) in [
         (adaptive("policy", 0), "greater than 0"),
         (

@@ -81,6 +81,7 @@ fn summary(
         RecoveredDecisions::default(),
         now,
     );
+
     let request = ExportTraceServiceRequest {
         resource_spans: vec![ResourceSpans {
             resource: Some(Resource {
@@ -105,6 +106,7 @@ fn summary(
             )
             .is_none()
     );
+
     let mut due = traces.due(now + Duration::from_secs(60));
     let (id, trace) = due.pop().unwrap();
     assert_eq!((id, due.len()), (ID, 0));
@@ -180,6 +182,7 @@ fn attributes_of_resources_and_spans_match() {
     let truth = "type = \"boolean_attribute\"\n boolean_attribute {\n key = \"k\"\n value = true";
     let untruth =
         "type = \"boolean_attribute\"\n boolean_attribute {\n key = \"k\"\n value = false";
+
     for (policy, value, expected) in [
         (number, int(49), false),
         (number, int(50), true),
@@ -221,6 +224,7 @@ fn attributes_of_resources_and_spans_match() {
                 "{value:?}: {inverted}"
             );
         }
+
         let plain = format!("{policy}\n}}");
         assert!(
             !is_sampled(&plain, &[], vec![span(ID)]),
@@ -243,12 +247,14 @@ fn status_trace_state_flags_and_span_count_match() {
         ..span(ID)
     };
     let flags = |flags| Span { flags, ..span(ID) };
+
     let codes = "type = \"status_code\"\n status_code { status_codes = [\"ERROR\", \"UNSET\"] }";
     let states =
         "type = \"trace_state\"\n trace_state {\n key = \"k\"\n values = [\"1\", \"2\"]\n}";
     let count = "type = \"span_count\"\n span_count { min_spans = 2 }";
     let range = "type = \"span_count\"\n span_count {\n min_spans = 2\n max_spans = 3\n}";
     let of = |number| vec![span(ID); number];
+
     for (policy, spans, expected) in [
         ("type = \"always_sample\"", of(1), true),
         (codes, vec![status(1), status(2)], true),
@@ -324,6 +330,7 @@ async fn rate_limits_are_enforced_and_refill() {
             };
             (0..100).filter(decide).count()
         };
+
         assert_eq!((sampled(), sampled()), (in_burst, 0), "{policy}");
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(sampled(), per_second, "{policy}");
@@ -434,6 +441,7 @@ fn ottl_condition_matches_span_or_event() {
             ..span(ID)
         },
     ];
+
     for (condition, expected) in [
         ("span = [`attributes[\"n\"] == 1`]", true),
         ("span = [`attributes[\"n\"] == 2`]", false),
@@ -492,6 +500,7 @@ fn invalid_policies_are_rejected() {
         })
     };
     let policy = |rest: &str| format!("policy {{\n name = \"it\"\n {rest}\n}}");
+
     for (blocks, words) in [
         (String::new(), "policy"),
         (policy("type = \"sometimes\""), "sometimes"),

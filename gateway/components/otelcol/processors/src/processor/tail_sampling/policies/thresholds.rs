@@ -16,6 +16,7 @@ impl SamplingPolicy {
     /// bucket, a hash or an adaptive threshold that is not set.
     pub(super) fn threshold(&self, summary: &TraceSummary) -> Option<RejectionThreshold> {
         let certain = |matches| if matches { ALWAYS } else { NEVER };
+
         match self {
             Self::Always => ALWAYS,
             Self::Latency { above, up_to } => {

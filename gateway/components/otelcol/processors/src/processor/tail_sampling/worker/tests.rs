@@ -119,6 +119,7 @@ impl Fixture {
                 ..Default::default()
             }
         };
+
         let scope_spans = vec![ScopeSpans {
             spans: traces.iter().map(span).collect(),
             ..ScopeSpans::default()
@@ -140,6 +141,7 @@ impl Fixture {
                 body,
             )),
         };
+
         let intake = Intake::new(&ComponentContext::alone(
             "otelcol.receiver.otlp.x",
             self.services.clone(),
