@@ -118,12 +118,12 @@ impl ShardFormat for ShardingKeys {
         let key = self.for_signal(signal);
         let mut costs = Vec::new();
         let hash_of = |piece: &[u8]| {
-            let position = key.ring_key(piece);
+            let ring_key = key.ring_key(piece);
             // No single trace is heavy enough to pin.
             if key != ShardingKey::TraceId {
-                costs.push((position, piece.len() as u64));
+                costs.push((ring_key, piece.len() as u64));
             }
-            position.position()
+            ring_key.position()
         };
         let owner = |hash| {
             ring.owner_index(RingKey::from_hash(hash))

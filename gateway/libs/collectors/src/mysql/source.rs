@@ -179,6 +179,7 @@ impl DataSource {
             }
         }
 
+        // The driver accepts neither a stream nor a verifier, so it cannot use `transport`'s.
         if is_encrypted {
             crate::dial::install_tls_provider();
             let tls = match self.encryption {
