@@ -25,7 +25,6 @@
 
 mod protocol;
 mod push;
-mod query;
 mod service;
 
 use std::sync::Arc;

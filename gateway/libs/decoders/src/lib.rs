@@ -15,6 +15,7 @@ pub mod memcached;
 pub mod nginx;
 pub mod ntp;
 pub mod pod_logs;
+pub mod pyroscope_query;
 pub mod resp;
 pub mod snmp;
 pub mod statsd;

@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use decoders::pyroscope_query::parse_ingest;
 use engine::{
     batch::{
         Batch, BatchContext, Codec, LabeledProfile, Payload, ProfileContent, PyroscopePayload,
@@ -23,7 +24,6 @@ use support::{blocks::http_server::HttpRequestHandler, push_ingest::PushIngest};
 use super::{
     protocol::{Body, PushProtocol},
     push::{self, DecodedPush, PushEncoding},
-    query,
 };
 use crate::labels::{self, with_service};
 
@@ -164,7 +164,7 @@ impl IngestService {
     ) -> Result<DecodedPush, Refusal> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default().as_secs();
-        let query = query::parse_ingest(head.uri.query().unwrap_or_default(), now);
+        let query = parse_ingest(head.uri.query().unwrap_or_default(), now);
         let named = labels::parse_name(&query.name).and_then(|labels| {
             labels::check_size(labels.iter())?;
             Ok(labels)

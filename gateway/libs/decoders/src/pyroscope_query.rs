@@ -1,4 +1,4 @@
-//! The parameters of a request to `/ingest`.
+//! The parameters of a request to Pyroscope's `/ingest`.
 
 use std::borrow::Cow;
 
@@ -6,18 +6,18 @@ use percent_encoding::percent_decode_str;
 
 /// Parameters, taken apart.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct IngestQuery {
+pub struct IngestQuery {
     /// The service name and labels, unparsed.
-    pub(super) name: String,
+    pub name: String,
     /// The other parameters, URL-encoded. They always include the time range, because delivery may
     /// be delayed.
-    pub(super) rest: String,
+    pub rest: String,
     /// Whether the client sent a start time.
-    pub(super) has_time: bool,
+    pub has_time: bool,
 }
 
 /// Parses the parameters of a request received at Unix time `now`.
-pub(super) fn parse_ingest(query: &str, now: u64) -> IngestQuery {
+pub fn parse_ingest(query: &str, now: u64) -> IngestQuery {
     let mut name = String::new();
     let mut rest = Vec::new();
     let mut times = [("from", None), ("until", None)];
