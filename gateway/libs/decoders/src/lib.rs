@@ -20,4 +20,5 @@ pub mod resp;
 pub mod snmp;
 pub mod statsd;
 pub mod tds;
+pub mod tracestate;
 pub mod zookeeper;

@@ -24,6 +24,6 @@ mod series;
 pub mod span;
 pub mod tail_sampling;
 pub mod tenant;
-mod threshold;
-mod tracestate;
 pub mod transform;
+
+use decoders::tracestate::{self, threshold};

@@ -5,29 +5,30 @@
 const RANGE: u64 = 1 << 56;
 
 /// The number of hexadecimal digits in a randomness value.
-pub(super) const DIGITS: u32 = 14;
+pub const DIGITS: u32 = 14;
 
 /// The smallest probability that a threshold can encode.
-pub(super) const PROBABILITY_MIN: f64 = 1.0 / RANGE as f64;
+pub const PROBABILITY_MIN: f64 = 1.0 / RANGE as f64;
 
 /// A rejection threshold: the number of randomness values that are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RejectionThreshold(u64);
+pub struct RejectionThreshold(u64);
 
 /// The randomness of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Randomness(u64);
+pub struct Randomness(u64);
 
 impl RejectionThreshold {
     /// Keeps everything.
-    pub(super) const ALWAYS: Self = Self(0);
+    pub const ALWAYS: Self = Self(0);
 
     /// Keeps nothing.
-    pub(super) const NEVER: Self = Self(RANGE);
+    pub const NEVER: Self = Self(RANGE);
 
     /// Converts a probability to a threshold with `precision` significant digits. Returns `None` if
     /// it is out of range.
-    pub(super) fn of_probability(probability: f64, precision: u32) -> Option<Self> {
+    #[inline]
+    pub fn of_probability(probability: f64, precision: u32) -> Option<Self> {
         if !(PROBABILITY_MIN..=1.0).contains(&probability) {
             return None;
         }
@@ -44,29 +45,32 @@ impl RejectionThreshold {
     }
 
     /// The inverse of [`Self::to_bits`]. Returns `None` if the number is out of range.
-    pub(super) fn from_bits(bits: u64) -> Option<Self> {
+    #[inline]
+    pub fn from_bits(bits: u64) -> Option<Self> {
         (bits <= RANGE).then_some(Self(bits))
     }
 
     /// The threshold as a number, for storage.
-    pub(super) fn to_bits(self) -> u64 {
+    #[inline]
+    pub fn to_bits(self) -> u64 {
         self.0
     }
 
     /// Converts a 14-bit threshold of the `hash_seed` mode.
-    pub(super) fn of_14_bits(left_out: u64) -> Self {
+    #[inline]
+    pub fn of_14_bits(left_out: u64) -> Self {
         Self(left_out << 42)
     }
 
     /// Parses a threshold from an attribute or trace state, where trailing zeros are omitted.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let digits = u32::try_from(text.len()).ok()?;
         let left = DIGITS.checked_sub(digits).filter(|_| digits > 0)?;
         parse_hex(text).map(|value| Self(value << (4 * left)))
     }
 
     /// Formats the threshold. The result is empty if it keeps nothing.
-    pub(super) fn text(self) -> String {
+    pub fn text(self) -> String {
         match self {
             Self::ALWAYS => "0".to_owned(),
             Self::NEVER => String::new(),
@@ -75,22 +79,25 @@ impl RejectionThreshold {
     }
 
     /// The fraction of items that it keeps.
-    pub(super) fn probability(self) -> f64 {
+    #[inline]
+    pub fn probability(self) -> f64 {
         (RANGE - self.0) as f64 / RANGE as f64
     }
 
     /// Whether it keeps an item.
-    pub(super) fn keeps(self, randomness: Randomness) -> bool {
+    #[inline]
+    pub fn keeps(self, randomness: Randomness) -> bool {
         self.0 <= randomness.0
     }
 }
 
 impl Randomness {
     /// The maximum value, which every threshold except `NEVER` keeps.
-    pub(super) const KEPT: Self = Self(RANGE - 1);
+    pub const KEPT: Self = Self(RANGE - 1);
 
     /// Extracts the randomness from a trace ID, as W3C Trace Context defines it.
-    pub(super) fn of_trace(id: &[u8; 16]) -> Self {
+    #[inline]
+    pub fn of_trace(id: &[u8; 16]) -> Self {
         let (_, half) = id.split_at(8);
         let number = half
             .iter()
@@ -100,14 +107,16 @@ impl Randomness {
 
     /// Derives uniform randomness from any trace ID. The seed makes it independent of ring
     /// ownership, and must not change, because journaled decisions depend on it.
-    pub(super) fn of_hashed_trace(id: &[u8; 16]) -> Self {
+    #[inline]
+    pub fn of_hashed_trace(id: &[u8; 16]) -> Self {
         const SEED: u64 = 0x7276;
         Self(xxhash_rust::xxh3::xxh3_64_with_seed(id, SEED) % RANGE)
     }
 
     /// Derives randomness from a hash. The Collector decides by the inverted low 14 bits, so they
     /// become the high bits here and downstream samplers agree.
-    pub(super) fn of_hash(bytes: &[u8], seed: u32) -> Self {
+    #[inline]
+    pub fn of_hash(bytes: &[u8], seed: u32) -> Self {
         const BITS: u32 = 14;
         let hash = fnv1a(seed.to_le_bytes().iter().chain(bytes));
         let bucket = u64::from(hash) % (1 << BITS);
@@ -118,18 +127,19 @@ impl Randomness {
     }
 
     /// Parses randomness from an attribute or trace state.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let is_whole = text.len() == DIGITS as usize;
         parse_hex(text).filter(|_| is_whole).map(Self)
     }
 
     /// Formats the value in hexadecimal.
-    pub(super) fn text(self) -> String {
+    pub fn text(self) -> String {
         format!("{:014x}", self.0)
     }
 }
 
 /// The number of binary zeros after the point.
+#[inline]
 fn leading_zeros(fraction: f64) -> u32 {
     const BIAS: u32 = 1022;
     BIAS.saturating_sub((fraction.to_bits() >> 52) as u32)

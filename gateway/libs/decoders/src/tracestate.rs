@@ -1,9 +1,11 @@
 //! The W3C `tracestate` header, whose `ot` member holds a span's sampling state.
 
-use super::threshold::{Randomness, RejectionThreshold};
+pub mod threshold;
+
+use threshold::{Randomness, RejectionThreshold};
 
 /// The field number of a span's trace state.
-pub(super) const TRACE_STATE: u32 = 3;
+pub const TRACE_STATE: u32 = 3;
 
 /// Maximum size of a trace state and of its `ot` member.
 const LENGTH_MAX: usize = 1024;
@@ -20,9 +22,9 @@ const MEMBER: &str = "ot";
 
 /// A parsed trace state.
 #[derive(Debug, Default)]
-pub(super) struct TraceState<'a> {
-    pub(super) threshold: Option<RejectionThreshold>,
-    pub(super) randomness: Option<Randomness>,
+pub struct TraceState<'a> {
+    pub threshold: Option<RejectionThreshold>,
+    pub randomness: Option<Randomness>,
     /// The other fields of the `ot` member.
     fields: Vec<(&'a str, &'a str)>,
     /// Other members.
@@ -31,7 +33,7 @@ pub(super) struct TraceState<'a> {
 
 impl<'a> TraceState<'a> {
     /// Parses a trace state. Returns `None` if it or its sampling fields are invalid.
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub fn parse(text: &'a str) -> Option<Self> {
         let mut state = Self::default();
         if text.len() > LENGTH_MAX {
             return None;
@@ -54,7 +56,8 @@ impl<'a> TraceState<'a> {
     }
 
     /// Parses the usable parts of a trace state, and leaves space for the `ot` member.
-    pub(super) fn parse_leniently(text: &'a str) -> Self {
+    #[inline]
+    pub fn parse_leniently(text: &'a str) -> Self {
         let mut state = Self::default();
         if text.is_empty() {
             return state;
@@ -98,7 +101,7 @@ impl<'a> TraceState<'a> {
     }
 
     /// Formats the trace state.
-    pub(super) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = String::with_capacity(USUAL_LENGTH);
         let mut add_field = |name: &str, value: &str| {
             let prefix = if text.is_empty() { "ot=" } else { ";" };
