@@ -102,10 +102,10 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     converter.convert(FILE, root);
     let mut body = BlockBody::default();
 
-    for instance in instances(root, "metrics") {
+    for instance in list_instances(root, "metrics") {
         converter.convert(METRICS, instance);
         let prefix = format!("metrics_{}", instance_name(&mut converter, instance));
-        prometheus::add(
+        prometheus::add_components(
             &mut converter,
             &build_prometheus_config(root, instance),
             &prefix,
@@ -113,10 +113,10 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
         );
     }
 
-    for instance in instances(root, "logs") {
+    for instance in list_instances(root, "logs") {
         converter.convert(LOGS, instance);
         let prefix = format!("logs_{}", instance_name(&mut converter, instance));
-        promtail::add(
+        promtail::add_components(
             &mut converter,
             &build_promtail_config(root, instance),
             &prefix,
@@ -126,15 +126,15 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
 
     integrations::convert(&mut converter, root, &mut body);
 
-    let all = instances(root, "traces");
-    for instance in all {
-        let collector = traces::collector(&mut converter, root, instance);
-        let prefix = if all.len() > 1 {
+    let trace_instances = list_instances(root, "traces");
+    for instance in trace_instances {
+        let collector = traces::build_collector_config(&mut converter, root, instance);
+        let prefix = if trace_instances.len() > 1 {
             instance.text_of("name")
         } else {
             ""
         };
-        otelcol::add(&mut converter, &collector, prefix, &mut body);
+        otelcol::add_components(&mut converter, &collector, prefix, &mut body);
     }
 
     convert_server(&mut converter, root, &mut body);
@@ -142,7 +142,7 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
 }
 
 /// Returns the instances in the `metrics`, `logs` or `traces` section.
-fn instances<'a>(root: &'a YamlNode, section: &str) -> &'a [YamlNode] {
+fn list_instances<'a>(root: &'a YamlNode, section: &str) -> &'a [YamlNode] {
     let configs = root.get(section).and_then(|section| section.get("configs"));
     configs.map(YamlNode::elements).unwrap_or_default()
 }
@@ -171,7 +171,7 @@ fn own_or_global(
 }
 
 /// Returns the scrape job defaults in `metrics.global`.
-fn defaults(root: &YamlNode) -> Option<YamlNode> {
+fn scrape_defaults(root: &YamlNode) -> Option<YamlNode> {
     let mut global = root.get("metrics")?.get("global")?.clone();
     global.remove("remote_write");
     Some(global)
@@ -182,7 +182,7 @@ fn build_prometheus_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     YamlNode::map(
         instance.line,
         [
-            ("global".to_owned(), defaults(root)),
+            ("global".to_owned(), scrape_defaults(root)),
             (
                 "scrape_configs".to_owned(),
                 instance.get("scrape_configs").cloned(),
@@ -194,20 +194,20 @@ fn build_prometheus_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
 
 fn build_promtail_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
     let logs = root.get("logs");
-    let folder = logs
+    let directory = logs
         .and_then(|logs| logs.get("positions_directory"))
         .and_then(YamlNode::text);
-    let positions = folder.map(|folder| {
+    let positions = directory.map(|directory| {
         let file = format!(
             "{}/{}.yml",
-            folder.trim_end_matches('/'),
+            directory.trim_end_matches('/'),
             instance.text_of("name")
         );
         let file = YamlNode::string(instance.line, &file);
         YamlNode::map(instance.line, [("filename".to_owned(), Some(file))])
     });
 
-    let own = |key: &str| (key.to_owned(), instance.get(key).cloned());
+    let copy_setting = |key: &str| (key.to_owned(), instance.get(key).cloned());
     YamlNode::map(
         instance.line,
         [
@@ -223,9 +223,9 @@ fn build_promtail_config(root: &YamlNode, instance: &YamlNode) -> YamlNode {
                 "global".to_owned(),
                 logs.and_then(|logs| logs.get("global")).cloned(),
             ),
-            own("scrape_configs"),
-            own("target_config"),
-            own("limits_config"),
+            copy_setting("scrape_configs"),
+            copy_setting("target_config"),
+            copy_setting("limits_config"),
         ],
     )
 }

@@ -260,7 +260,7 @@ pub(crate) fn concat(lists: &[String]) -> String {
 }
 
 /// Converts a name to a block label by replacing invalid characters with `_`.
-pub(crate) fn label(name: &str) -> String {
+pub(crate) fn block_label(name: &str) -> String {
     // Identifiers may contain digits but cannot start with one.
     let fits = |character: char| syntax::is_identifier(&format!("_{character}"));
     let plain = |character| if fits(character) { character } else { '_' };
@@ -275,8 +275,8 @@ pub(crate) fn label(name: &str) -> String {
 /// Builds a label from an optional prefix and a name.
 pub(crate) fn label_in(prefix: &str, name: &str) -> String {
     match prefix {
-        "" => label(name),
-        prefix => label(&format!("{prefix}_{name}")),
+        "" => block_label(name),
+        prefix => block_label(&format!("{prefix}_{name}")),
     }
 }
 
@@ -293,7 +293,7 @@ mod tests {
             ("a/b", "a_b"),
             ("true", "_true"),
         ] {
-            assert_eq!(label(name), expected);
+            assert_eq!(block_label(name), expected);
         }
         let mut body = BlockBody::default();
         body.set("a", quote("tab\t \"quoted\" \\ \u{1}\r\n${x}"));

@@ -22,74 +22,74 @@ struct DiscoveryKind {
 }
 
 const KINDS: &[DiscoveryKind] = &[
-    kind("aws_sd_configs", "discovery.aws", AWS_ROLES),
-    kind("azure_sd_configs", "discovery.azure", clouds::AZURE),
-    kind("consul_sd_configs", "discovery.consul", CONSUL),
-    kind(
+    discovery_kind("aws_sd_configs", "discovery.aws", AWS_ROLES),
+    discovery_kind("azure_sd_configs", "discovery.azure", clouds::AZURE),
+    discovery_kind("consul_sd_configs", "discovery.consul", CONSUL),
+    discovery_kind(
         "consulagent_sd_configs",
         "discovery.consulagent",
         CONSULAGENT,
     ),
-    kind(
+    discovery_kind(
         "digitalocean_sd_configs",
         "discovery.digitalocean",
         clouds::DIGITALOCEAN,
     ),
-    kind("dns_sd_configs", "discovery.dns", DNS),
-    kind("docker_sd_configs", "discovery.docker", DOCKER),
-    kind(
+    discovery_kind("dns_sd_configs", "discovery.dns", DNS),
+    discovery_kind("docker_sd_configs", "discovery.docker", DOCKER),
+    discovery_kind(
         "dockerswarm_sd_configs",
         "discovery.dockerswarm",
         DOCKERSWARM,
     ),
-    kind("ec2_sd_configs", "discovery.ec2", EC2),
-    kind("ecs_sd_configs", "discovery.aws", ECS),
-    kind("elasticache_sd_configs", "discovery.aws", ELASTICACHE),
-    kind("eureka_sd_configs", "discovery.eureka", EUREKA),
-    kind("file_sd_configs", "discovery.file", FILE),
-    kind("gce_sd_configs", "discovery.gce", clouds::GCE),
-    kind("hetzner_sd_configs", "discovery.hetzner", clouds::HETZNER),
-    kind("http_sd_configs", "discovery.http", HTTP),
-    kind("ionos_sd_configs", "discovery.ionos", clouds::IONOS),
-    kind("kubernetes_sd_configs", "discovery.kubernetes", KUBERNETES),
-    kind("kuma_sd_configs", "discovery.kuma", KUMA),
-    kind("lightsail_sd_configs", "discovery.lightsail", AWS),
-    kind("linode_sd_configs", "discovery.linode", clouds::LINODE),
-    kind("marathon_sd_configs", "discovery.marathon", MARATHON),
-    kind("msk_sd_configs", "discovery.aws", MSK),
-    kind("nerve_sd_configs", "discovery.nerve", ZOOKEEPER),
-    kind("nomad_sd_configs", "discovery.nomad", NOMAD),
-    kind("oci_sd_configs", "discovery.oci", clouds::OCI),
-    kind(
+    discovery_kind("ec2_sd_configs", "discovery.ec2", EC2),
+    discovery_kind("ecs_sd_configs", "discovery.aws", ECS),
+    discovery_kind("elasticache_sd_configs", "discovery.aws", ELASTICACHE),
+    discovery_kind("eureka_sd_configs", "discovery.eureka", EUREKA),
+    discovery_kind("file_sd_configs", "discovery.file", FILE),
+    discovery_kind("gce_sd_configs", "discovery.gce", clouds::GCE),
+    discovery_kind("hetzner_sd_configs", "discovery.hetzner", clouds::HETZNER),
+    discovery_kind("http_sd_configs", "discovery.http", HTTP),
+    discovery_kind("ionos_sd_configs", "discovery.ionos", clouds::IONOS),
+    discovery_kind("kubernetes_sd_configs", "discovery.kubernetes", KUBERNETES),
+    discovery_kind("kuma_sd_configs", "discovery.kuma", KUMA),
+    discovery_kind("lightsail_sd_configs", "discovery.lightsail", AWS),
+    discovery_kind("linode_sd_configs", "discovery.linode", clouds::LINODE),
+    discovery_kind("marathon_sd_configs", "discovery.marathon", MARATHON),
+    discovery_kind("msk_sd_configs", "discovery.aws", MSK),
+    discovery_kind("nerve_sd_configs", "discovery.nerve", ZOOKEEPER),
+    discovery_kind("nomad_sd_configs", "discovery.nomad", NOMAD),
+    discovery_kind("oci_sd_configs", "discovery.oci", clouds::OCI),
+    discovery_kind(
         "openstack_sd_configs",
         "discovery.openstack",
         clouds::OPENSTACK,
     ),
-    kind(
+    discovery_kind(
         "outscale_sd_configs",
         "discovery.outscale",
         clouds::OUTSCALE,
     ),
-    kind(
+    discovery_kind(
         "ovhcloud_sd_configs",
         "discovery.ovhcloud",
         clouds::OVHCLOUD,
     ),
-    kind("puppetdb_sd_configs", "discovery.puppetdb", PUPPETDB),
-    kind("rds_sd_configs", "discovery.aws", RDS),
-    kind(
+    discovery_kind("puppetdb_sd_configs", "discovery.puppetdb", PUPPETDB),
+    discovery_kind("rds_sd_configs", "discovery.aws", RDS),
+    discovery_kind(
         "scaleway_sd_configs",
         "discovery.scaleway",
         clouds::SCALEWAY,
     ),
-    kind("serverset_sd_configs", "discovery.serverset", ZOOKEEPER),
-    kind("stackit_sd_configs", "discovery.stackit", clouds::STACKIT),
-    kind("triton_sd_configs", "discovery.triton", clouds::TRITON),
-    kind("uyuni_sd_configs", "discovery.uyuni", UYUNI),
-    kind("vultr_sd_configs", "discovery.vultr", clouds::VULTR),
+    discovery_kind("serverset_sd_configs", "discovery.serverset", ZOOKEEPER),
+    discovery_kind("stackit_sd_configs", "discovery.stackit", clouds::STACKIT),
+    discovery_kind("triton_sd_configs", "discovery.triton", clouds::TRITON),
+    discovery_kind("uyuni_sd_configs", "discovery.uyuni", UYUNI),
+    discovery_kind("vultr_sd_configs", "discovery.vultr", clouds::VULTR),
 ];
 
-const fn kind(
+const fn discovery_kind(
     key: &'static str,
     component: &'static str,
     fields: &'static [FieldMapping],
@@ -307,7 +307,7 @@ const ZOOKEEPER: &[FieldMapping] = &[
 
 /// Returns a job's discovery components and the expressions for their targets, excluding static
 /// targets. `finish` receives each component's name and source.
-pub(crate) fn components(
+pub(crate) fn build_components(
     converter: &mut Converter,
     job: &YamlNode,
     label: &str,
@@ -330,7 +330,7 @@ pub(crate) fn components(
 
         for source in sources {
             let count = counts.entry(kind.component).or_default();
-            let label = numbered(label, *count);
+            let label = numbered_label(label, *count);
             *count += 1;
             let mut body = converter.convert(kind.fields, source);
             finish(kind.component, source, &mut body);
@@ -343,7 +343,7 @@ pub(crate) fn components(
 }
 
 /// Returns a unique label for the nth component generated from one source.
-pub(crate) fn numbered(label: &str, at: usize) -> String {
+pub(crate) fn numbered_label(label: &str, at: usize) -> String {
     match at {
         0 => label.to_owned(),
         at => format!("{label}_{}", at + 1),
@@ -354,11 +354,11 @@ pub(crate) fn numbered(label: &str, at: usize) -> String {
 pub(crate) fn static_targets(
     converter: &mut Converter,
     job: &YamlNode,
-    lone: Option<&str>,
+    default_address: Option<&str>,
 ) -> Vec<String> {
     const GROUP: &[FieldMapping] = &[elsewhere("targets"), elsewhere("labels")];
 
-    let mut found = Vec::new();
+    let mut target_objects = Vec::new();
     for group in job
         .get("static_configs")
         .map(YamlNode::elements)
@@ -375,7 +375,7 @@ pub(crate) fn static_targets(
             .map(|target| converter.text(target))
             .collect();
         if addresses.is_empty() {
-            addresses.extend(lone.map(quote));
+            addresses.extend(default_address.map(quote));
         }
 
         let labels = group
@@ -393,9 +393,9 @@ pub(crate) fn static_targets(
                 .iter()
                 .filter(|(name, _)| *name != address.0)
                 .cloned();
-            found.push(sorted_object(others.chain([address.clone()]).collect()));
+            target_objects.push(sorted_object(others.chain([address.clone()]).collect()));
         }
     }
 
-    found
+    target_objects
 }

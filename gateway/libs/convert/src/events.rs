@@ -3,7 +3,7 @@
 //! configures.
 
 use crate::{
-    body::{BlockBody, GeneratedBlock, label, list, quote},
+    body::{BlockBody, GeneratedBlock, block_label, list, quote},
     table::sorted_object,
     wiring::PipelineWiring,
 };
@@ -12,12 +12,12 @@ use crate::{
 const QUOTED_DOT: &str = "\u{2024}";
 
 /// Converts a key to a single path segment.
-pub(crate) fn segment(key: &str) -> String {
+pub(crate) fn key_to_segment(key: &str) -> String {
     key.replace('.', QUOTED_DOT)
 }
 
 /// Formats a path with ordinary dots.
-pub(crate) fn display(path: &str) -> String {
+pub(crate) fn display_path(path: &str) -> String {
     path.replace(QUOTED_DOT, ".")
 }
 
@@ -27,14 +27,14 @@ pub(crate) fn json_path(path: &str) -> String {
         if label_name(key) == key {
             key.to_owned()
         } else {
-            quote(&display(key))
+            quote(&display_path(key))
         }
     });
     segments.collect::<Vec<_>>().join(".")
 }
 
 /// Returns the label and extracted-value name for a field path.
-pub(crate) fn name(path: &str) -> String {
+pub(crate) fn extracted_name(path: &str) -> String {
     // This is the label that `loki.source.file` sets.
     if path == "file" {
         return "filename".to_owned();
@@ -71,7 +71,7 @@ fn replace_invalid_characters(text: &str) -> String {
 }
 
 /// Adds a stage whose `values` are these expressions.
-pub(crate) fn values(stage: &str, values: Vec<(String, String)>, stages: &mut BlockBody) {
+pub(crate) fn add_values_stage(stage: &str, values: Vec<(String, String)>, stages: &mut BlockBody) {
     if !values.is_empty() {
         let mut body = BlockBody::default();
         body.set("values", sorted_object(values));
@@ -80,18 +80,23 @@ pub(crate) fn values(stage: &str, values: Vec<(String, String)>, stages: &mut Bl
 }
 
 /// Adds a stage that promotes extracted values to labels of the same names.
-pub(crate) fn labels(names: &[String], stages: &mut BlockBody) {
+pub(crate) fn add_labels_stage(names: &[String], stages: &mut BlockBody) {
     let same = names.iter().map(|name| (name.clone(), quote("")));
-    values("stage.labels", same.collect(), stages);
+    add_values_stage("stage.labels", same.collect(), stages);
 }
 
 /// Returns a template that renders `operand` if the value `name` exists.
-pub(crate) fn copy(name: &str, operand: &str) -> String {
+pub(crate) fn template_if_present(name: &str, operand: &str) -> String {
     format!("{{{{ if .{name} }}}}{{{{ {operand} }}}}{{{{ end }}}}")
 }
 
 /// Adds stages that set a field as a label or as structured metadata.
-pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut BlockBody) {
+pub(crate) fn add_field_stages(
+    name: &str,
+    template: String,
+    is_label: bool,
+    stages: &mut BlockBody,
+) {
     let mut stage = BlockBody::default();
     stage.set("source", quote(name));
     stage.set("template", template);
@@ -101,12 +106,12 @@ pub(crate) fn set(name: &str, template: String, is_label: bool, stages: &mut Blo
     } else {
         "stage.structured_metadata"
     };
-    values(kind, vec![(name.to_owned(), quote(""))], stages);
+    add_values_stage(kind, vec![(name.to_owned(), quote(""))], stages);
 }
 
 /// Adds a stage that replaces a scalar JSON value in the line with null. This only approximates
 /// removing a field, so the caller must report an error.
-pub(crate) fn remove(path: &str, stages: &mut BlockBody) {
+pub(crate) fn add_redaction_stage(path: &str, stages: &mut BlockBody) {
     // These fields are metadata or the line itself, not keys in the line.
     const ADDED: [&str; 11] = [
         "docker",
@@ -124,18 +129,18 @@ pub(crate) fn remove(path: &str, stages: &mut BlockBody) {
     if ADDED.contains(&path.split('.').next().unwrap_or_default()) {
         return;
     }
-    let key = display(path.rsplit('.').next().unwrap_or_default());
+    let key = display_path(path.rsplit('.').next().unwrap_or_default());
     let text = r#""(?:[^"\\]|\\.)*""#;
     let word = r#"[^\s",{}\[\]]+"#;
     let mut stage = BlockBody::default();
-    let expression = format!(r#""{}"\s*:\s*({text}|{word})"#, escape(&key));
+    let expression = format!(r#""{}"\s*:\s*({text}|{word})"#, escape_regex(&key));
     stage.set("expression", quote(&expression));
     stage.set("replace", quote("null"));
     stages.block("stage.replace", stage);
 }
 
 /// Escapes a string for use in a regular expression.
-pub(crate) fn escape(text: &str) -> String {
+pub(crate) fn escape_regex(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
         if "\\.+*?()|[]{}^$".contains(character) {
@@ -147,7 +152,7 @@ pub(crate) fn escape(text: &str) -> String {
 }
 
 /// Adds stages that drop the lines for which a template condition is false.
-pub(crate) fn keep(test: &str, stages: &mut BlockBody) {
+pub(crate) fn add_filter_stages(test: &str, stages: &mut BlockBody) {
     const RESULT: &str = "wanted";
     let mut template = BlockBody::default();
     template.set("source", quote(RESULT));
@@ -162,19 +167,22 @@ pub(crate) fn keep(test: &str, stages: &mut BlockBody) {
 }
 
 /// Adds stages that set these extracted and static labels and drop all others.
-pub(crate) fn only(
-    found: Vec<(String, String)>,
-    fixed: Vec<(String, String)>,
+pub(crate) fn add_exclusive_labels(
+    extracted_labels: Vec<(String, String)>,
+    static_labels: Vec<(String, String)>,
     stages: &mut BlockBody,
 ) {
-    let names = found.iter().chain(&fixed).map(|(name, _)| quote(name));
+    let names = extracted_labels
+        .iter()
+        .chain(&static_labels)
+        .map(|(name, _)| quote(name));
     let mut keep = BlockBody::default();
     keep.set("values", list(&names.collect::<Vec<_>>()));
-    let is_nothing = found.is_empty() && fixed.is_empty();
-    values("stage.labels", found, stages);
-    values("stage.static_labels", fixed, stages);
+    let has_no_labels = extracted_labels.is_empty() && static_labels.is_empty();
+    add_values_stage("stage.labels", extracted_labels, stages);
+    add_values_stage("stage.static_labels", static_labels, stages);
     // Loki rejects lines without labels.
-    if !is_nothing {
+    if !has_no_labels {
         stages.block("stage.label_keep", keep);
     }
 }
@@ -189,7 +197,7 @@ pub(crate) fn drop_labels(names: &[String], stages: &mut BlockBody) {
     }
 }
 
-/// Like [`only`], for a sink that also keeps all pod labels. Their names are not known in advance,
+/// Like [`add_exclusive_labels`], for a sink that also keeps all pod labels. Their names are not known in advance,
 /// so this drops the labels that carry the `read` fields instead.
 pub(crate) fn with_pod_labels<'a>(
     found: Vec<(String, String)>,
@@ -197,18 +205,18 @@ pub(crate) fn with_pod_labels<'a>(
     read: impl IntoIterator<Item = &'a String>,
     stages: &mut BlockBody,
 ) {
-    let mut helpers: Vec<String> = read.into_iter().map(|path| name(path)).collect();
+    let mut helpers: Vec<String> = read.into_iter().map(|path| extracted_name(path)).collect();
     helpers.extend(["filename", "stream"].map(ToOwned::to_owned));
     helpers.retain(|helper| found.iter().chain(&fixed).all(|(label, _)| label != helper));
     helpers.sort();
     helpers.dedup();
-    values("stage.labels", found, stages);
-    values("stage.static_labels", fixed, stages);
+    add_values_stage("stage.labels", found, stages);
+    add_values_stage("stage.static_labels", fixed, stages);
     drop_labels(&helpers, stages);
 }
 
 /// Returns a relabel rule that copies a label.
-pub(crate) fn rule(from: &str, to: &str) -> BlockBody {
+pub(crate) fn copy_label_rule(from: &str, to: &str) -> BlockBody {
     let mut rule = BlockBody::default();
     rule.set("source_labels", list(&[quote(from)]));
     rule.set("target_label", quote(to));
@@ -216,7 +224,7 @@ pub(crate) fn rule(from: &str, to: &str) -> BlockBody {
 }
 
 /// Returns a relabel rule that keeps or drops by a label's value.
-pub(crate) fn choice(label: &str, regex: &str, action: &str) -> BlockBody {
+pub(crate) fn filter_rule(label: &str, regex: &str, action: &str) -> BlockBody {
     let mut rule = BlockBody::default();
     rule.set("source_labels", list(&[quote(label)]));
     rule.set("regex", quote(regex));
@@ -226,11 +234,11 @@ pub(crate) fn choice(label: &str, regex: &str, action: &str) -> BlockBody {
 
 /// Returns relabel rules for the used fields that a source provides. An entry of `known` that ends
 /// in a dot matches a path prefix.
-pub(crate) fn rules<'a>(
+pub(crate) fn field_relabel_rules<'a>(
     read: impl IntoIterator<Item = &'a String>,
     known: &[(&str, &str)],
 ) -> Vec<BlockBody> {
-    let found = |path: &String| {
+    let rule_for_path = |path: &String| {
         let fits = |(start, _): &&(&str, &str)| {
             if start.ends_with('.') {
                 path.starts_with(start)
@@ -240,21 +248,21 @@ pub(crate) fn rules<'a>(
         };
         let (start, meta) = known.iter().find(fits)?;
         let from = format!("{meta}{}", replace_invalid_characters(&path[start.len()..]));
-        Some(rule(&from, &name(path)))
+        Some(copy_label_rule(&from, &extracted_name(path)))
     };
-    read.into_iter().filter_map(found).collect()
+    read.into_iter().filter_map(rule_for_path).collect()
 }
 
 /// Adds components that discover the log files of this node's pods, and returns their targets.
 /// `node` is an expression.
-pub(crate) fn pods(
+pub(crate) fn add_pod_discovery(
     wiring: &mut PipelineWiring,
     key: &str,
     node: &str,
     selector: BlockBody,
     rules: Vec<BlockBody>,
 ) -> String {
-    let key = label(key);
+    let key = block_label(key);
 
     let mut selectors = BlockBody::default();
     selectors.set("role", quote("pod"));

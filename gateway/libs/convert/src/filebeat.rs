@@ -22,8 +22,8 @@ use crate::{
     body::BlockBody,
     scalar::VariableSyntax,
     table::{
-        Converter, FieldMapping, elsewhere, group, ignored, inexact, keys, moved, suggestion,
-        unsupported,
+        Converter, FieldMapping, collect_keys, elsewhere, group, ignored, inexact, moved,
+        suggest_similar_name, unsupported,
     },
     yaml::YamlNode,
 };
@@ -118,7 +118,7 @@ pub(crate) fn convert(
         convert_section(&mut converter, FILEBEAT, section);
     }
     let mut output = outputs::FilebeatOutput::new(&mut converter, root);
-    let inputs = inputs::collect(&mut converter, root, read_files);
+    let inputs = inputs::collect_inputs(&mut converter, root, read_files);
     let mut body = inputs::convert(&mut converter, root, inputs, &mut output);
     body.append(output.components());
     (converter, body)
@@ -131,10 +131,10 @@ fn convert_section(
     section: &YamlNode,
 ) -> BlockBody {
     let mut known = Vec::new();
-    keys(fields, &mut known);
+    collect_keys(fields, &mut known);
     for entry in section.entries() {
         if !known.contains(&entry.key.as_str()) {
-            let help = suggestion(&entry.key, known.iter().copied());
+            let help = suggest_similar_name(&entry.key, known.iter().copied());
             let message = format!(
                 "`{}` is ignored: it has no effect here in Filebeat either{help}",
                 entry.key
@@ -149,11 +149,11 @@ fn convert_section(
 fn is_version_6(root: &YamlNode) -> bool {
     ["filebeat.prospectors", "filebeat.config.prospectors"]
         .iter()
-        .any(|path| settings::at(root, path).is_some())
+        .any(|path| settings::setting_at(root, path).is_some())
 }
 
 /// The major and minor version in `FILEBEAT_VERSION`, on which some defaults depend.
-fn release() -> Option<(u32, u32)> {
+fn version_from_environment() -> Option<(u32, u32)> {
     let version = std::env::var("FILEBEAT_VERSION").ok()?;
     let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
     Some((numbers.next()??, numbers.next()??))

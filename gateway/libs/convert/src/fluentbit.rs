@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     Exists,
-    body::{BlockBody, label, list, quote},
+    body::{BlockBody, block_label, list, quote},
     events,
     report::DiagnosticLevel,
     scalar::VariableSyntax,
@@ -186,11 +186,11 @@ fn convert_settings(
 }
 
 /// Converts a record accessor to a field path: `$a['b']` becomes `a.b`.
-fn path(accessor: &str) -> String {
+fn accessor_to_path(accessor: &str) -> String {
     let accessor = accessor.trim().trim_start_matches('$');
     let keys = accessor.trim_end_matches("']").split("['");
-    let keys =
-        keys.map(|key| events::segment(&key.trim_end_matches("']").replace(['\'', '"'], "")));
+    let keys = keys
+        .map(|key| events::key_to_segment(&key.trim_end_matches("']").replace(['\'', '"'], "")));
     keys.collect::<Vec<_>>().join(".")
 }
 
@@ -210,7 +210,7 @@ fn is_on(settings: &YamlNode, key: &str) -> bool {
 /// Parses a file in the classic or YAML format.
 pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut root = if classic::is(text) {
+    let mut root = if classic::is_classic_format(text) {
         classic::read(text)?
     } else {
         yaml::read(text)?
@@ -240,8 +240,8 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     let mut converter = Converter::new(VariableSyntax::Braces, exists);
     converter.convert(FILE, root);
 
-    let nothing = YamlNode::default();
-    let pipeline = root.get("pipeline").unwrap_or(&nothing);
+    let empty_node = YamlNode::default();
+    let pipeline = root.get("pipeline").unwrap_or(&empty_node);
     let list = |map: &'_ YamlNode, key: &str| {
         map.get(key)
             .map(YamlNode::elements)
@@ -272,17 +272,17 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     };
 
     for output in &pipeline.outputs {
-        outputs::reads(output.settings, &mut pipeline.read);
+        outputs::collect_used_fields(output.settings, &mut pipeline.read);
     }
     for filter in &pipeline.filters {
-        filters::reads(filter.settings, &mut pipeline.read);
+        filters::collect_used_fields(filter.settings, &mut pipeline.read);
     }
     check_routing(&pipeline, &mut converter);
 
     let mut body = BlockBody::default();
     convert_logging(root, &mut converter, &mut body);
     inputs::convert(&mut pipeline, &mut converter);
-    filters::unused(&pipeline, &mut converter);
+    filters::warn_about_unused(&pipeline, &mut converter);
     outputs::convert(&mut pipeline, &mut converter);
 
     pipeline.wiring.append_to(&mut converter, &mut body);
@@ -322,8 +322,8 @@ fn label_plugins(settings: &[YamlNode]) -> Vec<FluentBitPlugin<'_>> {
     for settings in settings {
         let plugin = settings.text_of("name").to_lowercase();
         let name = match settings.text_of("alias") {
-            "" => label(&plugin),
-            alias => label(alias),
+            "" => block_label(&plugin),
+            alias => block_label(alias),
         };
         let same = parts.iter().filter(|part| part.plugin == plugin).count();
         let key = if parts.iter().any(|part| part.key == name) {
@@ -414,7 +414,7 @@ impl FluentBitPlugin<'_> {
     }
 
     fn patterns(&self) -> impl Iterator<Item = &str> {
-        filters::elements(self.settings, "match")
+        filters::setting_values(self.settings, "match")
             .iter()
             .filter_map(YamlNode::text)
     }
@@ -433,7 +433,7 @@ impl FluentBitPipeline<'_> {
     ) -> Vec<String> {
         let taking = self.outputs.iter().filter(|output| output.matches(tag));
         let consumers: Vec<DataConsumer> = taking
-            .filter_map(|output| outputs::consumer(output, form))
+            .filter_map(|output| outputs::find_consumer(output, form))
             .collect();
         if consumers.is_empty() {
             let message = "no converted output matches this input, so its data is discarded; \

@@ -41,7 +41,7 @@ use std::collections::HashMap;
 use self::{directive::Directive, includes::IncludedFiles, statements::StatementGroup};
 use crate::{
     ReadFiles,
-    body::{BlockBody, GeneratedBlock, label, list, quote},
+    body::{BlockBody, GeneratedBlock, block_label, list, quote},
     report::{ConversionReport, DiagnosticLevel},
     yaml::SyntaxError,
 };
@@ -168,7 +168,7 @@ impl ComponentList {
 
     /// Returns an unused label. Queues and positions are tied to it, so it prefers the stable `@id`.
     fn label(&mut self, directive: &Directive) -> String {
-        let name = label(directive.constant("@id").unwrap_or(directive.plugin()));
+        let name = block_label(directive.constant("@id").unwrap_or(directive.plugin()));
         let unique = self.unique(name.clone());
         let has_state = directive.plugin() == "tail"
             || matches!(directive.name.as_str(), "match" | "store")
@@ -253,7 +253,7 @@ impl ComponentList {
             };
             let mut route = BlockBody::default();
             route.set("context", quote("log"));
-            route.set("condition", strings::expression(&condition));
+            route.set("condition", strings::alloy_expression(&condition));
             route.block("output", build_output(&next));
             routes.block("route", route);
         }
@@ -287,7 +287,7 @@ impl ComponentList {
                 &next,
             );
         }
-        match statements::transform(groups) {
+        match statements::transform_arguments(groups) {
             Some(body) => self.add_before("otelcol.processor.transform", label, body, &next),
             None => next,
         }
@@ -460,13 +460,13 @@ impl<'a> EventRouter<'a> {
             "elasticsearch" | "elasticsearch_dynamic" | "opensearch" => {
                 elasticsearch::convert(directive, &mut self.components)
             }
-            "file" => archives::file(directive, &mut self.components),
+            "file" => archives::convert_file(directive, &mut self.components),
             "forward" => forward::convert(directive, &mut self.components),
             "http" => http_output::convert(directive, &mut self.components),
             "influxdb" => influxdb::convert(directive, &mut self.components),
             "kafka2" => kafka::convert(directive, &mut self.components),
             "loki" => loki::convert(directive, &mut self.components),
-            "s3" => archives::s3(directive, &mut self.components),
+            "s3" => archives::convert_s3(directive, &mut self.components),
             "splunk_hec" => splunk::convert(directive, &mut self.components),
             "stdout" => {
                 directive.skip(

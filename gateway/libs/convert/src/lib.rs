@@ -174,7 +174,7 @@ pub fn convert_at(
             text = text.replace("\\\\", "\\").into();
         } else {
             let name = flag.split('=').next().unwrap_or_default();
-            return fail(
+            return failed_conversion(
                 None,
                 format!("the flag `{name}` does not affect the configuration; remove it"),
             );
@@ -191,8 +191,8 @@ pub fn convert_at(
         Format::Fluentbit => return convert_fluent_bit(&text, exists, read_files),
         Format::Fluentd => {
             return match fluentd::convert(&text, read_files) {
-                Ok((report, body)) => finish(report, &body),
-                Err(error) => fail(Some(error.line), error.message),
+                Ok((report, body)) => finish_conversion(report, &body),
+                Err(error) => failed_conversion(Some(error.line), error.message),
             };
         }
         Format::Otelcol => &otelcol::convert,
@@ -205,22 +205,22 @@ pub fn convert_at(
     let root = match format {
         Format::Filebeat => filebeat::read(&text),
         Format::Fluentbit => fluentbit::read(&text),
-        Format::Vector if toml::is(&text) => toml::read(&text),
+        Format::Vector if toml::is_toml(&text) => toml::read(&text),
         Format::Vector => yaml::read_with_variables(&text),
         _ => yaml::read(&text),
     };
     let is_map = |root: &YamlNode| matches!(root.content, NodeContent::Map(_));
     if !root.as_ref().is_ok_and(is_map) && is_alloy_syntax(&text) {
         let reason = "this file is already in Alloy syntax and needs no conversion";
-        return fail(None, reason.to_owned());
+        return failed_conversion(None, reason.to_owned());
     }
 
     let root = match root {
         Ok(root) => root,
-        Err(error) => return fail(Some(error.line), error.message),
+        Err(error) => return failed_conversion(Some(error.line), error.message),
     };
     let (converter, body) = convert_tree(&root, exists);
-    finish(converter.report, &body)
+    finish_conversion(converter.report, &body)
 }
 
 /// Converts a Fluent Bit file to `loki.*` and `prometheus.*` components, which forward each line as
@@ -229,9 +229,9 @@ pub fn convert_fluent_bit_lines(text: &str, exists: Exists) -> ConversionResult 
     match fluentbit::read(text) {
         Ok(root) => {
             let (converter, body) = fluentbit::convert(&root, exists);
-            finish(converter.report, &body)
+            finish_conversion(converter.report, &body)
         }
-        Err(error) => fail(Some(error.line), error.message),
+        Err(error) => failed_conversion(Some(error.line), error.message),
     }
 }
 
@@ -243,9 +243,9 @@ fn convert_fluent_bit(text: &str, exists: Exists, read_files: ReadFiles<'_>) -> 
     }
 
     let records = match fluentbit::record_model::convert(text, read_files) {
-        Ok(Some((report, body))) => finish(report, &body),
+        Ok(Some((report, body))) => finish_conversion(report, &body),
         Ok(None) => return lines,
-        Err(error) => fail(Some(error.line), error.message),
+        Err(error) => failed_conversion(Some(error.line), error.message),
     };
     if records.runnable(false).is_none() && lines.runnable(false).is_some() {
         lines
@@ -260,7 +260,7 @@ fn is_alloy_syntax(text: &str) -> bool {
     !file.body.statements.is_empty() && !diagnostics.has_errors()
 }
 
-fn fail(line: Option<usize>, reason: String) -> ConversionResult {
+fn failed_conversion(line: Option<usize>, reason: String) -> ConversionResult {
     let mut report = ConversionReport::default();
     report.add(DiagnosticLevel::Critical, line, reason);
     ConversionResult {
@@ -269,7 +269,7 @@ fn fail(line: Option<usize>, reason: String) -> ConversionResult {
     }
 }
 
-fn finish(report: ConversionReport, body: &BlockBody) -> ConversionResult {
+fn finish_conversion(report: ConversionReport, body: &BlockBody) -> ConversionResult {
     finish_with_origins(report, body, &|_| None)
 }
 

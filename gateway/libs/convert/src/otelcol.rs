@@ -37,7 +37,7 @@ use std::cell::RefCell;
 use self::{feature_gates::FeatureGates, providers::ValueProviders};
 use crate::{
     Exists,
-    body::{BlockBody, GeneratedBlock, label, label_in, list, quote},
+    body::{BlockBody, GeneratedBlock, block_label, label_in, list, quote},
     report::DiagnosticLevel,
     scalar::VariableSyntax,
     table::{Converter, FieldMapping, SourceProgram, elsewhere, group, ignored, inexact, moved},
@@ -154,9 +154,9 @@ fn convert_with(
     converter.program = SourceProgram::Collector;
     gates.report_unsupported(&mut converter.report);
 
-    let mut root = manifest::configuration(&mut converter, root);
+    let mut root = manifest::extract_configuration(&mut converter, root);
     let resolved = documents::expand_path_keys(&mut root).and_then(|()| match providers {
-        Some(providers) => providers::resolve(&mut converter, &root, providers),
+        Some(providers) => providers::resolve_references(&mut converter, &root, providers),
         None => {
             providers::report_unconvertible(&mut converter, &root);
             Ok(root)
@@ -172,14 +172,14 @@ fn convert_with(
         }
     };
 
-    defaults::apply(&mut converter, &mut root, gates);
-    legacy::upgrade(&mut converter, &mut root);
+    defaults::apply_defaults(&mut converter, &mut root, gates);
+    legacy::upgrade_config(&mut converter, &mut root);
     let root = &root;
     converter.convert(FILE, root);
     check_pipelines(&mut converter, root);
     let mut body = BlockBody::default();
     convert_logging(converter.variables, root, &mut body);
-    add(&mut converter, root, "", &mut body);
+    add_components(&mut converter, root, "", &mut body);
     body.set_origins(
         0,
         root.entry("service")
@@ -213,7 +213,12 @@ fn check_pipelines(converter: &mut Converter, root: &YamlNode) {
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
+pub(crate) fn add_components(
+    converter: &mut Converter,
+    root: &YamlNode,
+    prefix: &str,
+    body: &mut BlockBody,
+) {
     let service = root.get("service").cloned().unwrap_or_default();
     extensions::convert(converter, root, &service, body);
     let pipelines = PipelineBuilder {
@@ -270,7 +275,7 @@ fn read_pipelines(
         .map(YamlNode::entries)
         .unwrap_or_default()
     {
-        let (signal, group) = parts(&entry.key);
+        let (signal, group) = split_id(&entry.key);
         if signal == profiles::SIGNAL && !has_profiles {
             continue;
         }
@@ -341,10 +346,10 @@ fn break_cycles(pipelines: &mut [CollectorPipeline], connectors: &YamlNode) {
             from.group == to.group && connected && shared
         })
     };
-    let own: Vec<bool> = pipelines.iter().map(loops).collect();
-    for (pipeline, own) in pipelines.iter_mut().zip(own) {
+    let has_loop: Vec<bool> = pipelines.iter().map(loops).collect();
+    for (pipeline, has_loop) in pipelines.iter_mut().zip(has_loop) {
         // Profiles often pass the same processors in another order, which would also be a cycle.
-        if own || pipeline.signal == profiles::SIGNAL {
+        if has_loop || pipeline.signal == profiles::SIGNAL {
             separate_processors(pipeline);
         }
     }
@@ -360,7 +365,7 @@ fn separate_processors(pipeline: &mut CollectorPipeline) {
 }
 
 /// Splits an ID such as `otlp/eu` into its type and name.
-fn parts(id: &str) -> (&str, &str) {
+fn split_id(id: &str) -> (&str, &str) {
     let (kind, name) = id.split_once('/').unwrap_or((id, ""));
     (kind.trim(), name.trim())
 }
@@ -369,7 +374,7 @@ fn parts(id: &str) -> (&str, &str) {
 fn label_of(group: &str, id: &str) -> String {
     // These types share their component with another type.
     const SHARED: [&str; 4] = ["gen_ai_normalizer", "groupbytrace", "logging", "nop"];
-    let name = match parts(id) {
+    let name = match split_id(id) {
         (kind, name) if !SHARED.contains(&kind) => name.to_owned(),
         (kind, "") => kind.to_owned(),
         (kind, name) => format!("{kind}_{name}"),
@@ -380,16 +385,16 @@ fn label_of(group: &str, id: &str) -> String {
     };
     match (group, name.as_str()) {
         ("", "") => "default".to_owned(),
-        (group, name) => label(&format!("{}_{}", or_default(group), or_default(name))),
+        (group, name) => block_label(&format!("{}_{}", or_default(group), or_default(name))),
     }
 }
 
 /// Looks up the mapping for an ID, even if this build lacks the component.
-fn known(
+fn find_mapping(
     components: &'static [CollectorComponent],
     id: &str,
 ) -> Option<&'static CollectorComponent> {
-    let kind = parts(id).0;
+    let kind = split_id(id).0;
     components
         .iter()
         .find(|component| component.names.contains(&kind))
@@ -423,7 +428,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 fn suggest_alternative(id: &str) -> &'static str {
     // Newer type names separate words with underscores.
     let word = |kind: &str| kind.replace('_', "");
-    let kind = word(parts(id).0);
+    let kind = word(split_id(id).0);
     let found = ALTERNATIVES.iter().find(|(other, _)| word(other) == kind);
     found.map_or(
         "keep this part in a Collector that exchanges OTLP with Corten",
@@ -448,7 +453,7 @@ impl PipelineBuilder<'_> {
         };
 
         for id in deduplicate_ids(here().flat_map(|pipeline| &pipeline.receivers)) {
-            if parts(id).0 != "nop" && !self.is_connector(id) && !used.contains(id) {
+            if split_id(id).0 != "nop" && !self.is_connector(id) && !used.contains(id) {
                 used.push(id.clone());
                 let next = |signal: &str| self.after_source(id, signal);
                 self.component(
@@ -535,7 +540,7 @@ impl PipelineBuilder<'_> {
             return;
         };
 
-        let Some(component) = self::known(known, id) else {
+        let Some(component) = self::find_mapping(known, id) else {
             let message = format!(
                 "`{id}` is not converted: there is no equivalent component; {}",
                 suggest_alternative(id)
@@ -613,7 +618,7 @@ impl PipelineBuilder<'_> {
 
     /// Returns the group whose instance of an exporter `group` uses.
     fn exporter_group<'g>(&'g self, group: &'g str, id: &str) -> &'g str {
-        if parts(id).0 == "prometheus" {
+        if split_id(id).0 == "prometheus" {
             self.first_group(id)
         } else {
             group
@@ -647,7 +652,7 @@ impl PipelineBuilder<'_> {
         components: &'static [CollectorComponent],
         id: &str,
     ) -> Option<&'static CollectorComponent> {
-        known(components, id).filter(|component| (self.exists)(component.component))
+        find_mapping(components, id).filter(|component| (self.exists)(component.component))
     }
 
     /// Returns the input of the processor at index `at`, or of the exporters after the last

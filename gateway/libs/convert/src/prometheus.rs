@@ -10,7 +10,7 @@ use std::{path::Path, time::Duration};
 
 use crate::{
     Exists, ReadFiles,
-    body::{BlockBody, GeneratedBlock, concat, label, label_in, list, quote},
+    body::{BlockBody, GeneratedBlock, block_label, concat, label_in, list, quote},
     discovery::{self, static_targets},
     http_client::CLIENT,
     relabel,
@@ -125,7 +125,7 @@ pub(crate) fn uses_version_2(endpoint: &YamlNode) -> bool {
 fn sends_metadata(endpoint: &YamlNode) -> bool {
     let send = endpoint
         .get("metadata_config")
-        .and_then(|config| scalar::boolean(config.text_of("send")));
+        .and_then(|config| scalar::parse_boolean(config.text_of("send")));
     send.unwrap_or(true)
 }
 
@@ -259,12 +259,17 @@ pub(crate) fn convert(
     files::include_jobs(&mut root, read_files, &mut converter.report);
 
     let mut body = BlockBody::default();
-    add(&mut converter, &root, "", &mut body);
+    add_components(&mut converter, &root, "", &mut body);
     (converter, body)
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
+pub(crate) fn add_components(
+    converter: &mut Converter,
+    root: &YamlNode,
+    prefix: &str,
+    body: &mut BlockBody,
+) {
     let mut parts = GeneratedComponents {
         forwards_metadata: root
             .get("remote_write")
@@ -272,7 +277,7 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         ..GeneratedComponents::default()
     };
     let mut labels = Vec::new();
-    let write_label = label(prefix);
+    let write_label = block_label(prefix);
     let receiver = format!("prometheus.remote_write.{write_label}.receiver");
 
     for node in root
@@ -290,9 +295,9 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
         }
 
         let names = (label.as_str(), receiver.as_str());
-        job(
+        add_job(
             converter,
-            &inherit(root, node),
+            &with_global_defaults(root, node),
             names,
             Vec::new(),
             &mut parts,
@@ -301,40 +306,40 @@ pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body
     }
 
     parts.append_to(body);
-    write(converter, root, &write_label, body);
+    add_remote_write(converter, root, &write_label, body);
 }
 
 /// Returns a job with the `global` defaults applied.
-pub(crate) fn inherit(root: &YamlNode, job: &YamlNode) -> YamlNode {
-    let mut whole = job.clone();
+pub(crate) fn with_global_defaults(root: &YamlNode, job: &YamlNode) -> YamlNode {
+    let mut merged = job.clone();
     let global = root
         .get("global")
         .map(YamlNode::entries)
         .unwrap_or_default();
-    let own = |key: &str| GLOBAL.iter().any(|field| field.key() == key);
-    for entry in global.iter().filter(|entry| !own(&entry.key)) {
-        whole.inherit(entry.clone());
+    let is_global_only = |key: &str| GLOBAL.iter().any(|field| field.key() == key);
+    for entry in global.iter().filter(|entry| !is_global_only(&entry.key)) {
+        merged.inherit(entry.clone());
     }
     // An inherited timeout is capped at the scrape interval.
-    let time = |key| syntax::parse_duration(&scalar::duration(whole.text_of(key))?).ok();
+    let time = |key| syntax::parse_duration(&scalar::normalize_duration(merged.text_of(key))?).ok();
     let interval = time("scrape_interval").unwrap_or(Duration::from_secs(60));
     let timeout = time("scrape_timeout").unwrap_or(Duration::from_secs(10));
     if timeout > interval && job.get("scrape_timeout").is_none() {
-        let entry = whole.entry("scrape_interval").cloned();
-        whole.remove("scrape_timeout");
+        let entry = merged.entry("scrape_interval").cloned();
+        merged.remove("scrape_timeout");
         let key = "scrape_timeout".to_owned();
         entry.into_iter().for_each(|entry| {
-            whole.inherit(MapEntry {
+            merged.inherit(MapEntry {
                 key: key.clone(),
                 ..entry
             })
         });
     }
-    whole
+    merged
 }
 
 /// Adds a job with the given label and receiver. Its discovered targets are appended to `targets`.
-pub(crate) fn job(
+pub(crate) fn add_job(
     converter: &mut Converter,
     job: &YamlNode,
     (label, receiver): (&str, &str),
@@ -342,7 +347,7 @@ pub(crate) fn job(
     parts: &mut GeneratedComponents,
 ) {
     let presets = target_labels::preset_rules(converter, job);
-    let targets = self::targets(converter, job, label, targets, presets, parts);
+    let targets = self::relabeled_targets(converter, job, label, targets, presets, parts);
     let mut scrape = BlockBody::default();
     scrape.set("targets", targets);
     scrape.set("forward_to", list(&[receiver.to_owned()]));
@@ -356,7 +361,7 @@ pub(crate) fn job(
 }
 
 /// Returns an expression for a job's targets after relabeling. `presets` are rules that precede the job's own.
-pub(crate) fn targets(
+pub(crate) fn relabeled_targets(
     converter: &mut Converter,
     job: &YamlNode,
     label: &str,
@@ -364,18 +369,19 @@ pub(crate) fn targets(
     presets: BlockBody,
     parts: &mut GeneratedComponents,
 ) -> String {
-    let (blocks, found) = discovery::components(converter, job, label, None, |_, _, _| {});
-    targets.extend(found);
+    let (blocks, discovered) =
+        discovery::build_components(converter, job, label, None, |_, _, _| {});
+    targets.extend(discovered);
     parts.discoveries.extend(blocks);
-    let fixed = static_targets(converter, job, None);
-    targets.extend(fixed.into_iter().map(|target| list(&[target])));
+    let static_groups = static_targets(converter, job, None);
+    targets.extend(static_groups.into_iter().map(|target| list(&[target])));
     let mut targets = concat(&targets);
     let rules = job.get("relabel_configs");
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
         let mut relabel = BlockBody::default();
         relabel.set("targets", targets);
         relabel.append(presets);
-        relabel::rules(converter, rules, &mut relabel);
+        relabel::convert_rules(converter, rules, &mut relabel);
         parts
             .rules
             .push(GeneratedBlock::new("discovery.relabel", label, relabel));
@@ -386,7 +392,12 @@ pub(crate) fn targets(
 
 /// Adds one remote write component with all endpoints. It is added even without endpoints, because
 /// the jobs refer to it.
-pub(crate) fn write(converter: &mut Converter, root: &YamlNode, label: &str, body: &mut BlockBody) {
+pub(crate) fn add_remote_write(
+    converter: &mut Converter,
+    root: &YamlNode,
+    label: &str,
+    body: &mut BlockBody,
+) {
     let endpoints = root
         .get("remote_write")
         .map(YamlNode::elements)

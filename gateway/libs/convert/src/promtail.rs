@@ -116,13 +116,18 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     converter.convert(FILE, root);
     convert_server(&mut converter, root);
     let mut body = BlockBody::default();
-    add(&mut converter, root, "", &mut body);
+    add_components(&mut converter, root, "", &mut body);
     (converter, body)
 }
 
 /// Adds the components of a configuration, with a prefix on their labels.
-pub(crate) fn add(converter: &mut Converter, root: &YamlNode, prefix: &str, body: &mut BlockBody) {
-    let (writes, receivers) = write::components(converter, root, prefix);
+pub(crate) fn add_components(
+    converter: &mut Converter,
+    root: &YamlNode,
+    prefix: &str,
+    body: &mut BlockBody,
+) {
+    let (writes, receivers) = write::build_components(converter, root, prefix);
     let mut labels = Vec::new();
 
     for node in root
@@ -197,11 +202,11 @@ impl JobConversion<'_> {
         if !self.targets.is_empty() {
             self.files(converter);
         }
-        sources::journal(self, converter);
+        sources::convert_journal(self, converter);
         sources::push_api(self, converter);
-        sources::syslog(self, converter);
-        sources::gelf(self, converter);
-        sources::docker(self, converter);
+        sources::convert_syslog(self, converter);
+        sources::convert_gelf(self, converter);
+        sources::convert_docker(self, converter);
         sources::services(self, converter);
     }
 
@@ -217,13 +222,18 @@ impl JobConversion<'_> {
                 body.block("selectors", this_node());
             }
         };
-        let (blocks, targets) =
-            discovery::components(converter, self.node, &self.label, docker, pods_of_this_node);
+        let (blocks, targets) = discovery::build_components(
+            converter,
+            self.node,
+            &self.label,
+            docker,
+            pods_of_this_node,
+        );
         blocks.into_iter().for_each(|block| self.body.push(block));
         self.targets = targets;
-        let fixed = static_targets(converter, self.node, Some("localhost"));
-        if !fixed.is_empty() {
-            self.targets.push(list(&fixed));
+        let static_groups = static_targets(converter, self.node, Some("localhost"));
+        if !static_groups.is_empty() {
+            self.targets.push(list(&static_groups));
         }
     }
 
@@ -314,7 +324,7 @@ impl JobConversion<'_> {
                 relabel.block("rule", preset);
             }
             if let Some(rules) = rules {
-                relabel::rules(converter, rules, &mut relabel);
+                relabel::convert_rules(converter, rules, &mut relabel);
             }
             self.push("discovery.relabel", relabel);
             self.rules = Some(format!("discovery.relabel.{}", self.label));
@@ -356,10 +366,10 @@ fn convert_limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
     };
 
     let rate = converter.convert(RATE, limits);
-    let is = |key| limits.text_of(key) == "true";
+    let is_enabled = |key| limits.text_of(key) == "true";
     if let Some(entry) = limits
         .entry("readline_rate_enabled")
-        .filter(|_| is("readline_rate_enabled"))
+        .filter(|_| is_enabled("readline_rate_enabled"))
     {
         let message = "the rate limit in `limits_config` now applies per job, through `stage.limit`, \
              instead of globally";
@@ -373,7 +383,7 @@ fn convert_limits(converter: &mut Converter, root: &YamlNode) -> BlockBody {
     let size = size.and_then(|entry| converter.value(FieldKind::Bytes, entry));
     if let Some(size) = size.filter(|size| size != "\"0B\"") {
         let mut body = BlockBody::default();
-        if is("max_line_size_truncate") {
+        if is_enabled("max_line_size_truncate") {
             body.set("limit", size);
             let mut truncate = BlockBody::default();
             truncate.block("rule", body);

@@ -39,7 +39,7 @@ fn convert_replacement(converter: &mut Converter, rule: &YamlNode, body: &mut Bl
 }
 
 /// Converts a list of rules to `rule` blocks.
-pub(crate) fn rules(converter: &mut Converter, rules: &YamlNode, body: &mut BlockBody) {
+pub(crate) fn convert_rules(converter: &mut Converter, rules: &YamlNode, body: &mut BlockBody) {
     for rule in rules.elements() {
         let rule = converter.convert(RULE, rule);
         body.block("rule", rule);

@@ -158,9 +158,9 @@ impl ScalarPart {
 
 /// Normalises a duration. Accepts Prometheus's day, week and year units, and bare numbers, which
 /// all these programs read as nanoseconds.
-pub(crate) fn duration(text: &str) -> Option<String> {
+pub(crate) fn normalize_duration(text: &str) -> Option<String> {
     if text.parse::<u64>().is_ok() {
-        return duration(&format!("{text}ns"));
+        return normalize_duration(&format!("{text}ns"));
     }
     let mut hours = String::new();
     let mut rest = text;
@@ -187,7 +187,7 @@ pub(crate) fn duration(text: &str) -> Option<String> {
 }
 
 /// Normalises a number.
-pub(crate) fn number(text: &str) -> Option<String> {
+pub(crate) fn normalize_number(text: &str) -> Option<String> {
     if let Ok(whole) = text.parse::<i64>() {
         return Some(whole.to_string());
     }
@@ -205,7 +205,7 @@ pub(crate) fn number(text: &str) -> Option<String> {
 }
 
 /// Parses a YAML 1.1 or 1.2 boolean.
-pub(crate) fn boolean(text: &str) -> Option<bool> {
+pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => Some(true),
         "false" | "no" | "off" | "n" => Some(false),
@@ -272,7 +272,7 @@ mod tests {
             ("soon", None),
             ("5 minutes", None),
         ] {
-            assert_eq!(duration(text).as_deref(), expected, "{text}");
+            assert_eq!(normalize_duration(text).as_deref(), expected, "{text}");
         }
         for (text, expected) in [
             ("+7", Some("7")),
@@ -280,7 +280,7 @@ mod tests {
             ("1e3", Some("1000")),
             ("x", None),
         ] {
-            assert_eq!(number(text).as_deref(), expected, "{text}");
+            assert_eq!(normalize_number(text).as_deref(), expected, "{text}");
         }
     }
 }

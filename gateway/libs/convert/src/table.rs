@@ -338,10 +338,10 @@ impl Converter {
     /// Reports the keys that no field covers.
     fn unknown(&mut self, fields: &[FieldMapping], map: &YamlNode) {
         let mut known = Vec::new();
-        keys(fields, &mut known);
+        collect_keys(fields, &mut known);
         for entry in map.entries() {
             if !known.contains(&entry.key.as_str()) {
-                let help = suggestion(&entry.key, known.iter().copied());
+                let help = suggest_similar_name(&entry.key, known.iter().copied());
                 let message = format!("unknown key `{}`{help}", entry.key);
                 self.report.error(entry.line, message);
             }
@@ -453,13 +453,13 @@ impl Converter {
 
     /// Returns the expression for a field's default, which is omitted from the result.
     fn default(&self, field: &FieldMapping) -> Option<String> {
-        let nothing = match field.kind {
+        let zero_value = match field.kind {
             FieldKind::Bool => "false",
             FieldKind::Text | FieldKind::Word => "",
             _ => "0",
         };
         let default = match field.default? {
-            "" => nothing,
+            "" => zero_value,
             default => default,
         };
         self.scalar(field.kind, default, VariableSyntax::None)
@@ -487,9 +487,9 @@ impl Converter {
         let text = text.trim();
         match kind {
             FieldKind::Word => Some(quote(&text.to_lowercase())),
-            FieldKind::Number => scalar::number(text),
-            FieldKind::Bool => scalar::boolean(text).map(|is| is.to_string()),
-            FieldKind::Duration => scalar::duration(text).map(|text| quote(&text)),
+            FieldKind::Number => scalar::normalize_number(text),
+            FieldKind::Bool => scalar::parse_boolean(text).map(|is| is.to_string()),
+            FieldKind::Duration => scalar::normalize_duration(text).map(|text| quote(&text)),
             FieldKind::Bytes => convert_size(text),
             FieldKind::Mebibytes => convert_size(&format!("{text}MiB")),
             _ => None,
@@ -568,7 +568,7 @@ impl Converter {
                         collector_types::typed_literal(text)
                     }
                     "true" | "false" => Some(text.clone()),
-                    text => scalar::number(text),
+                    text => scalar::normalize_number(text),
                 };
                 let typed = if *plain { typed() } else { None };
                 typed.unwrap_or_else(|| self.variables.expression(text))
@@ -588,7 +588,10 @@ impl Converter {
 }
 
 /// Returns a "; did you mean" suffix if a known name is similar.
-pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub(crate) fn suggest_similar_name<'a>(
+    name: &str,
+    known: impl IntoIterator<Item = &'a str>,
+) -> String {
     let note = syntax::did_you_mean(name, known).unwrap_or_default();
     match note.strip_prefix("help: ") {
         Some(question) => format!("; {question}"),
@@ -596,10 +599,10 @@ pub(crate) fn suggestion<'a>(name: &str, known: impl IntoIterator<Item = &'a str
     }
 }
 
-pub(crate) fn keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
+pub(crate) fn collect_keys(fields: &[FieldMapping], known: &mut Vec<&'static str>) {
     for field in fields {
         match field.kind {
-            FieldKind::Also(more) | FieldKind::Within(more) => keys(more, known),
+            FieldKind::Also(more) | FieldKind::Within(more) => collect_keys(more, known),
             _ => known.push(field.key),
         }
     }

@@ -42,7 +42,7 @@ const ZONES: [&str; 2] = ["Z07:00", "-0700"];
 
 /// Adds a stage that sets the timestamp from an extracted value. Returns `false` if the format is
 /// unsupported.
-pub(crate) fn stage(source: &str, format: &str, stages: &mut BlockBody) -> bool {
+pub(crate) fn add_stage(source: &str, format: &str, stages: &mut BlockBody) -> bool {
     let Some((first, others)) = list_layouts(format) else {
         return false;
     };
@@ -90,8 +90,8 @@ fn list_layouts(format: &str) -> Option<(String, Vec<String>)> {
         return Some((layout, Vec::new()));
     };
     let [first, second] = ZONES.map(|zone| {
-        let (before, behind) = layout.split_at(at);
-        format!("{before}{zone}{behind}")
+        let (before, after) = layout.split_at(at);
+        format!("{before}{zone}{after}")
     });
     Some((first, vec![second]))
 }

@@ -22,7 +22,7 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
 }
 
 /// Whether the text is TOML rather than YAML or JSON, judging by its first non-empty line.
-pub(crate) fn is(text: &str) -> bool {
+pub(crate) fn is_toml(text: &str) -> bool {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut lines = text.lines().map(str::trim);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn tables_keep_lines_and_order() {
         let text = "# one\n[b]\nx.y = 1\nz = [ 'a', 2.5 ]\n\n[[a]]\nt = true\n[[a]]\nt = 0x10\n";
-        assert!(is(text));
+        assert!(is_toml(text));
         let root = read(text).unwrap();
         let keys: Vec<_> = root
             .entries()
@@ -112,7 +112,7 @@ mod tests {
             ("data_dir = \"/x\"", true),
             ("  [sources.x]", true),
         ] {
-            assert_eq!(is(text), expected, "{text}");
+            assert_eq!(is_toml(text), expected, "{text}");
         }
     }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     Exists,
-    body::{BlockBody, GeneratedBlock, label},
+    body::{BlockBody, GeneratedBlock, block_label},
     events,
     report::DiagnosticLevel,
     scalar::VariableSyntax,
@@ -104,11 +104,11 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
 
 /// Splits a template such as `app-{{ kubernetes.pod_name }}` into literals and field paths, which
 /// are marked `true`.
-fn template(text: &str) -> Vec<(bool, String)> {
+fn split_template(text: &str) -> Vec<(bool, String)> {
     let mut parts = Vec::new();
     let mut rest = text;
-    while let Some((before, behind)) = rest.split_once("{{") {
-        let Some((field, after)) = behind.split_once("}}") else {
+    while let Some((before, after_open)) = rest.split_once("{{") {
+        let Some((field, after)) = after_open.split_once("}}") else {
             break;
         };
         if !before.is_empty() {
@@ -118,7 +118,7 @@ fn template(text: &str) -> Vec<(bool, String)> {
         let path = pieces
             .map(|(at, piece)| match at % 2 {
                 0 => piece.to_owned(),
-                _ => events::segment(piece),
+                _ => events::key_to_segment(piece),
             })
             .collect();
         parts.push((true, path));
@@ -131,8 +131,8 @@ fn template(text: &str) -> Vec<(bool, String)> {
 }
 
 /// Returns the field paths in a template.
-fn fields(text: &str) -> impl Iterator<Item = String> {
-    let parts = template(text).into_iter();
+fn template_fields(text: &str) -> impl Iterator<Item = String> {
+    let parts = split_template(text).into_iter();
     parts.filter_map(|(is_field, path)| is_field.then_some(path))
 }
 
@@ -162,10 +162,10 @@ impl<'a> VectorTopology<'a> {
     fn collect_used_fields(&mut self) {
         let mut read = BTreeSet::new();
         for sink in self.sinks {
-            read.extend(sinks::templates(&sink.value).flat_map(fields));
+            read.extend(sinks::list_templates(&sink.value).flat_map(template_fields));
         }
         for transform in self.transforms {
-            transforms::reads(&transform.value, &mut |path| {
+            transforms::visit_used_fields(&transform.value, &mut |path| {
                 read.insert(path.to_owned());
             });
         }
@@ -178,13 +178,15 @@ impl<'a> VectorTopology<'a> {
     fn collect_shared_names(&mut self) {
         let mut paths: Vec<String> = Vec::new();
         for sink in self.sinks {
-            paths.extend(sinks::templates(&sink.value).flat_map(fields));
+            paths.extend(sinks::list_templates(&sink.value).flat_map(template_fields));
         }
         for transform in self.transforms {
             match transform.value.get("source") {
                 Some(program) => remap::collect_fields(program, &mut paths),
                 None => {
-                    transforms::reads(&transform.value, &mut |path| paths.push(path.to_owned()));
+                    transforms::visit_used_fields(&transform.value, &mut |path| {
+                        paths.push(path.to_owned())
+                    });
                 }
             }
         }
@@ -203,12 +205,13 @@ impl<'a> VectorTopology<'a> {
     fn check_fields(&self, converter: &mut Converter) {
         for part in self.transforms.iter().chain(self.sinks) {
             // A template that is only `source_type` becomes a constant.
-            let is_constant = |text: &&str| template(text) == [(true, "source_type".to_owned())];
-            let templates = sinks::templates(&part.value).filter(|text| !is_constant(text));
-            let mut paths: Vec<String> = templates.flat_map(fields).collect();
+            let is_constant =
+                |text: &&str| split_template(text) == [(true, "source_type".to_owned())];
+            let templates = sinks::list_templates(&part.value).filter(|text| !is_constant(text));
+            let mut paths: Vec<String> = templates.flat_map(template_fields).collect();
 
             let parses_time = part.value.text_of("source").contains("parse_timestamp");
-            transforms::reads(&part.value, &mut |path| {
+            transforms::visit_used_fields(&part.value, &mut |path| {
                 if path != "message" && !(path == "timestamp" && parses_time) {
                     paths.push(path.to_owned());
                 }
@@ -216,9 +219,10 @@ impl<'a> VectorTopology<'a> {
 
             let kinds = self.source_kinds(part);
             for path in paths {
-                let is_ambiguous =
-                    |other: &String| *other != path && events::name(other) == events::name(&path);
-                let problem = if kinds.iter().any(|kind| sources::lacks(kind, &path)) {
+                let is_ambiguous = |other: &String| {
+                    *other != path && events::extracted_name(other) == events::extracted_name(&path)
+                };
+                let problem = if kinds.iter().any(|kind| sources::lacks_field(kind, &path)) {
                     "which is not available in the generated configuration; set it with a relabel rule or stage"
                 } else if self.read.iter().any(is_ambiguous) {
                     "which maps to the same label as another field; rename one of them"
@@ -227,7 +231,7 @@ impl<'a> VectorTopology<'a> {
                 };
 
                 let key = &part.key;
-                let path = events::display(&path);
+                let path = events::display_path(&path);
                 let message = format!("`{key}` uses the field `{path}`, {problem}");
                 converter.report.error(part.line, message);
             }
@@ -236,22 +240,22 @@ impl<'a> VectorTopology<'a> {
 
     /// Resolves an input, which is a name, a name with an output, or a wildcard.
     fn origins(&self, input: &'a str) -> Vec<ComponentOutput<'a>> {
-        let all = || self.sources.iter().chain(self.transforms);
+        let all_components = || self.sources.iter().chain(self.transforms);
         if let Some((prefix, suffix)) = input.split_once('*') {
             let fits = |entry: &&MapEntry| {
                 entry.key.len() + 1 >= input.len()
                     && entry.key.starts_with(prefix)
                     && entry.key.ends_with(suffix)
             };
-            let whole = |entry| ComponentOutput { entry, output: "" };
-            return all().filter(fits).map(whole).collect();
+            let default_output = |entry| ComponentOutput { entry, output: "" };
+            return all_components().filter(fits).map(default_output).collect();
         }
-        let (name, output) = if all().any(|entry| entry.key == input) {
+        let (name, output) = if all_components().any(|entry| entry.key == input) {
             (input, "")
         } else {
             input.rsplit_once('.').unwrap_or((input, ""))
         };
-        let found = all().find(|entry| entry.key == name);
+        let found = all_components().find(|entry| entry.key == name);
         found
             .map(|entry| ComponentOutput { entry, output })
             .into_iter()
@@ -270,7 +274,7 @@ impl<'a> VectorTopology<'a> {
                 break;
             };
             match (
-                sources::form(origin.entry.value.text_of("type")),
+                sources::data_model(origin.entry.value.text_of("type")),
                 origin.output,
             ) {
                 (Some(DataModel::Signal(_)), "metrics") => return DataModel::Signal("metrics"),
@@ -316,7 +320,7 @@ impl<'a> VectorTopology<'a> {
             .iter()
             .filter_map(|sink| sink.value.get("labels"));
         labels.flat_map(YamlNode::entries).filter_map(|entry| {
-            let is_all = template(entry.value.text().unwrap_or_default())
+            let is_all = split_template(entry.value.text().unwrap_or_default())
                 == [(true, sinks::POD_LABELS.to_owned())];
             entry.key.strip_suffix('*').filter(|_| is_all)
         })
@@ -339,14 +343,14 @@ impl<'a> VectorTopology<'a> {
             next += 1;
             let takes = |&entry: &&'a MapEntry| self.takes(entry, name, output);
             for transform in self.transforms.iter().filter(takes) {
-                match transforms::consumers(transform, form) {
+                match transforms::find_consumers(transform, form) {
                     Some(consumers) => found.extend(consumers),
                     None if passed.iter().any(|(name, _)| *name == transform.key) => {}
                     None => passed.push((&transform.key, "")),
                 }
             }
             let sinks = self.sinks.iter().filter(takes);
-            found.extend(sinks.filter_map(|sink| sinks::consumer(sink, form)));
+            found.extend(sinks.filter_map(|sink| sinks::find_consumer(sink, form)));
         }
         found
     }
@@ -357,8 +361,8 @@ impl<'a> VectorTopology<'a> {
         inputs.unwrap_or_default().iter().any(|input| {
             let origins = self.origins(input.text().unwrap_or_default());
             origins.iter().any(|origin| {
-                let whole = origin.output.is_empty() || output.is_empty();
-                origin.entry.key == name && (whole || origin.output == output)
+                let matches_any_output = origin.output.is_empty() || output.is_empty();
+                origin.entry.key == name && (matches_any_output || origin.output == output)
             })
         })
     }
@@ -370,6 +374,6 @@ impl<'a> VectorTopology<'a> {
     }
 }
 
-fn block(component: &str, name: &str, body: BlockBody) -> GeneratedBlock {
-    GeneratedBlock::new(component, &label(name), body)
+fn labeled_block(component: &str, name: &str, body: BlockBody) -> GeneratedBlock {
+    GeneratedBlock::new(component, &block_label(name), body)
 }

@@ -156,14 +156,18 @@ impl PipelineWiring {
 }
 
 /// Splits an address into host and port.
-pub(crate) fn address(text: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_address(text: &str) -> Option<(&str, &str)> {
     let (host, port) = text.rsplit_once(':')?;
     port.parse::<u16>().ok()?;
     Some((host.trim_start_matches('[').trim_end_matches(']'), port))
 }
 
 /// Sets the scrape interval and a timeout that does not exceed it.
-pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut BlockBody) {
+pub(crate) fn set_scrape_interval(
+    interval: Duration,
+    timeout: Option<Duration>,
+    body: &mut BlockBody,
+) {
     const USUAL: Duration = Duration::from_secs(10);
     let set = |body: &mut BlockBody, name: &str, time: Duration| {
         body.set(name, quote(&syntax::format_duration(time)));
@@ -176,7 +180,7 @@ pub(crate) fn interval(interval: Duration, timeout: Option<Duration>, body: &mut
 }
 
 /// Converts a URL to a scrape target.
-pub(crate) fn target(converter: &mut Converter, line: usize, url: &str) -> Option<String> {
+pub(crate) fn url_to_target(converter: &mut Converter, line: usize, url: &str) -> Option<String> {
     let parts = url.split_once("://").and_then(|(scheme, rest)| {
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let known = matches!(scheme, "http" | "https") && !host.is_empty() && !rest.contains('?');

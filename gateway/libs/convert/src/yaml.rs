@@ -352,7 +352,7 @@ fn merge_entries(from: YamlNode, entries: &mut Vec<MapEntry>) -> Result<(), Synt
     match from.content {
         NodeContent::Map(others) => {
             for entry in others {
-                if entries.iter().all(|own| own.key != entry.key) {
+                if entries.iter().all(|existing| existing.key != entry.key) {
                     entries.push(entry);
                 }
             }
@@ -450,9 +450,9 @@ impl YamlNode {
 
     /// Adds an entry unless the key already exists.
     pub(crate) fn inherit(&mut self, entry: MapEntry) {
-        let there = self.entry(&entry.key).is_some();
+        let has_key = self.entry(&entry.key).is_some();
         if let NodeContent::Map(entries) = &mut self.content
-            && !there
+            && !has_key
         {
             entries.push(entry);
         }

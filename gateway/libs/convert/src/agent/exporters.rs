@@ -615,7 +615,7 @@ fn walk_params(converter: &mut Converter, settings: &YamlNode, body: &mut BlockB
     ];
     let all = settings.get("walk_params");
     for entry in all.map(YamlNode::entries).unwrap_or_default() {
-        let label = crate::body::label(&entry.key);
+        let label = crate::body::block_label(&entry.key);
         let parameters = converter.convert(PARAMETERS, &entry.value);
         body.push(GeneratedBlock::new("walk_param", &label, parameters));
     }

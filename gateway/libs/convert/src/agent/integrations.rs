@@ -1,8 +1,8 @@
 //! Converts each Agent integration to an exporter component and a job that scrapes it.
 
-use super::{defaults, exporters, own_or_global};
+use super::{exporters, own_or_global, scrape_defaults};
 use crate::{
-    body::{BlockBody, GeneratedBlock, label},
+    body::{BlockBody, GeneratedBlock, block_label},
     prometheus::{self, GeneratedComponents},
     report::DiagnosticLevel,
     table::{Converter, FieldMapping, also, elsewhere, ignored},
@@ -41,8 +41,8 @@ const SCRAPE: &[FieldMapping] = &[
 
 /// Adds the enabled integrations and one shared remote write component.
 pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut BlockBody) {
-    let nothing = YamlNode::default();
-    let section = root.get("integrations").unwrap_or(&nothing);
+    let empty_node = YamlNode::default();
+    let section = root.get("integrations").unwrap_or(&empty_node);
     let mut jobs = Vec::new();
 
     for entry in section
@@ -78,20 +78,21 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
         }
 
         let job_name = format!("integrations/{name}");
-        let label = label(&job_name);
-        let known = converter.convert(&[also(SCRAPE), also(fields)], settings);
+        let label = block_label(&job_name);
+        let arguments = converter.convert(&[also(SCRAPE), also(fields)], settings);
         body.push(GeneratedBlock::new(
             component,
             &label,
-            known.without_empty_blocks(),
+            arguments.without_empty_blocks(),
         ));
 
         let job = build_job(section, settings, &job_name);
-        let whole = YamlNode::map(job.line, [("global".to_owned(), defaults(root))]);
+        let prometheus_config =
+            YamlNode::map(job.line, [("global".to_owned(), scrape_defaults(root))]);
         let mut parts = GeneratedComponents::default();
         let targets = vec![format!("{component}.{label}.targets")];
-        let job = prometheus::inherit(&whole, &job);
-        prometheus::job(
+        let job = prometheus::with_global_defaults(&prometheus_config, &job);
+        prometheus::add_job(
             converter,
             &job,
             (label.as_str(), RECEIVER),
@@ -104,14 +105,14 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
 
     if let Some(first) = jobs.first() {
         let write = section.get("prometheus_remote_write").cloned();
-        let write = write.or_else(|| own_or_global(root, "metrics", &nothing, "remote_write"));
+        let write = write.or_else(|| own_or_global(root, "metrics", &empty_node, "remote_write"));
 
         let line = first.line;
         let content = NodeContent::List(jobs);
-        let whole = YamlNode::map(
+        let prometheus_config = YamlNode::map(
             line,
             [
-                ("global".to_owned(), defaults(root)),
+                ("global".to_owned(), scrape_defaults(root)),
                 (
                     "scrape_configs".to_owned(),
                     Some(YamlNode { line, content }),
@@ -119,14 +120,14 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
                 ("remote_write".to_owned(), write),
             ],
         );
-        prometheus::write(converter, &whole, "integrations", body);
+        prometheus::add_remote_write(converter, &prometheus_config, "integrations", body);
     }
 }
 
 /// Builds the Prometheus scrape job for an integration.
 fn build_job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
     let line = settings.line;
-    let own = |key: &str| (key.to_owned(), settings.get(key).cloned());
+    let copy_setting = |key: &str| (key.to_owned(), settings.get(key).cloned());
     let rule = |target: &str, replacement: &str| {
         let text = |key: &str, text: &str| (key.to_owned(), Some(YamlNode::string(line, text)));
         YamlNode::map(
@@ -158,13 +159,13 @@ fn build_job(section: &YamlNode, settings: &YamlNode, name: &str) -> YamlNode {
         line,
         [
             ("job_name".to_owned(), Some(YamlNode::string(line, name))),
-            own("scrape_interval"),
-            own("scrape_timeout"),
+            copy_setting("scrape_interval"),
+            copy_setting("scrape_timeout"),
             (
                 "relabel_configs".to_owned(),
                 Some(YamlNode { line, content }),
             ),
-            own("metric_relabel_configs"),
+            copy_setting("metric_relabel_configs"),
             (
                 "tls_config".to_owned(),
                 section.get("http_tls_config").cloned(),

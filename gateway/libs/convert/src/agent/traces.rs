@@ -1,9 +1,9 @@
 //! Rewrites a `traces` instance as the Collector configuration that the Agent builds from it.
 
-use super::{instances, own_or_global};
+use super::{list_instances, own_or_global};
 use crate::{
-    body::label,
-    discovery::numbered,
+    body::block_label,
+    discovery::numbered_label,
     table::{Converter, FieldMapping, by_hand, elsewhere, unsupported},
     yaml::{MapEntry, NodeContent, YamlNode},
 };
@@ -101,7 +101,7 @@ struct CollectorConfig {
 type Named = (String, Option<YamlNode>);
 
 /// Builds the Collector configuration.
-pub(super) fn collector(
+pub(super) fn build_collector_config(
     converter: &mut Converter,
     root: &YamlNode,
     instance: &YamlNode,
@@ -123,15 +123,15 @@ pub(super) fn collector(
         }
     }
 
-    let there = |ids: &[&str]| -> Vec<String> {
-        let there = ids
+    let configured_ids = |ids: &[&str]| -> Vec<String> {
+        let configured = ids
             .iter()
             .filter(|id| convert_processor(instance, id).is_some());
-        there.map(|id| (*id).to_owned()).collect()
+        configured.map(|id| (*id).to_owned()).collect()
     };
     let mut sources = list_ids(&collector.receivers);
-    let mut first = there(&FIRST);
-    let last = there(&LAST);
+    let mut first = configured_ids(&FIRST);
+    let last = configured_ids(&LAST);
     let mut main = "traces";
 
     if let Some(balancing) = instance.get("load_balancing") {
@@ -176,7 +176,7 @@ fn wrap_in_maps(line: usize, keys: &[&str], value: YamlNode) -> YamlNode {
 /// Returns a receiver with the Agent's default listen addresses filled in.
 fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
     let (kind, _) = receiver.key.split_once('/').unwrap_or((&receiver.key, ""));
-    let at = |settings: &YamlNode, port: &str| {
+    let with_default_port = |settings: &YamlNode, port: &str| {
         let line = receiver.line;
         let key = "endpoint".to_owned();
         let mut settings = if settings.is_null() {
@@ -190,7 +190,7 @@ fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
     };
 
     if kind == "zipkin" {
-        return at(&receiver.value, "9411");
+        return with_default_port(&receiver.value, "9411");
     }
 
     let mut settings = receiver.value.clone();
@@ -199,7 +199,7 @@ fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
             let port = PORTS
                 .iter()
                 .find(|(of, name, _)| (*of, *name) == (kind, &protocol.key));
-            let settings = port.map(|(.., port)| at(&protocol.value, port));
+            let settings = port.map(|(.., port)| with_default_port(&protocol.value, port));
             let settings = settings.unwrap_or_else(|| protocol.value.clone());
             (protocol.key.clone(), Some(settings))
         });
@@ -217,13 +217,16 @@ fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
 fn convert_processor(instance: &YamlNode, id: &str) -> Option<YamlNode> {
     if id == "prom_sd" {
         let jobs = instance.get("scrape_configs")?;
-        let own = |key: &str| instance.get(key).cloned();
+        let clone_setting = |key: &str| instance.get(key).cloned();
         let settings = [
             ("scrape_configs".to_owned(), Some(jobs.clone())),
-            ("operation_type".to_owned(), own("prom_sd_operation_type")),
+            (
+                "operation_type".to_owned(),
+                clone_setting("prom_sd_operation_type"),
+            ),
             (
                 "pod_associations".to_owned(),
-                own("prom_sd_pod_associations"),
+                clone_setting("prom_sd_pod_associations"),
             ),
         ];
         return Some(YamlNode::map(jobs.line, settings));
@@ -305,7 +308,7 @@ impl CollectorConfig {
     /// Builds an exporter. Its credentials become an extension with this ID.
     fn exporter(&mut self, write: &YamlNode, id: &str) -> YamlNode {
         let line = write.line;
-        let own = |key: &str| (key.to_owned(), write.get(key).cloned());
+        let copy_setting = |key: &str| (key.to_owned(), write.get(key).cloned());
 
         let mut tls = write
             .get("tls_config")
@@ -330,16 +333,16 @@ impl CollectorConfig {
         YamlNode::map(
             line,
             [
-                own("endpoint"),
-                own("compression"),
-                own("headers"),
+                copy_setting("endpoint"),
+                copy_setting("compression"),
+                copy_setting("headers"),
                 (
                     "tls".to_owned(),
                     Some(tls).filter(|tls| !tls.entries().is_empty()),
                 ),
                 ("auth".to_owned(), auth),
-                own("sending_queue"),
-                own("retry_on_failure"),
+                copy_setting("sending_queue"),
+                copy_setting("retry_on_failure"),
             ],
         )
     }
@@ -348,9 +351,9 @@ impl CollectorConfig {
     fn balance(&mut self, converter: &mut Converter, balancing: &YamlNode, name: &str) -> String {
         converter.convert(BALANCING, balancing);
         let line = balancing.line;
-        let nothing = YamlNode::empty(line);
+        let empty_node = YamlNode::empty(line);
 
-        let client = balancing.get("exporter").unwrap_or(&nothing);
+        let client = balancing.get("exporter").unwrap_or(&empty_node);
         converter.convert(WRITE, client);
         let mut client = self.exporter(client, &format!("basicauth/{name}_balanced"));
         // Traffic between nodes is uncompressed by default.
@@ -404,24 +407,24 @@ impl CollectorConfig {
         converter.convert(SPANMETRICS, settings);
         let line = settings.line;
         let name = settings.get("metrics_instance")?;
-        let own = |key: &str| (key.to_owned(), settings.get(key).cloned());
+        let copy_setting = |key: &str| (key.to_owned(), settings.get(key).cloned());
 
-        let wanted = instances(root, "metrics")
+        let metrics_instance = list_instances(root, "metrics")
             .iter()
             .find(|metrics| Some(metrics.text_of("name")) == name.text())
             .filter(|metrics| own_or_global(root, "metrics", metrics, "remote_write").is_some());
-        if wanted.is_none() {
+        if metrics_instance.is_none() {
             let message = "`spanmetrics` is not converted: no matching `metrics` instance has a \
                  `remote_write`";
             converter.report.error(name.line, message);
             return None;
         }
 
-        let receiver = label(&format!("metrics_{}", name.text().unwrap_or_default()));
+        let receiver = block_label(&format!("metrics_{}", name.text().unwrap_or_default()));
         let receiver = format!("prometheus.remote_write.{receiver}.receiver");
         let exporter = [
             ("receivers".to_owned(), Some(self.list(&[receiver]))),
-            own("const_labels"),
+            copy_setting("const_labels"),
         ];
         let exporter = YamlNode::map(line, exporter);
 
@@ -432,7 +435,7 @@ impl CollectorConfig {
         let histogram = wrap_in_maps(line, &["explicit"], YamlNode::map(line, buckets));
         let namespace = match settings.text_of("namespace") {
             "" => "traces_spanmetrics".to_owned(),
-            own => format!("{own}_traces_spanmetrics"),
+            prefix => format!("{prefix}_traces_spanmetrics"),
         };
         let mut connector = YamlNode::map(
             line,
@@ -442,10 +445,10 @@ impl CollectorConfig {
                     "namespace".to_owned(),
                     Some(YamlNode::string(line, &namespace)),
                 ),
-                own("dimensions"),
-                own("dimensions_cache_size"),
-                own("aggregation_temporality"),
-                own("metrics_flush_interval"),
+                copy_setting("dimensions"),
+                copy_setting("dimensions_cache_size"),
+                copy_setting("aggregation_temporality"),
+                copy_setting("metrics_flush_interval"),
             ],
         );
 
@@ -454,10 +457,10 @@ impl CollectorConfig {
         connector.inherit(MapEntry { key, line, value });
 
         let id = "spanmetrics".to_owned();
-        let to = "metrics_instance".to_owned();
+        let exporter_id = "metrics_instance".to_owned();
         self.connectors.push((id.clone(), Some(connector)));
-        self.exporters.push((to.clone(), Some(exporter)));
-        self.pipeline("metrics", std::slice::from_ref(&id), &[], &[to]);
+        self.exporters.push((exporter_id.clone(), Some(exporter)));
+        self.pipeline("metrics", std::slice::from_ref(&id), &[], &[exporter_id]);
         Some(id)
     }
 
@@ -475,16 +478,16 @@ impl CollectorConfig {
                 "" => settings.text_of("loki_name"),
                 name => name,
             };
-            let logs = instances(root, "logs")
+            let logs = list_instances(root, "logs")
                 .iter()
                 .find(|logs| logs.text_of("name") == name);
             let clients = logs.and_then(|logs| own_or_global(root, "logs", logs, "clients"));
 
-            let prefix = label(&format!("logs_{name}"));
+            let prefix = block_label(&format!("logs_{name}"));
             let clients = clients.as_ref().map(YamlNode::elements).unwrap_or_default();
             receivers.extend(
                 (0..clients.len())
-                    .map(|at| format!("loki.write.{}.receiver", numbered(&prefix, at))),
+                    .map(|at| format!("loki.write.{}.receiver", numbered_label(&prefix, at))),
             );
             if receivers.is_empty() {
                 let message = "`automatic_logging` is not converted: no matching `logs` instance has a \
@@ -523,15 +526,20 @@ impl CollectorConfig {
         let hints = [("actions".to_owned(), Some(YamlNode { line, content }))];
 
         let exporter = [("receivers".to_owned(), Some(self.list(&receivers)))];
-        let [id, through, to] = ["automatic_logging", "attributes/lines", "logs_instance"];
-        self.connectors
-            .push((id.to_owned(), Some(settings.clone())));
+        let id = "automatic_logging".to_owned();
+        let processor_id = "attributes/lines".to_owned();
+        let exporter_id = "logs_instance".to_owned();
+        self.connectors.push((id.clone(), Some(settings.clone())));
         self.processors
-            .push((through.to_owned(), Some(YamlNode::map(line, hints))));
+            .push((processor_id.clone(), Some(YamlNode::map(line, hints))));
         self.exporters
-            .push((to.to_owned(), Some(YamlNode::map(line, exporter))));
-        let [id, through, to] = [id, through, to].map(str::to_owned);
-        self.pipeline("logs", std::slice::from_ref(&id), &[through], &[to]);
+            .push((exporter_id.clone(), Some(YamlNode::map(line, exporter))));
+        self.pipeline(
+            "logs",
+            std::slice::from_ref(&id),
+            &[processor_id],
+            &[exporter_id],
+        );
         Some(id)
     }
 

@@ -7,8 +7,8 @@ use super::{
     inputs::FilebeatInput,
     metadata::{DOCKER, KUBERNETES, MetadataBlocks},
     modules,
-    operators::{check, to_json},
-    settings::{at, check_references, flag, list_at, replace},
+    operators::{to_json, validate_operator},
+    settings::{check_references, list_at, read_flag, set_strings, setting_at},
 };
 use crate::{
     table::{Converter, FieldMapping, also, elsewhere, group, unsupported},
@@ -38,7 +38,10 @@ struct ProviderInputs {
     inputs: Vec<FilebeatInput>,
 }
 
-pub(super) fn inputs(converter: &mut Converter, settings: &YamlNode) -> Vec<FilebeatInput> {
+pub(super) fn provider_inputs(
+    converter: &mut Converter,
+    settings: &YamlNode,
+) -> Vec<FilebeatInput> {
     let (name, fields) = match settings.text_of("type") {
         "docker" => ("docker", DOCKER),
         "kubernetes" => ("kubernetes", KUBERNETES),
@@ -69,7 +72,7 @@ pub(super) fn inputs(converter: &mut Converter, settings: &YamlNode) -> Vec<File
         .collect();
     // Hints apply only to containers that match no template.
     if let Some(hints) = settings.get("hints")
-        && flag(converter, hints, "enabled", true)
+        && read_flag(converter, hints, "enabled", true)
         && !conditions.contains(&None)
     {
         let unmatched = (!conditions.is_empty()).then(|| json!({ "not": { "or": conditions } }));
@@ -87,12 +90,12 @@ impl ProviderInputs {
             let condition = to_json(node);
             check_references(converter, node);
             let operator = json!({ "type": "beats_processors", "processors": { "if": condition } });
-            check(converter, node.line, "this condition", &operator);
+            validate_operator(converter, node.line, "this condition", &operator);
             condition
         });
         for config in list_at(template, "config") {
             let inputs = match config.get("module") {
-                Some(_) => modules::inputs(converter, config),
+                Some(_) => modules::fileset_inputs(converter, config),
                 None => vec![config.clone()],
             };
             for input in inputs {
@@ -111,11 +114,11 @@ impl ProviderInputs {
         converter.report.inexact(hints.line, message);
         let default = hints.get("default_config").cloned();
         let mut input = default.unwrap_or_else(|| YamlNode::empty(hints.line));
-        let is_enabled = flag(converter, &input, "enabled", true);
+        let is_enabled = read_flag(converter, &input, "enabled", true);
         input.remove("enabled");
         if input.entries().is_empty() {
-            replace(&mut input, "type", &["container"]);
-            replace(&mut input, "paths", &[DEFAULT_PATH]);
+            set_strings(&mut input, "type", &["container"]);
+            set_strings(&mut input, "paths", &[DEFAULT_PATH]);
         }
         let selection = json!({ "provider": self.name, "condition": condition, "hints": true, "default_enabled": is_enabled });
         self.add(converter, input, &selection);
@@ -133,12 +136,12 @@ impl ProviderInputs {
             converter.report.error(settings.line, message);
         }
         let paths: Vec<_> = paths.into_iter().map(with_wildcards).collect();
-        replace(settings, "paths", &paths);
-        let id = at(settings, "id")
+        set_strings(settings, "paths", &paths);
+        let id = setting_at(settings, "id")
             .and_then(YamlNode::text)
             .unwrap_or(self.name);
         let id = with_wildcards(id);
-        replace(settings, "id", &[id]);
+        set_strings(settings, "id", &[id]);
         input.blocks = self.blocks.clone();
         input
             .blocks

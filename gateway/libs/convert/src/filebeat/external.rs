@@ -1,10 +1,10 @@
 //! Loads the inputs and modules that `filebeat.config` refers to.
 
-use super::settings::{at, flag, list_at, read_at_line};
+use super::settings::{list_at, read_at_line, read_flag, setting_at};
 use crate::{ReadFiles, table::Converter, yaml::YamlNode};
 
 /// Returns the list `filebeat.KEY`, followed by the entries in the files of `filebeat.config.KEY`.
-pub(super) fn entries(
+pub(super) fn load_entries(
     converter: &mut Converter,
     root: &YamlNode,
     key: &str,
@@ -12,16 +12,16 @@ pub(super) fn entries(
 ) -> Vec<YamlNode> {
     let mut entries = list_at(root, &format!("filebeat.{key}")).to_vec();
     let name = format!("filebeat.config.{key}");
-    let Some(config) = at(root, &name).filter(|it| it.get("path").is_some()) else {
+    let Some(config) = setting_at(root, &name).filter(|it| it.get("path").is_some()) else {
         return entries;
     };
-    if !flag(converter, config, "enabled", true) {
+    if !read_flag(converter, config, "enabled", true) {
         return entries;
     }
 
     let line = config.line;
     let report = &mut converter.report;
-    let directory = at(root, "path.config").and_then(YamlNode::text);
+    let directory = setting_at(root, "path.config").and_then(YamlNode::text);
     let pattern = config
         .text_of("path")
         .replace("${path.config}", directory.unwrap_or("."));
@@ -33,7 +33,7 @@ pub(super) fn entries(
         );
         return entries;
     }
-    if at(config, "reload").is_some_and(|it| it.text_of("enabled") == "true") {
+    if setting_at(config, "reload").is_some_and(|it| it.text_of("enabled") == "true") {
         report.warn(
             line,
             format!("`{name}` is not watched: reload or convert again after a change"),

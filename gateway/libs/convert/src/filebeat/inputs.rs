@@ -8,15 +8,15 @@ use super::{
     autodiscover, convert_section, external, is_version_6,
     metadata::MetadataBlocks,
     modules,
-    operators::expression,
+    operators::json_to_expression,
     outputs::FilebeatOutput,
     parsers::{self, CONTAINER, EVENT_SIZE_MAX},
     processors,
-    settings::{at, check_references, duration, flag, list_at, replace},
+    settings::{check_references, list_at, read_duration, read_flag, set_strings, setting_at},
 };
 use crate::{
     ReadFiles,
-    body::{BlockBody, GeneratedBlock, label, list, quote},
+    body::{BlockBody, GeneratedBlock, block_label, list, quote},
     table::{Converter, FieldMapping, also, elsewhere, group, ignored, moved, texts, unsupported},
     yaml::YamlNode,
 };
@@ -158,8 +158,8 @@ impl FilebeatInput {
                     .iter()
                     .map(|id| format!("{directory}/{id}/*.log")),
             );
-            replace(&mut settings, "paths", &paths);
-            replace(&mut settings, "stream", &[containers.text_of("stream")]);
+            set_strings(&mut settings, "paths", &paths);
+            set_strings(&mut settings, "stream", &[containers.text_of("stream")]);
         }
         Self {
             settings,
@@ -169,20 +169,20 @@ impl FilebeatInput {
 }
 
 /// Returns the plain inputs, then those of modules and of autodiscover.
-pub(super) fn collect(
+pub(super) fn collect_inputs(
     converter: &mut Converter,
     root: &YamlNode,
     read_files: ReadFiles<'_>,
 ) -> Vec<FilebeatInput> {
-    let mut plain = external::entries(converter, root, "inputs", read_files);
-    plain.extend(external::entries(
+    let mut plain = external::load_entries(converter, root, "inputs", read_files);
+    plain.extend(external::load_entries(
         converter,
         root,
         "prospectors",
         read_files,
     ));
-    for module in external::entries(converter, root, "modules", read_files) {
-        plain.extend(modules::inputs(converter, &module));
+    for module in external::load_entries(converter, root, "modules", read_files) {
+        plain.extend(modules::fileset_inputs(converter, &module));
         if is_version_6(root) {
             let message = "the modules of Filebeat 6 are not converted: replace each with an input that has its `paths` and `pipeline`";
             converter.report.error(module.line, message);
@@ -190,7 +190,7 @@ pub(super) fn collect(
     }
     let mut inputs: Vec<_> = plain.into_iter().map(FilebeatInput::new).collect();
     for provider in list_at(root, "filebeat.autodiscover.providers") {
-        inputs.extend(autodiscover::inputs(converter, provider));
+        inputs.extend(autodiscover::provider_inputs(converter, provider));
     }
     inputs
 }
@@ -206,7 +206,7 @@ pub(super) fn convert(
 
     for (number, FilebeatInput { settings, blocks }) in (1..).zip(inputs) {
         let input = &settings;
-        if !flag(converter, input, "enabled", true) {
+        if !read_flag(converter, input, "enabled", true) {
             continue;
         }
 
@@ -215,8 +215,9 @@ pub(super) fn convert(
 
         // The label identifies the offsets, so it should survive a reordering of the inputs.
         let name = input.get("id").or(list_at(input, "paths").first());
-        let mut name =
-            label(label(name.and_then(YamlNode::text).unwrap_or(kind)).trim_matches('_'));
+        let mut name = block_label(
+            block_label(name.and_then(YamlNode::text).unwrap_or(kind)).trim_matches('_'),
+        );
         if !labels.insert(name.clone()) {
             name = format!("{name}_{number}");
         }
@@ -234,7 +235,7 @@ pub(super) fn convert(
     if !labels.is_empty() {
         report.warn(root.line, "set the environment variable `FILEBEAT_VERSION` to Filebeat's version, which is part of events and of default index names");
         report.warn(root.line, "unlike in Filebeat, a single line above 10 MiB is split instead of truncated, and `error.message` is worded differently");
-    } else if at(root, "filebeat.config").is_some() {
+    } else if setting_at(root, "filebeat.config").is_some() {
         // Filebeat starts like this too, and its default configuration does.
         report.warn(root.line, no_input);
     } else if report.errors() == 0 {
@@ -325,8 +326,8 @@ fn build_receiver(
 
     let mut operators = exclude_files(list_at(input, excluded), &mut body);
     configure_reading(converter, input, kind, &mut body);
-    operators.extend(parsers::operators(converter, input, kind));
-    operators.push(processors::operator(
+    operators.extend(parsers::build_operators(converter, input, kind));
+    operators.push(processors::build_operator(
         converter,
         root,
         input,
@@ -341,7 +342,7 @@ fn build_receiver(
         "logs",
         list(output.connect(converter, input, &mut operators).as_slice()),
     );
-    body.set("operators", expression(&Value::Array(operators)));
+    body.set("operators", json_to_expression(&Value::Array(operators)));
 
     let mut selection = build_selection(converter, root, input, kind);
     blocks.append_to(&mut selection);
@@ -367,22 +368,24 @@ fn build_selection(
     let mut body = BlockBody::default();
     body.set(
         "version",
-        converter.variables.expression(processors::version(root)),
+        converter
+            .variables
+            .expression(processors::version_template(root)),
     );
     body.set(
         "data_paths",
-        expression(&Value::from(data_directories(root))),
+        json_to_expression(&Value::from(data_directories(root))),
     );
-    if let Some(age) = duration(converter, input, "ignore_older") {
+    if let Some(age) = read_duration(converter, input, "ignore_older") {
         body.set("ignore_older", quote(&age));
     }
 
     let scanner = match kind {
-        "filestream" => at(input, "prospector.scanner"),
+        "filestream" => setting_at(input, "prospector.scanner"),
         _ => Some(input),
     };
     if scanner.is_some_and(|it| {
-        flag(
+        read_flag(
             converter,
             it,
             "symlinks",
@@ -394,12 +397,12 @@ fn build_selection(
 
     let fingerprint = scanner.and_then(|it| it.get("fingerprint"));
     let fingerprint = fingerprint.filter(|it| it.get("enabled").is_some());
-    let has_fingerprint = fingerprint.map(|it| flag(converter, it, "enabled", false));
+    let has_fingerprint = fingerprint.map(|it| read_flag(converter, it, "enabled", false));
     if let Some(is_enabled) = has_fingerprint {
         body.set("fingerprint", is_enabled.to_string());
     }
 
-    let is_default = super::release() >= Some((9, 0));
+    let is_default = super::version_from_environment() >= Some((9, 0));
     if kind == "filestream" && has_fingerprint.unwrap_or(is_default) {
         let message = "with fingerprints, the default since version 9, Filebeat waits until a file has 1,024 bytes; Corten sends its first lines without `log.file.fingerprint`";
         converter.report.inexact(input.line, message);
@@ -423,7 +426,7 @@ fn configure_reading(
         "" | "plain" | "utf-8" | "utf8" => {}
         name => body.set("encoding", quote(name.trim_end_matches("-bom"))),
     }
-    if kind == "filestream" || !flag(converter, input, "tail_files", false) {
+    if kind == "filestream" || !read_flag(converter, input, "tail_files", false) {
         body.set("start_at", quote("beginning"));
     }
     body.set("force_flush_period", quote("0s"));
@@ -471,7 +474,7 @@ fn suffix_glob(pattern: &str) -> Option<String> {
 }
 
 fn data_directories(root: &YamlNode) -> Vec<String> {
-    let text = |path: &str| at(root, path).and_then(YamlNode::text);
+    let text = |path: &str| setting_at(root, path).and_then(YamlNode::text);
     let data = text("path.data").filter(|path| *path != "${path.home}/data");
     match (data, text("path.home")) {
         (Some(data), _) => vec![data.to_owned()],
@@ -486,7 +489,7 @@ fn build_registry_import(
     input: &YamlNode,
     has_id: bool,
 ) -> BlockBody {
-    let text = |path: &str| at(root, path).and_then(YamlNode::text);
+    let text = |path: &str| setting_at(root, path).and_then(YamlNode::text);
     let registry = text("filebeat.registry.path")
         .or(text("filebeat.registry_file"))
         .unwrap_or("registry");
@@ -503,7 +506,7 @@ fn build_registry_import(
 
     let mut body = BlockBody::default();
     body.set("format", quote("filebeat"));
-    body.set("paths", expression(&Value::from(paths)));
+    body.set("paths", json_to_expression(&Value::from(paths)));
 
     if has_id {
         let id = input
@@ -512,7 +515,7 @@ fn build_registry_import(
             .unwrap_or(".global");
         body.set("input_id", converter.variables.expression(id));
     }
-    if let Some(fingerprint) = at(input, "prospector.scanner.fingerprint")
+    if let Some(fingerprint) = setting_at(input, "prospector.scanner.fingerprint")
         && !matches!(
             (fingerprint.text_of("offset"), fingerprint.text_of("length")),
             ("" | "0", "" | "1024")

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::{
-    operators::{expression, to_json},
-    settings::{at, duration, flag, list_at},
+    operators::{json_to_expression, to_json},
+    settings::{list_at, read_duration, read_flag, setting_at},
 };
 use crate::{
     body::BlockBody,
@@ -196,7 +196,7 @@ impl MetadataBlocks {
         for (name, arguments) in &self.0 {
             let mut block = BlockBody::default();
             for (key, value) in arguments {
-                block.set(key, expression(value));
+                block.set(key, json_to_expression(value));
             }
             body.block(name, block);
         }
@@ -219,7 +219,7 @@ fn convert_cloud(converter: &mut Converter, settings: &YamlNode) -> Value {
     json!({
         "host": settings.get("host").and_then(YamlNode::text),
         "providers": (!providers.is_empty()).then_some(&providers),
-        "timeout": duration(converter, settings, "timeout"),
+        "timeout": read_duration(converter, settings, "timeout"),
     })
 }
 
@@ -242,7 +242,9 @@ fn logs_paths<'a>(converter: &mut Converter, settings: &'a YamlNode) -> Vec<&'a 
                 .unwrap_or(DEFAULT),
         );
     }
-    if at(settings, "default_matchers").is_none_or(|it| flag(converter, it, "enabled", true)) {
+    if setting_at(settings, "default_matchers")
+        .is_none_or(|it| read_flag(converter, it, "enabled", true))
+    {
         paths.push(DEFAULT);
     }
     paths

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::{
     convert_section,
     processors::VERSION,
-    release,
-    settings::{at, flag, read_at_line},
+    settings::{read_at_line, read_flag, setting_at},
+    version_from_environment,
 };
 use crate::{
     table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
@@ -62,8 +62,8 @@ fn default_paths(dataset: &str) -> Option<&'static [&'static str]> {
 }
 
 /// Returns an input for each enabled fileset.
-pub(super) fn inputs(converter: &mut Converter, module: &YamlNode) -> Vec<YamlNode> {
-    if !flag(converter, module, "enabled", true) {
+pub(super) fn fileset_inputs(converter: &mut Converter, module: &YamlNode) -> Vec<YamlNode> {
+    if !read_flag(converter, module, "enabled", true) {
         return Vec::new();
     }
     let is_fileset = |entry: &&MapEntry| !matches!(entry.key.as_str(), "module" | "enabled");
@@ -82,7 +82,7 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
     let name = &fileset.key;
     let line = fileset.line;
     let settings = &fileset.value;
-    if !flag(converter, settings, "enabled", true) {
+    if !read_flag(converter, settings, "enabled", true) {
         return None;
     }
     let dataset = format!("{module}.{name}");
@@ -107,12 +107,12 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
             convert_section(converter, VARIABLES, variables);
         }
     }
-    if at(settings, "input.processors").is_some() {
+    if setting_at(settings, "input.processors").is_some() {
         let message = "the `processors` of a fileset are not converted: make them global, with a condition on `event.dataset`";
         converter.report.error(line, message);
     }
 
-    if dataset == "mysql.slowlog" && at(settings, "var.paths").is_none() {
+    if dataset == "mysql.slowlog" && setting_at(settings, "var.paths").is_none() {
         let message =
             "the slow logs of all host names in `/var/lib/mysql` are read: set `var.paths`";
         converter.report.inexact(line, message);
@@ -123,8 +123,8 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
     defaults["paths"] = json!(paths);
     defaults["pipeline"] = format!("filebeat-{VERSION}-{module}-{name}-{pipeline}").into();
     if module == "wazuh"
-        && at(settings, "input.fields").is_some()
-        && at(settings, "input.fields.index_prefix").is_none()
+        && setting_at(settings, "input.fields").is_some()
+        && setting_at(settings, "input.fields.index_prefix").is_none()
     {
         converter.report.error(
             line,
@@ -136,7 +136,10 @@ fn build_input(converter: &mut Converter, module: &str, fileset: &MapEntry) -> O
     let mut input = YamlNode::empty(line);
     let own_paths = YamlNode::map(
         line,
-        [("paths".to_owned(), at(settings, "var.paths").cloned())],
+        [(
+            "paths".to_owned(),
+            setting_at(settings, "var.paths").cloned(),
+        )],
     );
     let layers = [settings.get("input"), Some(&own_paths), Some(&defaults)];
     for entry in layers.into_iter().flatten().flat_map(YamlNode::entries) {
@@ -159,7 +162,8 @@ fn build_defaults(module: &str, name: &str) -> Value {
     if module == "wazuh" {
         defaults["fields"] = json!({ "index_prefix": format!("wazuh-{name}-4.x-") });
     } else {
-        let is_ecs_8 = dataset == "system.auth" && release().is_none_or(|it| it >= (8, 4));
+        let is_ecs_8 =
+            dataset == "system.auth" && version_from_environment().is_none_or(|it| it >= (8, 4));
         fields["ecs"] = json!({ "version": if is_ecs_8 { "8.0.0" } else { "1.12.0" } });
         defaults["exclude_files"] = json!([".gz$"]);
     }
@@ -193,7 +197,7 @@ fn build_defaults(module: &str, name: &str) -> Value {
 
 /// The end of the ingest pipeline's name, which changed when `system` gained support for journald.
 fn first_pipeline(converter: &mut Converter, module: &str, line: usize) -> &'static str {
-    let release = release();
+    let release = version_from_environment();
     if module == "system" && matches!(release, None | Some((8, 16))) {
         let message = "the ingest pipeline of `system` was renamed between Filebeat 8.15 and 8.17: set `FILEBEAT_VERSION`, and for 8.16 check `pipeline` in the result";
         converter.report.inexact(line, message);

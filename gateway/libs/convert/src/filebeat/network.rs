@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::{
     metadata::MetadataBlocks,
-    operators::expression,
+    operators::json_to_expression,
     outputs::FilebeatOutput,
     processors,
-    settings::{at, check_references, flag},
+    settings::{check_references, read_flag, setting_at},
 };
 use crate::{
     body::{BlockBody, list, quote},
@@ -75,12 +75,12 @@ pub(super) fn convert(
     let (protocol, settings, mut listener) = if kind == "syslog" {
         converter.convert(SYSLOG, input);
         operators.push(build_syslog_parser(converter, input));
-        let protocol = if at(input, "protocol.tcp").is_some() {
+        let protocol = if setting_at(input, "protocol.tcp").is_some() {
             "tcp"
         } else {
             "udp"
         };
-        let settings = at(input, &format!("protocol.{protocol}"))
+        let settings = setting_at(input, &format!("protocol.{protocol}"))
             .cloned()
             .unwrap_or_else(|| YamlNode::empty(input.line));
         let listener = converter.convert(LISTENER, &settings);
@@ -113,7 +113,7 @@ pub(super) fn convert(
     }
 
     let mut blocks = MetadataBlocks::default();
-    let processors = processors::operator(
+    let processors = processors::build_operator(
         converter,
         root,
         input,
@@ -147,7 +147,7 @@ pub(super) fn convert(
     );
     let mut body = BlockBody::default();
     body.set("parse", "false");
-    body.set("operators", expression(&Value::Array(operators)));
+    body.set("operators", json_to_expression(&Value::Array(operators)));
     body.block(protocol, listener);
     body.block("output", outputs);
     body
@@ -180,7 +180,7 @@ fn configure_tcp(converter: &mut Converter, settings: &YamlNode, listener: &mut 
         listener.block("multiline", lines);
     }
     if let Some(ssl) = settings.get("ssl")
-        && flag(converter, ssl, "enabled", true)
+        && read_flag(converter, ssl, "enabled", true)
     {
         listener.block("tls", converter.convert(TLS, ssl));
     }

@@ -21,8 +21,9 @@ pub(super) const HOSTNAME: &str = "${constants.hostname}";
 pub(super) fn to_json(node: &YamlNode) -> Value {
     match &node.content {
         NodeContent::Scalar { text, plain: true } => {
-            let number = scalar::number(text).and_then(|number| number.parse::<Value>().ok());
-            let typed = number.or_else(|| scalar::boolean(text).map(Value::Bool));
+            let number =
+                scalar::normalize_number(text).and_then(|number| number.parse::<Value>().ok());
+            let typed = number.or_else(|| scalar::parse_boolean(text).map(Value::Bool));
             typed.unwrap_or_else(|| node.text().into())
         }
         NodeContent::Scalar { text, .. } => text.as_str().into(),
@@ -37,7 +38,12 @@ pub(super) fn to_json(node: &YamlNode) -> Value {
 }
 
 /// Returns whether an operator is valid, and otherwise reports why `what` is not converted.
-pub(super) fn check(converter: &mut Converter, line: usize, what: &str, operator: &Value) -> bool {
+pub(super) fn validate_operator(
+    converter: &mut Converter,
+    line: usize,
+    what: &str,
+    operator: &Value,
+) -> bool {
     // Regular expressions have Go's syntax, and are checked when the result is validated.
     let accept_any: ottl::Compile = |_| Regex::new("").map_err(ottl::RegexError::new);
     let Err(error) = OperatorPipeline::new(std::slice::from_ref(operator), accept_any) else {
@@ -55,19 +61,21 @@ pub(super) fn check(converter: &mut Converter, line: usize, what: &str, operator
     false
 }
 
-pub(crate) fn expression(value: &Value) -> String {
+pub(crate) fn json_to_expression(value: &Value) -> String {
     match value {
         Value::String(text) if text == HOSTNAME => "constants.hostname".to_owned(),
         Value::String(text) => VariableSyntax::Braces.expression(text),
         Value::Array(elements) if elements.iter().any(Value::is_object) => {
-            let lines: Vec<_> = elements.iter().map(expression).collect();
+            let lines: Vec<_> = elements.iter().map(json_to_expression).collect();
             format!("[\n{},\n]", lines.join(",\n"))
         }
-        Value::Array(elements) => list(&elements.iter().map(expression).collect::<Vec<_>>()),
+        Value::Array(elements) => {
+            list(&elements.iter().map(json_to_expression).collect::<Vec<_>>())
+        }
         Value::Object(map) => {
             let fields = map.iter().filter(|(_, inner)| !inner.is_null());
             let fields: Vec<_> = fields
-                .map(|(key, inner)| (key.clone(), expression(inner)))
+                .map(|(key, inner)| (key.clone(), json_to_expression(inner)))
                 .collect();
             let lines = object(&fields);
             let line = lines

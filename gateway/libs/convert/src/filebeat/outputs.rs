@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use super::{
     convert_section, is_version_6,
-    operators::{check, to_json},
+    operators::{to_json, validate_operator},
     processors::VERSION,
-    settings::{at, check_references, duration, flag, list_at, non_empty},
+    settings::{check_references, list_at, non_empty, read_duration, read_flag, setting_at},
 };
 use crate::{
-    body::{BlockBody, GeneratedBlock, label, list, quote},
+    body::{BlockBody, GeneratedBlock, block_label, list, quote},
     fluentd::{ComponentList, statements::StatementGroup},
     table::{
         Converter, FieldMapping, also, boolean, elsewhere, group, ignored, inexact, map, moved,
@@ -64,7 +64,7 @@ impl<'a> FilebeatOutput<'a> {
         let outputs = root.get("output").into_iter().flat_map(YamlNode::entries);
         let enabled: Vec<_> = outputs
             .filter(|entry| {
-                !entry.value.is_null() && flag(converter, &entry.value, "enabled", true)
+                !entry.value.is_null() && read_flag(converter, &entry.value, "enabled", true)
             })
             .collect();
         let cloud = root
@@ -144,7 +144,7 @@ impl<'a> FilebeatOutput<'a> {
         operators: &mut Vec<Value>,
     ) -> Option<String> {
         let (kind, settings) = self.exporter?;
-        let mut name = label("");
+        let mut name = block_label("");
         let mut arguments = BlockBody::default();
         let own_index =
             non_empty(input, "index").map(|index| vec![json!({ "value": index.text() })]);
@@ -172,7 +172,7 @@ impl<'a> FilebeatOutput<'a> {
                     converter.report.error(pipeline.line, "a format string in `pipeline` is not converted: set `pipeline` on each input");
                 }
 
-                name = label(&format!(
+                name = block_label(&format!(
                     "pipeline_{}",
                     text.replace(&format!("{VERSION}-"), "")
                 ));
@@ -212,7 +212,7 @@ impl<'a> FilebeatOutput<'a> {
         let consumer = format!("otelcol.exporter.{kind}.{name}.input");
         self.instances.insert(name, arguments);
 
-        if kind == "kafka" && at(settings, "codec.format").is_some() {
+        if kind == "kafka" && setting_at(settings, "codec.format").is_some() {
             let mut processors = ComponentList::default();
             let mut inputs =
                 processors.add_statements("codec", &[encode_message()], vec![consumer]);
@@ -224,7 +224,7 @@ impl<'a> FilebeatOutput<'a> {
 
     pub(super) fn components(mut self) -> BlockBody {
         if self.instances.is_empty() {
-            self.instances.insert(label(""), BlockBody::default());
+            self.instances.insert(block_label(""), BlockBody::default());
         }
         let mut components = self.codec;
         if let Some((kind, _)) = self.exporter {
@@ -284,7 +284,7 @@ fn build_select_operator(
     lowercases: bool,
 ) -> Option<Value> {
     let operator = json!({ "type": "beats_select", "field": field, "lowercase": lowercases, "on_error": "drop", "rules": rules });
-    check(converter, source.line, "the index or topic", &operator).then_some(operator)
+    validate_operator(converter, source.line, "the index or topic", &operator).then_some(operator)
 }
 
 fn convert_elasticsearch(
@@ -340,7 +340,7 @@ fn convert_elasticsearch(
         .iter()
         .map(|host| build_url(converter, settings, host))
         .collect();
-    if let Some(id) = at(root, "cloud.id").filter(|id| !id.is_off()) {
+    if let Some(id) = setting_at(root, "cloud.id").filter(|id| !id.is_off()) {
         if urls.len() > 1 {
             converter
                 .report
@@ -367,7 +367,8 @@ fn convert_elasticsearch(
 
 /// Reports the behaviour of older Filebeat versions that the result lacks.
 fn check_version(converter: &mut Converter, root: &YamlNode, settings: &YamlNode) {
-    let has_lifecycle = at(root, "setup.ilm").is_none_or(|it| it.text_of("enabled") != "false");
+    let has_lifecycle =
+        setting_at(root, "setup.ilm").is_none_or(|it| it.text_of("enabled") != "false");
     let message = match (non_empty(settings, "index"), has_lifecycle) {
         _ if is_version_6(root) => {
             "documents have no mapping type, so Elasticsearch must be version 7 or later"
@@ -380,7 +381,7 @@ fn check_version(converter: &mut Converter, root: &YamlNode, settings: &YamlNode
         }
         _ => return,
     };
-    match super::release() {
+    match super::version_from_environment() {
         _ if is_version_6(root) => converter.report.warn(settings.line, message),
         Some((8.., _)) => {}
         Some(_) => converter.report.inexact(settings.line, message),
@@ -405,7 +406,7 @@ fn set_credentials(
     settings: &YamlNode,
     body: &mut BlockBody,
 ) {
-    let cloud = at(root, "cloud.auth").map(|auth| {
+    let cloud = setting_at(root, "cloud.auth").map(|auth| {
         check_references(converter, auth);
         let auth = converter.text(auth);
         let user = format!(r#"string.split({auth}, ":")[0]"#);
@@ -417,8 +418,8 @@ fn set_credentials(
         ("user", "username", user),
         ("password", "password", password),
     ] {
-        let own = non_empty(settings, key).map(|value| converter.text(value));
-        if let Some(value) = first_non_empty(cloud, own) {
+        let configured = non_empty(settings, key).map(|value| converter.text(value));
+        if let Some(value) = first_non_empty(cloud, configured) {
             body.set(name, value);
         }
     }
@@ -542,7 +543,7 @@ fn convert_kafka(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
             ],
         ),
     ];
-    if let Some(format) = at(settings, "codec.format")
+    if let Some(format) = setting_at(settings, "codec.format")
         && format.text_of("string") != "%{[message]}"
     {
         converter.report.error(format.line, "`codec.format` is converted only with the string `%{[message]}`: build other formats in an `otelcol.processor.transform`");
@@ -587,7 +588,7 @@ fn configure_transport(
         unsupported("supported_protocols", "set `min_version` and `max_version`"),
     ];
 
-    let timeout = duration(converter, settings, "timeout");
+    let timeout = read_duration(converter, settings, "timeout");
     body.set(
         "timeout",
         quote(timeout.as_deref().unwrap_or(default_timeout)),
@@ -595,7 +596,7 @@ fn configure_transport(
 
     let Some(ssl) = settings
         .get("ssl")
-        .filter(|ssl| flag(converter, ssl, "enabled", true))
+        .filter(|ssl| read_flag(converter, ssl, "enabled", true))
     else {
         return;
     };

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
-    operators::{check, to_json},
-    settings::{duration, flag, list_at},
+    operators::{to_json, validate_operator},
+    settings::{list_at, read_duration, read_flag},
 };
 use crate::{
     table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
@@ -16,7 +16,11 @@ pub(super) const EVENT_SIZE_MAX: &str = "10MiB";
 const EVENT_BYTES_MAX: u64 = 10 << 20;
 
 /// Returns the operators of an input, up to and including `beats_event`.
-pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str) -> Vec<Value> {
+pub(super) fn build_operators(
+    converter: &mut Converter,
+    input: &YamlNode,
+    kind: &str,
+) -> Vec<Value> {
     let is_filestream = kind == "filestream";
     let mut parsers = Vec::new();
     if is_filestream {
@@ -51,7 +55,7 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
             {
                 let options = convert_multiline(converter, settings);
                 let operator = json!({ "type": "beats_multiline", "multiline": options, "max_bytes": bytes_max, "json_key": json_key });
-                if check(converter, settings.line, "`multiline`", &operator) {
+                if validate_operator(converter, settings.line, "`multiline`", &operator) {
                     operators.push(operator);
                 }
             }
@@ -88,7 +92,7 @@ pub(super) fn operators(converter: &mut Converter, input: &YamlNode, kind: &str)
             event[key] = patterns.elements().iter().map(YamlNode::text).collect();
         }
     }
-    event["keep_null"] = flag(converter, input, "keep_null", false)
+    event["keep_null"] = read_flag(converter, input, "keep_null", false)
         .then_some(true)
         .into();
 
@@ -158,12 +162,14 @@ fn convert_multiline(converter: &mut Converter, settings: &YamlNode) -> Value {
         for key in ["negate", "skip_newline"] {
             options.insert(
                 key.to_owned(),
-                flag(converter, settings, key, false).then_some(true).into(),
+                read_flag(converter, settings, key, false)
+                    .then_some(true)
+                    .into(),
             );
         }
         options.insert(
             "timeout".to_owned(),
-            duration(converter, settings, "timeout").into(),
+            read_duration(converter, settings, "timeout").into(),
         );
         if let Ok(lines) = settings.text_of("max_lines").parse::<u64>() {
             options.insert("max_lines".to_owned(), lines.into());
@@ -191,7 +197,7 @@ fn convert_ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream:
 
     let target = if is_filestream {
         settings.text_of("target")
-    } else if flag(converter, settings, "keys_under_root", false) {
+    } else if read_flag(converter, settings, "keys_under_root", false) {
         ""
     } else {
         "json"
@@ -203,7 +209,9 @@ fn convert_ndjson(converter: &mut Converter, settings: &YamlNode, is_filestream:
         "set_message": is_filestream,
     });
     for key in ["overwrite_keys", "expand_keys", "add_error_key"] {
-        options[key] = flag(converter, settings, key, false).then_some(true).into();
+        options[key] = read_flag(converter, settings, key, false)
+            .then_some(true)
+            .into();
     }
     options
 }

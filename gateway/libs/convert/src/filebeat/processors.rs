@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::{
     is_version_6,
     metadata::MetadataBlocks,
-    operators::{HOSTNAME, check, to_json},
-    settings::{check_references, flag, list_at, non_empty},
+    operators::{HOSTNAME, to_json, validate_operator},
+    settings::{check_references, list_at, non_empty, read_flag},
 };
 use crate::{
     table::Converter,
@@ -16,7 +16,7 @@ use crate::{
 /// Index names often contain Filebeat's version, which its configuration does not state.
 pub(super) const VERSION: &str = "${FILEBEAT_VERSION:8.19.0}";
 
-pub(super) fn version(root: &YamlNode) -> &'static str {
+pub(super) fn version_template(root: &YamlNode) -> &'static str {
     if is_version_6(root) {
         "${FILEBEAT_VERSION:6.8.23}"
     } else {
@@ -26,7 +26,7 @@ pub(super) fn version(root: &YamlNode) -> &'static str {
 
 /// Returns the operator for all processing of an input, in Filebeat's order. `beat` is the value of
 /// `@metadata.beat`.
-pub(super) fn operator(
+pub(super) fn build_operator(
     converter: &mut Converter,
     root: &YamlNode,
     input: &YamlNode,
@@ -36,8 +36,8 @@ pub(super) fn operator(
 ) -> Value {
     let pipeline =
         non_empty(input, "pipeline").map(|_| json!({ "pipeline": input.text_of("pipeline") }));
-    let own = json!({ "input": { "type": kind }, "@metadata": pipeline });
-    let mut processors = vec![json!({ "add_fields": { "target": "", "fields": own } })];
+    let input_fields = json!({ "input": { "type": kind }, "@metadata": pipeline });
+    let mut processors = vec![json!({ "add_fields": { "target": "", "fields": input_fields } })];
     if is_version_6(root) {
         processors.extend(version_6_fields(converter, input, kind));
     }
@@ -57,7 +57,7 @@ pub(super) fn operator(
                 continue;
             }
 
-            let target = flag(converter, level, "fields_under_root", false).then_some("");
+            let target = read_flag(converter, level, "fields_under_root", false).then_some("");
             let processor =
                 json!({ "add_fields": { "target": target, "fields": to_json(fields) } });
             processors.extend(validate_processor(converter, fields, "`fields`", processor));
@@ -71,7 +71,7 @@ pub(super) fn operator(
         .get("name")
         .and_then(YamlNode::text)
         .unwrap_or(HOSTNAME);
-    let version = version(root);
+    let version = version_template(root);
     let agent = if is_version_6(root) && !blocks.has("autodiscover") {
         json!({
             "@metadata": { "beat": beat, "type": "doc", "version": version },
@@ -132,11 +132,11 @@ fn convert_list(
 
     list_at(parent, key)
         .iter()
-        .filter_map(|node| convert(converter, node, blocks))
+        .filter_map(|node| convert_processor(converter, node, blocks))
         .collect()
 }
 
-fn convert(
+fn convert_processor(
     converter: &mut Converter,
     node: &YamlNode,
     blocks: &mut MetadataBlocks,
@@ -179,5 +179,5 @@ fn validate_processor(
 ) -> Option<Value> {
     check_references(converter, node);
     let operator = json!({ "type": "beats_processors", "processors": [processor] });
-    check(converter, node.line, what, &operator).then_some(processor)
+    validate_operator(converter, node.line, what, &operator).then_some(processor)
 }

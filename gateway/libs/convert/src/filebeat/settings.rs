@@ -38,7 +38,7 @@ pub(super) fn read_at_line(text: &str, line: usize) -> Result<YamlNode, SyntaxEr
 }
 
 /// Sets a key to one string or a list of strings.
-pub(super) fn replace(map: &mut YamlNode, key: &str, texts: &[impl AsRef<str>]) {
+pub(super) fn set_strings(map: &mut YamlNode, key: &str, texts: &[impl AsRef<str>]) {
     let line = map.get(key).map_or(map.line, |old| old.line);
     let mut list: Vec<_> = texts
         .iter()
@@ -118,7 +118,7 @@ fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError>
 }
 
 /// Returns the setting at a dotted path.
-pub(super) fn at<'a>(map: &'a YamlNode, path: &str) -> Option<&'a YamlNode> {
+pub(super) fn setting_at<'a>(map: &'a YamlNode, path: &str) -> Option<&'a YamlNode> {
     path.split('.').try_fold(map, |map, key| map.get(key))
 }
 
@@ -128,33 +128,47 @@ pub(super) fn non_empty<'a>(map: &'a YamlNode, key: &str) -> Option<&'a YamlNode
 }
 
 pub(super) fn list_at<'a>(map: &'a YamlNode, path: &str) -> &'a [YamlNode] {
-    at(map, path).map(YamlNode::elements).unwrap_or_default()
+    setting_at(map, path)
+        .map(YamlNode::elements)
+        .unwrap_or_default()
 }
 
 /// Reads a boolean that the conversion depends on.
-pub(super) fn flag(converter: &mut Converter, map: &YamlNode, key: &str, default: bool) -> bool {
+pub(super) fn read_flag(
+    converter: &mut Converter,
+    map: &YamlNode,
+    key: &str,
+    default: bool,
+) -> bool {
     let Some(value) = map.get(key) else {
         return default;
     };
-    value.text().and_then(scalar::boolean).unwrap_or_else(|| {
-        converter.report.error(
-            value.line,
-            format!("the value of `{key}` must be `true` or `false`"),
-        );
-        default
-    })
+    value
+        .text()
+        .and_then(scalar::parse_boolean)
+        .unwrap_or_else(|| {
+            converter.report.error(
+                value.line,
+                format!("the value of `{key}` must be `true` or `false`"),
+            );
+            default
+        })
 }
 
 /// Converts a duration, in which a bare number means seconds.
-pub(super) fn duration(converter: &mut Converter, map: &YamlNode, key: &str) -> Option<String> {
+pub(super) fn read_duration(
+    converter: &mut Converter,
+    map: &YamlNode,
+    key: &str,
+) -> Option<String> {
     let line = map.get(key)?.line;
     let text = map.text_of(key);
-    let unit = if scalar::number(text).is_some() {
+    let unit = if scalar::normalize_number(text).is_some() {
         "s"
     } else {
         ""
     };
-    let duration = scalar::duration(&format!("{text}{unit}"));
+    let duration = scalar::normalize_duration(&format!("{text}{unit}"));
     if duration.is_none() {
         converter.report.error(
             line,

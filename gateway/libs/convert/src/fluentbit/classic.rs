@@ -16,7 +16,7 @@ const SECTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// Whether the text is in the classic format, which starts with a section or a command.
-pub(crate) fn is(text: &str) -> bool {
+pub(crate) fn is_classic_format(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
     first.is_some_and(|line| line.starts_with(['[', '@']))
@@ -27,15 +27,15 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     let mut root = YamlNode::empty(1);
     let mut section: Option<(&(&str, &str, &str), YamlNode)> = None;
 
-    for (at, whole) in text.lines().enumerate() {
+    for (at, raw_line) in text.lines().enumerate() {
         let number = at + 1;
-        let line = whole.trim();
+        let line = raw_line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
 
         if let Some(command) = line.strip_prefix('@') {
-            let (name, value) = pair(command);
+            let (name, value) = split_name_and_value(command);
             push_setting(
                 &mut root,
                 number,
@@ -64,7 +64,7 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
                     "expected a section such as `[INPUT]`",
                 ));
             };
-            let (name, value) = pair(line);
+            let (name, value) = split_name_and_value(line);
             push_setting(settings, number, &name.to_lowercase(), value);
         }
     }
@@ -73,7 +73,7 @@ pub(crate) fn read(text: &str) -> Result<YamlNode, SyntaxError> {
     Ok(root)
 }
 
-pub(super) fn pair(line: &str) -> (&str, &str) {
+pub(super) fn split_name_and_value(line: &str) -> (&str, &str) {
     let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     (name, value.trim())
 }
@@ -163,7 +163,7 @@ mod tests {
     fn sections_map_to_yaml_structure() {
         let text = "# c\n@SET a=b\n[SERVICE]\n  Flush 1\n[INPUT]\n  Name  tail\n  Path /a b\n\n[Input]\n Name dummy\n\
                     [FILTER]\n Name modify\n Add x 1\n Add y 2\n";
-        assert!(is(text) && !is("pipeline:\n  inputs: []"));
+        assert!(is_classic_format(text) && !is_classic_format("pipeline:\n  inputs: []"));
         let root = read(text).unwrap();
         assert_eq!(root.get("service").unwrap().text_of("flush"), "1");
         let pipeline = root.get("pipeline").unwrap();

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{FluentBitPipeline, convert_settings, is_line, is_on, path, records};
+use super::{FluentBitPipeline, accessor_to_path, convert_settings, is_line, is_on, records};
 use crate::{
     body::{BlockBody, quote},
-    events::{self, labels, name},
+    events::{self, add_labels_stage, extracted_name},
     report::DiagnosticLevel,
     table::{Converter, FieldMapping, elsewhere, ignored, sorted_object, unsupported},
     timestamp,
@@ -31,7 +31,11 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 ];
 
 /// Whether a filter with this plugin name matches a tag.
-pub(super) fn has(pipeline: &FluentBitPipeline<'_>, plugin: &str, tag: &str) -> bool {
+pub(super) fn has_matching_filter(
+    pipeline: &FluentBitPipeline<'_>,
+    plugin: &str,
+    tag: &str,
+) -> bool {
     let filters = &mut pipeline.filters.iter();
     filters.any(|filter| filter.plugin == plugin && filter.matches(tag))
 }
@@ -39,18 +43,18 @@ pub(super) fn has(pipeline: &FluentBitPipeline<'_>, plugin: &str, tag: &str) -> 
 const COPIES: [&str; 4] = ["rename", "hard_rename", "copy", "hard_copy"];
 
 /// Collects the fields that a filter uses.
-pub(super) fn reads(settings: &YamlNode, read: &mut BTreeSet<String>) {
+pub(super) fn collect_used_fields(settings: &YamlNode, read: &mut BTreeSet<String>) {
     let keys = ["regex", "exclude"].into_iter().chain(COPIES);
-    let rules = keys.flat_map(|key| elements(settings, key));
+    let rules = keys.flat_map(|key| setting_values(settings, key));
     read.extend(
         rules
-            .map(|rule| path(pair(rule).0))
+            .map(|rule| accessor_to_path(split_key_and_value(rule).0))
             .filter(|path| !is_line(path)),
     );
 }
 
 /// Warns about filters that match no input.
-pub(super) fn unused(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter) {
+pub(super) fn warn_about_unused(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter) {
     for filter in &pipeline.filters {
         let inputs = &mut pipeline.inputs.iter();
         if !inputs.any(|input| filter.matches(&input.tag())) {
@@ -64,7 +68,7 @@ pub(super) fn unused(pipeline: &FluentBitPipeline<'_>, converter: &mut Converter
 }
 
 /// Adds the stages of all filters that match an input.
-pub(super) fn stages(
+pub(super) fn add_stages(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     input: &YamlNode,
@@ -73,12 +77,12 @@ pub(super) fn stages(
 ) {
     check_key_reuse(pipeline, converter, input, tag);
 
-    let is_parsed = records::keys(pipeline, input, tag).is_none();
+    let is_parsed = records::keys_after_filters(pipeline, input, tag).is_none();
     // The key that holds the unmodified line, if there is one.
     let line_key = match input.text_of("name").to_lowercase().as_str() {
         "tail" if !is_parsed => Some("log"),
-        "systemd" if !has(pipeline, "parser", tag) => Some("MESSAGE"),
-        "syslog" if !has(pipeline, "parser", tag) => Some("message"),
+        "systemd" if !has_matching_filter(pipeline, "parser", tag) => Some("MESSAGE"),
+        "syslog" if !has_matching_filter(pipeline, "parser", tag) => Some("message"),
         _ => None,
     };
 
@@ -91,7 +95,7 @@ pub(super) fn stages(
                 let is_event = input
                     .text_of("name")
                     .eq_ignore_ascii_case("kubernetes_events")
-                    && !has(pipeline, "parser", tag);
+                    && !has_matching_filter(pipeline, "parser", tag);
                 convert_modify(pipeline, converter, settings, is_parsed, is_event, stages)
             }
             "parser" => convert_parser(pipeline, converter, settings, stages),
@@ -126,15 +130,15 @@ fn check_key_reuse(
     input: &YamlNode,
     tag: &str,
 ) {
-    let mut present = BTreeSet::from([path(input.text_of("path_key"))]);
+    let mut present = BTreeSet::from([accessor_to_path(input.text_of("path_key"))]);
     let mut removed = BTreeSet::new();
 
     for filter in pipeline.filters.iter().filter(|filter| filter.matches(tag)) {
         for entry in filter.settings.entries() {
             let operation = entry.key.as_str();
             for rule in entry.value.elements() {
-                let key = path(pair(rule).0);
-                let value = path(pair(rule).1);
+                let key = accessor_to_path(split_key_and_value(rule).0);
+                let value = accessor_to_path(split_key_and_value(rule).1);
                 let (read, written) = match operation {
                     "regex" | "exclude" => (Some(&key), None),
                     "add" | "record" | "set" => (None, Some(&key)),
@@ -169,13 +173,13 @@ fn check_key_reuse(
 }
 
 /// Splits a setting such as `log ^$` into its key and value.
-pub(super) fn pair(node: &YamlNode) -> (&str, &str) {
+pub(super) fn split_key_and_value(node: &YamlNode) -> (&str, &str) {
     let text = node.text().unwrap_or_default().trim();
     let (key, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (key, value.trim())
 }
 
-pub(super) fn elements<'a>(settings: &'a YamlNode, key: &str) -> &'a [YamlNode] {
+pub(super) fn setting_values<'a>(settings: &'a YamlNode, key: &str) -> &'a [YamlNode] {
     settings
         .get(key)
         .map(YamlNode::elements)
@@ -187,7 +191,7 @@ fn format_operand(path: &str) -> String {
     if is_line(path) {
         ".Entry".to_owned()
     } else {
-        format!("(toString .{})", name(path))
+        format!("(toString .{})", extracted_name(path))
     }
 }
 
@@ -205,8 +209,8 @@ fn convert_grep(
     ];
     convert_settings(converter, FIELDS, settings);
 
-    let keeps = elements(settings, "regex");
-    let drops = elements(settings, "exclude");
+    let keeps = setting_values(settings, "regex");
+    let drops = setting_values(settings, "exclude");
     let is_legacy =
         !["and", "or"].contains(&settings.text_of("logical_op").to_lowercase().as_str());
     if is_legacy && !keeps.is_empty() && keeps.len() + drops.len() > 1 {
@@ -215,8 +219,8 @@ fn convert_grep(
     }
 
     for rule in keeps.iter().chain(drops) {
-        let (field, pattern) = pair(rule);
-        let field = path(field);
+        let (field, pattern) = split_key_and_value(rule);
+        let field = accessor_to_path(field);
 
         let without_flags = pattern.trim_end_matches(['i', 'm', 'x']);
         if without_flags != pattern
@@ -246,10 +250,12 @@ fn convert_grep(
     }
 
     let tests = |key| {
-        let tests = elements(settings, key).iter().map(pair);
+        let tests = setting_values(settings, key)
+            .iter()
+            .map(split_key_and_value);
         tests
             .map(|(field, pattern)| {
-                let field = path(field);
+                let field = accessor_to_path(field);
                 let between_slashes = pattern
                     .strip_prefix('/')
                     .and_then(|it| it.strip_suffix('/'));
@@ -262,27 +268,30 @@ fn convert_grep(
                 if is_line(&field) {
                     test
                 } else {
-                    format!("(and .{} {test})", name(&field))
+                    format!("(and .{} {test})", extracted_name(&field))
                 }
             })
             .collect::<Vec<_>>()
     };
 
-    let any = settings.text_of("logical_op").eq_ignore_ascii_case("or");
-    let all = |tests: Vec<String>, together: &str| match tests.as_slice() {
+    let matches_any = settings.text_of("logical_op").eq_ignore_ascii_case("or");
+    let join_tests = |tests: Vec<String>, operator: &str| match tests.as_slice() {
         [one] => one.clone(),
-        several => format!("({together} {})", several.join(" ")),
+        several => format!("({operator} {})", several.join(" ")),
     };
     let required = tests("regex");
     let dropped = tests("exclude");
 
     if !required.is_empty() {
-        events::keep(&all(required, if any { "or" } else { "and" }), stages);
+        events::add_filter_stages(
+            &join_tests(required, if matches_any { "or" } else { "and" }),
+            stages,
+        );
     }
     if !dropped.is_empty() {
-        let both = settings.text_of("logical_op").eq_ignore_ascii_case("and");
-        let test = all(dropped, if both { "and" } else { "or" });
-        events::keep(&format!("(not {test})"), stages);
+        let matches_all = settings.text_of("logical_op").eq_ignore_ascii_case("and");
+        let test = join_tests(dropped, if matches_all { "and" } else { "or" });
+        events::add_filter_stages(&format!("(not {test})"), stages);
     }
 }
 
@@ -293,7 +302,7 @@ fn convert_kubernetes(
     settings: &YamlNode,
     stages: &mut BlockBody,
 ) {
-    let own = [
+    let checked_keys = [
         "merge_log",
         "merge_parser",
         "k8s-logging.exclude",
@@ -302,7 +311,7 @@ fn convert_kubernetes(
     for entry in settings
         .entries()
         .iter()
-        .filter(|entry| own.contains(&entry.key.as_str()))
+        .filter(|entry| checked_keys.contains(&entry.key.as_str()))
     {
         if (is_on(settings, &entry.key) && entry.key != "merge_log") || entry.key == "merge_parser"
         {
@@ -340,12 +349,12 @@ fn add_json_stage(pipeline: &FluentBitPipeline<'_>, stages: &mut BlockBody) {
     }
     let found = paths
         .iter()
-        .map(|path| (name(path), quote(&events::json_path(path))));
+        .map(|path| (extracted_name(path), quote(&events::json_path(path))));
     let mut stage = BlockBody::default();
     stage.set("expressions", sorted_object(found.collect()));
     stages.block("stage.json", stage);
-    let names: Vec<_> = paths.iter().map(|path| name(path)).collect();
-    labels(&names, stages);
+    let names: Vec<_> = paths.iter().map(|path| extracted_name(path)).collect();
+    add_labels_stage(&names, stages);
 }
 
 fn convert_modify(
@@ -384,17 +393,21 @@ fn convert_modify(
     let mut touched = BTreeSet::new();
 
     for operation in operations.into_iter().chain(COPIES) {
-        for rule in elements(settings, operation) {
-            let (key, value) = pair(rule);
+        for rule in setting_values(settings, operation) {
+            let (key, value) = split_key_and_value(rule);
             if key.starts_with('"') || value.starts_with('"') {
                 let message =
                     format!("`{operation}` is not converted exactly: its quotes are kept");
                 converter.report.inexact(rule.line, message);
             }
 
-            let field = path(key);
+            let field = accessor_to_path(key);
             let is_copy = COPIES.contains(&operation);
-            let target = if is_copy { path(value) } else { field.clone() };
+            let target = if is_copy {
+                accessor_to_path(value)
+            } else {
+                field.clone()
+            };
             let is_used = pipeline.read.contains(&target);
 
             let mut problem = (is_parsed || !is_used).then_some(
@@ -403,23 +416,26 @@ fn convert_modify(
             if is_line(&field) || is_line(&target) {
                 problem = Some("it changes the key that holds the log line");
             } else if is_copy {
-                let template = quote(&events::copy(&name(&field), &format_operand(&field)));
-                events::set(&name(&target), template, is_used, stages);
+                let template = quote(&events::template_if_present(
+                    &extracted_name(&field),
+                    &format_operand(&field),
+                ));
+                events::add_field_stages(&extracted_name(&target), template, is_used, stages);
                 if operation.ends_with("rename") {
-                    events::drop_labels(&[name(&field)], stages);
+                    events::drop_labels(&[extracted_name(&field)], stages);
                 }
             } else if operation.starts_with("remove") {
                 if is_used {
-                    events::drop_labels(&[name(&field)], stages);
+                    events::drop_labels(&[extracted_name(&field)], stages);
                 }
                 if is_parsed {
-                    events::remove(&field, stages);
+                    events::add_redaction_stage(&field, stages);
                 } else {
                     problem = None;
                 }
             } else {
                 let text = converter.variables.expression(value);
-                events::set(&name(&field), text, is_used, stages);
+                events::add_field_stages(&extracted_name(&field), text, is_used, stages);
             }
 
             // Only a rule that removes or overwrites data of the line can hide a secret.
@@ -465,22 +481,22 @@ fn convert_parser(
     ];
     convert_settings(converter, FIELDS, settings);
 
-    let key = path(settings.text_of("key_name"));
+    let key = accessor_to_path(settings.text_of("key_name"));
     if !is_line(&key) {
         let message = format!(
             "parsing a field other than the line is not converted: add a stage with `source = \
              \"{}\"`",
-            name(&key)
+            extracted_name(&key)
         );
         converter.report.error(settings.line, message);
         return;
     }
 
-    for name in elements(settings, "parser")
+    for name in setting_values(settings, "parser")
         .iter()
         .filter_map(YamlNode::text)
     {
-        parse(pipeline, converter, settings.line, name, stages);
+        add_parser_stages(pipeline, converter, settings.line, name, stages);
     }
 }
 
@@ -497,7 +513,7 @@ fn find_parser<'a>(pipeline: &FluentBitPipeline<'a>, name: &str) -> Option<&'a Y
 }
 
 /// Returns a parser's regular expression with Go's syntax for named groups.
-pub(super) fn pattern(pipeline: &FluentBitPipeline<'_>, name: &str) -> Option<String> {
+pub(super) fn parser_regex(pipeline: &FluentBitPipeline<'_>, name: &str) -> Option<String> {
     let regex = find_parser(pipeline, name)?.get("regex")?.text()?;
     let regex = regex.trim_matches('/');
     let named = regex.replace("(?<", "(?P<");
@@ -506,15 +522,15 @@ pub(super) fn pattern(pipeline: &FluentBitPipeline<'_>, name: &str) -> Option<St
 }
 
 /// Adds the stages of a parser.
-pub(super) fn parse(
+pub(super) fn add_parser_stages(
     pipeline: &FluentBitPipeline<'_>,
     converter: &mut Converter,
     line: usize,
     name: &str,
     stages: &mut BlockBody,
 ) {
-    let own = find_parser(pipeline, name);
-    let format = own
+    let definition = find_parser(pipeline, name);
+    let format = definition
         .map_or(name, |parser| parser.text_of("format"))
         .to_lowercase();
 
@@ -523,29 +539,34 @@ pub(super) fn parse(
         "docker" => stages.block("stage.docker", BlockBody::default()),
         "json" => add_json_stage(pipeline, stages),
         "logfmt" => {
-            let paths = pipeline
-                .read
-                .iter()
-                .map(|path| (events::name(path), quote(&events::display(path))));
+            let paths = pipeline.read.iter().map(|path| {
+                (
+                    events::extracted_name(path),
+                    quote(&events::display_path(path)),
+                )
+            });
             let paths: Vec<_> = paths.collect();
             if !paths.is_empty() {
                 let names: Vec<_> = paths.iter().map(|(name, _)| name.clone()).collect();
                 let mut stage = BlockBody::default();
                 stage.set("mapping", sorted_object(paths));
                 stages.block("stage.logfmt", stage);
-                labels(&names, stages);
+                add_labels_stage(&names, stages);
             }
         }
-        "regex" => match pattern(pipeline, name) {
+        "regex" => match parser_regex(pipeline, name) {
             Some(pattern) => {
                 let mut stage = BlockBody::default();
                 stage.set("expression", quote(&pattern));
                 stages.block("stage.regex", stage);
-                let read = pipeline.read.iter().map(|path| events::name(path));
+                let read = pipeline
+                    .read
+                    .iter()
+                    .map(|path| events::extracted_name(path));
                 let names: Vec<_> = read
                     .filter(|name| pattern.contains(&format!("(?P<{name}>")))
                     .collect();
-                labels(&names, stages);
+                add_labels_stage(&names, stages);
             }
             None => unknown_parser(converter, line),
         },
@@ -554,7 +575,7 @@ pub(super) fn parse(
         _ => unknown_parser(converter, line),
     }
 
-    if let Some(parser) = own {
+    if let Some(parser) = definition {
         add_timestamp_stages(converter, parser, &format, stages);
     }
 }
@@ -574,12 +595,12 @@ fn add_timestamp_stages(
         "" => "time",
         key => key,
     };
-    let source = events::name(key);
+    let source = events::extracted_name(key);
 
     let mut stage = BlockBody::default();
-    let mut found = BlockBody::default();
+    let mut extraction = BlockBody::default();
     let is_read = parser.get("time_offset").is_none()
-        && timestamp::stage(&source, format.value.text().unwrap_or_default(), &mut stage);
+        && timestamp::add_stage(&source, format.value.text().unwrap_or_default(), &mut stage);
     if !is_read {
         let message = "`time_format` is not converted, so lines keep the time at which they were read; \
              add a `stage.timestamp`";
@@ -589,12 +610,12 @@ fn add_timestamp_stages(
     let path = sorted_object(vec![(source, quote(key))]);
     match form {
         "json" => {
-            found.set("expressions", path);
-            stages.block("stage.json", found);
+            extraction.set("expressions", path);
+            stages.block("stage.json", extraction);
         }
         "logfmt" => {
-            found.set("mapping", path);
-            stages.block("stage.logfmt", found);
+            extraction.set("mapping", path);
+            stages.block("stage.logfmt", extraction);
         }
         // A regular expression has already extracted all its groups.
         "regex" => {}
@@ -616,7 +637,7 @@ fn convert_throttle(converter: &mut Converter, settings: &YamlNode, stages: &mut
 
     let interval = match settings.text_of("interval") {
         "" => Some(1.0),
-        text => crate::scalar::duration(text)
+        text => crate::scalar::normalize_duration(text)
             .and_then(|text| syntax::parse_duration(&text).ok())
             .map(|time| time.as_secs_f64()),
     };

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use super::{FluentBitPipeline, FluentBitPlugin, convert_settings, filters, is_on};
 use crate::{
     body::{BlockBody, GeneratedBlock, list, quote},
-    events::{self, name},
+    events::{self, extracted_name},
     table::{
         Converter, FieldMapping, elsewhere, ignored, inexact, sorted_object, text, unsupported,
     },
@@ -98,7 +98,7 @@ fn add_log_source(
     mut body: BlockBody,
     mut stages: BlockBody,
 ) {
-    filters::stages(
+    filters::add_stages(
         pipeline,
         converter,
         source.settings,
@@ -206,7 +206,7 @@ fn convert_tail(
     convert_settings(converter, FIELDS, source.settings);
     converter.require(source.settings, "key", "log", "use the default key name");
 
-    let in_cluster = filters::has(pipeline, "kubernetes", &source.tag);
+    let in_cluster = filters::has_matching_filter(pipeline, "kubernetes", &source.tag);
     let mut body = BlockBody::default();
     if in_cluster {
         discover_pods(pipeline, converter, source, &mut body);
@@ -231,7 +231,10 @@ fn convert_tail(
             Ok(seconds) => format!("{seconds}s"),
             Err(_) => text.to_owned(),
         });
-        match seconds.as_deref().and_then(crate::scalar::duration) {
+        match seconds
+            .as_deref()
+            .and_then(crate::scalar::normalize_duration)
+        {
             Some(age) => matching.set("ignore_older_than", quote(&age)),
             None => converter
                 .report
@@ -250,13 +253,13 @@ fn convert_tail(
         stages.block("stage.cri", BlockBody::default());
     }
 
-    let path_key = super::path(source.settings.text_of("path_key"));
+    let path_key = super::accessor_to_path(source.settings.text_of("path_key"));
     if pipeline.read.contains(&path_key) {
         let mut stage = BlockBody::default();
-        stage.set("source", quote(&name(&path_key)));
+        stage.set("source", quote(&extracted_name(&path_key)));
         stage.set("template", quote("{{ .filename }}"));
         stages.block("stage.template", stage);
-        events::labels(&[name(&path_key)], &mut stages);
+        events::add_labels_stage(&[extracted_name(&path_key)], &mut stages);
     }
 
     add_log_source(
@@ -271,12 +274,12 @@ fn convert_tail(
 
 fn build_targets(converter: &mut Converter, source: &TaggedInput<'_>) -> String {
     let exclude = source.settings.text_of("exclude_path").split(',');
-    let whole = |path: &str| match path.trim() {
+    let to_absolute_glob = |path: &str| match path.trim() {
         "" => None,
         path if path.starts_with('/') => Some(path.to_owned()),
         path => Some(format!("/**/{path}")),
     };
-    let exclude: Vec<_> = exclude.filter_map(whole).collect();
+    let exclude: Vec<_> = exclude.filter_map(to_absolute_glob).collect();
     let exclude = match exclude.as_slice() {
         [one] => one.clone(),
         [] => String::new(),
@@ -325,8 +328,9 @@ fn discover_pods(
     source: &TaggedInput<'_>,
     body: &mut BlockBody,
 ) {
-    let one = |path: &&String| *path != super::outputs::ALL_LABELS;
-    let mut rules = events::rules(pipeline.read.iter().filter(one), POD_FIELDS);
+    let is_single_field = |path: &&String| *path != super::outputs::ALL_LABELS;
+    let mut rules =
+        events::field_relabel_rules(pipeline.read.iter().filter(is_single_field), POD_FIELDS);
     if pipeline.read.contains(super::outputs::ALL_LABELS) {
         let mut rule = BlockBody::default();
         rule.set("action", quote("labelmap"));
@@ -350,7 +354,7 @@ fn discover_pods(
     }
 
     let node = "sys.env(\"NODE_NAME\")";
-    let targets = events::pods(
+    let targets = events::add_pod_discovery(
         &mut pipeline.wiring,
         &source.key,
         node,
@@ -393,7 +397,7 @@ fn add_parsers(
     let mut parser = settings.text_of("parser");
     if is_on(settings, "multiline") {
         parser = "";
-        match filters::pattern(pipeline, settings.text_of("parser_firstline")) {
+        match filters::parser_regex(pipeline, settings.text_of("parser_firstline")) {
             Some(pattern) => {
                 let mut stage = BlockBody::default();
                 stage.set("firstline", quote(&pattern));
@@ -403,7 +407,7 @@ fn add_parsers(
         }
     }
     if !parser.is_empty() {
-        filters::parse(pipeline, converter, line, parser, stages);
+        filters::add_parser_stages(pipeline, converter, line, parser, stages);
     }
 }
 
@@ -476,7 +480,7 @@ fn convert_journal(
             || is_on(source.settings, "lowercase");
 
         // The journal's trusted fields start with an underscore.
-        let own = [
+        let trusted_fields = [
             "systemd_unit",
             "hostname",
             "comm",
@@ -487,12 +491,17 @@ fn convert_journal(
             "cmdline",
             "transport",
         ];
-        let bar = if strip && own.contains(&field.as_str()) {
+        let underscore = if strip && trusted_fields.contains(&field.as_str()) {
             "_"
         } else {
             ""
         };
-        is_field.then(|| events::rule(&format!("__journal_{bar}{field}"), &name(path)))
+        is_field.then(|| {
+            events::copy_label_rule(
+                &format!("__journal_{underscore}{field}"),
+                &extracted_name(path),
+            )
+        })
     };
 
     let rules = pipeline.read.iter().filter_map(rule).collect();
@@ -561,7 +570,7 @@ fn convert_syslog(
 
     let mut body = BlockBody::default();
     body.block("listener", listener);
-    let rules = events::rules(&pipeline.read, META);
+    let rules = events::field_relabel_rules(&pipeline.read, META);
     add_relabel(pipeline, source, rules, &mut body);
     add_log_source(
         pipeline,
@@ -649,7 +658,7 @@ fn add_otlp_receiver(
     for &signal in signals {
         let mut stages = BlockBody::default();
         if signal == "logs" {
-            filters::stages(
+            filters::add_stages(
                 pipeline,
                 converter,
                 source.settings,
@@ -783,11 +792,11 @@ fn add_scrape(
     };
     let interval = match interval.parse::<u64>() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => crate::scalar::duration(interval)
+        Err(_) => crate::scalar::normalize_duration(interval)
             .and_then(|interval| syntax::parse_duration(&interval).ok()),
     };
     if let Some(interval) = interval.filter(|interval| !interval.is_zero()) {
-        wiring::interval(interval, None, &mut body);
+        wiring::set_scrape_interval(interval, None, &mut body);
     }
     let line = source.settings.line;
     pipeline.forward(converter, line, &source.tag, DataModel::Series, &mut body);
@@ -832,7 +841,7 @@ fn convert_scrape(
     let message = "the generated configuration adds `job` and `instance` labels, and the `up` and `scrape_*` series";
     converter.report.inexact(settings.line, message);
 
-    if let Some(target) = wiring::target(converter, settings.line, &url) {
+    if let Some(target) = wiring::url_to_target(converter, settings.line, &url) {
         add_scrape(pipeline, converter, source, list(&[target]));
     }
 }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{FluentBitPipeline, FluentBitPlugin, convert_settings, is_line, is_on, path, records};
+use super::{
+    FluentBitPipeline, FluentBitPlugin, accessor_to_path, convert_settings, is_line, is_on, records,
+};
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
-    events::{self, label_name, name},
+    events::{self, extracted_name, label_name},
     report::DiagnosticLevel,
     table::{
         Converter, FieldMapping, also, custom, elsewhere, ignored, sorted_object, text, unsupported,
@@ -40,7 +42,7 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 ];
 
 /// Returns an output's consumer for this kind of data, or `None` if it has none.
-pub(super) fn consumer(output: &FluentBitPlugin<'_>, form: DataModel) -> Option<DataConsumer> {
+pub(super) fn find_consumer(output: &FluentBitPlugin<'_>, form: DataModel) -> Option<DataConsumer> {
     let (form, component) = match (output.plugin.as_str(), form.describe()) {
         ("loki" | "grafana-loki", "logs") => (DataModel::Lines, "loki.process"),
         ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
@@ -64,9 +66,9 @@ enum LabelValue {
 
 /// Returns an output's labels.
 fn list_labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
-    let mut found = Vec::new();
+    let mut label_values = Vec::new();
     // `$a['b']` is the label `a_b`.
-    let own = |path: String| (label_name(&path), LabelValue::Field(path));
+    let field_label = |path: String| (label_name(&path), LabelValue::Field(path));
 
     // Grafana's plugin uses braces and quotes.
     let labels = settings.text_of("labels").trim_matches(['{', '}']);
@@ -75,12 +77,12 @@ fn list_labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
         .map(str::trim)
         .filter(|label| !label.is_empty())
     {
-        found.push(match label.split_once('=') {
-            None => own(path(label)),
+        label_values.push(match label.split_once('=') {
+            None => field_label(accessor_to_path(label)),
             Some((key, value)) => {
                 let value = value.trim().trim_matches('"');
                 let value = if value.starts_with('$') && !value.starts_with("${") {
-                    LabelValue::Field(path(value))
+                    LabelValue::Field(accessor_to_path(value))
                 } else {
                     LabelValue::Constant(value.to_owned())
                 };
@@ -91,20 +93,23 @@ fn list_labels(settings: &YamlNode) -> Vec<(String, LabelValue)> {
 
     for key in ["label_keys", "labelkeys"] {
         let keys = settings.text_of(key).split(',').map(str::trim);
-        found.extend(keys.filter(|key| !key.is_empty()).map(|key| own(path(key))));
+        label_values.extend(
+            keys.filter(|key| !key.is_empty())
+                .map(|key| field_label(accessor_to_path(key))),
+        );
     }
 
-    if found.is_empty() {
-        found.push((
+    if label_values.is_empty() {
+        label_values.push((
             "job".to_owned(),
             LabelValue::Constant("fluent-bit".to_owned()),
         ));
     }
-    found
+    label_values
 }
 
 /// Collects the fields that an output uses.
-pub(super) fn reads(settings: &YamlNode, read: &mut BTreeSet<String>) {
+pub(super) fn collect_used_fields(settings: &YamlNode, read: &mut BTreeSet<String>) {
     if settings.text_of("name").to_lowercase().ends_with("loki") {
         read.extend(
             list_labels(settings)
@@ -120,7 +125,7 @@ pub(super) fn reads(settings: &YamlNode, read: &mut BTreeSet<String>) {
             }
         }
         let tenant = settings.text_of("tenant_id_key");
-        read.extend(Some(path(tenant)).filter(|path| !path.is_empty()));
+        read.extend(Some(accessor_to_path(tenant)).filter(|path| !path.is_empty()));
     }
 }
 
@@ -199,9 +204,9 @@ fn has_only_lines(
             && !skip(input)
     });
     inputs.all(|input| {
-        records::keys(pipeline, input.settings, &input.tag()).is_some_and(|keys| {
+        records::keys_after_filters(pipeline, input.settings, &input.tag()).is_some_and(|keys| {
             keys.iter()
-                .filter(|key| !removed.contains(&path(key)))
+                .filter(|key| !removed.contains(&accessor_to_path(key)))
                 .eq(["log"])
         })
     })
@@ -431,12 +436,12 @@ fn add_loki_write(
         .and_then(YamlNode::text)
     {
         let mut stage = BlockBody::default();
-        stage.set("source", quote(&name(&path(tenant))));
+        stage.set("source", quote(&extracted_name(&accessor_to_path(tenant))));
         stages.block("stage.tenant", stage);
     }
 
-    let mut found = Vec::new();
-    let mut fixed = Vec::new();
+    let mut extracted_labels = Vec::new();
+    let mut static_labels = Vec::new();
     // Fluent Bit removes the keys that become labels from the record.
     let mut removed = Vec::new();
     for (label, value) in list_labels(output.settings) {
@@ -449,35 +454,39 @@ fn add_loki_write(
                     );
                     converter.report.inexact(output.settings.line, message);
                 }
-                found.push((label, quote(&name(&path))));
+                extracted_labels.push((label, quote(&extracted_name(&path))));
                 removed.push(path);
             }
             LabelValue::Constant(text) => {
-                fixed.push((label, converter.variables.expression(&text)))
+                static_labels.push((label, converter.variables.expression(&text)))
             }
         }
     }
 
-    let all = ["auto_kubernetes_labels", "autokuberneteslabels"];
-    if all.iter().any(|key| is_on(output.settings, key)) {
+    let pod_label_keys = ["auto_kubernetes_labels", "autokuberneteslabels"];
+    if pod_label_keys.iter().any(|key| is_on(output.settings, key)) {
         events::with_pod_labels(
-            found,
-            fixed,
+            extracted_labels,
+            static_labels,
             pipeline.read.iter().filter(|it| *it != ALL_LABELS),
             &mut stages,
         );
     } else {
-        events::only(found, fixed, &mut stages);
+        events::add_exclusive_labels(extracted_labels, static_labels, &mut stages);
     }
 
     let keys = ["remove_keys", "removekeys"]
         .into_iter()
         .flat_map(|key| output.settings.text_of(key).split(','));
-    let keys: Vec<String> = keys.map(path).filter(|key| !key.is_empty()).collect();
+    let keys: Vec<String> = keys
+        .map(accessor_to_path)
+        .filter(|key| !key.is_empty())
+        .collect();
     removed.extend(keys.iter().cloned());
     let has_only_lines = has_only_lines(pipeline, output, &removed, |_| false);
     if !has_only_lines {
-        keys.iter().for_each(|key| events::remove(key, &mut stages));
+        keys.iter()
+            .for_each(|key| events::add_redaction_stage(key, &mut stages));
     }
 
     if !(has_only_lines && is_raw) {

@@ -107,7 +107,7 @@ fn label_plugins<'a>(root: &'a Directive, kind: &str) -> Vec<(String, &'a Direct
     let mut labelled: Vec<(String, &Directive)> = Vec::new();
     for plugin in root.sections(&[kind]) {
         let name = plugin_name(plugin);
-        let mut label = crate::body::label(plugin.constant("alias").unwrap_or(&name));
+        let mut label = crate::body::block_label(plugin.constant("alias").unwrap_or(&name));
         if labelled.iter().any(|(taken, _)| *taken == label) {
             let earlier = labelled
                 .iter()
@@ -134,7 +134,7 @@ fn check_service(root: &Directive) {
         );
         if service
             .text("http_server")
-            .is_some_and(|value| crate::scalar::boolean(value) != Some(false))
+            .is_some_and(|value| crate::scalar::parse_boolean(value) != Some(false))
         {
             service.report(DiagnosticLevel::Warning, "the port of `http_server` is not opened; point probes and scrapes at `--server.http.listen-addr`");
         }

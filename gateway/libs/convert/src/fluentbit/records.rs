@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{
     FluentBitPipeline,
-    filters::{elements, pair},
+    filters::{setting_values, split_key_and_value},
     inputs::POD_FIELDS,
     is_on,
 };
@@ -25,7 +25,7 @@ pub(super) const LOG_INPUTS: [&str; 6] = [
 
 /// Returns the top-level keys of an input's records after all filters, or `None` if they depend on
 /// the data.
-pub(super) fn keys(
+pub(super) fn keys_after_filters(
     pipeline: &FluentBitPipeline<'_>,
     input: &YamlNode,
     tag: &str,
@@ -57,7 +57,10 @@ pub(super) fn keys(
             }
             "modify" | "record_modifier" => {
                 for entry in settings.entries() {
-                    for (key, value) in elements(settings, &entry.key).iter().map(pair) {
+                    for (key, value) in setting_values(settings, &entry.key)
+                        .iter()
+                        .map(split_key_and_value)
+                    {
                         let (removed, added) = match entry.key.as_str() {
                             "record" | "add" | "set" => ("", key),
                             "remove" | "remove_key" => (key, ""),

@@ -5,8 +5,8 @@ use super::{
     directive::Directive,
     formatters,
     placeholders::ChunkKeys,
-    statements::{StatementGroup, member},
-    strings::expression,
+    statements::{StatementGroup, member_path},
+    strings::alloy_expression,
 };
 use crate::{
     body::{BlockBody, quote},
@@ -18,7 +18,7 @@ const PATH_ATTRIBUTE: &str = "fluent.path";
 /// The placeholders that `otelcol.exporter.s3logs` replaces.
 const UNIQUE_PARTS: [&str; 4] = ["index}", "uuid_flush}", "hex_random}", "hms_slice}"];
 
-pub(super) fn file(output: &Directive, components: &mut ComponentList) -> NextInputs {
+pub(super) fn convert_file(output: &Directive, components: &mut ComponentList) -> NextInputs {
     let chunk = ChunkKeys::from_output(output, "time");
     let mut group = StatementGroup::default();
     let is_gzip = match output.constant("compress") {
@@ -71,7 +71,7 @@ fn file_name(output: &Directive, chunk: &ChunkKeys<'_>) -> String {
     }
 }
 
-pub(super) fn s3(output: &Directive, components: &mut ComponentList) -> NextInputs {
+pub(super) fn convert_s3(output: &Directive, components: &mut ComponentList) -> NextInputs {
     output.ignore(
         "check_apikey_on_start check_bucket auto_create_bucket",
         "data is queued until the bucket exists and is writable",
@@ -105,12 +105,15 @@ pub(super) fn s3(output: &Directive, components: &mut ComponentList) -> NextInpu
         &mut group,
     );
     body.set("content_type", quote(content_type));
-    body.set("s3_bucket", expression(output.required_text("s3_bucket")));
+    body.set(
+        "s3_bucket",
+        alloy_expression(output.required_text("s3_bucket")),
+    );
     body.set(
         "region",
         output.text("s3_region").map_or_else(
             || r#"coalesce(sys.env("AWS_REGION"), "us-east-1")"#.to_owned(),
-            expression,
+            alloy_expression,
         ),
     );
     body.append(output.arguments(&[
@@ -179,7 +182,7 @@ fn format_lines(
     let mut body = BlockBody::default();
     body.set(
         "path",
-        expression(if fixed.is_empty() && output.plugin() == "file" {
+        alloy_expression(if fixed.is_empty() && output.plugin() == "file" {
             "./"
         } else {
             fixed
@@ -187,12 +190,12 @@ fn format_lines(
     );
     if !variable.is_empty() {
         let path = chunk.expand("path", variable, group);
-        group.set(&member("attributes", PATH_ATTRIBUTE), &path);
+        group.set(&member_path("attributes", PATH_ATTRIBUTE), &path);
         body.set("path_attribute", quote(PATH_ATTRIBUTE));
     }
 
-    formatters::inject(output, group);
-    let line = formatters::line(output);
+    formatters::inject_fields(output, group);
+    let line = formatters::format_line(output);
     group.set("body", &line.expression);
 
     if !line.has_newline {

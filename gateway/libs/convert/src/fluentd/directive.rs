@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use super::strings::{expression, is_dynamic, is_ruby};
+use super::strings::{alloy_expression, is_dynamic, is_ruby};
 use crate::{
     body::{BlockBody, quote},
     report::{ConversionReport, DiagnosticLevel},
@@ -247,7 +247,7 @@ impl Directive {
         let mut body = BlockBody::default();
         for (key, argument) in names {
             if let Some(value) = self.text(key) {
-                body.set(argument, expression(value));
+                body.set(argument, alloy_expression(value));
             }
         }
         body

@@ -4,8 +4,8 @@ use super::{
     ComponentList, NextInputs,
     directive::Directive,
     placeholders::ChunkKeys,
-    statements::{StatementGroup, TAG, concat, member, tag_part},
-    strings::{expression, literal, ruby_string},
+    statements::{StatementGroup, TAG, concat_strings, member_path, tag_part},
+    strings::{alloy_expression, ottl_literal, ruby_string},
     time::ISO_8601,
 };
 use crate::{
@@ -51,7 +51,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     }
     let tag_key = output.text("tag_key").unwrap_or("tag");
     if output.flag("include_tag_key", false) {
-        group.set(&member("body", tag_key), TAG);
+        group.set(&member_path("body", tag_key), TAG);
     }
     for key in output.array("remove_keys") {
         group.push(format!("delete_key(body, {})", quote(&key)));
@@ -108,17 +108,17 @@ fn expand_dynamic_index(mut template: &str, group: &mut StatementGroup) -> Optio
         let (code, after) = after.split_once("]}")?;
         let path = match code.split_once('[')? {
             ("tag_parts", index) => tag_part(TAG, index)?,
-            ("record", key) => member("body", ruby_string(key)?),
+            ("record", key) => member_path("body", ruby_string(key)?),
             _ => return None,
         };
         let value = group.variable(&[&path]);
         group.fail_if(&format!("not IsString({value})"));
-        parts.extend([literal(before), value]);
+        parts.extend([ottl_literal(before), value]);
         template = after;
     }
 
-    parts.push(literal(template));
-    Some(concat(parts))
+    parts.push(ottl_literal(template));
+    Some(concat_strings(parts))
 }
 
 /// A record's own `@timestamp` is kept, and selects the daily index.
@@ -147,13 +147,11 @@ fn set_timestamp(output: &Directive, group: &mut StatementGroup) {
 }
 
 fn convert_connection(output: &Directive) -> BlockBody {
-    let [scheme, host, port, path] = [
-        ("scheme", "http"),
-        ("host", "localhost"),
-        ("port", "9200"),
-        ("path", ""),
-    ]
-    .map(|(key, default)| output.text(key).unwrap_or(default));
+    let scheme = output.text("scheme").unwrap_or("http");
+    let host = output.text("host").unwrap_or("localhost");
+    let port = output.text("port").unwrap_or("9200");
+    let path = output.text("path").unwrap_or("");
+
     let url = |host: &String| match host.split_once("://") {
         Some((_, rest)) if rest.contains('/') => host.clone(),
         Some(_) => format!("{host}{path}"),
@@ -175,7 +173,7 @@ fn convert_connection(output: &Directive) -> BlockBody {
             "the address, credentials and pipeline cannot contain `${...}` or `%{...}`",
         );
     }
-    let urls: Vec<_> = urls.iter().map(|it| expression(it)).collect();
+    let urls: Vec<_> = urls.iter().map(|it| alloy_expression(it)).collect();
     let mut body = output.arguments(&others.map(|key| (key, key)));
     let mut client = BlockBody::default();
     if urls.len() > 1 {
@@ -188,7 +186,7 @@ fn convert_connection(output: &Directive) -> BlockBody {
     if let Some(key) = output.text("api_key") {
         body.set(
             "api_key",
-            format!("encoding.to_base64({})", expression(key)),
+            format!("encoding.to_base64({})", alloy_expression(key)),
         );
     }
     let headers = output.hash("custom_headers");

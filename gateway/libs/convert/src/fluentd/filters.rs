@@ -4,9 +4,9 @@ use super::{
     directive::Directive,
     parse_call::{IS_PARSED, PARSED},
     parsers::ParserSettings,
-    patterns::{compile, ruby_regex, tag_condition},
+    patterns::{compile_regex, ruby_regex, tag_condition},
     statements::{RecordField, StatementGroup},
-    strings::literal,
+    strings::ottl_literal,
     transformer,
 };
 use crate::body::quote;
@@ -86,7 +86,7 @@ pub(super) fn build_match(
     let regex = ruby_regex(rule, "pattern", pattern)?;
     let mut value = group.stringify(path);
     // Ruby sees no empty line after a final line break, which Docker's records have.
-    if compile(&regex)?.is_match("") {
+    if compile_regex(&regex)?.is_match("") {
         value = format!(r#"TrimSuffix({value}, "\n")"#);
     }
     Some(format!("IsMatch({value}, {})", quote(&regex)))
@@ -117,13 +117,13 @@ fn convert_parser(filter: &Directive, group: &mut StatementGroup) {
             PARSED,
             &format!(
                 r#"MapKeys({PARSED}, (key, value) => Concat([{}, key], ""))"#,
-                literal(prefix)
+                ottl_literal(prefix)
             ),
         );
     }
 
     let values = match filter.text("hash_value_field") {
-        Some(key) => format!("{{{}: {PARSED}}}", literal(key)),
+        Some(key) => format!("{{{}: {PARSED}}}", ottl_literal(key)),
         None => PARSED.to_owned(),
     };
     if filter.flag("reserve_data", false) {

@@ -3,8 +3,8 @@
 use super::{
     directive::Directive,
     filters::build_match,
-    statements::{StatementGroup, TAG, concat, member},
-    strings::literal,
+    statements::{StatementGroup, TAG, concat_strings, member_path},
+    strings::ottl_literal,
 };
 use crate::body::quote;
 
@@ -17,7 +17,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
     let mut group = StatementGroup::default();
     for (kind, negation) in [("regexp", "not "), ("exclude", "")] {
         for (field, pattern) in list_rules(output, kind) {
-            let path = member("body", field);
+            let path = member_path("body", field);
             if let Some(test) = build_match(output, &path, &format!("/{pattern}/"), &mut group) {
                 group.drop_if(&format!("{negation}{test}"));
             }
@@ -25,7 +25,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
     }
 
     let derived_tag = derive_tag(output);
-    group.set(TAG, &output.text("tag").map_or(derived_tag, literal));
+    group.set(TAG, &output.text("tag").map_or(derived_tag, ottl_literal));
     group
 }
 
@@ -72,9 +72,9 @@ fn derive_tag(output: &Directive) -> String {
         Some(tag),
         read_suffix("add_tag_suffix"),
     ];
-    let tag = concat(parts.into_iter().flatten().collect());
+    let tag = concat_strings(parts.into_iter().flatten().collect());
     if tag == TAG && output.text("@label").is_none() {
-        return concat(vec![quote("greped."), tag]);
+        return concat_strings(vec![quote("greped."), tag]);
     }
     tag
 }

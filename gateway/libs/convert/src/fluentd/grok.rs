@@ -3,8 +3,8 @@
 use super::{
     directive::Directive,
     parse_call::{IS_PARSED, PARSE_RESULT, PARSED, ParseCall},
-    statements::{StatementGroup, member},
-    strings::literal,
+    statements::{StatementGroup, member_path},
+    strings::ottl_literal,
     time::{self, DefaultTime},
 };
 use crate::report::DiagnosticLevel;
@@ -36,8 +36,8 @@ pub(super) fn convert(
     let name_key = parser.text("grok_name_key");
     for (index, rule) in rules.into_iter().enumerate() {
         let name = match rule.text("name") {
-            _ if key == "grok_pattern" => literal(key),
-            Some(name) => literal(name),
+            _ if key == "grok_pattern" => ottl_literal(key),
+            Some(name) => ottl_literal(name),
             None => index.to_string(),
         };
         if name_key.is_some() {
@@ -50,13 +50,13 @@ pub(super) fn convert(
         group.set_if(PARSE_RESULT, &call.into_expression(), &unmatched);
     }
     if let Some(key) = name_key {
-        group.set_if(&member(PARSED, key), &matched_name, IS_PARSED);
+        group.set_if(&member_path(PARSED, key), &matched_name, IS_PARSED);
     }
 
     // The plugin keeps text that matches no pattern.
     let mut fallback = format!(r#""message": {source}"#);
     if let Some(key) = parser.text("grok_failure_key") {
-        fallback += &format!(r#", {}: "No grok pattern matched""#, literal(key));
+        fallback += &format!(r#", {}: "No grok pattern matched""#, ottl_literal(key));
     }
     group.set_if(
         PARSED,

@@ -2,7 +2,7 @@
 
 use super::{
     directive::Directive,
-    inputs::{address, server_tls},
+    inputs::{listen_address, server_tls},
     parse_call::{IS_PARSED, PARSED},
     parsers::ParserSettings,
     statements::StatementGroup,
@@ -21,7 +21,7 @@ pub(super) fn convert(source: &Directive, group: &mut StatementGroup) -> BlockBo
     group.refuses_unparsed = true;
 
     let mut body = BlockBody::default();
-    body.set("endpoint", address(source, "9880"));
+    body.set("endpoint", listen_address(source, "9880"));
     body.set("max_request_body_size", quote(&size_limit(source)));
 
     // The parameter `time` takes precedence over the record.

@@ -2,7 +2,7 @@
 
 use super::{
     ComponentList, NextInputs, directive::Directive, statements::StatementGroup,
-    strings::expression,
+    strings::alloy_expression,
 };
 use crate::{
     body::{BlockBody, quote},
@@ -40,7 +40,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     body.set("framing", quote(framing));
     body.set(
         "content_type",
-        expression(output.text("content_type").unwrap_or(content_type)),
+        alloy_expression(output.text("content_type").unwrap_or(content_type)),
     );
     body.block("client", client.without_empty_blocks());
     let exporter = components.add("otelcol.exporter.httplog", &label, body);

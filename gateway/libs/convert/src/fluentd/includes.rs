@@ -42,20 +42,20 @@ impl<'a> IncludedFiles<'a> {
             |file| file.path.with_file_name("").join(glob),
         );
 
-        let mut found = (self.read)(&pattern.to_string_lossy())?;
-        found.retain(|(path, _)| !is_hidden(path, Path::new(glob)));
+        let mut matched_files = (self.read)(&pattern.to_string_lossy())?;
+        matched_files.retain(|(path, _)| !is_hidden(path, Path::new(glob)));
 
-        if found.is_empty() && !glob.contains(['*', '?', '[', '{']) {
+        if matched_files.is_empty() && !glob.contains(['*', '?', '[', '{']) {
             return Err(io::Error::other("the file does not exist"));
         }
-        if self.files.len() + found.len() > FILES_MAX {
+        if self.files.len() + matched_files.len() > FILES_MAX {
             return Err(io::Error::other(format!(
                 "more than {FILES_MAX} files are included"
             )));
         }
 
         let mut contents = Vec::new();
-        for (path, text) in found {
+        for (path, text) in matched_files {
             let first_line = self.next_line;
             self.next_line += text.split('\n').count();
             self.files.push(IncludedFile {

@@ -5,8 +5,8 @@ use super::{
     archives::ordered_queue,
     directive::Directive,
     http_output::add_basic_auth,
-    statements::{StatementGroup, TAG, member},
-    strings::{expression, literal},
+    statements::{StatementGroup, TAG, member_path},
+    strings::{alloy_expression, ottl_literal},
 };
 use crate::body::{BlockBody, list, quote};
 
@@ -19,11 +19,11 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     let mut credentials = BlockBody::default();
     credentials.set(
         "username",
-        expression(output.text("user").unwrap_or("root")),
+        alloy_expression(output.text("user").unwrap_or("root")),
     );
     credentials.set(
         "password",
-        expression(output.text("password").unwrap_or("root")),
+        alloy_expression(output.text("password").unwrap_or("root")),
     );
     add_basic_auth(&label, credentials, &mut client, components);
 
@@ -48,7 +48,7 @@ fn build_client(output: &Directive, precision: &str) -> BlockBody {
         output.reject("host", "name one host, such as a load balancer");
     }
 
-    let encode = |value: &str| format!("\0encoding.url_encode({})\0", expression(value));
+    let encode = |value: &str| format!("\0encoding.url_encode({})\0", alloy_expression(value));
     let database = encode(output.text("dbname").unwrap_or("fluentd"));
     let mut url = format!("{scheme}://{host}:{port}/write?db={database}&precision={precision}");
     if let Some(policy) = output.text("default_retention_policy") {
@@ -56,7 +56,7 @@ fn build_client(output: &Directive, precision: &str) -> BlockBody {
     }
 
     let mut client = BlockBody::default();
-    client.set("endpoint", expression(&url));
+    client.set("endpoint", alloy_expression(&url));
     client.set("compression", quote("none"));
     if !output.flag("verify_ssl", true) {
         let mut tls = BlockBody::default();
@@ -87,8 +87,8 @@ fn build_line(output: &Directive, precision: &str) -> StatementGroup {
     group.fail_if(r#"Any(body, (key, value) => value == nil or value == "")"#);
 
     let time_key = output.text("time_key").unwrap_or("time");
-    let timestamp = group.variable(&[event_time, &member("body", time_key)]);
-    group.push(format!("delete_key(body, {})", literal(time_key)));
+    let timestamp = group.variable(&[event_time, &member_path("body", time_key)]);
+    group.push(format!("delete_key(body, {})", ottl_literal(time_key)));
 
     let tag_keys: Vec<_> = output
         .array("tag_keys")
@@ -99,7 +99,7 @@ fn build_line(output: &Directive, precision: &str) -> StatementGroup {
         "FluentInfluxPoint(body, {}, {}, {}, {})",
         output
             .text("measurement")
-            .map_or_else(|| TAG.to_owned(), literal),
+            .map_or_else(|| TAG.to_owned(), ottl_literal),
         list(&tag_keys),
         output.flag("auto_tags", false),
         output.flag("cast_number_to_float", false),

@@ -6,8 +6,8 @@ use super::{
     parse_call::{IS_PARSED, PARSED},
     parsers::{ParserSettings, SYSLOG_MESSAGE},
     patterns::ruby_regex,
-    statements::{StatementGroup, TAG, member},
-    strings::{expression, host_and_port, is_dynamic, literal},
+    statements::{StatementGroup, TAG, member_path},
+    strings::{alloy_expression, host_and_port, is_dynamic, ottl_literal},
 };
 use crate::{
     body::{BlockBody, list, quote},
@@ -82,7 +82,7 @@ pub(super) fn convert(source: &Directive, next: NextInputs, components: &mut Com
     components.add_before(component, &label, body, &next);
 }
 
-pub(super) fn address(source: &Directive, default_port: &str) -> String {
+pub(super) fn listen_address(source: &Directive, default_port: &str) -> String {
     host_and_port(
         source.text("bind").unwrap_or("0.0.0.0"),
         source.text("port").unwrap_or(default_port),
@@ -101,17 +101,17 @@ pub(super) fn server_tls(source: &Directive, listener: &mut BlockBody) {
     let mut tls = BlockBody::default();
     tls.set(
         "cert_file",
-        expression(transport.required_text("cert_path")),
+        alloy_expression(transport.required_text("cert_path")),
     );
     tls.set(
         "key_file",
-        expression(transport.required_text("private_key_path")),
+        alloy_expression(transport.required_text("private_key_path")),
     );
     transport.ignore("ca_path", "");
     if transport.flag("client_cert_auth", false) {
         tls.set(
             "client_ca_file",
-            expression(transport.required_text("ca_path")),
+            alloy_expression(transport.required_text("ca_path")),
         );
     }
     listener.block("tls", tls);
@@ -146,16 +146,16 @@ fn convert_forward(source: &Directive, group: &mut StatementGroup) -> BlockBody 
         "it only tunes Fluentd's server",
     );
     if let Some(tag) = source.text("tag") {
-        group.set(TAG, &literal(tag));
+        group.set(TAG, &ottl_literal(tag));
     }
     if let Some(prefix) = source.text("add_tag_prefix") {
         group.set(
             TAG,
-            &format!(r#"Concat([{}, {TAG}], ".")"#, literal(prefix)),
+            &format!(r#"Concat([{}, {TAG}], ".")"#, ottl_literal(prefix)),
         );
     }
     let mut body = BlockBody::default();
-    body.set("endpoint", address(source, "24224"));
+    body.set("endpoint", listen_address(source, "24224"));
     body.set("record_as_body", "true");
     server_tls(source, &mut body);
     body
@@ -169,7 +169,7 @@ fn convert_tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
             "set `line_end_pattern` in the receiver's `multiline` block",
         );
     }
-    group.set(TAG, &literal(source.required_text("tag")));
+    group.set(TAG, &ottl_literal(source.required_text("tag")));
     source.report(
         DiagnosticLevel::Warning,
         "text after a connection's last line break is an event, whereas Fluentd drops it",
@@ -177,7 +177,7 @@ fn convert_tcp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     group.set("body", r#"TrimSuffix(body, "\n")"#);
     parse_line(&parser, "body", false, group);
     let mut body = BlockBody::default();
-    body.set("listen_address", address(source, "5170"));
+    body.set("listen_address", listen_address(source, "5170"));
     preserve_whitespace(&mut body);
     // Unlike the default, this keeps empty lines and carriage returns.
     let mut lines = BlockBody::default();
@@ -191,7 +191,7 @@ fn convert_udp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     source.require("remove_newline", "true");
     source.ignore("message_length_limit body_size_limit", "");
     source.report(DiagnosticLevel::Warning, "packets are not truncated at `message_length_limit`, and whitespace around them is removed");
-    group.set(TAG, &literal(source.required_text("tag")));
+    group.set(TAG, &ottl_literal(source.required_text("tag")));
     parse_line(
         &ParserSettings::from_plugin(source, ""),
         "body",
@@ -200,7 +200,7 @@ fn convert_udp(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     );
 
     let mut listener = BlockBody::default();
-    listener.set("listen_address", address(source, "5160"));
+    listener.set("listen_address", listen_address(source, "5160"));
     listener.set("one_log_per_packet", "true");
 
     let mut body = BlockBody::default();
@@ -241,7 +241,7 @@ fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
             r#"Find(Split("{names}", " "), (index, name) => index == {number})"#
         ));
         if let Some(key) = source.text(key) {
-            group.set(&member("body", key), &name);
+            group.set(&member_path("body", key), &name);
         }
         name
     };
@@ -255,7 +255,7 @@ fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         },
     );
     let facility = name(FACILITIES, format!("{priority} / 8"), "facility_key");
-    let prefix = literal(source.required_text("tag"));
+    let prefix = ottl_literal(source.required_text("tag"));
     group.set(
         TAG,
         &format!(r#"Concat([{prefix}, {facility}, {severity}], ".")"#),
@@ -263,7 +263,7 @@ fn convert_syslog(source: &Directive, group: &mut StatementGroup) -> BlockBody {
 
     let mut body = BlockBody::default();
     let mut listener = BlockBody::default();
-    listener.set("listen_address", address(source, "5140"));
+    listener.set("listen_address", listen_address(source, "5140"));
     preserve_whitespace(&mut listener);
     server_tls(source, &mut listener);
     body.set("protocol", quote("rfc3164"));
@@ -302,7 +302,7 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         // Fluentd starts an entry at the line that contains a match, not at the match.
         multiline.set(
             "line_start_pattern",
-            expression(&format!("^.*?(?:{regex})")),
+            alloy_expression(&format!("^.*?(?:{regex})")),
         );
         body.block("multiline", multiline);
 
@@ -317,7 +317,7 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
     if let Some(path) = source.text("pos_file") {
         let mut positions = BlockBody::default();
         positions.set("format", quote("fluentd"));
-        positions.set("paths", list(&[expression(path)]));
+        positions.set("paths", list(&[alloy_expression(path)]));
         body.block("legacy_positions", positions);
     }
 
@@ -329,7 +329,7 @@ fn convert_tail(source: &Directive, group: &mut StatementGroup) -> BlockBody {
         group,
     );
     if let Some(key) = source.text("path_key") {
-        let field = member("body", key);
+        let field = member_path("body", key);
         group.set_if(&field, FILE_PATH, &format!("{field} == nil"));
     }
     body
@@ -347,7 +347,7 @@ fn file_selection(source: &Directive) -> BlockBody {
     let include = if is_dynamic(path) {
         format!(
             "string.split({}, {})",
-            expression(&path.replace(", /", ",/")),
+            alloy_expression(&path.replace(", /", ",/")),
             quote(delimiter)
         )
     } else {
@@ -365,7 +365,12 @@ fn file_selection(source: &Directive) -> BlockBody {
     if !excluded.is_empty() {
         body.set(
             "exclude",
-            list(&excluded.iter().map(|it| expression(it)).collect::<Vec<_>>()),
+            list(
+                &excluded
+                    .iter()
+                    .map(|it| alloy_expression(it))
+                    .collect::<Vec<_>>(),
+            ),
         );
     }
 
@@ -406,7 +411,7 @@ fn hidden_paths(source: &Directive, path: &str, delimiter: &str) -> Vec<String> 
 fn file_tag(source: &Directive, group: &mut StatementGroup) {
     let tag = source.required_text("tag");
     if !tag.contains('*') {
-        return group.set(TAG, &literal(tag));
+        return group.set(TAG, &ottl_literal(tag));
     }
     let mut parts = source.required("tag").split('*');
     let [prefix, suffix] = [parts.next(), parts.next()].map(|it| quote(it.unwrap_or_default()));

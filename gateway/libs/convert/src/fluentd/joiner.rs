@@ -8,8 +8,8 @@ use super::{
     directive::Directive,
     loki::forward_to,
     parse_call::ParseCall,
-    statements::{StatementGroup, TAG, member},
-    strings::{expression, literal},
+    statements::{StatementGroup, TAG, member_path},
+    strings::{alloy_expression, ottl_literal},
 };
 use crate::body::{BlockBody, quote};
 
@@ -38,7 +38,7 @@ pub(crate) struct RecordJoiner<'a> {
 /// lookarounds.
 pub(crate) fn build_line_match(owner: &Directive, key: &str, pattern: &str, field: &str) -> String {
     // Ruby sees no empty line after a final line break.
-    let text = format!(r#"TrimSuffix({}, "\n")"#, member("body", field));
+    let text = format!(r#"TrimSuffix({}, "\n")"#, member_path("body", field));
     let mut call = ParseCall::new(&text, "fluentd", "regex");
     call.set_pattern(owner, key, pattern);
     format!("Len({}) > 0", call.into_expression())
@@ -52,7 +52,7 @@ impl RecordJoiner<'_> {
         next: &[String],
         components: &mut ComponentList,
     ) -> NextInputs {
-        let label = components.unique(crate::body::label(name));
+        let label = components.unique(crate::body::block_label(name));
         let decoder = components.add_statements(
             &format!("{label}_joined"),
             &[self.build_decoder()],
@@ -66,7 +66,7 @@ impl RecordJoiner<'_> {
         );
 
         let mut stage = BlockBody::default();
-        stage.set("firstline", expression(r#"^\{"first":true"#));
+        stage.set("firstline", alloy_expression(r#"^\{"first":true"#));
         stage.set("max_lines", LINES_MAX.to_string());
         stage.set("max_wait_time", quote(&self.timeout));
         let mut process = forward_to(&[format!("otelcol.receiver.loki.{label}.receiver")]);
@@ -76,7 +76,7 @@ impl RecordJoiner<'_> {
 
         let mut route = BlockBody::default();
         route.set("context", quote("log"));
-        route.set("condition", expression(&format!("{STREAM} != nil")));
+        route.set("condition", alloy_expression(&format!("{STREAM} != nil")));
         route.block("output", build_output(&exporter));
         let mut routes = BlockBody::default();
         routes.block("route", route);
@@ -89,13 +89,13 @@ impl RecordJoiner<'_> {
         let selection = self.selection.as_deref().unwrap_or("true");
         group.condition = Some(format!(
             "({selection}) and IsString({})",
-            member("body", self.key)
+            member_path("body", self.key)
         ));
 
         let is_first = group.variable(&["false"]);
         group.set_if(&is_first, "true", &self.is_first);
         let stream = match self.stream_key {
-            Some(key) => group.stringify(&member("body", key)),
+            Some(key) => group.stringify(&member_path("body", key)),
             None => quote(""),
         };
 
@@ -124,12 +124,12 @@ impl RecordJoiner<'_> {
         );
         group.set("body", &format!(r#"{lines}[0]["record"]"#));
 
-        let field = member("body", self.key);
-        let text = member(r#"line["record"]"#, self.key);
+        let field = member_path("body", self.key);
+        let text = member_path(r#"line["record"]"#, self.key);
         let join = |text: &str, separator: &str| {
             format!(
                 "FluentJoin(MapEach({lines}, (index, line) => {text}), {})",
-                literal(separator)
+                ottl_literal(separator)
             )
         };
         if let Some(separator) = self.separator {

@@ -5,8 +5,8 @@ use super::{
     directive::Directive,
     formatters,
     placeholders::ChunkKeys,
-    statements::{RecordField, StatementGroup, TAG, member},
-    strings::{expression, literal},
+    statements::{RecordField, StatementGroup, TAG, member_path},
+    strings::{alloy_expression, ottl_literal},
 };
 use crate::{
     body::{BlockBody, list, quote},
@@ -24,7 +24,7 @@ pub(crate) fn read_position(name: &str) -> String {
 pub(crate) fn split_commas(text: &str) -> String {
     format!(
         r#"string.split(string.replace({}, " ", ""), ",")"#,
-        expression(text)
+        alloy_expression(text)
     )
 }
 
@@ -43,7 +43,7 @@ pub(super) fn convert_input(source: &Directive, group: &mut StatementGroup) -> B
     let mut body = build_client(source, "kafka");
     body.set(
         "group_id",
-        expression(source.required_text("consumer_group")),
+        alloy_expression(source.required_text("consumer_group")),
     );
     if source.flag("start_from_beginning", true) {
         body.set("initial_offset", quote("earliest"));
@@ -56,9 +56,9 @@ pub(super) fn convert_input(source: &Directive, group: &mut StatementGroup) -> B
 }
 
 fn build_event(source: &Directive, group: &mut StatementGroup) {
-    let mut tag = Vec::from_iter(source.text("add_prefix").map(literal));
+    let mut tag = Vec::from_iter(source.text("add_prefix").map(ottl_literal));
     tag.push(read_position("topic"));
-    tag.extend(source.text("add_suffix").map(literal));
+    tag.extend(source.text("add_suffix").map(ottl_literal));
     group.set(TAG, &format!(r#"Concat({}, ".")"#, list(&tag)));
 
     match source.constant("time_source") {
@@ -68,7 +68,7 @@ fn build_event(source: &Directive, group: &mut StatementGroup) {
     }
 
     let record = group.variable(&[]);
-    let message_key = literal(source.text("message_key").unwrap_or("message"));
+    let message_key = ottl_literal(source.text("message_key").unwrap_or("message"));
     match source.constant("format") {
         None | Some("json") => group.set(&record, r#"ParseJSON(body["value"], parse_ints=true)"#),
         Some("text") => group.set(&record, &format!(r#"{{{message_key}: body["value"]}}"#)),
@@ -78,7 +78,7 @@ fn build_event(source: &Directive, group: &mut StatementGroup) {
     if let Some(key) = source.text("kafka_message_key") {
         group.push(format!(
             r#"merge_maps({record}, {{{}: body["key"]}}, "upsert")"#,
-            literal(key)
+            ottl_literal(key)
         ));
     }
     group.set("body", &record);
@@ -93,7 +93,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     let mut group = StatementGroup::default();
     let topic_key = output.constant("topic_key").unwrap_or("topic");
     set_topic(output, topic_key, &mut group);
-    formatters::inject(output, &mut group);
+    formatters::inject_fields(output, &mut group);
     let mut excluded = output.array("exclude_fields");
     excluded.extend(
         output
@@ -103,7 +103,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
     for accessor in excluded {
         group.push(RecordField::new(output, "exclude_fields", &accessor).deletion());
     }
-    let mut line = formatters::line(output);
+    let mut line = formatters::format_line(output);
     // The plugin has its own JSON formatter, which adds no line break.
     if line.has_newline
         && output
@@ -122,7 +122,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
 
 fn set_topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
     let chunk = ChunkKeys::from_output(output, "topic");
-    let target = member("attributes", TOPIC);
+    let target = member_path("attributes", TOPIC);
     if !chunk.has("tag")
         && output
             .section("inject")
@@ -138,9 +138,15 @@ fn set_topic(output: &Directive, topic_key: &str, group: &mut StatementGroup) {
         let topic = chunk.expand("topic", template, group);
         return group.set(&target, &topic);
     }
-    group.set(&target, &default.map_or_else(|| TAG.to_owned(), literal));
+    group.set(
+        &target,
+        &default.map_or_else(|| TAG.to_owned(), ottl_literal),
+    );
     if chunk.has(topic_key) {
-        group.set(&target, &format!("String({})", member("body", topic_key)));
+        group.set(
+            &target,
+            &format!("String({})", member_path("body", topic_key)),
+        );
     }
 }
 
@@ -174,7 +180,7 @@ fn build_client(plugin: &Directive, default_id: &str) -> BlockBody {
     body.set("brokers", brokers);
     body.set(
         "client_id",
-        expression(plugin.text("client_id").unwrap_or(default_id)),
+        alloy_expression(plugin.text("client_id").unwrap_or(default_id)),
     );
 
     let mut tls = plugin.arguments(&[

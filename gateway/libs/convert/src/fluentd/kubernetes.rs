@@ -5,7 +5,7 @@ use super::{
     ComponentList, NextInputs,
     directive::Directive,
     patterns::{ruby_regex, tag_condition},
-    statements::{StatementGroup, TAG, member},
+    statements::{StatementGroup, TAG, member_path},
 };
 use crate::{
     body::{BlockBody, list, quote},
@@ -72,7 +72,7 @@ pub(crate) fn add_metadata(
         );
     }
     after.condition = Some(format!("{NAMES} != nil"));
-    let id = member(NAMES, "id");
+    let id = member_path(NAMES, "id");
     after.set_if(
         r#"body["docker"]"#,
         &format!(r#"{{"container_id": {id}}}"#),
@@ -80,10 +80,13 @@ pub(crate) fn add_metadata(
     );
     after.set(TARGET, "{}");
     for (attribute, name) in IDENTITY {
-        before.set(&member("attributes", attribute), &member(NAMES, name));
+        before.set(
+            &member_path("attributes", attribute),
+            &member_path(NAMES, name),
+        );
         after.set(
-            &member(TARGET, &format!("{name}_name")),
-            &member(NAMES, name),
+            &member_path(TARGET, &format!("{name}_name")),
+            &member_path(NAMES, name),
         );
     }
     let body = build_processor(build_extract_block(filter, &mut after));
@@ -120,7 +123,10 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
     let mut extract = BlockBody::default();
     extract.set("metadata", list(&POD_FIELDS.map(|it| quote(it.0))));
     for (attribute, field) in POD_FIELDS {
-        group.set(&member(TARGET, field), &member(RESOURCE, attribute));
+        group.set(
+            &member_path(TARGET, field),
+            &member_path(RESOURCE, attribute),
+        );
     }
 
     let patterns: Vec<_> = filter
@@ -154,7 +160,11 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
             rule.set("tag_name", quote(&format!("{field}.$1")));
             extract.block(kind, rule);
             let map = group.variable(&[&format!(r#"MapKeys(Filter({RESOURCE}, (key, value) => HasPrefix(key, "{field}.")), (key, value) => TrimPrefix(key, "{field}."))"#)]);
-            group.set_if(&member(TARGET, &field), &map, &format!("Len({map}) > 0"));
+            group.set_if(
+                &member_path(TARGET, &field),
+                &map,
+                &format!("Len({map}) > 0"),
+            );
         }
     }
 
@@ -162,7 +172,10 @@ fn build_extract_block(filter: &Directive, group: &mut StatementGroup) -> BlockB
 }
 
 fn build_processor(extract: BlockBody) -> BlockBody {
-    let [mut body, mut node, mut association] = [(); 3].map(|()| BlockBody::default());
+    let mut body = BlockBody::default();
+    let mut node = BlockBody::default();
+    let mut association = BlockBody::default();
+
     body.set("wait_for_metadata", "true");
     body.block("extract", extract);
     node.set("node", r#"sys.env("K8S_NODE_NAME")"#);

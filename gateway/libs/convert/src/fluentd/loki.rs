@@ -3,8 +3,8 @@
 use super::{
     ComponentList, NextInputs,
     directive::Directive,
-    statements::{RecordField, StatementGroup, member},
-    strings::expression,
+    statements::{RecordField, StatementGroup, member_path},
+    strings::alloy_expression,
 };
 use crate::{
     body::{BlockBody, list, quote},
@@ -74,14 +74,14 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
             let path = field.path();
 
             group.set_if(
-                &member("attributes", &name),
+                &member_path("attributes", &name),
                 &path,
                 &format!("IsString({path})"),
             );
             // The plugin escapes quotes twice, so Loki stores the backslash.
             group.push(format!(
                 r#"replace_pattern({}, "\"", "\\\"")"#,
-                member("attributes", &name)
+                member_path("attributes", &name)
             ));
             group.push(field.deletion());
             names.push(name);
@@ -95,7 +95,7 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
                 "Fluentd versions differ on Ruby inside a hash; substitute its value",
             );
         }
-        group.set(&member("attributes", &name), &quote(&value));
+        group.set(&member_path("attributes", &name), &quote(&value));
         names.push(name);
     }
 
@@ -142,7 +142,7 @@ fn build_writer(output: &Directive) -> BlockBody {
     let mut body = BlockBody::default();
     let mut endpoint = BlockBody::default();
     let url = output.required_text("url").trim_end_matches('/');
-    endpoint.set("url", expression(&format!("{url}/loki/api/v1/push")));
+    endpoint.set("url", alloy_expression(&format!("{url}/loki/api/v1/push")));
     endpoint.append(output.arguments(&[
         ("tenant", "tenant_id"),
         ("bearer_token_file", "bearer_token_file"),

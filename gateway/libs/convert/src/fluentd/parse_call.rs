@@ -3,7 +3,7 @@
 use super::{
     directive::Directive,
     patterns::{ruby_regex, split_flags, translate_regex},
-    strings::literal,
+    strings::ottl_literal,
 };
 use crate::{body::list, report::DiagnosticLevel};
 
@@ -24,12 +24,13 @@ pub(crate) struct ParseCall {
 impl ParseCall {
     pub(crate) fn new(source: &str, agent: &str, format: &str) -> Self {
         Self {
-            arguments: vec![source.to_owned(), literal(agent), literal(format)],
+            arguments: vec![source.to_owned(), ottl_literal(agent), ottl_literal(format)],
         }
     }
 
     pub(crate) fn set_string(&mut self, name: &str, value: &str) {
-        self.arguments.push(format!("{name}={}", literal(value)));
+        self.arguments
+            .push(format!("{name}={}", ottl_literal(value)));
     }
 
     pub(crate) fn set_flag(&mut self, name: &str, is_set: bool) {
@@ -38,7 +39,10 @@ impl ParseCall {
     }
 
     pub(crate) fn set_list(&mut self, name: &str, values: impl IntoIterator<Item = String>) {
-        let literals: Vec<_> = values.into_iter().map(|value| literal(&value)).collect();
+        let literals: Vec<_> = values
+            .into_iter()
+            .map(|value| ottl_literal(&value))
+            .collect();
         if !literals.is_empty() {
             self.arguments.push(format!("{name}={}", list(&literals)));
         }

@@ -3,7 +3,7 @@
 use regex::Regex;
 
 use super::{directive::Directive, statements::TAG, strings::is_dynamic};
-use crate::{body::quote, events::escape, report::DiagnosticLevel};
+use crate::{body::quote, events::escape_regex, report::DiagnosticLevel};
 
 /// The condition of a `<match>` or `<filter>`, or `None` if it applies to all events.
 pub(crate) fn tag_condition(directive: &Directive) -> Option<String> {
@@ -24,7 +24,7 @@ pub(crate) fn tag_condition(directive: &Directive) -> Option<String> {
         .collect::<Option<Vec<_>>>()
         .map(|it| it.join("|"));
     Some(
-        match regex.filter(|it| !is_dynamic(it) && compile(it).is_some()) {
+        match regex.filter(|it| !is_dynamic(it) && compile_regex(it).is_some()) {
             Some(regex) => format!("IsMatch({TAG}, {})", quote(&regex)),
             None => {
                 directive.report(DiagnosticLevel::Error, "this tag pattern is not converted: it is invalid, has a variable, or has text directly after `.**`");
@@ -39,7 +39,7 @@ fn translate_glob(mut rest: &str) -> Option<String> {
     let mut depth = 0;
     while let Some(first) = rest.chars().next() {
         let is_last = |after: &str| after.is_empty() || after.starts_with([',', '}']);
-        let escaped = escape(&first.to_string());
+        let escaped = escape_regex(&first.to_string());
         let (length, part) = match first {
             _ if rest.starts_with(".**.") => (3, r"(?:\..*)?"),
             _ if rest.starts_with(".**") => (3, is_last(&rest[3..]).then_some(r"(?:\..*)?")?),
@@ -64,7 +64,7 @@ fn translate_glob(mut rest: &str) -> Option<String> {
     Some(regex)
 }
 
-pub(crate) fn compile(regex: &str) -> Option<Regex> {
+pub(crate) fn compile_regex(regex: &str) -> Option<Regex> {
     Regex::new(&syntax::pattern::translate(regex).ok()?).ok()
 }
 
@@ -80,7 +80,7 @@ pub(super) fn translate_regex(source: &str, flags: &str) -> Option<String> {
     // In Ruby, `^` and `$` always match at line breaks, and `m` makes `.` match them.
     let regex = format!("(?m{}){source}", flags.replace('m', "s"));
     let differs = flags.contains(|it| it != 'i' && it != 'm') || means_something_else(source);
-    (!differs && compile(&regex).is_some()).then_some(regex)
+    (!differs && compile_regex(&regex).is_some()).then_some(regex)
 }
 
 /// Converts the regular expression in the parameter `key`.

@@ -2,8 +2,8 @@
 
 use super::{
     directive::Directive,
-    statements::{RecordField, StatementGroup, TAG, concat, tag_part},
-    strings::literal,
+    statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
+    strings::ottl_literal,
     time,
 };
 use crate::body::quote;
@@ -52,7 +52,8 @@ impl<'a> ChunkKeys<'a> {
                 let unit = [("%S", 1), ("%M", 60), ("%H", 3600)]
                     .into_iter()
                     .find(|it| format.contains(it.0));
-                (chunk.period, chunk.zone) = (unit.map_or(DAY, |it| it.1), time::zone(output));
+                (chunk.period, chunk.zone) =
+                    (unit.map_or(DAY, |it| it.1), time::section_zone(output));
             }
         }
 
@@ -99,13 +100,13 @@ impl<'a> ChunkKeys<'a> {
             template = after;
         }
         parts.push(self.with_time(key, template));
-        concat(parts)
+        concat_strings(parts)
     }
 
     /// `%{...}` is left for the exporter.
     fn with_time(&self, key: &str, text: &str) -> String {
         if !text.replace("%{", "").contains('%') {
-            return literal(text);
+            return ottl_literal(text);
         }
         if !self.has("time") {
             self.output

@@ -59,7 +59,7 @@ fn include_files(
     }
 
     let glob = glob.trim_start_matches("file://");
-    let found = if is_dynamic(glob) || glob.contains("://") {
+    let included = if is_dynamic(glob) || glob.contains("://") {
         Err(std::io::Error::other(
             "expected a local path without variables",
         ))
@@ -67,19 +67,19 @@ fn include_files(
         files.open(line, glob)
     };
 
-    match found {
+    match included {
         Err(error) => parent.report_line(
             DiagnosticLevel::Error,
             line,
             format!("`@include` is not converted: {error}; correct the path or remove the line"),
         ),
-        Ok(found) if found.is_empty() => parent.report_line(
+        Ok(included) if included.is_empty() => parent.report_line(
             DiagnosticLevel::Warning,
             line,
             "`@include` matches no file on this host".to_owned(),
         ),
-        Ok(found) => {
-            for (first_line, text) in found {
+        Ok(included) => {
+            for (first_line, text) in included {
                 parent = read_into(parent, &text, first_line, depth + 1, files)?;
             }
         }

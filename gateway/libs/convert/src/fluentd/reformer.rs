@@ -3,7 +3,7 @@
 use super::{
     directive::Directive,
     statements::{StatementGroup, TAG},
-    strings::literal,
+    strings::ottl_literal,
     transformer::PlaceholderSyntax,
 };
 use crate::body::quote;
@@ -87,7 +87,7 @@ fn build_members(
     for (owner, key, template) in fields {
         match syntax.value(template, group) {
             Some(value) if !key.contains("${") => {
-                members.push(format!("{}: {value}", literal(key)))
+                members.push(format!("{}: {value}", ottl_literal(key)))
             }
             _ => owner.reject(key, PLACEHOLDERS),
         }

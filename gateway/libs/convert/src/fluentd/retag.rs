@@ -2,11 +2,11 @@
 
 use super::{
     directive::Directive,
-    patterns::{compile, ruby_regex},
-    statements::{RecordField, StatementGroup, TAG, concat, tag_part},
-    strings::{HOSTNAME, literal},
+    patterns::{compile_regex, ruby_regex},
+    statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
+    strings::{HOSTNAME, ottl_literal},
 };
-use crate::{body::quote, events::escape, report::DiagnosticLevel};
+use crate::{body::quote, events::escape_regex, report::DiagnosticLevel};
 
 /// The first rule that matches sets the tag. An event whose tag stays the same is dropped.
 pub(super) fn convert(output: &Directive) -> StatementGroup {
@@ -18,7 +18,7 @@ pub(super) fn convert(output: &Directive) -> StatementGroup {
     if let Some(prefix) = output.constant("remove_tag_prefix") {
         group.push(format!(
             r#"replace_pattern({old}, {}, "")"#,
-            quote(&format!(r"^{}\.?", escape(prefix)))
+            quote(&format!(r"^{}\.?", escape_regex(prefix)))
         ));
     }
 
@@ -85,7 +85,7 @@ impl TagSources<'_> {
             .replace("__HOSTNAME__", HOSTNAME)
             .replace("${hostname}", HOSTNAME);
         let mut pieces = template.split('$');
-        let mut parts = vec![literal(pieces.next()?)];
+        let mut parts = vec![ottl_literal(pieces.next()?)];
         for piece in pieces {
             let (value, rest) = if let Some(rest) = piece.strip_prefix("{tag}") {
                 (self.tag.to_owned(), rest)
@@ -100,14 +100,14 @@ impl TagSources<'_> {
                 );
                 (self.capture(digits.parse().ok()?, group)?, rest)
             };
-            parts.extend([value, literal(rest)]);
+            parts.extend([value, ottl_literal(rest)]);
         }
-        Some(concat(parts))
+        Some(concat_strings(parts))
     }
 
     fn capture(&self, number: usize, group: &mut StatementGroup) -> Option<String> {
         // If a pattern has named groups, Ruby numbers only those.
-        let compiled = compile(self.regex)?;
+        let compiled = compile_regex(self.regex)?;
         let has_names = compiled.capture_names().any(|name| name.is_some());
         let (index, _) = compiled
             .capture_names()
@@ -116,8 +116,10 @@ impl TagSources<'_> {
             .filter(|(_, name)| name.is_some() == has_names)
             .nth(number.checked_sub(1)?)?;
         let text = group.variable(&[self.value]);
-        let whole = quote(&format!(r"\A(?s:.*?)(?:{})(?s:.*)", self.regex));
-        group.push(format!(r#"replace_pattern({text}, {whole}, "${index}")"#));
+        let anchored_regex = quote(&format!(r"\A(?s:.*?)(?:{})(?s:.*)", self.regex));
+        group.push(format!(
+            r#"replace_pattern({text}, {anchored_regex}, "${index}")"#
+        ));
         if self.capitalizes {
             let parts = group.variable(&[&format!(
                 r#"ExtractPatterns({text}, "(?s)(?P<first>.?)(?P<rest>.*)")"#

@@ -3,8 +3,8 @@
 use super::{
     ComponentList, NextInputs,
     directive::Directive,
-    statements::{RecordField, StatementGroup, TAG, member},
-    strings::{HOSTNAME, expression, literal},
+    statements::{RecordField, StatementGroup, TAG, member_path},
+    strings::{HOSTNAME, alloy_expression, ottl_literal},
 };
 use crate::body::{BlockBody, list, quote};
 
@@ -22,7 +22,7 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
 
     let mut token = BlockBody::default();
     token.set("scheme", quote("Splunk"));
-    token.set("token", expression(output.required_text("hec_token")));
+    token.set("token", alloy_expression(output.required_text("hec_token")));
     components.add("otelcol.auth.bearer", &label, token);
 
     let mut client = build_client(output);
@@ -64,7 +64,7 @@ fn build_client(output: &Directive) -> BlockBody {
     let mut client = BlockBody::default();
     client.set(
         "endpoint",
-        expression(&format!("{base}/{}", path.trim_start_matches('/'))),
+        alloy_expression(&format!("{base}/{}", path.trim_start_matches('/'))),
     );
     client.set("compression", quote(compression));
     client.block("tls", tls);
@@ -78,7 +78,7 @@ fn build_event(output: &Directive) -> StatementGroup {
 
     for name in ["host", "time", "index", "source", "sourcetype"] {
         let key = format!("{name}_key");
-        let target = member(&event, name);
+        let target = member_path(&event, name);
         if let Some(path) = output.constant(&key) {
             let field = RecordField::new(output, &key, &format!("$.{path}"));
             group.set(&target, &field.path());
@@ -88,15 +88,15 @@ fn build_event(output: &Directive) -> StatementGroup {
         } else if name != "time"
             && let Some(template) = output.text(name)
         {
-            let parts: Vec<_> = template.split("${tag}").map(literal).collect();
+            let parts: Vec<_> = template.split("${tag}").map(ottl_literal).collect();
             group.set(&target, &format!("Concat({}, {TAG})", list(&parts)));
         } else if name == "host" {
-            group.set(&target, &literal(HOSTNAME));
+            group.set(&target, &ottl_literal(HOSTNAME));
         }
     }
 
     group.drop_if("Len(body) == 0");
-    group.set(&member(&event, "event"), "RubyJSON(body)");
+    group.set(&member_path(&event, "event"), "RubyJSON(body)");
     group.set("body", &format!("RubyJSON({event})"));
     group
 }

@@ -2,7 +2,7 @@
 
 use super::{
     directive::Directive,
-    strings::{expression, is_dynamic, literal, ruby_string},
+    strings::{alloy_expression, is_dynamic, ottl_literal, ruby_string},
 };
 use crate::body::{BlockBody, list, quote};
 
@@ -72,7 +72,7 @@ impl StatementGroup {
 }
 
 /// The arguments of `otelcol.processor.transform`, unless there are no statements.
-pub(crate) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
+pub(crate) fn transform_arguments(groups: &[StatementGroup]) -> Option<BlockBody> {
     let mut groups = groups
         .iter()
         .filter(|it| !it.statements.is_empty())
@@ -84,12 +84,12 @@ pub(crate) fn transform(groups: &[StatementGroup]) -> Option<BlockBody> {
         let mut block = BlockBody::default();
         block.set("context", quote("log"));
         if let Some(condition) = &group.condition {
-            block.set("conditions", list(&[expression(condition)]));
+            block.set("conditions", list(&[alloy_expression(condition)]));
         }
         let lines: String = group
             .statements
             .iter()
-            .map(|it| expression(it) + ",\n")
+            .map(|it| alloy_expression(it) + ",\n")
             .collect();
         block.set("statements", format!("[\n{lines}]"));
         body.block("log_statements", block);
@@ -123,12 +123,12 @@ fn add_condition(mut body: BlockBody, mark: &str) -> BlockBody {
 }
 
 /// The path of a map's member.
-pub(crate) fn member(map: &str, key: &str) -> String {
-    format!("{map}[{}]", literal(key))
+pub(crate) fn member_path(map: &str, key: &str) -> String {
+    format!("{map}[{}]", ottl_literal(key))
 }
 
 /// Joins expressions for strings.
-pub(crate) fn concat(mut parts: Vec<String>) -> String {
+pub(crate) fn concat_strings(mut parts: Vec<String>) -> String {
     parts.retain(|part| part != "\"\"");
     match parts.as_slice() {
         [] => quote(""),
@@ -179,12 +179,12 @@ impl RecordField {
             key: keys.pop().unwrap_or_default().to_owned(),
             parent: keys
                 .into_iter()
-                .fold("body".to_owned(), |path, key| member(&path, key)),
+                .fold("body".to_owned(), |path, key| member_path(&path, key)),
         }
     }
 
     pub(crate) fn path(&self) -> String {
-        member(&self.parent, &self.key)
+        member_path(&self.parent, &self.key)
     }
 
     /// The condition that the field exists, even as null. It does not fail if a parent is missing.
@@ -199,13 +199,13 @@ impl RecordField {
         tests.push(format!(
             "ContainsValue(Keys({}), {})",
             self.parent,
-            literal(&self.key)
+            ottl_literal(&self.key)
         ));
         format!("({})", tests.join(" and "))
     }
 
     /// The statement that removes the field.
     pub(crate) fn deletion(&self) -> String {
-        format!("delete_key({}, {})", self.parent, literal(&self.key))
+        format!("delete_key({}, {})", self.parent, ottl_literal(&self.key))
     }
 }

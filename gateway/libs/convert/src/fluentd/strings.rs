@@ -67,7 +67,7 @@ pub(crate) fn is_ruby(text: &str) -> bool {
 }
 
 /// The Alloy expression for a string.
-pub(crate) fn expression(text: &str) -> String {
+pub(crate) fn alloy_expression(text: &str) -> String {
     let parts = text
         .split('\0')
         .enumerate()
@@ -87,9 +87,9 @@ pub(crate) fn expression(text: &str) -> String {
 }
 
 /// The OTTL literal for a string.
-pub(crate) fn literal(text: &str) -> String {
+pub(crate) fn ottl_literal(text: &str) -> String {
     if is_dynamic(text) {
-        format!("\0string.format(\"%q\", {})\0", expression(text))
+        format!("\0string.format(\"%q\", {})\0", alloy_expression(text))
     } else {
         quote(text)
     }
@@ -97,7 +97,7 @@ pub(crate) fn literal(text: &str) -> String {
 
 /// The Alloy expression for `host:port`.
 pub(crate) fn host_and_port(host: &str, port: &str) -> String {
-    expression(&if host.contains(':') {
+    alloy_expression(&if host.contains(':') {
         format!("[{host}]:{port}")
     } else {
         format!("{host}:{port}")

@@ -1,6 +1,6 @@
 //! Converts the time settings of parsers and outputs.
 
-use super::{directive::Directive, parse_call::ParseCall, strings::literal};
+use super::{directive::Directive, parse_call::ParseCall, strings::ottl_literal};
 use crate::{body::quote, report::DiagnosticLevel};
 
 /// In OTTL, `%S` also reads a fraction, and `%z` reads `Z` and offsets with a colon.
@@ -35,15 +35,15 @@ pub(super) fn describe_input(parser: &Directive, default: DefaultTime, call: &mu
         }
         (_, Some("%iso8601"), _) | (_, None, DefaultTime::Iso8601) => {
             call.set_string("time_format", "%iso8601");
-            call.set_string("zone", zone(parser));
+            call.set_string("zone", section_zone(parser));
         }
         (_, Some(format), _) | (_, None, DefaultTime::Format(format)) => {
-            set_input_format(parser, format, zone(parser), call)
+            set_input_format(parser, format, section_zone(parser), call)
         }
         _ => {
             parser.report(DiagnosticLevel::Inexact, "without `time_format`, only the common formats of ISO 8601, RFC 2822, syslog and `ctime` are read; an event with another format keeps the field and gets the current time");
             call.set_string("time_format", "%guess");
-            call.set_string("zone", zone(parser));
+            call.set_string("zone", section_zone(parser));
         }
     }
 }
@@ -69,7 +69,7 @@ pub(crate) fn set_input_format(parser: &Directive, format: &str, zone: &str, cal
 }
 
 /// The time zone of a section, which is empty for that of the host.
-pub(super) fn zone(section: &Directive) -> &str {
+pub(super) fn section_zone(section: &Directive) -> &str {
     let is_utc = section.flag("utc", false) | !section.flag("localtime", true);
     section
         .constant("timezone")
@@ -77,8 +77,12 @@ pub(super) fn zone(section: &Directive) -> &str {
 }
 
 /// The expression for the event's time in an output.
-pub(super) fn format(section: &Directive, layout: Option<&str>, default_type: &str) -> String {
-    let zone = zone(section);
+pub(super) fn output_expression(
+    section: &Directive,
+    layout: Option<&str>,
+    default_type: &str,
+) -> String {
+    let zone = section_zone(section);
     match section.constant("time_type").unwrap_or(default_type) {
         "float" => r#"Double(RubyTime(time, "%s.%6N"))"#.to_owned(),
         "unixtime" => "UnixSeconds(time)".to_owned(),
@@ -105,5 +109,5 @@ pub(crate) fn output_format(section: &Directive, key: &str, layout: &str) -> Str
             "a time directive is not supported; use plain ones such as `%Y%m%d`",
         );
     }
-    literal(layout)
+    ottl_literal(layout)
 }

@@ -2,8 +2,8 @@
 
 use super::{
     directive::Directive,
-    statements::{RecordField, StatementGroup, TAG, member, tag_part},
-    strings::{HOSTNAME, literal, ruby_string},
+    statements::{RecordField, StatementGroup, TAG, member_path, tag_part},
+    strings::{HOSTNAME, ottl_literal, ruby_string},
 };
 use crate::body::{list, quote};
 
@@ -19,7 +19,7 @@ pub(super) fn convert(filter: &Directive, group: &mut StatementGroup) {
     for record in filter.sections(&["record"]) {
         for (key, template) in record.pairs() {
             match syntax.value(template, group).filter(|_| !key.contains("${")) {
-                Some(value) => members.push(format!("{}: {value}", literal(key))),
+                Some(value) => members.push(format!("{}: {value}", ottl_literal(key))),
                 None => record.reject(key, "a string value can use `tag`, `tag_parts[N]`, `tag_prefix[N]`, `tag_suffix[N]`, `time`, `hostname`, `record[\"KEY\"]` and, with `enable_ruby`, `record.dig` and `||`; rewrite anything else in OTTL"),
             }
         }
@@ -51,7 +51,7 @@ pub(super) fn convert_modifier(filter: &Directive, group: &mut StatementGroup) {
         for (key, template) in record.pairs() {
             assigned.push(key.to_owned());
             match convert_modifier_value(template, group) {
-                Some(value) => group.push(format!(r#"merge_maps(body, {{{}: {value}}}, "upsert")"#, literal(key))),
+                Some(value) => group.push(format!(r#"merge_maps(body, {{{}: {value}}}, "upsert")"#, ottl_literal(key))),
                 None => record.reject(key, "a value can use `tag`, `tag_parts[N]`, `record[\"KEY\"]`, `record.dig` and `||`; rewrite anything else in OTTL"),
             }
         }
@@ -65,7 +65,7 @@ pub(super) fn convert_modifier(filter: &Directive, group: &mut StatementGroup) {
         let original = group.variable(&["body"]);
         group.set("body", "{}");
         for key in filter.array("whitelist_keys").into_iter().chain(assigned) {
-            let name = literal(&key);
+            let name = ottl_literal(&key);
             group.push(format!(r#"merge_maps(body, {{{name}: {original}[{name}]}}, "upsert") where ContainsValue(Keys({original}), {name})"#));
         }
     }
@@ -73,7 +73,7 @@ pub(super) fn convert_modifier(filter: &Directive, group: &mut StatementGroup) {
 
 fn convert_modifier_value(template: &str, group: &mut StatementGroup) -> Option<String> {
     if !template.contains("${") {
-        return Some(literal(template));
+        return Some(ottl_literal(template));
     }
 
     // These exist only in `record_transformer`, where `time` is also of another class.
@@ -104,9 +104,9 @@ impl PlaceholderSyntax {
             return None;
         }
         if template.starts_with(['{', '[']) {
-            let parsed = format!("ParseJSON({}, parse_ints=true)", literal(template));
+            let parsed = format!("ParseJSON({}, parse_ints=true)", ottl_literal(template));
             return (!template.contains("${"))
-                .then(|| group.variable(&[&literal(template), &parsed]));
+                .then(|| group.variable(&[&ottl_literal(template), &parsed]));
         }
         let mut parts = Vec::new();
         let mut rest = template;
@@ -116,13 +116,13 @@ impl PlaceholderSyntax {
             if self.keeps_types && template.len() == code.len() + "${}".len() {
                 return Some(group.variable(&[&value]));
             }
-            parts.extend([literal(before), group.stringify(&value)]);
+            parts.extend([ottl_literal(before), group.stringify(&value)]);
             rest = after;
         }
         if parts.is_empty() {
-            return Some(literal(template));
+            return Some(ottl_literal(template));
         }
-        parts.push(literal(rest));
+        parts.push(ottl_literal(rest));
         Some(format!("Concat({}, \"\")", list(&parts)))
     }
 
@@ -133,7 +133,7 @@ impl PlaceholderSyntax {
         }
         let mut values = code.rsplit("||").map(|it| {
             ruby_string(it)
-                .map(literal)
+                .map(ottl_literal)
                 .or_else(|| self.placeholder(it))
         });
         let result = group.variable(&[&values.next()??]);
@@ -163,11 +163,11 @@ impl PlaceholderSyntax {
 
         if let Some(key) = inside("record[", ']').filter(|key| self.is_ruby || key.starts_with('"'))
         {
-            return Some(member("body", ruby_string(key)?));
+            return Some(member_path("body", ruby_string(key)?));
         }
         if let Some(keys) = inside("record.dig(", ')').filter(|_| self.is_ruby) {
             return keys.split(',').try_fold("body".to_owned(), |path, key| {
-                Some(member(&path, ruby_string(key)?))
+                Some(member_path(&path, ruby_string(key)?))
             });
         }
 
@@ -182,9 +182,9 @@ impl PlaceholderSyntax {
             "time" if !self.is_ruby => Some(r#"RubyTime(time, "%F %T %z")"#.to_owned()),
             "record" if self.is_ruby => Some("body".to_owned()),
             "record.to_json" if self.is_ruby => Some("RubyJSON(body)".to_owned()),
-            "hostname" => Some(literal(HOSTNAME)),
+            "hostname" => Some(ottl_literal(HOSTNAME)),
             "record" | "tags" | "tag_parts" | "tag_prefix" | "tag_suffix" | "" => None,
-            name if self.has_bare_fields && !name.contains('[') => Some(member("body", name)),
+            name if self.has_bare_fields && !name.contains('[') => Some(member_path("body", name)),
             _ => None,
         }
     }

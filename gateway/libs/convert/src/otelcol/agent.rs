@@ -19,7 +19,7 @@ pub(super) const TARGETS: CollectorComponent = CollectorComponent {
         texts("pod_associations"),
     ],
     signals: &["traces"],
-    companions: Some(targets),
+    companions: Some(build_discovery),
 };
 
 /// Generates log lines from spans.
@@ -62,7 +62,7 @@ pub(super) const METRICS: CollectorComponent = CollectorComponent {
     component: "otelcol.exporter.prometheus",
     fields: &[elsewhere("receivers"), elsewhere("const_labels")],
     signals: &[],
-    companions: Some(series),
+    companions: Some(build_metric_relabel),
 };
 
 /// Forwards log lines to a `logs` instance, or prints them.
@@ -71,10 +71,10 @@ pub(super) const LOGS: CollectorComponent = CollectorComponent {
     component: "otelcol.exporter.loki",
     fields: &[elsewhere("receivers")],
     signals: &[],
-    companions: Some(lines),
+    companions: Some(connect_log_receivers),
 };
 
-fn targets(
+fn build_discovery(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     processor: &mut BlockBody,
@@ -82,11 +82,11 @@ fn targets(
     let jobs = source.settings.get("scrape_configs");
     let jobs = jobs.map(YamlNode::elements).unwrap_or_default();
     let mut parts = GeneratedComponents::default();
-    let mut found = Vec::new();
+    let mut target_lists = Vec::new();
     for job in jobs {
         converter.convert(prometheus::JOB, job);
         let label = label_in(source.label, job.text_of("job_name"));
-        found.push(prometheus::targets(
+        target_lists.push(prometheus::relabeled_targets(
             converter,
             job,
             &label,
@@ -95,11 +95,11 @@ fn targets(
             &mut parts,
         ));
     }
-    processor.set("targets", concat(&found));
+    processor.set("targets", concat(&target_lists));
     parts.into_blocks()
 }
 
-fn receivers(source: &ComponentSource<'_>) -> Vec<String> {
+fn list_receivers(source: &ComponentSource<'_>) -> Vec<String> {
     let receivers = source.settings.get("receivers");
     let receivers = receivers.map(YamlNode::elements).unwrap_or_default();
     let receivers = receivers.iter().filter_map(YamlNode::text);
@@ -107,7 +107,7 @@ fn receivers(source: &ComponentSource<'_>) -> Vec<String> {
 }
 
 /// Keeps the metric names that Agent dashboards expect.
-fn series(
+fn build_metric_relabel(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
@@ -116,7 +116,7 @@ fn series(
     exporter.set("forward_to", list(&[receiver]));
 
     let mut relabel = BlockBody::default();
-    relabel.set("forward_to", list(&receivers(source)));
+    relabel.set("forward_to", list(&list_receivers(source)));
     let mut rule = |arguments: &[(&str, String)]| {
         let mut rule = BlockBody::default();
         arguments
@@ -155,12 +155,12 @@ fn series(
     )]
 }
 
-fn lines(
+fn connect_log_receivers(
     _: &mut Converter,
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
-    let receivers = receivers(source);
+    let receivers = list_receivers(source);
     if !receivers.is_empty() {
         exporter.set("forward_to", list(&receivers));
         return Vec::new();

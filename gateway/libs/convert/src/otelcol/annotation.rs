@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::{known, receivers};
+use super::{find_mapping, receivers};
 use crate::{
     DiagnosticLevel,
     body::BlockBody,
@@ -168,7 +168,7 @@ impl AnnotatedReceiver {
     }
 
     fn find_receiver(&self) -> Result<&'static super::CollectorComponent, AnnotationError> {
-        known(receivers::ALL, &self.kind)
+        find_mapping(receivers::ALL, &self.kind)
             .ok_or_else(|| AnnotationError::Invalid(format!("unknown receiver `{}`", self.kind)))
     }
 

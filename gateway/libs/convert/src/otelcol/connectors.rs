@@ -185,8 +185,8 @@ fn convert_histogram(converter: &mut Converter, connector: &YamlNode, body: &mut
         section("explicit", &[texts("buckets")]),
         blocks("dimensions", DIMENSION).named("dimension"),
     ];
-    let nothing = YamlNode::default();
-    let histogram = connector.get("histogram").unwrap_or(&nothing);
+    let empty_node = YamlNode::default();
+    let histogram = connector.get("histogram").unwrap_or(&empty_node);
     let mut arguments = converter.convert(HISTOGRAM, histogram);
     if histogram
         .entry("exponential")

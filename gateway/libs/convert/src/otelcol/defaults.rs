@@ -1,7 +1,7 @@
 //! Adds the Collector's defaults that the field tables cannot hold, because Grafana Agent shares
 //! the tables and has other defaults.
 
-use super::{feature_gates::FeatureGates, legacy::children, parts};
+use super::{feature_gates::FeatureGates, legacy::section_entries_mut, split_id};
 use crate::{table::Converter, yaml::YamlNode};
 
 /// The release that the conversion follows.
@@ -9,9 +9,9 @@ const COLLECTOR_VERSION: &str = "0.165.0";
 
 const CONTRIB_MODULE: &str = "github.com/open-telemetry/opentelemetry-collector-contrib";
 
-pub(super) fn apply(converter: &mut Converter, root: &mut YamlNode, gates: &FeatureGates) {
-    for connector in children(root, "connectors") {
-        if !matches!(parts(&connector.key).0, "spanmetrics" | "span_metrics")
+pub(super) fn apply_defaults(converter: &mut Converter, root: &mut YamlNode, gates: &FeatureGates) {
+    for connector in section_entries_mut(root, "connectors") {
+        if !matches!(split_id(&connector.key).0, "spanmetrics" | "span_metrics")
             || gates.omits_instance_id
         {
             continue;
@@ -32,22 +32,22 @@ pub(super) fn apply(converter: &mut Converter, root: &mut YamlNode, gates: &Feat
         }
     }
 
-    for processor in children(root, "processors") {
-        if parts(&processor.key).0.replace('_', "") == "cumulativetodelta" {
+    for processor in section_entries_mut(root, "processors") {
+        if split_id(&processor.key).0.replace('_', "") == "cumulativetodelta" {
             processor.value.set_default("max_staleness", "1h");
         }
     }
 
-    for exporter in children(root, "exporters") {
-        if super::prometheus::EXPORTER_NAMES.contains(&parts(&exporter.key).0) {
+    for exporter in section_entries_mut(root, "exporters") {
+        if super::prometheus::EXPORTER_NAMES.contains(&split_id(&exporter.key).0) {
             exporter.value.set_default("timeout", "5s");
-        } else if parts(&exporter.key).0 == "prometheus" {
+        } else if split_id(&exporter.key).0 == "prometheus" {
             exporter.value.set_default("idle_timeout", "1m");
         }
     }
 
-    for receiver in children(root, "receivers") {
-        let kind = parts(&receiver.key).0.replace('_', "");
+    for receiver in section_entries_mut(root, "receivers") {
+        let kind = split_id(&receiver.key).0.replace('_', "");
         let settings = &mut receiver.value;
         match kind.as_str() {
             "syslog" => settings.set_default("join_continuation_lines", "false"),
@@ -58,7 +58,7 @@ pub(super) fn apply(converter: &mut Converter, root: &mut YamlNode, gates: &Feat
                 settings.set_default("write_timeout", "30s");
             }
             "otlp" => {
-                for protocol in children(settings, "protocols") {
+                for protocol in section_entries_mut(settings, "protocols") {
                     if protocol.key == "http" {
                         protocol.value.set_default("idle_timeout", "1m");
                     }

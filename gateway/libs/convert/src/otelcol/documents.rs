@@ -4,7 +4,7 @@ use syntax::SourceFile;
 
 use super::{feature_gates::FeatureGates, providers::ValueProviders};
 use crate::{
-    ConversionResult, Exists, fail, finish_with_origins, is_alloy_syntax,
+    ConversionResult, Exists, failed_conversion, finish_with_origins, is_alloy_syntax,
     yaml::{self, NodeContent, SyntaxError, YamlNode},
 };
 
@@ -48,7 +48,7 @@ pub fn convert_merged(
                 options.providers.and(locate(line))
             })
         }
-        Err(error) => fail(Some(error.line), error.message),
+        Err(error) => failed_conversion(Some(error.line), error.message),
     };
 
     if files.len() > 1 {

@@ -32,7 +32,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
         LOADBALANCING,
     ),
     CollectorComponent {
-        companions: Some(loki::write),
+        companions: Some(loki::build_write_components),
         ..exporter(&["loki"], "otelcol.exporter.loki", loki::EXPORTER)
     },
     // A connector without outputs drops its input, and counts it in the ledger.
@@ -52,7 +52,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
         PROMETHEUS_PULL,
     ),
     CollectorComponent {
-        companions: Some(prometheus::write),
+        companions: Some(prometheus::build_remote_write),
         ..exporter(
             prometheus::EXPORTER_NAMES,
             "otelcol.exporter.prometheus",

@@ -2,8 +2,10 @@
 //! name.
 
 use super::{
-    CollectorComponent, known, label_of, prometheus,
-    transport::{CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER, READ_ONLY_SERVER, refer},
+    CollectorComponent, find_mapping, label_of, prometheus,
+    transport::{
+        CLIENT_TLS, GRPC_CLIENT, GRPC_SERVER, HTTP_SERVER, READ_ONLY_SERVER, set_extension_handler,
+    },
 };
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
@@ -105,7 +107,7 @@ const BEARER: &[FieldMapping] = &[
 
 const HEADERS: &[FieldMapping] = &[
     custom("additional_auth", |converter, setter, body| {
-        refer(
+        set_extension_handler(
             converter,
             setter.get("additional_auth"),
             "additional_auth",
@@ -229,7 +231,7 @@ const JAEGER_SAMPLING: &[FieldMapping] = &[
                 .absent("localhost:5778"),
             also(HTTP_SERVER),
         ];
-        serve(converter, sampling, "http", HTTP, body);
+        add_server_block(converter, sampling, "http", HTTP, body);
     })
     .absent("there"),
     custom("grpc", |converter, sampling, body| {
@@ -239,7 +241,7 @@ const JAEGER_SAMPLING: &[FieldMapping] = &[
                 .absent("localhost:14250"),
             also(GRPC_SERVER),
         ];
-        serve(converter, sampling, "grpc", GRPC, body);
+        add_server_block(converter, sampling, "grpc", GRPC, body);
     })
     .absent("there"),
     block(
@@ -252,7 +254,7 @@ const JAEGER_SAMPLING: &[FieldMapping] = &[
     ),
 ];
 
-fn serve(
+fn add_server_block(
     converter: &mut Converter,
     sampling: &YamlNode,
     name: &str,
@@ -303,7 +305,7 @@ fn signs_otlp(root: &YamlNode, name: &str) -> bool {
     exporters.iter().any(|exporter| {
         let auth = exporter.value.get("auth");
         auth.is_some_and(|auth| auth.text_of("authenticator") == name)
-            && !prometheus::EXPORTER_NAMES.contains(&super::parts(&exporter.key).0)
+            && !prometheus::EXPORTER_NAMES.contains(&super::split_id(&exporter.key).0)
     })
 }
 
@@ -314,10 +316,11 @@ pub(super) fn convert(
     service: &YamlNode,
     body: &mut BlockBody,
 ) {
-    let nothing = YamlNode::default();
-    let all = root.get("extensions").unwrap_or(&nothing);
+    let empty_node = YamlNode::default();
+    let definitions = root.get("extensions").unwrap_or(&empty_node);
     let is_additional_auth = |name: &str| {
-        all.entries()
+        definitions
+            .entries()
             .iter()
             .any(|entry| entry.value.text_of("additional_auth") == name)
     };
@@ -332,14 +335,14 @@ pub(super) fn convert(
 
     for id in ids {
         let name = id.text().unwrap_or_default();
-        let Some(entry) = all.entry(name) else {
+        let Some(entry) = definitions.entry(name) else {
             let message = format!("`{name}` is not defined in `extensions`");
             converter
                 .report
                 .add(DiagnosticLevel::Critical, id.line, message);
             continue;
         };
-        let kind = super::parts(name).0;
+        let kind = super::split_id(name).0;
         if kind == prometheus::SIGV4 && !signs_otlp(root, name) && !is_additional_auth(name) {
             continue;
         }
@@ -354,7 +357,7 @@ pub(super) fn convert(
             converter.report.inexact(entry.line, message);
             continue;
         }
-        let Some(extension) = known(ALL, name) else {
+        let Some(extension) = find_mapping(ALL, name) else {
             let (level, message) = match NOT_NEEDED.iter().find(|(other, _)| *other == kind) {
                 Some((_, why)) => (DiagnosticLevel::Info, format!("`{name}` is ignored: {why}")),
                 None => {

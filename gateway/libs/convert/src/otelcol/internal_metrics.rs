@@ -61,7 +61,7 @@ pub(super) fn convert(
     names: &CollectorNames,
     body: &mut BlockBody,
 ) {
-    let servers = match descend(root, ["service", "telemetry", "metrics"]) {
+    let servers = match node_at(root, ["service", "telemetry", "metrics"]) {
         Some(metrics) => configured_servers(converter, metrics, body),
         None if root.get("receivers").is_some_and(scrapes_default_port) => {
             vec![BlockBody::default()]
@@ -97,7 +97,7 @@ fn configured_servers(
         .map(YamlNode::elements)
         .unwrap_or_default()
     {
-        match descend(reader, ["pull", "exporter", "prometheus"]) {
+        match node_at(reader, ["pull", "exporter", "prometheus"]) {
             Some(settings) => servers.push(pull_reader(converter, settings)),
             None => {
                 let label = format!("internal_metrics_{}", pushers.len() + 1);
@@ -145,7 +145,7 @@ fn pull_reader(converter: &mut Converter, settings: &YamlNode) -> BlockBody {
     server
 }
 
-pub(super) fn descend<'a>(node: &'a YamlNode, path: [&str; 3]) -> Option<&'a YamlNode> {
+pub(super) fn node_at<'a>(node: &'a YamlNode, path: [&str; 3]) -> Option<&'a YamlNode> {
     path.into_iter().try_fold(node, YamlNode::get)
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::parts;
+use super::split_id;
 use crate::{
     report::DiagnosticLevel,
     scalar,
@@ -20,17 +20,17 @@ const TLS_KEYS: [&str; 6] = [
     "server_name_override",
 ];
 
-pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
+pub(super) fn upgrade_config(converter: &mut Converter, root: &mut YamlNode) {
     if let Some(service) = root.get_mut("service") {
         split_list(converter, service, "extensions");
-        for pipeline in children(service, "pipelines") {
+        for pipeline in section_entries_mut(service, "pipelines") {
             for key in ["receivers", "processors", "exporters"] {
                 split_list(converter, &mut pipeline.value, key);
             }
         }
     }
 
-    for receiver in children(root, "receivers") {
+    for receiver in section_entries_mut(root, "receivers") {
         if let Some(protocols) = receiver.value.get_mut("protocols") {
             apply_enabled(
                 protocols,
@@ -45,10 +45,10 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         }
         flatten_http_keepalive(&mut receiver.value);
         upgrade_server(&mut receiver.value);
-        if parts(&receiver.key).0 == "kafka" {
+        if split_id(&receiver.key).0 == "kafka" {
             upgrade_kafka_topic(&mut receiver.value);
         }
-        for protocol in children(&mut receiver.value, "protocols") {
+        for protocol in section_entries_mut(&mut receiver.value, "protocols") {
             if protocol.key != "grpc" {
                 flatten_http_keepalive(&mut protocol.value);
             }
@@ -56,8 +56,8 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         }
     }
 
-    for MapEntry { key, value, .. } in children(root, "exporters") {
-        let kind = parts(key).0;
+    for MapEntry { key, value, .. } in section_entries_mut(root, "exporters") {
+        let kind = split_id(key).0;
         if kind == "prometheus" {
             flatten_http_keepalive(value);
         }
@@ -92,14 +92,14 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
         }
     }
 
-    for processor in children(root, "processors") {
+    for processor in section_entries_mut(root, "processors") {
         split_list(converter, &mut processor.value, "detectors");
         // The Collector prefers the absolute limit.
         if !matches!(processor.value.text_of("limit_mib"), "" | "0") {
             processor.value.remove("limit_percentage");
             processor.value.remove("spike_limit_percentage");
         }
-        if parts(&processor.key).0 == "resource"
+        if split_id(&processor.key).0 == "resource"
             && let Some(list) = processor.value.get_mut("attributes")
             && let NodeContent::List(actions) = &mut list.content
         {
@@ -107,7 +107,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
                 remove_unused_keys(converter, action);
             }
         }
-        if parts(&processor.key).0 == "filter" {
+        if split_id(&processor.key).0 == "filter" {
             upgrade_filter(&mut processor.value);
         }
     }
@@ -121,7 +121,7 @@ pub(super) fn upgrade(converter: &mut Converter, root: &mut YamlNode) {
     }
 }
 
-pub(super) fn children<'a>(parent: &'a mut YamlNode, key: &str) -> &'a mut [MapEntry] {
+pub(super) fn section_entries_mut<'a>(parent: &'a mut YamlNode, key: &str) -> &'a mut [MapEntry] {
     parent
         .get_mut(key)
         .map(YamlNode::entries_mut)
@@ -166,7 +166,7 @@ fn apply_enabled(parent: &mut YamlNode, keys: &[&str]) {
         let Some(section) = parent.get_mut(key) else {
             continue;
         };
-        match scalar::boolean(section.text_of("enabled")) {
+        match scalar::parse_boolean(section.text_of("enabled")) {
             Some(true) => section.remove("enabled"),
             Some(false) => parent.remove(key),
             None => {}
@@ -183,7 +183,7 @@ fn upgrade_client(kind: &str, exporter: &mut YamlNode) {
     if (is_remote_write || matches!(kind, "otlphttp" | "otlp_http"))
         && let Some(mut keepalive) = exporter.take("keepalive")
     {
-        if let Some(is_enabled) = scalar::boolean(keepalive.text_of("enabled")) {
+        if let Some(is_enabled) = scalar::parse_boolean(keepalive.text_of("enabled")) {
             keepalive.remove("enabled");
             keepalive.set_default("disable_keep_alives", &(!is_enabled).to_string());
         }
@@ -234,10 +234,10 @@ fn upgrade_kafka_topic(receiver: &mut YamlNode) {
         return;
     };
     for signal in super::SIGNALS {
-        let own = receiver
+        let signal_topics = receiver
             .get(signal)
             .and_then(|it| it.get("topics").or(it.get("topic")));
-        if own.is_none() {
+        if signal_topics.is_none() {
             receiver.overlay_at(&[*signal, "topics"], topic.clone());
         }
     }
@@ -315,7 +315,7 @@ fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &M
 
     let (retries, processors): (Vec<&str>, Vec<&str>) = ids("processors")
         .into_iter()
-        .partition(|id| parts(id).0 == "queued_retry");
+        .partition(|id| split_id(id).0 == "queued_retry");
     let name = pipeline.key.as_str();
     let mut changes = json!({});
 
@@ -330,7 +330,7 @@ fn upgrade_pipeline(converter: &mut Converter, root: &mut YamlNode, pipeline: &M
 
     if let Some(at) = processors
         .iter()
-        .position(|id| parts(id).0 == "spanmetrics")
+        .position(|id| split_id(id).0 == "spanmetrics")
         && let Some(connector) = add_spanmetrics(converter, root, processors[at])
     {
         // The connector must see the spans as they are at the processor's place in the pipeline.

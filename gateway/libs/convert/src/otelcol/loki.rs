@@ -27,7 +27,7 @@ const WRITE: &[FieldMapping] = &[within(
         text("endpoint").named("url"),
         custom("headers", convert_headers),
         duration("timeout").named("remote_timeout").default("10s"),
-        custom("tls", prometheus::tls),
+        custom("tls", prometheus::convert_tls),
     ],
 )];
 
@@ -55,14 +55,14 @@ fn convert_headers(converter: &mut Converter, exporter: &YamlNode, body: &mut Bl
 }
 
 /// Builds the component that sends the exporter's output.
-pub(super) fn write(
+pub(super) fn build_write_components(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
 ) -> Vec<GeneratedBlock> {
     let mut receiver = format!("loki.write.{}.receiver", source.label);
     let mut write = converter.part(WRITE, source.settings);
-    prometheus::authorize(converter, source, "loki.write", &mut write);
+    prometheus::add_credentials(converter, source, "loki.write", &mut write);
     let mut blocks = Vec::new();
     let disabled = disabled_labels(converter, source.settings);
     if !disabled.is_empty() {
@@ -86,6 +86,6 @@ fn disabled_labels(converter: &mut Converter, exporter: &YamlNode) -> Vec<&'stat
     };
     let labels = ["exporter", "instance", "job", "level"].into_iter();
     labels
-        .filter(|label| scalar::boolean(converter.constant(switches, label)) == Some(false))
+        .filter(|label| scalar::parse_boolean(converter.constant(switches, label)) == Some(false))
         .collect()
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// Returns the configuration in a ConfigMap or `OpenTelemetryCollector`, or else the file itself.
-pub(super) fn configuration(converter: &mut Converter, root: &YamlNode) -> YamlNode {
+pub(super) fn extract_configuration(converter: &mut Converter, root: &YamlNode) -> YamlNode {
     let kind = root.text_of("kind");
     let candidates: Vec<&YamlNode> = match kind {
         "ConfigMap" => {

@@ -1,6 +1,6 @@
 //! Converts a reader that pushes the Collector's own metrics with OTLP.
 
-use super::internal_metrics::descend;
+use super::internal_metrics::node_at;
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
     table::{
@@ -31,7 +31,7 @@ pub(super) fn convert(
     label: &str,
     body: &mut BlockBody,
 ) -> Option<BlockBody> {
-    let otlp = descend(reader, ["periodic", "exporter", "otlp"]);
+    let otlp = node_at(reader, ["periodic", "exporter", "otlp"]);
     let Some((otlp, (component, url))) =
         otlp.and_then(|otlp| Some((otlp, find_destination(otlp)?)))
     else {

@@ -399,7 +399,7 @@ const FILTER: &[FieldMapping] = &[
             ottl("resource"),
             ottl("metric"),
             ottl("datapoint"),
-            custom("include", match_lists::metrics).absent("{}"),
+            custom("include", match_lists::convert_metrics).absent("{}"),
             elsewhere("exclude"),
         ],
     ),
@@ -408,14 +408,14 @@ const FILTER: &[FieldMapping] = &[
         &[
             ottl("resource"),
             ottl("log_record"),
-            custom("include", match_lists::logs).absent("{}"),
+            custom("include", match_lists::convert_logs).absent("{}"),
             elsewhere("exclude"),
         ],
     ),
     block(
         "spans",
         &[
-            custom("include", match_lists::spans).absent("{}"),
+            custom("include", match_lists::convert_spans).absent("{}"),
             elsewhere("exclude"),
         ],
     )

@@ -1,6 +1,6 @@
 //! Decides which `profiles` pipelines can be converted, and converts the `profiling` receiver.
 
-use super::{connectors, exporters, known, parts, processors, receivers};
+use super::{connectors, exporters, find_mapping, processors, receivers, split_id};
 use crate::{
     table::{Converter, FieldMapping, commas, custom, duration, ignored, number, unsupported},
     yaml::YamlNode,
@@ -40,7 +40,7 @@ pub(super) fn are_convertible(
 
     for entry in pipelines
         .iter()
-        .filter(|entry| parts(&entry.key).0 == SIGNAL)
+        .filter(|entry| split_id(&entry.key).0 == SIGNAL)
     {
         let Some((section, id)) = first_unsupported(root, &entry.value) else {
             continue;
@@ -55,7 +55,7 @@ pub(super) fn are_convertible(
             .into_iter()
             .flat_map(YamlNode::elements)
             .filter_map(YamlNode::text);
-        if section == "receivers" || sources.any(|id| parts(id).0 == "profiling") {
+        if section == "receivers" || sources.any(|id| split_id(id).0 == "profiling") {
             converter.report.error(entry.line, message);
         } else {
             converter.report.inexact(entry.line, message);
@@ -82,7 +82,7 @@ fn first_unsupported<'a>(
             .iter()
             .filter_map(YamlNode::text);
         let id = ids.find(|id| {
-            let found = known(components, id).or_else(|| known(connectors::ALL, id));
+            let found = find_mapping(components, id).or_else(|| find_mapping(connectors::ALL, id));
             let settings = root.get(section).and_then(|all| all.get(id));
             settings.is_some_and(reads_profile_fields)
                 || !found.is_some_and(|found| COMPONENTS.contains(&found.component))

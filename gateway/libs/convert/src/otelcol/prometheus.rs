@@ -1,7 +1,7 @@
 //! Converts the Collector's Prometheus receiver and remote write exporter to separate scrape and
 //! write components.
 
-use super::{ComponentSource, parts};
+use super::{ComponentSource, split_id};
 use crate::{
     body::{BlockBody, GeneratedBlock, label_in, list},
     prometheus::{self, GeneratedComponents},
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Builds the receiver's scrape jobs, which forward to it.
-pub(super) fn scrapes(
+pub(super) fn build_scrape_jobs(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     _: &mut BlockBody,
@@ -34,8 +34,8 @@ pub(super) fn scrapes(
         .unwrap_or_default()
     {
         let label = label_in(source.label, job.text_of("job_name"));
-        let job = prometheus::inherit(config, job);
-        prometheus::job(
+        let job = prometheus::with_global_defaults(config, job);
+        prometheus::add_job(
             converter,
             &job,
             (label.as_str(), receiver.as_str()),
@@ -81,7 +81,7 @@ const ALLOCATOR: &[FieldMapping] = &[
         "http_scrape_config",
         "set the client settings in the allocator's jobs",
     ),
-    custom("tls", tls),
+    custom("tls", convert_tls),
 ];
 
 pub(super) const EXPORTER_NAMES: &[&str] = &["prometheusremotewrite", "prometheus_remote_write"];
@@ -184,7 +184,7 @@ fn read_switch(
             format!("`{key}` is a variable, and is converted as `{default}`"),
         );
     }
-    scalar::boolean(exporter.text_of(key).trim()).unwrap_or(default)
+    scalar::parse_boolean(exporter.text_of(key).trim()).unwrap_or(default)
 }
 
 /// Always sets a strategy, because the component follows Alloy's naming rules without one.
@@ -209,7 +209,7 @@ fn external_labels(converter: &mut Converter, exporter: &YamlNode, body: &mut Bl
         exporter.text_of("translation_strategy"),
         "NoTranslation" | "NoUTF8EscapingWithSuffixes"
     ) {
-        for label in super::legacy::children(&mut exporter, "external_labels") {
+        for label in super::legacy::section_entries_mut(&mut exporter, "external_labels") {
             label.key = label
                 .key
                 .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
@@ -232,12 +232,12 @@ const WRITE: &[FieldMapping] = &[
             boolean("send_native_histograms").absent("true"),
             duration("timeout").named("remote_timeout").default("30s"),
             text("protobuf_message").default("prometheus.WriteRequest"),
-            custom("tls", tls),
+            custom("tls", convert_tls),
         ],
     ),
 ];
 
-pub(super) fn tls(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
+pub(super) fn convert_tls(converter: &mut Converter, exporter: &YamlNode, body: &mut BlockBody) {
     const TLS: &[FieldMapping] = &[
         text("ca_pem"),
         text("ca_file"),
@@ -262,7 +262,7 @@ pub(super) fn tls(converter: &mut Converter, exporter: &YamlNode, body: &mut Blo
 }
 
 /// Builds the component that sends the exporter's output.
-pub(super) fn write(
+pub(super) fn build_remote_write(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     exporter: &mut BlockBody,
@@ -270,7 +270,7 @@ pub(super) fn write(
     let receiver = format!("prometheus.remote_write.{}.receiver", source.label);
     exporter.set("forward_to", list(&[receiver]));
     let mut write = converter.part(WRITE, source.settings);
-    authorize(converter, source, "prometheus.remote_write", &mut write);
+    add_credentials(converter, source, "prometheus.remote_write", &mut write);
     vec![GeneratedBlock::new(
         "prometheus.remote_write",
         source.label,
@@ -279,7 +279,7 @@ pub(super) fn write(
 }
 
 /// Adds an exporter's credentials to the `endpoint` block of its write component.
-pub(super) fn authorize(
+pub(super) fn add_credentials(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     component: &str,
@@ -356,7 +356,7 @@ fn convert_credentials(
     let extension = &root.get("extensions")?.entry(id)?.value;
     let mut body = BlockBody::default();
 
-    match parts(id).0 {
+    match split_id(id).0 {
         "basicauth" | "basic_auth" => {
             let arguments = converter.part(BASIC, extension.get("client_auth")?);
             body.block("basic_auth", arguments);

@@ -36,7 +36,7 @@ pub struct ValueProviders<'a> {
 }
 
 /// Returns the tree with its references replaced, and sets the converter's variable syntax to match.
-pub(super) fn resolve(
+pub(super) fn resolve_references(
     converter: &mut Converter,
     root: &YamlNode,
     providers: ValueProviders<'_>,

@@ -64,7 +64,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
     ),
     receiver(&["otlp"], "otelcol.receiver.otlp", OTLP, SIGNALS),
     CollectorComponent {
-        companions: Some(prometheus::scrapes),
+        companions: Some(prometheus::build_scrape_jobs),
         ..receiver(
             &["prometheus"],
             "otelcol.receiver.prometheus",
@@ -186,7 +186,7 @@ pub(super) const ALL: &[CollectorComponent] = &[
         &[profiles::SIGNAL],
     ),
     CollectorComponent {
-        companions: Some(kubernetes::observer),
+        companions: Some(kubernetes::inline_observer),
         ..receiver(
             &["receiver_creator"],
             "otelcol.receiver.receiver_creator",

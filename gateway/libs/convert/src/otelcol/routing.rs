@@ -1,6 +1,6 @@
 //! Converts the `routing` connector, whose routes name pipelines.
 
-use super::{CollectorComponent, CollectorPipeline, PipelineBuilder, SIGNALS, parts};
+use super::{CollectorComponent, CollectorPipeline, PipelineBuilder, SIGNALS, split_id};
 use crate::{
     body::{BlockBody, list},
     table::{Converter, FieldMapping, custom, elsewhere, text, word},
@@ -83,7 +83,7 @@ impl PipelineBuilder<'_> {
     ) -> BlockBody {
         let mut pipelines = Vec::new();
         for name in names.map(YamlNode::elements).unwrap_or_default() {
-            let (signal, group) = parts(name.text().unwrap_or_default());
+            let (signal, group) = split_id(name.text().unwrap_or_default());
             let is_named = |it: &&CollectorPipeline| {
                 it.signal == signal
                     && it.group == group

@@ -3,7 +3,7 @@
 use super::{
     CollectorComponent, ComponentSource, SIGNALS,
     exporters::exporter,
-    parts,
+    split_id,
     transport::{HTTP_CLIENT, QUEUE, RETRY},
 };
 use crate::{
@@ -170,13 +170,13 @@ fn report_signals(
             let entry = source.root.get("exporters").and_then(|all| all.entry(id));
             let is_this = entry.is_some_and(|entry| std::ptr::eq(&entry.value, source.settings));
 
-            if is_this && parts(&pipeline.key).0 == "traces" && mode == Some("ecs") {
+            if is_this && split_id(&pipeline.key).0 == "traces" && mode == Some("ecs") {
                 let message =
                     format!("`{id}` supports only logs in the `ecs` mode; use `otel` for traces");
                 converter.report.error(pipeline.line, message);
             }
             if is_this
-                && parts(&pipeline.key).0 == "metrics"
+                && split_id(&pipeline.key).0 == "metrics"
                 && !matches!(mode, None | Some("" | "otel"))
             {
                 converter.report.error(

@@ -41,11 +41,11 @@ pub(super) const CLIENT_TLS: &[FieldMapping] = &[
 /// Converts an `authenticator` to a reference to its component's handler.
 fn convert_auth(converter: &mut Converter, map: &YamlNode, body: &mut BlockBody) {
     let name = map.get("auth").and_then(|auth| auth.get("authenticator"));
-    refer(converter, name, "auth", body);
+    set_extension_handler(converter, name, "auth", body);
 }
 
 /// Sets an argument to the handler of a converted extension.
-pub(super) fn refer(
+pub(super) fn set_extension_handler(
     converter: &mut Converter,
     name: Option<&YamlNode>,
     argument: &str,
@@ -218,7 +218,7 @@ pub(super) const QUEUE: &[FieldMapping] = &[
     text("sizer").default("requests"),
     boolean("wait_for_result"),
     custom("storage", |converter, queue, body| {
-        refer(converter, queue.get("storage"), "storage", body)
+        set_extension_handler(converter, queue.get("storage"), "storage", body)
     }),
     section(
         "batch",

@@ -1,6 +1,6 @@
 //! Converts a scrape job that the OpenTelemetry Operator's target allocator serves.
 
-use super::{JOB, inherit};
+use super::{JOB, with_global_defaults};
 use crate::{
     DiagnosticLevel,
     body::BlockBody,
@@ -26,7 +26,7 @@ pub fn convert_allocated_job(
 ) -> Result<String, AllocatedJobError> {
     let global = yaml::read(global).map_err(|error| AllocatedJobError(error.message))?;
     let root = YamlNode::map(1, [("global".to_owned(), Some(global))]);
-    let mut settings = inherit(&root, &YamlNode::from_json(1, job));
+    let mut settings = with_global_defaults(&root, &YamlNode::from_json(1, job));
 
     // The allocator runs the service discovery.
     let keys = job.as_object().into_iter().flat_map(|fields| fields.keys());
@@ -42,7 +42,7 @@ pub fn convert_allocated_job(
     let mut arguments = BlockBody::default();
     arguments.block("scrape", scrape);
     if let Some(rules) = settings.get("relabel_configs") {
-        relabel::rules(&mut converter, rules, &mut arguments);
+        relabel::convert_rules(&mut converter, rules, &mut arguments);
     }
 
     let mut diagnostics = converter.report.finish().into_iter();

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use super::{GLOBALS, JOB, inherit, target_labels::preset_rules};
+use super::{GLOBALS, JOB, target_labels::preset_rules, with_global_defaults};
 use crate::{
     body::{BlockBody, list},
     discovery::static_targets,
     relabel,
-    scalar::boolean,
+    scalar::parse_boolean,
     table::{Converter, FieldMapping, also, elsewhere, group},
     yaml::YamlNode,
 };
@@ -53,7 +53,7 @@ pub(crate) fn convert_receiver(converter: &mut Converter, receiver: &YamlNode) -
 
     let mut blocks = BlockBody::default();
     for job in jobs {
-        blocks.append(convert_job(converter, &inherit(&config, job)));
+        blocks.append(convert_job(converter, &with_global_defaults(&config, job)));
     }
     blocks
 }
@@ -85,13 +85,14 @@ pub(crate) fn convert_simple_receiver(
             _ => {}
         }
     }
-    if read_text("use_service_account").and_then(boolean) == Some(true) {
+    if read_text("use_service_account").and_then(parse_boolean) == Some(true) {
         job.set_default("bearer_token_file", SERVICE_ACCOUNT_TOKEN);
     }
 
     // `insecure` defaults to true here, and a CA overrides it.
     if let Some(mut tls) = receiver.get("tls").cloned()
-        && (boolean(tls.text_of("insecure")) == Some(false) || !tls.text_of("ca_file").is_empty())
+        && (parse_boolean(tls.text_of("insecure")) == Some(false)
+            || !tls.text_of("ca_file").is_empty())
     {
         tls.remove("insecure");
         job.overlay_at(&["tls_config"], tls);
@@ -123,7 +124,7 @@ fn convert_job(converter: &mut Converter, job: &YamlNode) -> BlockBody {
 
     let mut arguments = preset_rules(converter, job);
     if let Some(rules) = job.get("relabel_configs") {
-        relabel::rules(converter, rules, &mut arguments);
+        relabel::convert_rules(converter, rules, &mut arguments);
     }
     arguments.block("scrape", scrape);
 

@@ -7,7 +7,7 @@ pub(super) use services::convert as services;
 use super::JobConversion;
 use crate::{
     body::{BlockBody, GeneratedBlock, quote},
-    discovery::{DOCKER, numbered},
+    discovery::{DOCKER, numbered_label},
     http_client::{CLIENT, TLS},
     table::{
         Converter, FieldMapping, also, block, boolean, bytes, duration, elsewhere, ignored, map,
@@ -140,7 +140,7 @@ const REFUSED: &[FieldMapping] = &[
     ignored("log_request_at_info_level_enabled", NO_EQUIVALENT),
 ];
 
-pub(super) fn journal(job: &mut JobConversion<'_>, converter: &mut Converter) {
+pub(super) fn convert_journal(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(journal) = job.node.entry("journal") else {
         return;
     };
@@ -149,7 +149,7 @@ pub(super) fn journal(job: &mut JobConversion<'_>, converter: &mut Converter) {
     position.set("file", job.positions(converter));
     position.set("name", quote(job.node.text_of("job_name")));
     source.block("legacy_position", position);
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
     job.push("loki.source.journal", source);
 }
 
@@ -184,17 +184,17 @@ pub(super) fn push_api(job: &mut JobConversion<'_>, converter: &mut Converter) {
         return;
     };
     let mut source = BlockBody::default();
-    servers(converter, &push.value, &mut source);
+    convert_servers(converter, &push.value, &mut source);
     source.append(converter.convert(PUSH, &push.value));
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
     job.push("loki.source.api", source);
 }
 
 /// Converts server settings to `http` and `grpc` blocks.
-fn servers(converter: &mut Converter, settings: &YamlNode, source: &mut BlockBody) {
+fn convert_servers(converter: &mut Converter, settings: &YamlNode, source: &mut BlockBody) {
     const SERVER: &[FieldMapping] = &[also(REFUSED), also(HTTP), also(GRPC)];
-    let nothing = YamlNode::empty(settings.line);
-    let server = settings.get("server").unwrap_or(&nothing);
+    let empty_node = YamlNode::empty(settings.line);
+    let server = settings.get("server").unwrap_or(&empty_node);
     converter.convert(SERVER, server);
     source.block("http", converter.part(HTTP, server));
     let grpc = converter.part(GRPC, server);
@@ -203,28 +203,28 @@ fn servers(converter: &mut Converter, settings: &YamlNode, source: &mut BlockBod
     }
 }
 
-pub(super) fn syslog(job: &mut JobConversion<'_>, converter: &mut Converter) {
+pub(super) fn convert_syslog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(syslog) = job.node.entry("syslog") else {
         return;
     };
     let mut source = BlockBody::default();
     source.block("listener", converter.convert(SYSLOG, &syslog.value));
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
     job.push("loki.source.syslog", source);
 }
 
-pub(super) fn gelf(job: &mut JobConversion<'_>, converter: &mut Converter) {
+pub(super) fn convert_gelf(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let Some(gelf) = job.node.entry("gelf") else {
         return;
     };
     let mut source = converter.convert(GELF, &gelf.value);
     set_labels(job, converter, &gelf.value);
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
     job.push("loki.source.gelf", source);
 }
 
 /// Adds a discovery component and a source for each Docker daemon.
-pub(super) fn docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
+pub(super) fn convert_docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
     const READ: &[FieldMapping] = &[text("host"), duration("refresh_interval").default("60s")];
     let engines = job
         .node
@@ -232,7 +232,7 @@ pub(super) fn docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
         .map(YamlNode::elements)
         .unwrap_or_default();
     for (at, engine) in engines.iter().enumerate() {
-        let label = numbered(&job.label, at);
+        let label = numbered_label(&job.label, at);
         let find = converter.convert(DOCKER, engine);
         job.body
             .push(GeneratedBlock::new("discovery.docker", &label, find));
@@ -243,14 +243,14 @@ pub(super) fn docker(job: &mut JobConversion<'_>, converter: &mut Converter) {
             read.block("http_client_config", client);
         }
         read.set("legacy_positions_file", job.positions(converter));
-        connect(job, converter, &mut read);
+        connect_source(job, converter, &mut read);
         job.body
             .push(GeneratedBlock::new("loki.source.docker", &label, read));
     }
 }
 
 /// Sets a source's receivers and relabel rules.
-fn connect(job: &mut JobConversion<'_>, converter: &mut Converter, source: &mut BlockBody) {
+fn connect_source(job: &mut JobConversion<'_>, converter: &mut Converter, source: &mut BlockBody) {
     source.set("forward_to", job.receivers(converter));
     if let Some(rules) = job.rules(converter) {
         source.set("relabel_rules", format!("{rules}.rules"));

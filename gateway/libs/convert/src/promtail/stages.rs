@@ -177,7 +177,7 @@ pub(super) fn convert(converter: &mut Converter, stages: &YamlNode, body: &mut B
                 .iter()
                 .map(|(key, ..)| *key)
                 .chain(VALUES.iter().map(|(key, _)| *key));
-            let help = crate::table::suggestion(name, known);
+            let help = crate::table::suggest_similar_name(name, known);
             converter
                 .report
                 .error(entry.line, format!("unknown stage `{name}`{help}"));

@@ -2,8 +2,8 @@
 //! external labels.
 
 use crate::{
-    body::{BlockBody, GeneratedBlock, label},
-    discovery::numbered,
+    body::{BlockBody, GeneratedBlock, block_label},
+    discovery::numbered_label,
     http_client::CLIENT,
     table::{
         Converter, FieldMapping, also, bytes, custom, duration, elsewhere, group, ignored, map,
@@ -49,7 +49,7 @@ fn convert_retry(_: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
 }
 
 /// Returns the write components and their receivers.
-pub(super) fn components(
+pub(super) fn build_components(
     converter: &mut Converter,
     root: &YamlNode,
     prefix: &str,
@@ -66,7 +66,7 @@ pub(super) fn components(
     let mut blocks = Vec::new();
     let mut receivers = Vec::new();
     for (at, client) in clients.iter().chain(single).enumerate() {
-        let label = numbered(&label(prefix), at);
+        let label = numbered_label(&block_label(prefix), at);
         blocks.push(GeneratedBlock::new(
             "loki.write",
             &label,
@@ -75,10 +75,10 @@ pub(super) fn components(
         receivers.push(format!("loki.write.{label}.receiver"));
     }
 
-    if let Some(wanted) = root.entry("scrape_configs").filter(|_| blocks.is_empty()) {
+    if let Some(scrape_configs) = root.entry("scrape_configs").filter(|_| blocks.is_empty()) {
         let message = "there are no `clients`, so all lines are discarded; add a `loki.write` and list \
              its `receiver` in `forward_to`";
-        converter.report.warn(wanted.line, message);
+        converter.report.warn(scrape_configs.line, message);
     }
 
     (blocks, receivers)

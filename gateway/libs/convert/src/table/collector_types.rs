@@ -88,7 +88,7 @@ pub(super) fn typed_literal(text: &str) -> Option<String> {
         return Some(text.to_lowercase());
     }
 
-    let number = scalar::number(text)?;
+    let number = scalar::normalize_number(text)?;
     let is_integer = text.parse::<i64>().is_ok() || text.starts_with("0x");
     if is_integer || number.contains('.') {
         Some(number)

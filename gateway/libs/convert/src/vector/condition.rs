@@ -1,7 +1,7 @@
 //! Converts VRL conditions and values to Go template expressions. Values are compared as strings.
 
 use super::vrl::VrlExpr;
-use crate::{body::quote, events::name};
+use crate::{body::quote, events::extracted_name};
 
 /// Fields that every event of their source has.
 const ALWAYS_SET: [&str; 6] = [
@@ -14,8 +14,8 @@ const ALWAYS_SET: [&str; 6] = [
 ];
 
 /// Converts a condition. Returns `None` if no template is equivalent.
-pub(super) fn template(condition: &VrlExpr) -> Option<String> {
-    convert(condition, true)
+pub(super) fn to_template(condition: &VrlExpr) -> Option<String> {
+    convert_term(condition, true)
 }
 
 /// Whether a condition compares with a value that could be a number or a boolean. VRL distinguishes
@@ -36,20 +36,20 @@ pub(super) fn depends_on_types(condition: &VrlExpr) -> bool {
 
 /// A VRL function that fails on a missing field makes the whole condition false. A template can
 /// only make that one term false, which is equivalent if `false_decides` the whole condition.
-fn convert(condition: &VrlExpr, false_decides: bool) -> Option<String> {
+fn convert_term(condition: &VrlExpr, false_decides: bool) -> Option<String> {
     let term = match condition.bare() {
         VrlExpr::Literal(word) if matches!(word.as_str(), "true" | "false") => word.clone(),
-        VrlExpr::Not(inner) => return Some(format!("(not {})", convert(inner, false)?)),
+        VrlExpr::Not(inner) => return Some(format!("(not {})", convert_term(inner, false)?)),
         VrlExpr::Binary(left, sign @ ("&&" | "||"), right) => {
             let is_and = *sign == "&&";
-            let left = convert(left, false_decides && is_and)?;
-            let right = convert(right, false_decides)?;
+            let left = convert_term(left, false_decides && is_and)?;
+            let right = convert_term(right, false_decides)?;
             let function = if is_and { "and" } else { "or" };
             return Some(format!("({function} {left} {right})"));
         }
         VrlExpr::Binary(left, sign, right) => {
             let function = if *sign == "==" { "eq" } else { "ne" };
-            format!("({function} {} {})", operand(left)?, operand(right)?)
+            format!("({function} {} {})", to_operand(left)?, to_operand(right)?)
         }
         VrlExpr::Call(call, arguments) => convert_predicate(call, arguments)?,
         _ => return None,
@@ -70,7 +70,7 @@ fn required_fields(term: &VrlExpr, guards: &mut String) {
         }
         VrlExpr::Call(..) => term.paths(&mut |path| {
             if !ALWAYS_SET.contains(&path) {
-                guards.push_str(&format!(".{} ", name(path)));
+                guards.push_str(&format!(".{} ", extracted_name(path)));
             }
         }),
         VrlExpr::Binary(left, _, right) => {
@@ -87,38 +87,40 @@ fn convert_predicate(call: &str, arguments: &[VrlExpr]) -> Option<String> {
     };
     let (function, argument) = match (call, first, second) {
         ("includes", VrlExpr::List(values), _) => {
-            let value = operand(second)?;
+            let value = to_operand(second)?;
             let tests = values
                 .iter()
-                .map(|other| Some(format!(" (eq {value} {})", operand(other)?)));
+                .map(|other| Some(format!(" (eq {value} {})", to_operand(other)?)));
             return Some(format!("(or false{})", tests.collect::<Option<String>>()?));
         }
         ("match", _, VrlExpr::Pattern(pattern)) => ("regexMatch", quote(pattern)),
-        ("contains", ..) => ("contains", operand(second)?),
-        ("starts_with", ..) => ("hasPrefix", operand(second)?),
-        ("ends_with", ..) => ("hasSuffix", operand(second)?),
+        ("contains", ..) => ("contains", to_operand(second)?),
+        ("starts_with", ..) => ("hasPrefix", to_operand(second)?),
+        ("ends_with", ..) => ("hasSuffix", to_operand(second)?),
         _ => return None,
     };
-    Some(format!("({function} {argument} {})", operand(first)?))
+    Some(format!("({function} {argument} {})", to_operand(first)?))
 }
 
 /// Returns a field's name in a template.
 pub(super) fn value_name(path: &str) -> String {
     match path {
         "message" => "Entry".to_owned(),
-        path => name(path),
+        path => extracted_name(path),
     }
 }
 
 /// Converts a value to a template expression of type string.
-pub(super) fn operand(value: &VrlExpr) -> Option<String> {
+pub(super) fn to_operand(value: &VrlExpr) -> Option<String> {
     match value.bare() {
         // Labels cannot distinguish an empty value from a missing one.
         VrlExpr::Literal(text) if !text.is_empty() => Some(quote(text)),
         VrlExpr::Field(path) if path == "message" => Some(".Entry".to_owned()),
-        VrlExpr::Field(path) if !path.is_empty() => Some(format!("(toString .{})", name(path))),
+        VrlExpr::Field(path) if !path.is_empty() => {
+            Some(format!("(toString .{})", extracted_name(path)))
+        }
         VrlExpr::Variable(path) if path.contains('.') => {
-            Some(format!("(toString .{})", name(path)))
+            Some(format!("(toString .{})", extracted_name(path)))
         }
         VrlExpr::Call(call, arguments) => {
             let (function, input) = match (call.as_str(), arguments.as_slice()) {
@@ -127,7 +129,7 @@ pub(super) fn operand(value: &VrlExpr) -> Option<String> {
                 ("strip_whitespace", [input]) => ("TrimSpace", input),
                 _ => return None,
             };
-            Some(format!("({function} {})", operand(input)?))
+            Some(format!("({function} {})", to_operand(input)?))
         }
         _ => None,
     }
@@ -163,7 +165,9 @@ mod tests {
             ("to_int!(.status) == 7", None),
             ("now() == 1", None),
         ] {
-            let found = vrl::condition(condition).as_ref().and_then(template);
+            let found = vrl::parse_condition(condition)
+                .as_ref()
+                .and_then(to_template);
             assert_eq!(found.as_deref(), expected, "{condition}");
         }
     }

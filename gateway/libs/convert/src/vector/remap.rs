@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use super::{
     VectorTopology,
     approximations::ProgramEffects,
-    condition::{operand, value_name},
+    condition::{to_operand, value_name},
     vrl::{self, VrlExpr, VrlStatement},
 };
 use crate::{
     body::{BlockBody, quote},
-    events::{self, name},
+    events::{self, extracted_name},
     report::DiagnosticLevel,
     scalar::VariableSyntax,
     table::{Converter, sorted_object},
@@ -35,11 +35,11 @@ const ROLLED_BACK: Inexact = "Vector undoes it if a parser in this program fails
      applies it to every line";
 
 /// Parses a program into statements with their line numbers in the file.
-pub(super) fn statements(program: &YamlNode) -> Vec<(usize, VrlStatement)> {
+pub(super) fn parse_statements(program: &YamlNode) -> Vec<(usize, VrlStatement)> {
     let text = program.text().unwrap_or_default();
     // A multi-line string starts on the line after its opening marker.
     let first = program.line + usize::from(text.contains('\n'));
-    let statements = vrl::program(text).into_iter();
+    let statements = vrl::parse_program(text).into_iter();
     statements
         .map(|(line, statement)| (first + line, statement))
         .collect()
@@ -61,14 +61,14 @@ struct RemapConverter<'a> {
 }
 
 /// Adds the stages for a program, and reports an error for each statement that is not exact.
-pub(super) fn stages(
+pub(super) fn add_stages(
     vector: &VectorTopology<'_>,
     converter: &mut Converter,
     label: &str,
     program: &YamlNode,
     stages: &mut BlockBody,
 ) {
-    let statements = statements(program);
+    let statements = parse_statements(program);
     let mut remap = RemapConverter {
         read: &vector.read,
         read_here: BTreeSet::new(),
@@ -171,7 +171,7 @@ fn check_variables(
 
 /// The name of the variable in each of a program's assignments to one.
 pub(super) fn assigned_variables(program: &YamlNode) -> impl Iterator<Item = String> {
-    statements(program)
+    parse_statements(program)
         .into_iter()
         .filter_map(|(_, statement)| match statement {
             VrlStatement::Set(VrlExpr::Variable(name), _) => Some(name),
@@ -182,7 +182,7 @@ pub(super) fn assigned_variables(program: &YamlNode) -> impl Iterator<Item = Str
 /// Collects the fields that a program reads, sets or deletes, without its variables.
 pub(super) fn collect_fields(program: &YamlNode, fields: &mut Vec<String>) {
     let mut pending = Vec::new();
-    for (_, statement) in statements(program) {
+    for (_, statement) in parse_statements(program) {
         match statement {
             VrlStatement::Set(target, value) | VrlStatement::Merge(target, value) => {
                 pending.push(target);
@@ -307,12 +307,16 @@ impl RemapConverter<'_> {
             let is_source_field = SOURCE_FIELDS.contains(&path.as_str()) || path.starts_with('_');
             let value = match (&pattern, prefix) {
                 (Some(_), "") => key.to_owned(),
-                (Some(_), prefix) => format!("{}_{key}", name(prefix)),
-                (None, "") if is_source_field => format!("parsed_{}", name(path)),
-                (None, _) => name(path),
+                (Some(_), prefix) => format!("{}_{key}", extracted_name(prefix)),
+                (None, "") if is_source_field => format!("parsed_{}", extracted_name(path)),
+                (None, _) => extracted_name(path),
             };
-            let source = if value == name(path) { "" } else { &value };
-            labels.push((name(path), quote(source)));
+            let source = if value == extracted_name(path) {
+                ""
+            } else {
+                &value
+            };
+            labels.push((extracted_name(path), quote(source)));
             keys.push((value, key));
         }
 
@@ -339,7 +343,7 @@ impl RemapConverter<'_> {
             Some(pattern) => {
                 let group = match prefix {
                     "" => "(?P<".to_owned(),
-                    prefix => format!("(?P<{}_", name(prefix)),
+                    prefix => format!("(?P<{}_", extracted_name(prefix)),
                 };
                 stage.set("expression", quote(&pattern.replace("(?P<", &group)));
                 "stage.regex"
@@ -349,13 +353,13 @@ impl RemapConverter<'_> {
                 "stage.json"
             }
             None => {
-                stage.set("mapping", object(events::display));
+                stage.set("mapping", object(events::display_path));
                 "stage.logfmt"
             }
         };
         self.stages.block(block, stage);
 
-        events::values("stage.labels", labels, self.stages);
+        events::add_values_stage("stage.labels", labels, self.stages);
         if sets_message {
             self.output("message");
         }
@@ -373,7 +377,7 @@ impl RemapConverter<'_> {
         match (target, value) {
             ("timestamp", value) => self.set_timestamp(value),
             ("message", VrlExpr::Field(path) | VrlExpr::Variable(path)) if path != "message" => {
-                self.output(&name(path));
+                self.output(&extracted_name(path));
                 Err("if the field is missing, the generated configuration keeps the original line")
             }
             ("message", _) => Err(UNSUPPORTED),
@@ -394,7 +398,7 @@ impl RemapConverter<'_> {
         let (VrlExpr::Field(path) | VrlExpr::Variable(path)) = input.bare() else {
             return Err(UNSUPPORTED);
         };
-        if path == "message" || !timestamp::stage(&name(path), format, self.stages) {
+        if path == "message" || !timestamp::add_stage(&extracted_name(path), format, self.stages) {
             return Err(UNSUPPORTED);
         }
         if !["%z", "%:z", "%+", "%s"]
@@ -407,7 +411,7 @@ impl RemapConverter<'_> {
     }
 
     fn set_field(&mut self, target: &str, value: &VrlExpr) -> Result<(), Inexact> {
-        let label = name(target);
+        let label = extracted_name(target);
         let is_used = self.read.contains(target);
         let template = match value {
             VrlExpr::Literal(text) if text.is_empty() && is_used => return Err(UNSUPPORTED),
@@ -415,8 +419,8 @@ impl RemapConverter<'_> {
             other => {
                 let mut from = None;
                 other.paths(&mut |path| from = Some(value_name(path)));
-                let (from, operand) = from.zip(operand(other)).ok_or(UNSUPPORTED)?;
-                quote(&events::copy(&from, &operand))
+                let (from, operand) = from.zip(to_operand(other)).ok_or(UNSUPPORTED)?;
+                quote(&events::template_if_present(&from, &operand))
             }
         };
         if self.read.iter().any(|path| is_below(path, target)) {
@@ -424,9 +428,9 @@ impl RemapConverter<'_> {
         }
         let is_literal = matches!(value, VrlExpr::Literal(_));
         if is_used && is_literal && !self.read_here.contains(target) {
-            events::values("stage.static_labels", vec![(label, template)], self.stages);
+            events::add_values_stage("stage.static_labels", vec![(label, template)], self.stages);
         } else if is_used || self.encodes_fields {
-            events::set(&label, template, is_used, self.stages);
+            events::add_field_stages(&label, template, is_used, self.stages);
         }
         if is_used && is_literal && self.may_abort {
             return Err(ROLLED_BACK);
@@ -440,10 +444,10 @@ impl RemapConverter<'_> {
         }
         let used = self.read.iter();
         let used = used.filter(|other| *other == path || is_below(other, path));
-        let labels: Vec<String> = used.map(|path| name(path)).collect();
+        let labels: Vec<String> = used.map(|path| extracted_name(path)).collect();
         events::drop_labels(&labels, self.stages);
         if self.encodes_fields {
-            events::remove(path, self.stages);
+            events::add_redaction_stage(path, self.stages);
         }
         if !labels.is_empty() && self.may_abort {
             return Err(ROLLED_BACK);

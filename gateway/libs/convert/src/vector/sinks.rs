@@ -1,9 +1,9 @@
 //! Converts Vector sinks.
 
-use super::{QUEUED_IN_WAL, VectorTopology, block, template};
+use super::{QUEUED_IN_WAL, VectorTopology, labeled_block, split_template};
 use crate::{
-    body::{BlockBody, label, list, quote},
-    events::{self, label_name, name},
+    body::{BlockBody, block_label, list, quote},
+    events::{self, extracted_name, label_name},
     report::DiagnosticLevel,
     table::{
         Converter, FieldMapping, also, custom, duration, elsewhere, ignored, inexact, map,
@@ -55,8 +55,8 @@ const COMMON: &[FieldMapping] = &[
 ];
 
 /// Returns a sink's consumer for this kind of data, or `None` if it has none.
-pub(super) fn consumer(sink: &MapEntry, form: DataModel) -> Option<DataConsumer> {
-    let key = label(&sink.key);
+pub(super) fn find_consumer(sink: &MapEntry, form: DataModel) -> Option<DataConsumer> {
+    let key = block_label(&sink.key);
     let (form, component) = match (sink.value.text_of("type"), form.describe()) {
         ("loki", "logs") => (DataModel::Lines, "loki.process"),
         ("prometheus_remote_write", "metrics") => (DataModel::Series, "prometheus.remote_write"),
@@ -109,12 +109,12 @@ pub(super) fn convert<'a>(
                 converter.report.inexact(sink.line, message);
             }
 
-            let key = label(&sink.key);
+            let key = block_label(&sink.key);
             for (component, port) in CONSOLES {
                 if vector.wiring.names(&format!("{component}.{key}.{port}")) {
                     vector
                         .wiring
-                        .sink(block(component, &sink.key, BlockBody::default()));
+                        .sink(labeled_block(component, &sink.key, BlockBody::default()));
                 }
             }
         }
@@ -141,7 +141,7 @@ pub(super) fn convert<'a>(
 }
 
 /// Returns the templates in a sink's labels, structured metadata and tenant.
-pub(super) fn templates(sink: &YamlNode) -> impl Iterator<Item = &str> {
+pub(super) fn list_templates(sink: &YamlNode) -> impl Iterator<Item = &str> {
     let maps = ["labels", "structured_metadata"]
         .into_iter()
         .filter_map(|key| sink.get(key));
@@ -181,7 +181,7 @@ fn convert_settings(
 }
 
 /// Converts a client's credentials.
-pub(super) fn auth(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+pub(super) fn convert_auth(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     const BASIC: &[FieldMapping] = &[
         elsewhere("strategy"),
         text("user").named("username"),
@@ -226,7 +226,7 @@ const TLS: &[FieldMapping] = &[
 ];
 
 /// Converts TLS settings for a Prometheus-style HTTP client.
-pub(super) fn tls(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
+pub(super) fn convert_tls(converter: &mut Converter, client: &YamlNode, body: &mut BlockBody) {
     let tls_config = client_tls(converter, client);
     if !tls_config.is_empty() {
         body.block("tls_config", tls_config);
@@ -286,8 +286,8 @@ fn convert_loki<'a>(
         elsewhere("tenant_id"),
         elsewhere("encoding"),
         custom("request", convert_request),
-        custom("auth", auth),
-        custom("tls", tls),
+        custom("auth", convert_auth),
+        custom("tls", convert_tls),
         custom("out_of_order_action", |converter, sink, _| {
             if sink.text_of("out_of_order_action") != "accept" {
                 let message = "`out_of_order_action` is converted exactly only if it is `accept`: lines are always sent with their original timestamps";
@@ -313,12 +313,12 @@ fn convert_loki<'a>(
     );
 
     let mut stages = BlockBody::default();
-    let tenant = template(sink.value.text_of("tenant_id"));
+    let tenant = split_template(sink.value.text_of("tenant_id"));
     match tenant.as_slice() {
         [] => {}
         [(true, path)] => {
             let mut stage = BlockBody::default();
-            stage.set("source", quote(&name(path)));
+            stage.set("source", quote(&extracted_name(path)));
             stages.block("stage.tenant", stage);
         }
         _ => {
@@ -332,19 +332,19 @@ fn convert_loki<'a>(
     add_label_stages(vector, converter, sink, &mut stages);
     check_encoding(converter, sink, &mut stages);
 
-    let key = label(&sink.key);
+    let key = block_label(&sink.key);
     stages.set("forward_to", list(&[format!("loki.write.{key}.receiver")]));
     vector
         .wiring
         .sinks
-        .push(block("loki.process", &sink.key, stages));
+        .push(labeled_block("loki.process", &sink.key, stages));
 
     let mut write = BlockBody::default();
     write.block("endpoint", endpoint);
     vector
         .wiring
         .sinks
-        .push(block("loki.write", &sink.key, write));
+        .push(labeled_block("loki.write", &sink.key, write));
 }
 
 /// Checks the encoding. Only the `text` and `raw_message` codecs send the line unchanged.
@@ -387,7 +387,7 @@ fn check_encoding(converter: &mut Converter, sink: &MapEntry, stages: &mut Block
                 "excluding `message` is not converted: it is the log line",
             );
         } else if encodes_fields(sink) {
-            events::remove(path, stages);
+            events::add_redaction_stage(path, stages);
         }
     }
 }
@@ -406,24 +406,24 @@ fn add_label_stages<'a>(
             continue;
         };
 
-        let mut fixed = Vec::new();
-        let mut found = Vec::new();
-        let mut all = false;
+        let mut static_labels = Vec::new();
+        let mut extracted_labels = Vec::new();
+        let mut has_all_pod_labels = false;
 
         for entry in templates.entries() {
             let target = label_name(&entry.key);
             let text = entry.value.text().unwrap_or_default();
-            let text = match (template(text).as_slice(), kind) {
+            let text = match (split_template(text).as_slice(), kind) {
                 ([(true, path)], Some(kind)) if path == "source_type" => kind,
                 _ => text,
             };
 
-            match template(text).as_slice() {
+            match split_template(text).as_slice() {
                 // The Kubernetes source creates these labels.
                 [(true, path)]
                     if key == "labels" && entry.key.ends_with('*') && path == POD_LABELS =>
                 {
-                    all = true;
+                    has_all_pod_labels = true;
                 }
                 _ if text.contains('%') => {
                     let message =
@@ -440,11 +440,11 @@ fn add_label_stages<'a>(
                          several types; add a `stage.static_labels` after each source";
                     converter.report.error(entry.line, message);
                 }
-                [(true, path)] => found.push((target, quote(&name(path)))),
+                [(true, path)] => extracted_labels.push((target, quote(&extracted_name(path)))),
                 parts if parts.iter().any(|(field, _)| *field) => {
                     let part = |(field, text): &(bool, String)| {
                         if *field {
-                            format!("{{{{ .{} }}}}", name(text))
+                            format!("{{{{ .{} }}}}", extracted_name(text))
                         } else {
                             text.clone()
                         }
@@ -453,7 +453,7 @@ fn add_label_stages<'a>(
                     // Vector omits the label if one of its fields is missing.
                     let fields = parts.iter().filter(|(is_field, _)| *is_field);
                     let present: String = fields
-                        .map(|(_, path)| format!(" .{}", name(path)))
+                        .map(|(_, path)| format!(" .{}", extracted_name(path)))
                         .collect();
                     let text = format!("{{{{ if and true{present} }}}}{text}{{{{ end }}}}");
 
@@ -463,20 +463,24 @@ fn add_label_stages<'a>(
                     stage.set("source", quote(&rendered));
                     stage.set("template", converter.variables.expression(&text));
                     stages.block("stage.template", stage);
-                    found.push((target, quote(&rendered)));
+                    extracted_labels.push((target, quote(&rendered)));
                 }
-                _ => fixed.push((target, converter.variables.expression(text))),
+                _ => static_labels.push((target, converter.variables.expression(text))),
             }
         }
 
-        if all {
-            events::with_pod_labels(found, fixed, &vector.read, stages);
+        if has_all_pod_labels {
+            events::with_pod_labels(extracted_labels, static_labels, &vector.read, stages);
         } else if key == "labels" {
-            events::only(found, fixed, stages);
+            events::add_exclusive_labels(extracted_labels, static_labels, stages);
         } else {
-            found.extend(fixed.iter().map(|(name, _)| (name.clone(), quote(""))));
-            events::values("stage.static_labels", fixed, stages);
-            events::values("stage.structured_metadata", found, stages);
+            extracted_labels.extend(
+                static_labels
+                    .iter()
+                    .map(|(name, _)| (name.clone(), quote(""))),
+            );
+            events::add_values_stage("stage.static_labels", static_labels, stages);
+            events::add_values_stage("stage.structured_metadata", extracted_labels, stages);
         }
     }
 }
@@ -487,8 +491,8 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
             "endpoint",
             &[
                 text("endpoint").named("url"),
-                custom("auth", auth),
-                custom("tls", tls),
+                custom("auth", convert_auth),
+                custom("tls", convert_tls),
                 custom("request", convert_request),
                 custom("tenant_id", |converter, sink, body| {
                     check_tenant(converter, sink);
@@ -525,7 +529,7 @@ fn remote_write(vector: &mut VectorTopology<'_>, converter: &mut Converter, sink
     vector
         .wiring
         .sinks
-        .push(block("prometheus.remote_write", &sink.key, write));
+        .push(labeled_block("prometheus.remote_write", &sink.key, write));
 }
 
 fn convert_otlp<'a>(
@@ -562,14 +566,14 @@ fn convert_otlp<'a>(
 
     convert_settings(converter, FIELDS, &sink.value);
 
-    let nothing = YamlNode::default();
-    let protocol = sink.value.get("protocol").unwrap_or(&nothing);
+    let empty_node = YamlNode::default();
+    let protocol = sink.value.get("protocol").unwrap_or(&empty_node);
     converter.convert(PROTOCOL, protocol);
     if let Some(encoding) = protocol.get("encoding") {
         converter.part(ENCODING, encoding);
     }
 
-    let is_lines = |kind: &&str| super::sources::form(kind) == Some(DataModel::Lines);
+    let is_lines = |kind: &&str| super::sources::data_model(kind) == Some(DataModel::Lines);
     if vector.source_kinds(sink).iter().any(is_lines) {
         let message = "this sink is not converted exactly: the generated configuration builds \
             OTLP records from log lines and their labels, not from the event's fields";
@@ -609,7 +613,7 @@ fn convert_otlp<'a>(
     }
 
     if let Some(auth) = protocol.get("auth") {
-        let key = label(&sink.key);
+        let key = block_label(&sink.key);
         let (component, credentials) = match converter.constant(auth, "strategy") {
             "basic" => {
                 const BASIC: &[FieldMapping] = &[
@@ -629,12 +633,13 @@ fn convert_otlp<'a>(
         vector
             .wiring
             .sinks
-            .push(block(component, &sink.key, credentials));
+            .push(labeled_block(component, &sink.key, credentials));
     }
 
     exporter.block("client", client);
-    vector
-        .wiring
-        .sinks
-        .push(block("otelcol.exporter.otlphttp", &sink.key, exporter));
+    vector.wiring.sinks.push(labeled_block(
+        "otelcol.exporter.otlphttp",
+        &sink.key,
+        exporter,
+    ));
 }

@@ -5,7 +5,7 @@ mod series;
 
 use std::time::Duration;
 
-use super::{VectorTopology, block};
+use super::{VectorTopology, labeled_block};
 use crate::{
     body::{BlockBody, list},
     table::{
@@ -23,22 +23,38 @@ type Source = (
 );
 
 const SOURCES: &[Source] = &[
-    ("docker_logs", DataModel::Lines, lines::docker),
-    ("file", DataModel::Lines, lines::files),
+    ("docker_logs", DataModel::Lines, lines::convert_docker_logs),
+    ("file", DataModel::Lines, lines::convert_file),
     ("fluent", DataModel::Signal("logs"), convert_fluent),
-    ("host_metrics", DataModel::Series, series::host),
-    ("internal_metrics", DataModel::Series, series::internal),
-    ("journald", DataModel::Lines, lines::journal),
-    ("kafka", DataModel::Lines, lines::kafka),
-    ("kubernetes_logs", DataModel::Lines, lines::pods),
+    (
+        "host_metrics",
+        DataModel::Series,
+        series::convert_host_metrics,
+    ),
+    (
+        "internal_metrics",
+        DataModel::Series,
+        series::convert_internal_metrics,
+    ),
+    ("journald", DataModel::Lines, lines::convert_journald),
+    ("kafka", DataModel::Lines, lines::convert_kafka),
+    (
+        "kubernetes_logs",
+        DataModel::Lines,
+        lines::convert_kubernetes_logs,
+    ),
     ("opentelemetry", DataModel::Signal("logs"), convert_otlp),
     (
         "prometheus_remote_write",
         DataModel::Series,
-        series::written,
+        series::convert_remote_write,
     ),
-    ("prometheus_scrape", DataModel::Series, series::scrape),
-    ("syslog", DataModel::Lines, lines::syslog),
+    (
+        "prometheus_scrape",
+        DataModel::Series,
+        series::convert_scrape,
+    ),
+    ("syslog", DataModel::Lines, lines::convert_syslog),
 ];
 
 /// Alternatives for common sources that have no equivalent.
@@ -67,13 +83,13 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 ];
 
 /// Returns a source type's data model, or `None` if it is unsupported.
-pub(super) fn form(kind: &str) -> Option<DataModel> {
+pub(super) fn data_model(kind: &str) -> Option<DataModel> {
     let source = SOURCES.iter().find(|(other, ..)| *other == kind);
     source.map(|(_, form, _)| *form)
 }
 
 /// Whether a source type has a field in Vector that its conversion does not provide.
-pub(super) fn lacks(kind: &str, path: &str) -> bool {
+pub(super) fn lacks_field(kind: &str, path: &str) -> bool {
     let root = path.split('.').next().unwrap_or_default();
     let is_mapped = |(field, _): &(&str, &str)| {
         path == *field || (field.ends_with('.') && path.starts_with(field))
@@ -131,7 +147,7 @@ fn convert_settings(
 }
 
 /// Parses a positive number of seconds.
-fn duration(text: &str) -> Option<Duration> {
+fn parse_seconds(text: &str) -> Option<Duration> {
     let duration = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
     Some(duration).filter(|duration| !duration.is_zero())
 }
@@ -205,5 +221,5 @@ fn add_otlp_receiver(
     vector
         .wiring
         .sources
-        .push(block(component, &source.key, body));
+        .push(labeled_block(component, &source.key, body));
 }

@@ -1,9 +1,9 @@
 //! Converts Vector transforms.
 
-use super::{VectorTopology, approximations, block, condition, remap, vrl};
+use super::{VectorTopology, approximations, condition, labeled_block, remap, vrl};
 use crate::{
-    body::{BlockBody, label, list, quote},
-    events::{keep, label_name, name},
+    body::{BlockBody, block_label, list, quote},
+    events::{add_filter_stages, extracted_name, label_name},
     table::{Converter, FieldMapping, elsewhere, ignored, unsupported},
     wiring::{DataConsumer, DataModel},
     yaml::{MapEntry, YamlNode},
@@ -37,9 +37,9 @@ const ALTERNATIVES: &[(&str, &str)] = &[
 const COMMON: &[FieldMapping] = &[elsewhere("type"), elsewhere("inputs")];
 
 /// Returns a transform's consumers, or `None` if it is not converted.
-pub(super) fn consumers(transform: &MapEntry, form: DataModel) -> Option<Vec<DataConsumer>> {
+pub(super) fn find_consumers(transform: &MapEntry, form: DataModel) -> Option<Vec<DataConsumer>> {
     let kind = transform.value.text_of("type");
-    let key = label(&transform.key);
+    let key = block_label(&transform.key);
     match form.describe() {
         "logs" if kind.ends_with("route") => {
             let names = list_routes(transform).into_iter();
@@ -47,7 +47,7 @@ pub(super) fn consumers(transform: &MapEntry, form: DataModel) -> Option<Vec<Dat
                 DataConsumer::new(
                     DataModel::Lines,
                     LINES,
-                    &label(&format!("{}_{route}", transform.key)),
+                    &block_label(&format!("{}_{route}", transform.key)),
                 )
             };
             Some(names.map(consumer).collect())
@@ -63,12 +63,12 @@ pub(super) fn consumers(transform: &MapEntry, form: DataModel) -> Option<Vec<Dat
 }
 
 /// Calls `found` with each field that a transform reads.
-pub(super) fn reads(transform: &YamlNode, found: &mut dyn FnMut(&str)) {
+pub(super) fn visit_used_fields(transform: &YamlNode, found: &mut dyn FnMut(&str)) {
     if transform.text_of("type") == "throttle" {
-        super::fields(transform.text_of("key_field")).for_each(|path| found(&path));
+        super::template_fields(transform.text_of("key_field")).for_each(|path| found(&path));
     }
     let mut fields = |expression: &vrl::VrlExpr| expression.paths(&mut *found);
-    for (_, statement) in vrl::program(transform.text_of("source")) {
+    for (_, statement) in vrl::parse_program(transform.text_of("source")) {
         if let vrl::VrlStatement::Set(_, value) | vrl::VrlStatement::Merge(_, value) = statement {
             fields(&value);
         }
@@ -84,7 +84,7 @@ pub(super) fn reads(transform: &YamlNode, found: &mut dyn FnMut(&str)) {
         .unwrap_or_default();
     let listed = listed.iter().filter_map(|route| route.get("condition"));
     for condition in routes.chain(listed).chain(transform.get("condition")) {
-        if let Some(condition) = vrl::condition(text_of_condition(condition)) {
+        if let Some(condition) = vrl::parse_condition(text_of_condition(condition)) {
             fields(&condition);
         }
     }
@@ -123,7 +123,7 @@ pub(super) fn convert<'a>(
 ) {
     let kind = converter.constant(&transform.value, "type");
     let form = vector.input_form(transform);
-    if consumers(transform, form).is_none() {
+    if find_consumers(transform, form).is_none() {
         let alternative = ALTERNATIVES.iter().find(|(other, _)| *other == kind);
         let alternative = alternative
             .map_or("rewrite the transform manually", |(_, alternative)| {
@@ -168,7 +168,10 @@ fn add_loki_process(
         "" => transform.key.clone(),
         output => format!("{}_{output}", transform.key),
     };
-    vector.wiring.transforms.push(block(LINES, &name, stages));
+    vector
+        .wiring
+        .transforms
+        .push(labeled_block(LINES, &name, stages));
 }
 
 const REMAP: &[FieldMapping] = &[
@@ -196,10 +199,10 @@ fn convert_remap(vector: &mut VectorTopology<'_>, converter: &mut Converter, tra
     convert_settings(converter, REMAP, transform);
     let mut stages = BlockBody::default();
     if let Some(program) = transform.value.get("source") {
-        remap::stages(
+        remap::add_stages(
             vector,
             converter,
-            &label(&transform.key),
+            &block_label(&transform.key),
             program,
             &mut stages,
         );
@@ -222,7 +225,7 @@ fn convert_metric_tags(
     let mut relabel = BlockBody::default();
     let program = transform.value.get("source").cloned().unwrap_or_default();
 
-    for (line, statement) in remap::statements(&program) {
+    for (line, statement) in remap::parse_statements(&program) {
         let mut rule = BlockBody::default();
         match &statement {
             vrl::VrlStatement::Set(target, vrl::VrlExpr::Literal(value))
@@ -243,7 +246,7 @@ fn convert_metric_tags(
             _ => {
                 let message = format!(
                     "this statement is not converted: rewrite it as a rule in `{SERIES}.{}`",
-                    label(&transform.key)
+                    block_label(&transform.key)
                 );
                 converter.report.error(line, message);
                 continue;
@@ -257,7 +260,7 @@ fn convert_metric_tags(
     vector
         .wiring
         .transforms
-        .push(block(SERIES, &transform.key, relabel));
+        .push(labeled_block(SERIES, &transform.key, relabel));
 }
 
 fn convert_filter(
@@ -270,8 +273,8 @@ fn convert_filter(
     let mut stages = BlockBody::default();
     if let Some(condition) = transform.value.get("condition") {
         match template_of(converter, condition) {
-            Some(test) => keep(&test, &mut stages),
-            None => report_unreadable(converter, condition, &label(&transform.key)),
+            Some(test) => add_filter_stages(&test, &mut stages),
+            None => report_unreadable(converter, condition, &block_label(&transform.key)),
         }
     }
     add_loki_process(vector, transform, "", stages);
@@ -283,8 +286,8 @@ fn template_of(converter: &mut Converter, node: &YamlNode) -> Option<String> {
     if !matches!(node.text_of("type"), "" | "vrl") || converter.variables.affect(text) {
         return None;
     }
-    let parsed = vrl::condition(text)?;
-    let template = condition::template(&parsed)?;
+    let parsed = vrl::parse_condition(text)?;
+    let template = condition::to_template(&parsed)?;
     if condition::depends_on_types(&parsed) {
         let message = "this condition is not converted exactly: values are compared as strings, so `1` equals `\"1\"`";
         converter.report.inexact(node.line, message);
@@ -323,16 +326,16 @@ fn convert_route(vector: &mut VectorTopology<'_>, converter: &mut Converter, tra
                 let others = before.iter().filter(|_| exclusive);
                 let others: String = others.map(|other| format!(" (not {other})")).collect();
                 if others.is_empty() {
-                    keep(&test, &mut stages)
+                    add_filter_stages(&test, &mut stages)
                 } else {
-                    keep(&format!("(and {test}{others})"), &mut stages)
+                    add_filter_stages(&format!("(and {test}{others})"), &mut stages)
                 }
                 before.push(test);
             }
             None => report_unreadable(
                 converter,
                 condition,
-                &label(&format!("{}_{output}", transform.key)),
+                &block_label(&format!("{}_{output}", transform.key)),
             ),
         }
         add_loki_process(vector, transform, output, stages);
@@ -422,12 +425,12 @@ fn convert_throttle(
             stage.set("burst", format!("{}", threshold.round()));
             stage.set("drop", "true");
 
-            let key = super::template(transform.value.text_of("key_field"));
+            let key = super::split_template(transform.value.text_of("key_field"));
             match key.as_slice() {
                 [(true, path)] if path != "message" => {
                     let message = "`key_field` is not converted exactly: lines without the field are not limited";
                     converter.report.inexact(transform.line, message);
-                    stage.set("by_label_name", quote(&name(path)))
+                    stage.set("by_label_name", quote(&extracted_name(path)))
                 }
                 [] | [(false, _)] => {}
                 _ => {

@@ -1,7 +1,7 @@
 //! Parses the subset of the Vector Remap Language (VRL) that stages can express: assignments,
 //! deletions, parsers and conditions. Anything else becomes [`VrlStatement::Other`].
 
-use crate::events::segment;
+use crate::events::key_to_segment;
 
 /// The name of the wrapper around a parser that is called with `!`.
 const ABORT_ON_ERROR: &str = "!";
@@ -58,7 +58,7 @@ const SIGNS: &[&str] = &[
 const NESTING_MAX: usize = 50;
 
 /// Parses a program into statements with zero-based line numbers.
-pub(super) fn program(text: &str) -> Vec<(usize, VrlStatement)> {
+pub(super) fn parse_program(text: &str) -> Vec<(usize, VrlStatement)> {
     let tokens = lex(text);
     let mut statements = Vec::new();
     let mut begin = 0;
@@ -103,7 +103,7 @@ fn statement_continues(tokens: &[(VrlToken, usize)], at: usize) -> bool {
 }
 
 /// Parses a condition. Returns `None` for unsupported syntax.
-pub(super) fn condition(text: &str) -> Option<VrlExpr> {
+pub(super) fn parse_condition(text: &str) -> Option<VrlExpr> {
     let tokens: Vec<_> = lex(text)
         .into_iter()
         .filter(|(token, _)| *token != VrlToken::End)
@@ -129,7 +129,7 @@ fn lex(text: &str) -> Vec<(VrlToken, usize)> {
                 }
                 other => other,
             },
-            '.' => field(rest),
+            '.' => lex_field_path(rest),
             'r' | 's' if rest[1..].starts_with('\'') => lex_raw(rest),
             first if first.is_ascii_digit() => {
                 let end = rest.find(|character: char| {
@@ -144,7 +144,7 @@ fn lex(text: &str) -> Vec<(VrlToken, usize)> {
                 });
                 let end = end.unwrap_or(rest.len());
                 let (path, more) = if rest[end..].starts_with('.') {
-                    match field(&rest[end..]) {
+                    match lex_field_path(&rest[end..]) {
                         (Some(VrlToken::Field(path)), more) => (format!(".{path}"), more),
                         _ => (String::new(), 0),
                     }
@@ -242,7 +242,7 @@ fn compact_pattern(pattern: &str) -> String {
 }
 
 /// Lexes a path such as `.a."b.c"`, and returns it without the leading dot.
-fn field(text: &str) -> (Option<VrlToken>, usize) {
+fn lex_field_path(text: &str) -> (Option<VrlToken>, usize) {
     let mut path = String::new();
     let mut rest = &text[1..];
     loop {
@@ -255,7 +255,7 @@ fn field(text: &str) -> (Option<VrlToken>, usize) {
         if segment.is_empty() && rest.starts_with('"') {
             let (token, length) = lex_quoted(rest, 1);
             if let Some(VrlToken::Text(key)) = token {
-                path.push_str(&self::segment(&key));
+                path.push_str(&self::key_to_segment(&key));
             }
             rest = &rest[length..];
         }
@@ -299,11 +299,11 @@ impl<'a> VrlParser<'a> {
     }
 
     fn eat(&mut self, sign: &'static str) -> bool {
-        let there = self.peek() == Some(&VrlToken::Sign(sign));
-        if there {
+        let is_next = self.peek() == Some(&VrlToken::Sign(sign));
+        if is_next {
             self.next();
         }
-        there
+        is_next
     }
 
     fn is_done(&self) -> bool {
@@ -494,7 +494,7 @@ mod tests {
         let text = "# first\n.env = \"a\\\"b\"\n\ndel(.tag, .x)\n. |= parse_json!(string!(.message))\n\
                     p, err = parse_regex(.message, r'it\\'s (?P<a>\\d+)')\nif .a == 1 {\n  .b = 2\n}\n.c = .d ?? \
                     \"x\"; .\"e f\".g = 1_000\n.h = .i\n  || .j\n";
-        let found = program(text);
+        let found = parse_program(text);
 
         let lines: Vec<_> = found.iter().map(|(line, _)| *line).collect();
         assert_eq!(lines, [1, 3, 4, 5, 6, 9, 9, 10]);
@@ -551,7 +551,7 @@ mod tests {
 
     #[test]
     fn conditions_follow_precedence() {
-        let found = condition(".a == \"x\" && !exists(.b) || string!(.c) != \"y\"").unwrap();
+        let found = parse_condition(".a == \"x\" && !exists(.b) || string!(.c) != \"y\"").unwrap();
         let VrlExpr::Binary(left, "||", right) = found else {
             panic!("{found:?}");
         };
@@ -565,7 +565,7 @@ mod tests {
             ".a .b",
             &"(".repeat(9999),
         ] {
-            assert_eq!(condition(broken), None, "{broken}");
+            assert_eq!(parse_condition(broken), None, "{broken}");
         }
     }
 }

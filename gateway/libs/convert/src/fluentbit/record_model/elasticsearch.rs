@@ -7,8 +7,8 @@ use crate::{
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
-        statements::{StatementGroup, TAG, concat},
-        strings::{expression, literal},
+        statements::{StatementGroup, TAG, concat_strings},
+        strings::{alloy_expression, ottl_literal},
         time::output_format,
     },
     report::DiagnosticLevel,
@@ -64,7 +64,7 @@ pub(super) fn convert(
     let mut client = BlockBody::default();
     client.set(
         "endpoint",
-        expression(&(base_url(output, "9200") + output.text("path").unwrap_or_default())),
+        alloy_expression(&(base_url(output, "9200") + output.text("path").unwrap_or_default())),
     );
     if is_on(output, "aws_auth", false) {
         components.add("otelcol.auth.sigv4", label, build_signer(output));
@@ -94,10 +94,13 @@ fn build_signer(output: &Directive) -> BlockBody {
     }
 
     let mut signer = BlockBody::default();
-    signer.set("region", expression(output.required_text("aws_region")));
+    signer.set(
+        "region",
+        alloy_expression(output.required_text("aws_region")),
+    );
     signer.set(
         "service",
-        expression(output.text("aws_service_name").unwrap_or("es")),
+        alloy_expression(output.text("aws_service_name").unwrap_or("es")),
     );
     signer.block("assume_role", output.arguments(&[("aws_role_arn", "arn")]));
     signer.without_empty_blocks()
@@ -107,7 +110,7 @@ fn set_index(output: &Directive, group: &mut StatementGroup) {
     let index = if is_on(output, "logstash_format", false) {
         output.ignore("index", "`logstash_format` is on");
 
-        let prefix = group.variable(&[&literal(
+        let prefix = group.variable(&[&ottl_literal(
             output.text("logstash_prefix").unwrap_or("logstash"),
         )]);
         if let Some(key) = output.constant("logstash_prefix_key") {
@@ -120,8 +123,8 @@ fn set_index(output: &Directive, group: &mut StatementGroup) {
             group.set_if(&prefix, &custom, &format!(r#"{custom} != """#));
         }
 
-        let separator = literal(output.text("logstash_prefix_separator").unwrap_or("-"));
-        concat(vec![
+        let separator = ottl_literal(output.text("logstash_prefix_separator").unwrap_or("-"));
+        concat_strings(vec![
             prefix,
             separator,
             format_time(output, "time", "logstash_dateformat", "%Y.%m.%d"),
@@ -163,7 +166,7 @@ fn build_document(output: &Directive, group: &mut StatementGroup) {
     } else {
         "%L"
     };
-    let timestamp = concat(vec![
+    let timestamp = concat_strings(vec![
         format_time(output, "time", "time_key_format", "%FT%T"),
         format!(r#"RubyTime(time, ".{fraction}Z", "UTC")"#),
     ]);

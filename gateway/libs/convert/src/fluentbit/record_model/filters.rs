@@ -8,7 +8,7 @@ use super::{kubernetes, modify, multiline, outputs, parsers};
 use crate::fluentd::{
     ComponentList, NextInputs,
     directive::Directive,
-    statements::{StatementGroup, TAG, member},
+    statements::{StatementGroup, TAG, member_path},
 };
 
 /// Adds all filters before `exporters`. Records with a rewritten tag go to `restart`; without it,
@@ -22,7 +22,7 @@ pub(super) fn add_all(
     let mut next = exporters.to_vec();
     for filter in root.sections(&["filter"]).into_iter().rev() {
         let name = plugin_name(filter);
-        let label = components.unique(crate::body::label(&format!("{name}_filter")));
+        let label = components.unique(crate::body::block_label(&format!("{name}_filter")));
         let mut group = StatementGroup::default();
         group.condition = match_condition(filter);
 
@@ -95,7 +95,7 @@ fn convert_parser(root: &Directive, filter: &Directive, group: &mut StatementGro
     filter.ignore("unescape_key", "Fluent Bit ignores it too");
     let key = filter.required("key_name");
     let field = record_field(filter, "key_name", key);
-    let record = parsers::parse(root, filter, &field.path(), group);
+    let record = parsers::add_parse_statements(root, filter, &field.path(), group);
     let is_parsed = format!("{record} != nil");
 
     // With a record accessor, the key is treated like all other fields.
@@ -109,7 +109,7 @@ fn convert_parser(root: &Directive, filter: &Directive, group: &mut StatementGro
             r#"merge_maps({record}, body, "upsert") where {is_parsed}"#
         ));
     } else if preserves_key && !is_accessor {
-        group.set_if(&member(&record, key), &field.path(), &is_parsed);
+        group.set_if(&member_path(&record, key), &field.path(), &is_parsed);
     }
     group.set_if("body", &record, &is_parsed);
 }
@@ -125,7 +125,7 @@ fn convert_rewrite_tag(filter: &Directive, originals: &mut StatementGroup) -> St
     let keeps_original = originals.variable(&[]);
     for (key, rule) in filter.rules(&["rule"]) {
         let [field, pattern, template, keep] = split_words(rule);
-        let Some(keep) = crate::scalar::boolean(keep) else {
+        let Some(keep) = crate::scalar::parse_boolean(keep) else {
             filter.reject(
                 key,
                 "expected a field, a regular expression, a tag, and `true` or `false`",

@@ -7,8 +7,8 @@ use crate::{
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
-        statements::{StatementGroup, member},
-        strings::{expression, is_dynamic, literal},
+        statements::{StatementGroup, member_path},
+        strings::{alloy_expression, is_dynamic, ottl_literal},
     },
 };
 
@@ -32,7 +32,7 @@ pub(super) fn convert(
     ]
     .concat()
     {
-        group.push(format!("delete_key(body, {})", literal(key)));
+        group.push(format!("delete_key(body, {})", ottl_literal(key)));
     }
     group.drop_if("Len(body) == 0");
 
@@ -50,7 +50,7 @@ pub(super) fn convert(
     let mut endpoint = output.arguments(&[("tenantid", "tenant_id")]);
     endpoint.set(
         "url",
-        expression(
+        alloy_expression(
             output
                 .text("url")
                 .unwrap_or("http://localhost:3100/loki/api/v1/push"),
@@ -83,7 +83,7 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
         });
         match pair.filter(|(name, value)| !is_dynamic(name) && !value.contains('\\')) {
             Some((name, value)) => {
-                group.set(&member("attributes", name), &literal(value));
+                group.set(&member_path("attributes", name), &ottl_literal(value));
                 names.push(name.to_owned());
             }
             None => output.reject(
@@ -97,9 +97,9 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
         .into_iter()
         .filter(|key| label_name(key) == *key)
     {
-        let field = member("body", key);
+        let field = member_path("body", key);
         group.set_if(
-            &member("attributes", key),
+            &member_path("attributes", key),
             &format!(r#"Format("%v", [{field}])"#),
             &format!("{field} != nil"),
         );

@@ -9,7 +9,7 @@ use crate::{
     body::{BlockBody, quote},
     fluentd::{
         ComponentList, NextInputs, directive::Directive, http_output::add_basic_auth,
-        statements::StatementGroup, strings::expression,
+        statements::StatementGroup, strings::alloy_expression,
     },
     table::sorted_object,
 };
@@ -38,14 +38,14 @@ pub(super) fn convert_json(
 
     let date = format_date(output, "json_date_format", "double");
     let date_key = output.text("json_date_key").unwrap_or("date");
-    if crate::scalar::boolean(date_key) != Some(false) {
+    if crate::scalar::parse_boolean(date_key) != Some(false) {
         prepend_field(date_key, date, group);
     }
     group.set("body", "RubyJSON(body)");
 
     let mut body = BlockBody::default();
     body.set("framing", quote(framing));
-    body.set("content_type", expression(content_type));
+    body.set("content_type", alloy_expression(content_type));
     let url = build_url(output, output.text("uri").unwrap_or("/"));
     body.block("client", build_client(output, &url, label, components));
     components.add("otelcol.exporter.httplog", label, body)
@@ -90,7 +90,7 @@ pub(super) fn convert_otlp(
     let mut body = BlockBody::default();
     body.set(
         "logs_endpoint",
-        expression(&build_url(
+        alloy_expression(&build_url(
             output,
             output.text("logs_uri").unwrap_or("/v1/logs"),
         )),
@@ -152,13 +152,14 @@ fn build_client(
         "it only tunes Fluent Bit's client",
     );
     let mut client = output.arguments(&[("proxy", "proxy_url")]);
-    client.set("endpoint", expression(url));
+    client.set("endpoint", alloy_expression(url));
     client.set(
         "compression",
-        expression(output.text("compress").unwrap_or("none")),
+        alloy_expression(output.text("compress").unwrap_or("none")),
     );
 
-    let headers = list_headers(output).map(|[name, value]| (name.to_owned(), expression(value)));
+    let headers =
+        list_headers(output).map(|[name, value]| (name.to_owned(), alloy_expression(value)));
     client.set("headers", sorted_object(headers.collect()));
     add_basic_auth(
         label,

@@ -7,8 +7,8 @@ use crate::{
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
-        statements::{StatementGroup, TAG, concat, member},
-        strings::{expression, host_and_port, literal},
+        statements::{StatementGroup, TAG, concat_strings, member_path},
+        strings::{alloy_expression, host_and_port, ottl_literal},
     },
     report::DiagnosticLevel,
 };
@@ -24,7 +24,7 @@ pub(super) fn convert(
 ) {
     let name = plugin_name(input);
     let mut group = StatementGroup::default();
-    let tag = literal(input.text("tag").unwrap_or(&format!("{name}.{index}")));
+    let tag = ottl_literal(input.text("tag").unwrap_or(&format!("{name}.{index}")));
     match name.as_str() {
         "forward" if input.text("tag").is_none() => {}
         "http" => {
@@ -122,7 +122,10 @@ fn build_listener(input: &Directive, argument: &str, default_port: &str) -> Bloc
 
 fn convert_forward(input: &Directive, group: &mut StatementGroup) -> BlockBody {
     if let Some(prefix) = input.text("tag_prefix") {
-        group.set(TAG, &concat(vec![literal(prefix), TAG.to_owned()]));
+        group.set(
+            TAG,
+            &concat_strings(vec![ottl_literal(prefix), TAG.to_owned()]),
+        );
     }
     let mut body = build_listener(input, "endpoint", "24224");
     body.set("record_as_body", "true");
@@ -154,10 +157,10 @@ fn convert_tcp(input: &Directive, group: &mut StatementGroup) -> BlockBody {
 }
 
 fn convert_syslog(root: &Directive, input: &Directive, group: &mut StatementGroup) -> BlockBody {
-    let record = parsers::parse(root, input, "body", group);
+    let record = parsers::add_parse_statements(root, input, "body", group);
     group.fail_if(&format!("{record} == nil"));
     if let Some(key) = input.text("raw_message_key") {
-        group.set(&member(&record, key), "body");
+        group.set(&member_path(&record, key), "body");
     }
     group.set("body", &record);
 
@@ -198,7 +201,10 @@ fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
     group.set("body", "ParseJSON(body)");
     if let Some((prefix, suffix)) = input.text("tag").and_then(|tag| tag.split_once('*')) {
         let unit = group.variable(&[r#""unknown""#, r#"body["_SYSTEMD_UNIT"]"#]);
-        group.set(TAG, &concat(vec![literal(prefix), unit, literal(suffix)]));
+        group.set(
+            TAG,
+            &concat_strings(vec![ottl_literal(prefix), unit, ottl_literal(suffix)]),
+        );
     }
     for (setting, key) in [
         ("strip_underscores", r#"TrimPrefix(key, "_")"#),
@@ -211,7 +217,7 @@ fn convert_systemd(input: &Directive, group: &mut StatementGroup) -> BlockBody {
 
     let mut body = input.arguments(&[("path", "path")]);
     body.set("format_as_json", "true");
-    body.set("matches", expression(&matches.join(" ")));
+    body.set("matches", alloy_expression(&matches.join(" ")));
     if is_on(input, "read_from_tail", false) {
         input.report(
             DiagnosticLevel::Inexact,

@@ -11,8 +11,8 @@ use crate::{
         ComponentList, NextInputs,
         directive::Directive,
         kafka::{TOPIC, read_position, split_commas},
-        statements::{StatementGroup, member},
-        strings::{expression, literal},
+        statements::{StatementGroup, member_path},
+        strings::{alloy_expression, ottl_literal},
     },
 };
 
@@ -54,7 +54,7 @@ pub(super) fn convert_input(input: &Directive, group: &mut StatementGroup) -> Bl
     let mut body = build_client(input);
     body.set(
         "group_id",
-        expression(
+        alloy_expression(
             input
                 .text("rdkafka.group.id")
                 .or(input.text("group_id"))
@@ -76,7 +76,7 @@ pub(super) fn convert_input(input: &Directive, group: &mut StatementGroup) -> Bl
         ("rdkafka.heartbeat.interval.ms", "heartbeat_interval"),
     ] {
         if let Some(milliseconds) = input.text(key) {
-            body.set(argument, expression(&format!("{milliseconds}ms")));
+            body.set(argument, alloy_expression(&format!("{milliseconds}ms")));
         }
     }
     body.block("logs", logs);
@@ -108,7 +108,7 @@ pub(super) fn convert_output(
     group.set("body", "ToBytes(RubyJSON(body))");
 
     let mut logs = BlockBody::default();
-    logs.set("topic", expression(topics[0]));
+    logs.set("topic", alloy_expression(topics[0]));
     logs.set("encoding", quote("raw"));
     let mut producer = output.arguments(&[
         ("rdkafka.compression.codec", "compression"),
@@ -144,8 +144,8 @@ fn select_topic(output: &Directive, topics: &[&str], group: &mut StatementGroup)
         return false;
     };
 
-    let field = member("body", key);
-    let names: Vec<_> = topics.iter().copied().map(literal).collect();
+    let field = member_path("body", key);
+    let names: Vec<_> = topics.iter().copied().map(ottl_literal).collect();
     let mut condition = format!("ContainsValue({}, {field})", list(&names));
     if accepts_any {
         // Fluent Bit takes a prefix of the default topic for that topic.
@@ -155,7 +155,7 @@ fn select_topic(output: &Directive, topics: &[&str], group: &mut StatementGroup)
         );
     }
 
-    let target = member("attributes", TOPIC);
+    let target = member_path("attributes", TOPIC);
     group.set(&target, &names[0]);
     group.set_if(
         &target,
@@ -171,7 +171,7 @@ fn build_client(plugin: &Directive) -> BlockBody {
     body.set("brokers", split_commas(plugin.required_text("brokers")));
     body.set(
         "client_id",
-        expression(
+        alloy_expression(
             plugin
                 .text("rdkafka.client.id")
                 .or(plugin.text("client_id"))
@@ -224,12 +224,12 @@ fn build_authentication(plugin: &Directive) -> BlockBody {
             "rdkafka.sasl.mechanism",
             "expected `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`",
         ),
-        Some((_, mechanism)) => sasl.set("mechanism", expression(mechanism)),
+        Some((_, mechanism)) => sasl.set("mechanism", alloy_expression(mechanism)),
     }
     for name in ["username", "password"] {
         sasl.set(
             name,
-            expression(plugin.required_text(&format!("rdkafka.sasl.{name}"))),
+            alloy_expression(plugin.required_text(&format!("rdkafka.sasl.{name}"))),
         );
     }
 

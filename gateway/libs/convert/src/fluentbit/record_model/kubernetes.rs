@@ -5,7 +5,7 @@ use crate::{
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
-        statements::{StatementGroup, member},
+        statements::{StatementGroup, member_path},
     },
     report::DiagnosticLevel,
 };
@@ -44,7 +44,7 @@ pub(super) fn convert(
     let mut fields = StatementGroup::default();
     fields.condition = match_condition(filter);
     fields.set(
-        &member(POD, "docker_id"),
+        &member_path(POD, "docker_id"),
         r#"body["docker"]["container_id"]"#,
     );
     fields.push(format!(
@@ -95,7 +95,7 @@ fn merge_log(root: &Directive, filter: &Directive, group: &mut StatementGroup) {
         return filter.ignore("merge_* keep_log", "`merge_log` is off");
     }
 
-    let record = super::parsers::parse(root, filter, r#"body["log"]"#, group);
+    let record = super::parsers::add_parse_statements(root, filter, r#"body["log"]"#, group);
     if filter.text("merge_parser").is_none() {
         group.set(&record, r#"ParseJSON(body["log"], parse_ints=true)"#);
     }
@@ -109,7 +109,7 @@ fn merge_log(root: &Directive, filter: &Directive, group: &mut StatementGroup) {
         group.push(format!(r#"delete_key(body, "log") where {is_parsed}"#));
     }
     match filter.text("merge_log_key") {
-        Some(key) => group.set_if(&member("body", key), &record, &is_parsed),
+        Some(key) => group.set_if(&member_path("body", key), &record, &is_parsed),
         None => group.push(format!(
             r#"merge_maps(body, {record}, "upsert") where {is_parsed}"#
         )),

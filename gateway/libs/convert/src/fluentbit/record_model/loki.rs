@@ -7,8 +7,8 @@ use crate::{
     fluentd::{
         ComponentList, NextInputs,
         directive::Directive,
-        statements::{StatementGroup, member},
-        strings::{expression, is_dynamic, literal},
+        statements::{StatementGroup, member_path},
+        strings::{alloy_expression, is_dynamic, ottl_literal},
     },
 };
 
@@ -31,7 +31,9 @@ pub(super) fn convert(
         output.arguments(&[("tenant_id", "tenant_id"), ("bearer_token", "bearer_token")]);
     endpoint.set(
         "url",
-        expression(&(base_url(output, "3100") + output.text("uri").unwrap_or("/loki/api/v1/push"))),
+        alloy_expression(
+            &(base_url(output, "3100") + output.text("uri").unwrap_or("/loki/api/v1/push")),
+        ),
     );
     endpoint.block(
         "basic_auth",
@@ -72,9 +74,13 @@ fn set_labels(output: &Directive, group: &mut StatementGroup) -> Vec<String> {
             let value = if template.starts_with('$') {
                 expand_template(output, key, template, group)
             } else {
-                literal(template)
+                ottl_literal(template)
             };
-            group.set_if(&member(LABELS, &name), &value, &format!(r#"{value} != """#));
+            group.set_if(
+                &member_path(LABELS, &name),
+                &value,
+                &format!(r#"{value} != """#),
+            );
             if template.starts_with('$') && !template.starts_with("$TAG") {
                 deletions.push(record_field(output, key, template).deletion());
             }

@@ -3,12 +3,12 @@
 use super::settings::{field_matches, record_field, split_words};
 use crate::{
     body::quote,
-    events::escape,
+    events::escape_regex,
     fluentd::{
         directive::Directive,
         patterns::ruby_regex,
-        statements::{StatementGroup, member},
-        strings::{is_dynamic, literal},
+        statements::{StatementGroup, member_path},
+        strings::{is_dynamic, ottl_literal},
     },
 };
 
@@ -27,7 +27,7 @@ const OPERATIONS: [&str; 10] = [
 
 /// Adds a first field. If the record has the same key, its value wins, as in Fluent Bit's JSON.
 pub(super) fn prepend_field(key: &str, value: &str, group: &mut StatementGroup) {
-    let record = group.variable(&[&format!("{{{}: {value}}}", literal(key))]);
+    let record = group.variable(&[&format!("{{{}: {value}}}", ottl_literal(key))]);
     group.push(format!(r#"merge_maps({record}, body, "upsert")"#));
     group.set("body", &record);
 }
@@ -42,25 +42,25 @@ pub(super) fn convert_modify(filter: &Directive, group: &mut StatementGroup) {
     );
     group.condition = (!conditions.is_empty()).then(|| conditions.join(" and "));
 
-    let has = |key: &str| format!("ContainsValue(Keys(body), {})", literal(key));
-    let delete = |key: &str| format!("delete_key(body, {})", literal(key));
+    let has = |key: &str| format!("ContainsValue(Keys(body), {})", ottl_literal(key));
+    let delete = |key: &str| format!("delete_key(body, {})", ottl_literal(key));
     for (operation, rule) in filter.rules(&OPERATIONS) {
         let [key, value] = split_words(rule);
-        let field = member("body", key);
+        let field = member_path("body", key);
         match operation {
             "set" => {
                 group.push(delete(key));
-                group.set(&field, &literal(value));
+                group.set(&field, &ottl_literal(value));
             }
             "add" | "add_if_not_present" => {
-                group.set_if(&field, &literal(value), &format!("not {}", has(key)))
+                group.set_if(&field, &ottl_literal(value), &format!("not {}", has(key)))
             }
             "remove" => group.push(delete(key)),
             "remove_wildcard" => group.set(
                 "body",
                 &format!(
                     "Filter(body, (key, value) => not HasPrefix(key, {}))",
-                    literal(key)
+                    ottl_literal(key)
                 ),
             ),
             "remove_regex" => {
@@ -76,11 +76,14 @@ pub(super) fn convert_modify(filter: &Directive, group: &mut StatementGroup) {
                 if operation.ends_with("copy") {
                     group.push(format!(
                         r#"merge_maps(body, {{{}: {field}}}, "upsert") where {applies}"#,
-                        literal(value)
+                        ottl_literal(value)
                     ));
                 } else {
-                    let names =
-                        group.variable(&[&format!("{{{}: {}}}", literal(key), literal(value))]);
+                    let names = group.variable(&[&format!(
+                        "{{{}: {}}}",
+                        ottl_literal(key),
+                        ottl_literal(value)
+                    )]);
                     group.set_if(
                         "body",
                         &format!(
@@ -102,9 +105,9 @@ fn convert_condition(filter: &Directive, rule: &str) -> String {
     match kind.to_lowercase().as_str() {
         "key_exists" => exists,
         "key_does_not_exist" => format!("not {exists}"),
-        "key_value_equals" => format!("{exists} and {} == {}", field.path(), literal(value)),
+        "key_value_equals" => format!("{exists} and {} == {}", field.path(), ottl_literal(value)),
         "key_value_does_not_equal" => {
-            format!("{exists} and {} != {}", field.path(), literal(value))
+            format!("{exists} and {} != {}", field.path(), ottl_literal(value))
         }
         "key_value_matches" => matches(),
         "key_value_does_not_match" => format!("{exists} and not {}", matches()),
@@ -126,8 +129,8 @@ fn match_keys(filter: &Directive, settings: &[&str]) -> Option<String> {
             filter.reject(setting, "substitute the variable");
         }
         patterns.push(match key.strip_suffix('*') {
-            Some(prefix) => format!("^{}", escape(prefix)),
-            None => format!("^{}$", escape(key)),
+            Some(prefix) => format!("^{}", escape_regex(prefix)),
+            None => format!("^{}$", escape_regex(key)),
         });
     }
     (!patterns.is_empty()).then(|| patterns.join("|"))
@@ -148,10 +151,10 @@ pub(super) fn convert_record_modifier(filter: &Directive, group: &mut StatementG
 
     for (_, rule) in filter.rules(&["record"]) {
         let [key, value] = split_words(rule);
-        group.set(&member("body", key), &literal(value));
+        group.set(&member_path("body", key), &ottl_literal(value));
     }
     if let Some(key) = filter.text("uuid_key") {
-        group.set(&member("body", key), "UUID()");
+        group.set(&member_path("body", key), "UUID()");
     }
     group.drop_if("Len(body) == 0");
 }
@@ -160,9 +163,9 @@ pub(super) fn convert_nest(filter: &Directive, group: &mut StatementGroup) {
     let parent = filter
         .text("nested_under")
         .unwrap_or_else(|| filter.required_text("nest_under"));
-    let field = member("body", parent);
-    let removed = literal(filter.text("remove_prefix").unwrap_or_default());
-    let added = literal(
+    let field = member_path("body", parent);
+    let removed = ottl_literal(filter.text("remove_prefix").unwrap_or_default());
+    let added = ottl_literal(
         filter
             .text("add_prefix")
             .or(filter.text("prefix_with"))
@@ -182,7 +185,7 @@ pub(super) fn convert_nest(filter: &Directive, group: &mut StatementGroup) {
             let lifted = group.variable(&[&rename(&field)]);
             group.push(format!(
                 "delete_key(body, {}) where IsMap({field})",
-                literal(parent)
+                ottl_literal(parent)
             ));
             group.push(format!(r#"merge_maps(body, {lifted}, "upsert")"#));
         }

@@ -11,8 +11,8 @@ use crate::{
         ComponentList, NextInputs,
         archives::ordered_queue,
         directive::Directive,
-        statements::{StatementGroup, TAG, concat, member},
-        strings::{expression, host_and_port},
+        statements::{StatementGroup, TAG, concat_strings, member_path},
+        strings::{alloy_expression, host_and_port},
         time::output_format,
     },
     report::DiagnosticLevel,
@@ -78,7 +78,7 @@ pub(super) fn convert(
     logs.set("context", quote("log"));
     logs.set(
         "conditions",
-        list(&[expression(&format!("not {condition}"))]),
+        list(&[alloy_expression(&format!("not {condition}"))]),
     );
     let mut filter = BlockBody::default();
     filter.block("log_conditions", logs);
@@ -146,7 +146,7 @@ fn convert_file(output: &Directive, group: &mut StatementGroup) -> BlockBody {
     }
 
     let mut body = BlockBody::default();
-    body.set("path", expression(&path));
+    body.set("path", alloy_expression(&path));
     if file.is_empty() {
         body.set("path_attribute", quote("fluent.tag"));
     }
@@ -170,7 +170,7 @@ fn fill_template(template: &str, group: &mut StatementGroup) {
         if key == "time" {
             group.set(&value, r#"RubyTime(time, "%s.%6N")"#);
         } else {
-            let field = member("body", key);
+            let field = member_path("body", key);
             group.set_if(
                 &value,
                 &format!("RubyString({field})"),
@@ -184,7 +184,7 @@ fn fill_template(template: &str, group: &mut StatementGroup) {
         }
         parts.extend([quote(text), value]);
     }
-    group.set("body", &concat(parts));
+    group.set("body", &concat_strings(parts));
 }
 
 /// The expression for the event's time in the format that the setting `key` names.
@@ -212,7 +212,7 @@ fn convert_s3(output: &Directive, group: &mut StatementGroup) -> BlockBody {
     output.report(DiagnosticLevel::Inexact, "an object's key has the minute of its records and ends in a UUID, whereas Fluent Bit uses the time of the first record and a short random string");
     let date = format_date(output, "json_date_format", "iso8601");
     let date_key = output.text("json_date_key").unwrap_or("date");
-    if crate::scalar::boolean(date_key) != Some(false) {
+    if crate::scalar::parse_boolean(date_key) != Some(false) {
         prepend_field(date_key, date, group);
     }
     group.set("body", "RubyJSON(body)");
@@ -225,10 +225,13 @@ fn convert_s3(output: &Directive, group: &mut StatementGroup) -> BlockBody {
         ("content_type", "content_type"),
     ]);
     set_object_key(output, group, &mut body);
-    body.set("s3_bucket", expression(output.required_text("bucket")));
+    body.set(
+        "s3_bucket",
+        alloy_expression(output.required_text("bucket")),
+    );
     body.set(
         "region",
-        expression(output.text("region").unwrap_or("us-east-1")),
+        alloy_expression(output.text("region").unwrap_or("us-east-1")),
     );
     body.set(
         "s3_force_path_style",
@@ -289,8 +292,11 @@ fn set_object_key(output: &Directive, group: &mut StatementGroup, body: &mut Blo
             output_format(output, KEY, text)
         ));
     }
-    group.set(&member("attributes", PATH_ATTRIBUTE), &concat(parts));
-    body.set("path", expression(fixed));
+    group.set(
+        &member_path("attributes", PATH_ATTRIBUTE),
+        &concat_strings(parts),
+    );
+    body.set("path", alloy_expression(fixed));
     body.set("path_attribute", quote(PATH_ATTRIBUTE));
 }
 
@@ -339,12 +345,15 @@ fn convert_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBody {
     let mut client = BlockBody::default();
     client.set(
         "endpoint",
-        expression(&(base_url(output, "8088") + "/services/collector/event")),
+        alloy_expression(&(base_url(output, "8088") + "/services/collector/event")),
     );
     client.block("tls", client_tls(output));
     let mut splunk =
         output.arguments(&[("event_index", "index"), ("event_sourcetype", "sourcetype")]);
-    splunk.set("token", expression(output.required_text("splunk_token")));
+    splunk.set(
+        "token",
+        alloy_expression(output.required_text("splunk_token")),
+    );
 
     let mut body = BlockBody::default();
     body.block("client", client);
@@ -368,12 +377,12 @@ fn convert_raw_splunk(output: &Directive, group: &mut StatementGroup) -> BlockBo
     let mut client = BlockBody::default();
     client.set(
         "endpoint",
-        expression(&(base_url(output, "8088") + "/services/collector/event")),
+        alloy_expression(&(base_url(output, "8088") + "/services/collector/event")),
     );
     client.set("compression", quote("none"));
     client.set(
         "headers",
-        crate::body::object(&[("Authorization".to_owned(), expression(&credentials))]),
+        crate::body::object(&[("Authorization".to_owned(), alloy_expression(&credentials))]),
     );
     client.block("tls", client_tls(output));
 

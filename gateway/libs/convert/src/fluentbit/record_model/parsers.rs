@@ -16,7 +16,7 @@ const UNDEFINED_PARSER: &str = "no readable file defines this parser; copy Fluen
 
 /// Parses `source` with the first of the plugin's parsers that matches, and sets the event's time.
 /// Returns a variable with the record, which is nil if none matches.
-pub(super) fn parse(
+pub(super) fn add_parse_statements(
     root: &Directive,
     plugin: &Directive,
     source: &str,

@@ -76,7 +76,7 @@ pub(super) fn read(text: &str, files: &mut IncludedFiles<'_>) -> Result<Directiv
 impl SectionReader<'_, '_> {
     fn read_file(&mut self, first_line: usize, text: &str) -> Result<(), SyntaxError> {
         let text = text.trim_start_matches('\u{feff}');
-        if classic::is(text) {
+        if classic::is_classic_format(text) {
             self.read_classic(first_line, text)
         } else {
             self.read_yaml(&crate::yaml::read(&("\n".repeat(first_line - 1) + text))?)
@@ -114,7 +114,7 @@ impl SectionReader<'_, '_> {
                 continue;
             }
 
-            let (key, value) = classic::pair(content);
+            let (key, value) = classic::split_name_and_value(content);
             if let Some((name, _)) = content
                 .strip_prefix('[')
                 .and_then(|rest| rest.split_once(']'))

@@ -5,8 +5,8 @@ use crate::{
     fluentd::{
         directive::Directive,
         patterns::ruby_regex,
-        statements::{RecordField, StatementGroup, TAG, concat, tag_part},
-        strings::{is_dynamic, literal},
+        statements::{RecordField, StatementGroup, TAG, concat_strings, tag_part},
+        strings::{is_dynamic, ottl_literal},
     },
     report::DiagnosticLevel,
 };
@@ -29,7 +29,7 @@ pub(super) fn reject_plugin(plugin: &Directive, alternative: &str) {
 pub(super) fn is_on(plugin: &Directive, key: &str, default: bool) -> bool {
     plugin
         .constant(key)
-        .map_or(Some(default), crate::scalar::boolean)
+        .map_or(Some(default), crate::scalar::parse_boolean)
         .unwrap_or_else(|| {
             plugin.reject(key, "expected `on` or `off`");
             default
@@ -116,7 +116,7 @@ pub(super) fn expand_template(
     group: &mut StatementGroup,
 ) -> String {
     let mut pieces = template.split('$');
-    let mut parts = vec![literal(pieces.next().unwrap_or_default())];
+    let mut parts = vec![ottl_literal(pieces.next().unwrap_or_default())];
     for piece in pieces {
         let mut in_brackets = false;
         let end = piece.find(|character| {
@@ -136,9 +136,9 @@ pub(super) fn expand_template(
             None if accessor == "TAG" => TAG.to_owned(),
             None => record_field(plugin, key, accessor).path(),
         };
-        parts.extend([group.stringify(&value), literal(text)]);
+        parts.extend([group.stringify(&value), ottl_literal(text)]);
     }
-    concat(parts)
+    concat_strings(parts)
 }
 
 /// The condition for the tags of a filter or output, or `None` if it applies to all.
@@ -152,7 +152,10 @@ pub(super) fn match_condition(plugin: &Directive) -> Option<String> {
     match plugin.constant("match") {
         Some("*" | "**") => return None,
         Some(wildcard) => {
-            let parts: Vec<_> = wildcard.split('*').map(crate::events::escape).collect();
+            let parts: Vec<_> = wildcard
+                .split('*')
+                .map(crate::events::escape_regex)
+                .collect();
             patterns.push(format!("^{}$", parts.join(".*")));
         }
         None if patterns.is_empty() && plugin.name == "output" => {

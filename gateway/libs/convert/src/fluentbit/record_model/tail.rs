@@ -9,8 +9,8 @@ use crate::{
     fluentd::{
         directive::Directive,
         patterns::ruby_regex,
-        statements::{StatementGroup, TAG, concat, member},
-        strings::{expression, literal},
+        statements::{StatementGroup, TAG, concat_strings, member_path},
+        strings::{alloy_expression, ottl_literal},
     },
     report::DiagnosticLevel,
 };
@@ -55,12 +55,12 @@ pub(super) fn convert(
 
     let operators = join_lines(root, input);
     let record = if operators.is_empty() {
-        parsers::parse(root, input, "body", group)
+        parsers::add_parse_statements(root, input, "body", group)
     } else {
         input.ignore("parser", "the multiline parser replaces it");
         body.set(
             "operators",
-            crate::filebeat::operators::expression(&operators.into()),
+            crate::filebeat::operators::json_to_expression(&operators.into()),
         );
         group.set(
             "time_unix_nano",
@@ -70,7 +70,10 @@ pub(super) fn convert(
     };
     group.set(
         "body",
-        &format!("{{{}: body}}", literal(input.text("key").unwrap_or("log"))),
+        &format!(
+            "{{{}: body}}",
+            ottl_literal(input.text("key").unwrap_or("log"))
+        ),
     );
     group.set_if("body", &record, &format!("IsMap({record})"));
 
@@ -90,14 +93,14 @@ fn select_files(input: &Directive) -> BlockBody {
     // glob(3) has no recursive wildcard.
     let include: Vec<_> = paths
         .iter()
-        .map(|path| expression(&path.replace("**", "*")))
+        .map(|path| alloy_expression(&path.replace("**", "*")))
         .collect();
     body.set("include", list(&include));
 
     // In an exclusion, a wildcard also matches slashes.
     let mut exclude: Vec<_> = split_list(input.text("exclude_path").unwrap_or_default())
         .into_iter()
-        .map(|pattern| expression(&pattern.replace("**", "*").replace('*', "{*,*/**/*}")))
+        .map(|pattern| alloy_expression(&pattern.replace("**", "*").replace('*', "{*,*/**/*}")))
         .collect();
     if !paths
         .iter()
@@ -138,12 +141,12 @@ fn capture_tag(input: &Directive, pattern: &str, group: &mut StatementGroup) {
         let Some((name, text)) = piece.split_once('>') else {
             return input.reject("tag", "a `<` is not closed");
         };
-        let capture = member(&captures, name);
+        let capture = member_path(&captures, name);
         let value = group.variable(&[r#""_""#]);
         group.set_if(&value, &capture, &format!(r#"{capture} != """#));
         parts.extend([value, quote(text)]);
     }
-    group.set(TAG, &concat(parts));
+    group.set(TAG, &concat_strings(parts));
 }
 
 /// A `*` in the tag stands for the file's path, with dots for slashes.
@@ -151,10 +154,10 @@ fn expand_tag(input: &Directive, group: &mut StatementGroup) {
     if let Some((prefix, suffix)) = input.text("tag").and_then(|tag| tag.split_once('*')) {
         group.set(
             TAG,
-            &concat(vec![
-                literal(prefix),
+            &concat_strings(vec![
+                ottl_literal(prefix),
                 FILE_PATH.to_owned(),
-                literal(&suffix.replace('*', "")),
+                ottl_literal(&suffix.replace('*', "")),
             ]),
         );
         group.push(format!(r#"replace_pattern({TAG}, "[/:.]+", ".")"#));

@@ -44,15 +44,15 @@ const SPANS: &[FieldMapping] = &[
     unsupported("libraries", OLD_FILTER),
 ];
 
-pub(super) fn metrics(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
+pub(super) fn convert_metrics(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
     set_conditions(converter, METRICS, lists, "metric", body);
 }
 
-pub(super) fn logs(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
+pub(super) fn convert_logs(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
     set_conditions(converter, LOGS, lists, "log_record", body);
 }
 
-pub(super) fn spans(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
+pub(super) fn convert_spans(converter: &mut Converter, lists: &YamlNode, body: &mut BlockBody) {
     set_conditions(converter, SPANS, lists, "span", body);
 }
 

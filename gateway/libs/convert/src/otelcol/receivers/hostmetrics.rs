@@ -1,6 +1,6 @@
 //! Converts the `hostmetrics` receiver.
 
-use super::scraping::{SCHEDULE, switches};
+use super::scraping::{SCHEDULE, merge_enabled_flags};
 use crate::{
     body::BlockBody,
     table::{
@@ -27,8 +27,8 @@ fn convert_scrapers(converter: &mut Converter, receiver: &YamlNode, body: &mut B
         .iter()
         .map(|entry| &entry.value)
         .collect();
-    switches(converter, &each, "metrics", body);
-    switches(converter, &each, "resource_attributes", body);
+    merge_enabled_flags(converter, &each, "metrics", body);
+    merge_enabled_flags(converter, &each, "resource_attributes", body);
     body.append(converter.convert(SCRAPERS, scrapers));
 }
 

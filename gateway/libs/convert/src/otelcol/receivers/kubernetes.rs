@@ -3,7 +3,7 @@
 use super::scraping::{SCRAPER, TLS_FILES};
 use crate::{
     body::{BlockBody, GeneratedBlock},
-    otelcol::{ComponentSource, parts},
+    otelcol::{ComponentSource, split_id},
     prometheus::template_jobs::reject_discovery,
     table::{
         Converter, FieldMapping, also, any, block, blocks, boolean, custom, duration, elsewhere,
@@ -206,7 +206,7 @@ fn convert_templates(converter: &mut Converter, creator: &YamlNode, body: &mut B
             converter.report.error(entry.line, message);
         }
         if !matches!(
-            parts(&entry.key).0.replace('_', "").as_str(),
+            split_id(&entry.key).0.replace('_', "").as_str(),
             "filelog"
                 | "httpcheck"
                 | "nginx"
@@ -270,7 +270,7 @@ const OBSERVER: &[FieldMapping] = &[
 ];
 
 /// Inlines the `k8s_observer` extension that a `receiver_creator` watches.
-pub(super) fn observer(
+pub(super) fn inline_observer(
     converter: &mut Converter,
     source: &ComponentSource<'_>,
     body: &mut BlockBody,
@@ -281,7 +281,9 @@ pub(super) fn observer(
     }
 
     let name = match settings.get("watch_observers").map(YamlNode::elements) {
-        Some([name]) => name.text().filter(|name| parts(name).0 == "k8s_observer"),
+        Some([name]) => name
+            .text()
+            .filter(|name| split_id(name).0 == "k8s_observer"),
         _ => None,
     };
     match name.and_then(|name| source.root.get("extensions")?.entry(name)) {

@@ -1,7 +1,7 @@
 //! Converts the receivers that read log lines from files, sockets and the journal.
 
 use crate::{
-    otelcol::transport::{SERVER_TLS, refer},
+    otelcol::transport::{SERVER_TLS, set_extension_handler},
     table::{
         FieldMapping, also, any, block, blocks, boolean, bytes, custom, duration, ignored, map,
         moved, number, text, texts, unsupported,
@@ -58,7 +58,7 @@ pub(super) const FILELOG: &[FieldMapping] = &[
     also(ENTRIES),
     RETRY,
     custom("storage", |converter, receiver, body| {
-        refer(converter, receiver.get("storage"), "storage", body);
+        set_extension_handler(converter, receiver.get("storage"), "storage", body);
     }),
 ];
 

@@ -19,10 +19,10 @@ pub(super) const SCHEDULE: &[FieldMapping] = &[
 pub(super) const SCRAPER: &[FieldMapping] = &[
     also(SCHEDULE),
     custom("metrics", |converter, receiver, body| {
-        switches(converter, &[receiver], "metrics", body)
+        merge_enabled_flags(converter, &[receiver], "metrics", body)
     }),
     custom("resource_attributes", |converter, receiver, body| {
-        switches(converter, &[receiver], "resource_attributes", body)
+        merge_enabled_flags(converter, &[receiver], "resource_attributes", body)
     }),
 ];
 
@@ -38,7 +38,7 @@ const SWITCH: &[FieldMapping] = &[
 ];
 
 /// Merges the `NAME: {enabled: BOOL}` entries under `key` in all `parents` into one map.
-pub(super) fn switches(
+pub(super) fn merge_enabled_flags(
     converter: &mut Converter,
     parents: &[&YamlNode],
     key: &str,

@@ -1,6 +1,6 @@
 //! Converts Promtail's inputs for message brokers and cloud services.
 
-use super::{MISSING, connect, servers};
+use super::{MISSING, connect_source, convert_servers};
 use crate::{
     body::{BlockBody, list, quote},
     http_client::TLS,
@@ -101,7 +101,7 @@ fn convert_kafka(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let mut source = converter
         .convert(KAFKA, &kafka.value)
         .without_empty_blocks();
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
     job.push(COMPONENT, source);
 }
 
@@ -134,7 +134,7 @@ fn event_hubs(job: &mut JobConversion<'_>, converter: &mut Converter) {
         converter.report.inexact(rule.line, message);
     }
 
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
 
     let mut authentication = BlockBody::default();
     authentication.set("mechanism", quote("connection_string"));
@@ -168,7 +168,7 @@ fn convert_cloudflare(job: &mut JobConversion<'_>, converter: &mut Converter) {
     if let Some(rules) = rules.filter(|rules| !rules.elements().is_empty()) {
         let mut relabel = BlockBody::default();
         relabel.set("forward_to", receivers);
-        relabel::rules(converter, rules, &mut relabel);
+        relabel::convert_rules(converter, rules, &mut relabel);
         job.push("loki.relabel", relabel);
         receivers = list(&[format!("loki.relabel.{}.receiver", job.label)]);
     }
@@ -186,13 +186,13 @@ fn convert_gcplog(job: &mut JobConversion<'_>, converter: &mut Converter) {
     let mut target = converter.convert(GCPLOG, &gcplog.value);
     if converter.constant(&gcplog.value, "subscription_type") == "push" {
         target.append(converter.part(PUSH, &gcplog.value));
-        servers(converter, &gcplog.value, &mut target);
+        convert_servers(converter, &gcplog.value, &mut target);
         source.block("push", target);
     } else {
         target.append(converter.part(PULL, &gcplog.value));
         source.block("pull", target);
     }
-    connect(job, converter, &mut source);
+    connect_source(job, converter, &mut source);
     job.push(COMPONENT, source);
 }
 
@@ -203,7 +203,7 @@ fn convert_heroku(job: &mut JobConversion<'_>, converter: &mut Converter) {
         return;
     };
     let mut source = converter.convert(HEROKU, &heroku.value);
-    servers(converter, &heroku.value, &mut source);
-    connect(job, converter, &mut source);
+    convert_servers(converter, &heroku.value, &mut source);
+    connect_source(job, converter, &mut source);
     job.push(COMPONENT, source);
 }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{convert_settings, duration};
+use super::{convert_settings, parse_seconds};
 use crate::{
-    body::{BlockBody, label, list, quote},
-    events::{self, choice, escape},
+    body::{BlockBody, block_label, list, quote},
+    events::{self, escape_regex, filter_rule},
     table::{
         Converter, FieldKind, FieldMapping, elsewhere, ignored, inexact, number, sorted_object,
         text, texts, unsupported,
     },
-    vector::{VectorTopology, block},
+    vector::{VectorTopology, labeled_block},
     wiring::DataModel,
     yaml::{MapEntry, YamlNode},
 };
@@ -27,7 +27,7 @@ fn add_log_source(
     vector
         .wiring
         .sources
-        .push(block(component, &source.key, body));
+        .push(labeled_block(component, &source.key, body));
 }
 
 /// A component with rules that others refer to.
@@ -46,8 +46,8 @@ fn add_relabel(
         vector
             .wiring
             .sources
-            .push(block("loki.relabel", &source.key, relabel));
-        let rules = format!("loki.relabel.{}.rules", label(&source.key));
+            .push(labeled_block("loki.relabel", &source.key, relabel));
+        let rules = format!("loki.relabel.{}.rules", block_label(&source.key));
         body.set("relabel_rules", rules);
     }
 }
@@ -55,7 +55,7 @@ fn add_relabel(
 /// Builds a regular expression that matches any of the strings.
 fn one_of(node: &YamlNode) -> String {
     let texts = node.elements().iter().filter_map(YamlNode::text);
-    texts.map(escape).collect::<Vec<_>>().join("|")
+    texts.map(escape_regex).collect::<Vec<_>>().join("|")
 }
 
 /// Reports the settings that rename a source's fields or change how its lines are assembled.
@@ -73,7 +73,11 @@ fn require_defaults(converter: &mut Converter, source: &MapEntry) {
     }
 }
 
-pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+pub(super) fn convert_file(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("include"),
         elsewhere("exclude"),
@@ -161,7 +165,7 @@ pub(super) fn files(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
     let mut matching = BlockBody::default();
     matching.set("enabled", "true");
     let age = ["ignore_older_secs", "ignore_older"].map(|key| source.value.text_of(key));
-    if let Some(age) = age.iter().find_map(|age| duration(age)) {
+    if let Some(age) = age.iter().find_map(|age| parse_seconds(age)) {
         matching.set("ignore_older_than", quote(&syntax::format_duration(age)));
     }
     body.block("file_match", matching);
@@ -206,7 +210,7 @@ fn add_file_source(
         return add_log_source(vector, "loki.source.file", source, body);
     }
 
-    let name = label(&source.key);
+    let name = block_label(&source.key);
     body.set(
         "forward_to",
         list(&[format!("loki.process.{name}.receiver")]),
@@ -214,7 +218,7 @@ fn add_file_source(
     vector
         .wiring
         .sources
-        .push(block("loki.source.file", &source.key, body));
+        .push(labeled_block("loki.source.file", &source.key, body));
     add_log_source(vector, "loki.process", source, stages);
 }
 
@@ -244,7 +248,11 @@ pub(super) const POD_FIELDS: &[(&str, &str)] = &[
     ("host", "__meta_kubernetes_pod_node_name"),
 ];
 
-pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+pub(super) fn convert_kubernetes_logs(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("extra_label_selector"),
         elsewhere("extra_field_selector"),
@@ -310,12 +318,12 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
     }
 
     // As in Vector, a pod can exclude itself with this label.
-    let mut rules = vec![choice(
+    let mut rules = vec![filter_rule(
         "__meta_kubernetes_pod_label_vector_dev_exclude",
         "true",
         "drop",
     )];
-    rules.extend(events::rules(&vector.read, POD_FIELDS));
+    rules.extend(events::field_relabel_rules(&vector.read, POD_FIELDS));
     for start in vector.pod_labels().collect::<BTreeSet<_>>() {
         let mut rule = BlockBody::default();
         rule.set("action", quote("labelmap"));
@@ -327,7 +335,8 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
         rules.push(rule);
     }
 
-    let targets = events::pods(&mut vector.wiring, &source.key, &node, selector, rules);
+    let targets =
+        events::add_pod_discovery(&mut vector.wiring, &source.key, &node, selector, rules);
     for key in ["include_paths_glob_patterns", "exclude_paths_glob_patterns"] {
         if let Some(entry) = source.value.entry(key) {
             let message = format!(
@@ -348,7 +357,7 @@ pub(super) fn pods(vector: &mut VectorTopology<'_>, converter: &mut Converter, s
     add_file_source(vector, converter, source, body, stages);
 }
 
-pub(super) fn journal(
+pub(super) fn convert_journald(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -382,7 +391,7 @@ pub(super) fn journal(
 
     let mut body = convert_settings(converter, FIELDS, source);
 
-    let whole = |unit: &str| {
+    let full_unit_name = |unit: &str| {
         if unit.contains('.') {
             unit.to_owned()
         } else {
@@ -397,7 +406,7 @@ pub(super) fn journal(
             .map(YamlNode::elements)
             .unwrap_or_default();
         let units = units.iter().filter_map(YamlNode::text);
-        matches.extend(units.map(|unit| format!("_SYSTEMD_UNIT={}", whole(unit))));
+        matches.extend(units.map(|unit| format!("_SYSTEMD_UNIT={}", full_unit_name(unit))));
     }
     let fields = source.value.get("include_matches").map(YamlNode::entries);
     for field in fields.unwrap_or_default() {
@@ -438,18 +447,20 @@ pub(super) fn journal(
         .map(|(path, meta)| (path.as_str(), meta.as_str()))
         .collect();
     meta.push(("host", "__journal__hostname"));
-    let mut rules = events::rules(&vector.read, &meta);
+    let mut rules = events::field_relabel_rules(&vector.read, &meta);
     if let Some(units) = source.value.get("exclude_units") {
         let units = units.elements().iter().filter_map(YamlNode::text);
-        let units: Vec<_> = units.map(|unit| escape(&whole(unit))).collect();
-        rules.push(choice(UNIT, &units.join("|"), "drop"));
+        let units: Vec<_> = units
+            .map(|unit| escape_regex(&full_unit_name(unit)))
+            .collect();
+        rules.push(filter_rule(UNIT, &units.join("|"), "drop"));
     }
 
     add_relabel(vector, source, rules, &mut body);
     add_log_source(vector, "loki.source.journal", source, body);
 }
 
-pub(super) fn docker(
+pub(super) fn convert_docker_logs(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -486,7 +497,7 @@ pub(super) fn docker(
     convert_settings(converter, FIELDS, source);
     require_defaults(converter, source);
 
-    let key = label(&source.key);
+    let key = block_label(&source.key);
     let host = match source.value.get("docker_host") {
         Some(host) => converter.text(host),
         None => quote("unix:///var/run/docker.sock"),
@@ -502,7 +513,7 @@ pub(super) fn docker(
     vector
         .wiring
         .sources
-        .push(block("discovery.docker", &source.key, discovery));
+        .push(labeled_block("discovery.docker", &source.key, discovery));
 
     let mut targets = format!("discovery.docker.{key}.targets");
     let mut choices = Vec::new();
@@ -529,7 +540,7 @@ pub(super) fn docker(
         vector
             .wiring
             .sources
-            .push(block("discovery.relabel", &source.key, relabel));
+            .push(labeled_block("discovery.relabel", &source.key, relabel));
         targets = format!("discovery.relabel.{key}.output");
     }
 
@@ -540,9 +551,9 @@ pub(super) fn docker(
         body.set("labels", "{ host = constants.hostname }");
     }
 
-    let mut rules = events::rules(&vector.read, META);
+    let mut rules = events::field_relabel_rules(&vector.read, META);
     if vector.read.contains("container_name") {
-        let mut rule = events::rule(NAME, "container_name");
+        let mut rule = events::copy_label_rule(NAME, "container_name");
         // Docker's names start with a slash.
         rule.set("regex", quote("/?(.*)"));
         rules.push(rule);
@@ -556,7 +567,7 @@ pub(super) fn docker(
     add_log_source(vector, "loki.source.docker", source, body);
 }
 
-pub(super) fn syslog(
+pub(super) fn convert_syslog(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -596,12 +607,16 @@ pub(super) fn syslog(
 
     let mut body = BlockBody::default();
     body.block("listener", listener);
-    let rules = events::rules(&vector.read, META);
+    let rules = events::field_relabel_rules(&vector.read, META);
     add_relabel(vector, source, rules, &mut body);
     add_log_source(vector, "loki.source.syslog", source, body);
 }
 
-pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+pub(super) fn convert_kafka(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
     const FIELDS: &[FieldMapping] = &[
         elsewhere("bootstrap_servers"),
         text("group_id"),
@@ -650,7 +665,7 @@ pub(super) fn kafka(vector: &mut VectorTopology<'_>, converter: &mut Converter, 
         converter.report.inexact(source.line, message);
     }
 
-    let rules = events::rules(&vector.read, META);
+    let rules = events::field_relabel_rules(&vector.read, META);
     add_relabel(vector, source, rules, &mut body);
     add_log_source(vector, "loki.source.kafka", source, body);
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{convert_settings, duration};
+use super::{convert_settings, parse_seconds};
 use crate::{
-    body::{BlockBody, label, list, quote},
+    body::{BlockBody, block_label, list, quote},
     report::DiagnosticLevel,
     table::{
         Converter, FieldMapping, also, boolean, custom, elsewhere, ignored, texts_map, unsupported,
     },
-    vector::{VectorTopology, block, sinks},
+    vector::{VectorTopology, labeled_block, sinks},
     wiring::{self, DataModel},
     yaml::{MapEntry, YamlNode},
 };
@@ -29,17 +29,17 @@ fn add_scrape(
     body.set("targets", targets);
     let receivers = vector.receivers(&source.key, "", DataModel::Series);
     body.set("forward_to", list(&receivers));
-    let time = |key| duration(source.value.text_of(key));
+    let time = |key| parse_seconds(source.value.text_of(key));
     // This is Vector's default interval.
     let interval = time("scrape_interval_secs").unwrap_or(Duration::from_secs(15));
-    wiring::interval(interval, time("scrape_timeout_secs"), &mut body);
+    wiring::set_scrape_interval(interval, time("scrape_timeout_secs"), &mut body);
     vector
         .wiring
         .sources
-        .push(block("prometheus.scrape", &source.key, body));
+        .push(labeled_block("prometheus.scrape", &source.key, body));
 }
 
-pub(super) fn scrape(
+pub(super) fn convert_scrape(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -48,8 +48,8 @@ pub(super) fn scrape(
         elsewhere("endpoints"),
         also(INTERVALS),
         boolean("honor_labels"),
-        custom("auth", sinks::auth),
-        custom("tls", sinks::tls),
+        custom("auth", sinks::convert_auth),
+        custom("tls", sinks::convert_tls),
         texts_map("query").named("params"),
         elsewhere("instance_tag"),
         unsupported(
@@ -76,7 +76,7 @@ pub(super) fn scrape(
         .map(YamlNode::elements)
         .unwrap_or_default()
     {
-        targets.extend(wiring::target(
+        targets.extend(wiring::url_to_target(
             converter,
             url.line,
             url.text().unwrap_or_default(),
@@ -89,11 +89,15 @@ pub(super) fn scrape(
 const NAMES: &str =
     "the metrics have different names in Corten; update the dashboards and alerts that use them";
 
-pub(super) fn host(vector: &mut VectorTopology<'_>, converter: &mut Converter, source: &MapEntry) {
+pub(super) fn convert_host_metrics(
+    vector: &mut VectorTopology<'_>,
+    converter: &mut Converter,
+    source: &MapEntry,
+) {
     convert_own_metrics(vector, converter, source, "prometheus.exporter.unix");
 }
 
-pub(super) fn internal(
+pub(super) fn convert_internal_metrics(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -143,12 +147,12 @@ fn convert_own_metrics(
     vector
         .wiring
         .sources
-        .push(block(component, &source.key, BlockBody::default()));
-    let targets = format!("{component}.{}.targets", label(&source.key));
+        .push(labeled_block(component, &source.key, BlockBody::default()));
+    let targets = format!("{component}.{}.targets", block_label(&source.key));
     add_scrape(vector, source, targets, BlockBody::default());
 }
 
-pub(super) fn written(
+pub(super) fn convert_remote_write(
     vector: &mut VectorTopology<'_>,
     converter: &mut Converter,
     source: &MapEntry,
@@ -170,7 +174,7 @@ pub(super) fn written(
     convert_settings(converter, FIELDS, source);
 
     let mut http = BlockBody::default();
-    match wiring::address(source.value.text_of("address")) {
+    match wiring::split_address(source.value.text_of("address")) {
         Some((host, port)) => {
             http.set("listen_address", quote(host));
             http.set("listen_port", port);
@@ -194,5 +198,5 @@ pub(super) fn written(
     vector
         .wiring
         .sources
-        .push(block("prometheus.receive_http", &source.key, body));
+        .push(labeled_block("prometheus.receive_http", &source.key, body));
 }
