@@ -386,8 +386,8 @@ pub(super) struct RateAllocation {
 impl NumericAttribute {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.min_value == 0 && self.max_value == 0 {
-            let why = "or max_value must be non-zero, because 0 means no limit";
-            return Err(ArgumentError::new("min_value", why));
+            let message = "or max_value must be non-zero, because 0 means no limit";
+            return Err(ArgumentError::new("min_value", message));
         }
         if self.max_value != 0 && self.min_value > self.max_value {
             return Err(ArgumentError::new(
@@ -430,7 +430,7 @@ impl StringAttribute {
     fn check(&self) -> Result<(), ArgumentError> {
         self.condition()
             .map(drop)
-            .map_err(|why| ArgumentError::new("values", why))
+            .map_err(|message| ArgumentError::new("values", message))
     }
 
     fn condition(&self) -> Result<SpanCondition, ComponentError> {
@@ -454,7 +454,7 @@ impl OttlCondition {
         }
         let lists: [(_, &[String]); 2] = [("span", &self.span), ("spanevent", &self.spanevent)];
         let filter = self.filter().map(drop);
-        filter.map_err(|wrong| locate_errors(&wrong, &lists))
+        filter.map_err(|errors| locate_errors(&errors, &lists))
     }
 
     fn filter(&self) -> Result<ConditionFilter, Vec<ottl::StatementError>> {
@@ -475,7 +475,7 @@ impl OttlCondition {
     fn condition(&self, policy: &str) -> Result<SpanCondition, ComponentError> {
         let conditions = OttlConditions {
             policy: policy.to_owned(),
-            filter: self.filter().map_err(|wrong| join_errors(&wrong))?,
+            filter: self.filter().map_err(|errors| join_errors(&errors))?,
             failures: RateLimitedLog::default(),
         };
         Ok(SpanCondition::Ottl(Arc::new(conditions)))
@@ -495,7 +495,7 @@ impl CompositeBlock {
     }
 
     /// Returns a sub-policy's allocation in spans per second.
-    fn part_of(&self, policy: &str) -> u64 {
+    fn allocated_spans(&self, policy: &str) -> u64 {
         let rate = self.max_total_spans_per_second;
         let mut allocations = self.allocations.iter().rev();
         let found = allocations.find(|allocation| allocation.policy == policy);
@@ -509,9 +509,9 @@ impl CompositeBlock {
         &self,
         conditions: &mut PolicyConditions,
     ) -> Result<policies::CompositeSampler, ComponentError> {
-        let place = |name: &String| self.policy_order.iter().position(|other| other == name);
+        let rank = |name: &String| self.policy_order.iter().position(|other| other == name);
         let mut ordered: Vec<&CompositePolicy> = self.policies.iter().collect();
-        ordered.sort_by_key(|part| place(&part.rule.name).unwrap_or(usize::MAX));
+        ordered.sort_by_key(|part| rank(&part.rule.name).unwrap_or(usize::MAX));
         let part = |part: &CompositePolicy| -> Result<AllocatedPolicy, ComponentError> {
             let policy = match part.rule.kind {
                 PolicyKind::And => part.rule.block(&part.and)?.build(conditions)?,
@@ -519,7 +519,7 @@ impl CompositeBlock {
             };
             Ok(AllocatedPolicy {
                 policy,
-                spans_max: self.part_of(&part.rule.name),
+                spans_max: self.allocated_spans(&part.rule.name),
                 spans: 0,
             })
         };
@@ -536,11 +536,11 @@ impl AndBlock {
         &self,
         conditions: &mut PolicyConditions,
     ) -> Result<policies::SamplingPolicy, ComponentError> {
-        all(&self.policies, conditions).map(policies::SamplingPolicy::And)
+        build_operands(&self.policies, conditions).map(policies::SamplingPolicy::And)
     }
 }
 
-fn all(
+fn build_operands(
     operands: &[OperandPolicy],
     conditions: &mut PolicyConditions,
 ) -> Result<Vec<policies::SamplingPolicy>, ComponentError> {
@@ -608,7 +608,7 @@ impl PolicyBlock {
             PolicyKind::Not => rule.block(&self.not)?.build(conditions)?,
             PolicyKind::Drop => {
                 let policies = build_without_adaptive("drop", conditions, |conditions| {
-                    all(&rule.block(&self.drop)?.policies, conditions)
+                    build_operands(&rule.block(&self.drop)?.policies, conditions)
                 })?;
                 policies::SamplingPolicy::Drop(policies)
             }
@@ -657,14 +657,14 @@ impl SubPolicyBlock {
             PolicyKind::SpanCount => self.block(&self.span_count)?.build(),
             PolicyKind::RateLimiting => {
                 let limit = self.block(&self.rate_limiting)?;
-                policies::SamplingPolicy::Spans(bucket(
+                policies::SamplingPolicy::Spans(build_token_bucket(
                     limit.spans_per_second,
                     limit.burst_capacity,
                 ))
             }
             PolicyKind::BytesLimiting => {
                 let limit = self.block(&self.bytes_limiting)?;
-                policies::SamplingPolicy::Bytes(bucket(
+                policies::SamplingPolicy::Bytes(build_token_bucket(
                     limit.bytes_per_second,
                     limit.burst_capacity,
                 ))
@@ -742,7 +742,7 @@ impl TraceState {
 /// The default burst capacity, in seconds of the rate.
 const BURST_SECONDS: u64 = 2;
 
-fn bucket(per_second: u64, capacity: u64) -> TokenBucket {
+fn build_token_bucket(per_second: u64, capacity: u64) -> TokenBucket {
     let capacity = match capacity {
         0 => per_second.saturating_mul(BURST_SECONDS),
         capacity => capacity,

@@ -47,18 +47,18 @@ pub(super) struct OttlResults(Vec<(usize, Vec<bool>)>);
 
 impl OttlResults {
     /// Combines the resource's results with a span's OTTL results.
-    pub(super) fn with<'a>(
+    pub(super) fn merge_for_span<'a>(
         &self,
-        of_resource: &'a ConditionBits,
+        resource_conditions: &'a ConditionBits,
         span: usize,
     ) -> Cow<'a, ConditionBits> {
-        let mut answers = Cow::Borrowed(of_resource);
+        let mut met_conditions = Cow::Borrowed(resource_conditions);
         for (condition, met) in &self.0 {
             if met.get(span) == Some(&true) {
-                answers.to_mut().set(*condition);
+                met_conditions.to_mut().set(*condition);
             }
         }
-        answers
+        met_conditions
     }
 }
 
@@ -89,7 +89,7 @@ impl OttlConditions {
 }
 
 impl StringMatcher {
-    fn has(&self, text: &str) -> bool {
+    fn is_match(&self, text: &str) -> bool {
         match self {
             Self::These(texts) => texts.contains(text),
             Self::Like(patterns) => patterns.iter().any(|pattern| pattern.is_match(text)),
@@ -102,7 +102,7 @@ impl SpanCondition {
         let value = |key: &str| resource.attribute(key);
         match self {
             Self::Text { key, wanted } => {
-                value(key).is_some_and(|value| wanted.has(value.as_str().unwrap_or_default()))
+                value(key).is_some_and(|value| wanted.is_match(value.as_str().unwrap_or_default()))
             }
             _ => self.holds_for(value),
         }
@@ -114,11 +114,10 @@ impl SpanCondition {
             // An empty string never matches on a span, unlike on a resource.
             Self::Text { key, wanted } => value(key)
                 .and_then(|value| value.as_str())
-                .is_some_and(|text| !text.is_empty() && wanted.has(text)),
+                .is_some_and(|text| !text.is_empty() && wanted.is_match(text)),
             Self::Status(codes) => codes.contains(&span.status_code()),
-            Self::TraceState { key, values } => {
-                member(span.trace_state(), key).is_some_and(|value| values.contains(value))
-            }
+            Self::TraceState { key, values } => trace_state_value(span.trace_state(), key)
+                .is_some_and(|value| values.contains(value)),
             Self::SampledFlag => span.flags() & SAMPLED != 0,
             Self::Number { .. } | Self::Truth { .. } => self.holds_for(value),
             // These are evaluated per request.
@@ -136,28 +135,32 @@ impl SpanCondition {
                 };
                 (*least..=*most).contains(&number)
             }),
-            Self::Truth { key, value: wanted } => value(key)
-                .is_some_and(|value| matches!(value, AttributeValue::Bool(true)) == *wanted),
+            Self::Truth {
+                key,
+                value: expected,
+            } => value(key)
+                .is_some_and(|value| matches!(value, AttributeValue::Bool(true)) == *expected),
             _ => false,
         }
     }
 }
 
 /// Returns the value of a key in a W3C trace state, or `None` if the state is invalid.
-fn member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
-    let blank = [' ', '\t'];
+fn trace_state_value<'a>(state: &'a str, key: &str) -> Option<&'a str> {
+    let whitespace = [' ', '\t'];
     let mut found = None;
     let mut members = 0;
     for member in state.split(',') {
-        if member.trim_matches(blank).is_empty() {
+        if member.trim_matches(whitespace).is_empty() {
             continue;
         }
         let (name, value) = member.split_once('=')?;
-        let name = name.trim_start_matches(blank);
-        let value = value.trim_end_matches(blank);
+        let name = name.trim_start_matches(whitespace);
+        let value = value.trim_end_matches(whitespace);
         members += 1;
-        let is_twice = name == key && found.is_some();
-        if name.is_empty() || value.is_empty() || is_twice || members > TRACE_STATE_MEMBERS_MAX {
+        let is_duplicate = name == key && found.is_some();
+        if name.is_empty() || value.is_empty() || is_duplicate || members > TRACE_STATE_MEMBERS_MAX
+        {
             return None;
         }
         if name == key {
@@ -221,7 +224,7 @@ impl PolicyConditions {
     }
 
     /// Evaluates the OTTL conditions on a request.
-    pub(super) fn find(&self, body: &[u8]) -> OttlResults {
+    pub(super) fn evaluate_ottl(&self, body: &[u8]) -> OttlResults {
         let conditions = self.conditions.iter().enumerate();
         let found = conditions.filter_map(|(number, condition)| match condition {
             SpanCondition::Ottl(conditions) => Some((number, conditions.find(body))),
@@ -231,29 +234,29 @@ impl PolicyConditions {
     }
 
     /// Evaluates the conditions on a resource.
-    pub(super) fn of_resource(&self, resource: Resource<'_>) -> ConditionBits {
-        let mut answers = self.none();
+    pub(super) fn evaluate_resource(&self, resource: Resource<'_>) -> ConditionBits {
+        let mut met_conditions = self.none();
         for (number, condition) in self.conditions.iter().enumerate() {
             if condition.holds_for_resource(resource) {
-                answers.set(number);
+                met_conditions.set(number);
             }
         }
-        answers
+        met_conditions
     }
 
     /// Adds the results of a span and its resource to those of the trace.
     pub(super) fn evaluate_span(
         &self,
-        known: &mut ConditionBits,
-        of_resource: &ConditionBits,
+        trace_bits: &mut ConditionBits,
+        resource_bits: &ConditionBits,
         span: Span<'_>,
     ) {
-        for (word, of_resource) in known.0.iter_mut().zip(&of_resource.0) {
-            *word |= of_resource;
+        for (word, resource_word) in trace_bits.0.iter_mut().zip(&resource_bits.0) {
+            *word |= resource_word;
         }
         for (number, condition) in self.conditions.iter().enumerate() {
-            if !known.holds(number) && condition.holds_for_span(span) {
-                known.set(number);
+            if !trace_bits.holds(number) && condition.holds_for_span(span) {
+                trace_bits.set(number);
             }
         }
     }
@@ -277,10 +280,10 @@ mod tests {
             ("a=1,b", None),
             ("a=1,=2", None),
         ] {
-            assert_eq!(member(state, "a"), expected, "{state:?}");
+            assert_eq!(trace_state_value(state, "a"), expected, "{state:?}");
         }
         let many = "x=1,".repeat(TRACE_STATE_MEMBERS_MAX) + "a=1";
-        assert_eq!(member(&many, "a"), None);
+        assert_eq!(trace_state_value(&many, "a"), None);
     }
 
     #[test]

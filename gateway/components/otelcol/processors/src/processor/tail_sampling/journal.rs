@@ -154,7 +154,7 @@ impl DecisionJournal {
                 continue;
             }
 
-            let (mark, read, decisions) = decode(entry.record.payload, &attributes.thresholds);
+            let (mark, read, decisions) = decode_page(entry.record.payload, &attributes.thresholds);
             let is_own = mark == self.mark;
             if is_own {
                 recovered.done = std::mem::replace(&mut last, read);
@@ -191,13 +191,16 @@ impl DecisionJournal {
         let append = |(read, decisions): (_, &[_])| wal::Append {
             queues: (&self.queue).into(),
             record: wal::Record {
-                payload: encode(self.mark, read, decisions),
+                payload: encode_page(self.mark, read, decisions),
                 attributes: encode_thresholds(decisions),
                 items: decisions.len() as u64,
                 accepted_at: SystemTime::now(),
             },
         };
-        let mark = self.unmarked.iter().map(|place| (place.clone(), self.mark));
+        let mark = self
+            .unmarked
+            .iter()
+            .map(|counter| (counter.clone(), self.mark));
         let appends = pages.clone().map(append).collect();
         let committed = self.log.commit_counting(appends, mark.collect());
         committed.await?;
@@ -246,10 +249,11 @@ impl DecisionJournal {
 
     /// Deletes the pages whose span records are all acknowledged, as long as enough later decisions
     /// remain.
-    pub(super) fn trim(&mut self, first_unsettled: Option<wal::Position>) {
+    pub(super) fn trim(&mut self, first_unacknowledged: Option<wal::Position>) {
         // Keep the last two pages: they show how far decisions were carried out.
         while let [first, _, _, ..] = *self.pages.make_contiguous() {
-            let is_needed = first_unsettled.is_some_and(|unsettled| unsettled <= first.read);
+            let is_needed =
+                first_unacknowledged.is_some_and(|unacknowledged| unacknowledged <= first.read);
             let is_wanted = self.decisions - first.decisions < self.keep;
             if is_needed || (is_wanted && self.pages.len() <= PAGES_MAX) {
                 return;
@@ -261,7 +265,7 @@ impl DecisionJournal {
     }
 }
 
-fn encode(mark: u64, read: wal::Position, decisions: &[(TraceId, TraceDecision)]) -> Bytes {
+fn encode_page(mark: u64, read: wal::Position, decisions: &[(TraceId, TraceDecision)]) -> Bytes {
     let bytes = 2 * size_of::<u64>() + decisions.len() * DECISION_BYTES;
     let mut page = BytesMut::with_capacity(bytes);
     page.put_u64(mark);
@@ -291,7 +295,7 @@ fn encode_thresholds(decisions: &[(TraceId, TraceDecision)]) -> Bytes {
     attributes.encode_to_vec().into()
 }
 
-fn decode(mut page: Bytes, thresholds: &[u64]) -> (u64, wal::Position, Decisions) {
+fn decode_page(mut page: Bytes, thresholds: &[u64]) -> (u64, wal::Position, Decisions) {
     let mut thresholds = thresholds.iter();
     let mark = page.try_get_u64().unwrap_or_default();
     let read = page.try_get_u64().unwrap_or_default();
@@ -351,15 +355,18 @@ mod tests {
             .concat(),
         );
         let mut decisions = vec![decision(1, true), decision(2, false), decision(3, true)];
-        assert_eq!(decode(stored.clone(), &[]), (7, at(9), decisions.clone()));
+        assert_eq!(
+            decode_page(stored.clone(), &[]),
+            (7, at(9), decisions.clone())
+        );
         assert!(encode_thresholds(&decisions).is_empty());
 
         decisions[0].1.threshold = ThresholdUpdate::Remove;
         decisions[2].1.threshold =
             ThresholdUpdate::RaiseWithRandomness(RejectionThreshold::parse("c").unwrap());
         let attributes = JournalAttributes::decode(encode_thresholds(&decisions)).unwrap();
-        assert_eq!(encode(7, at(9), &decisions), stored);
-        assert_eq!(decode(stored, &attributes.thresholds).2, decisions);
+        assert_eq!(encode_page(7, at(9), &decisions), stored);
+        assert_eq!(decode_page(stored, &attributes.thresholds).2, decisions);
     }
 
     #[tokio::test]
@@ -386,9 +393,9 @@ mod tests {
 
     #[tokio::test]
     async fn recovery_separates_completed_from_pending_decisions() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (run_number, expected) in [(0, 0), (1, 3), (2, 3)] {
-            let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+            let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
             let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             assert_eq!(recovered.decisions.len(), expected, "run {run_number}");
@@ -409,8 +416,8 @@ mod tests {
 
     #[tokio::test]
     async fn page_after_restart_does_not_complete_the_previous_page() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let open = async || {
             DecisionJournal::open(&log, "journal/x:".to_owned(), 2)
                 .await
@@ -438,9 +445,9 @@ mod tests {
 
     #[tokio::test]
     async fn adopted_pages_contribute_only_decisions() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for run_number in 0..2 {
-            let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+            let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
             let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
             let (mut journal, recovered) = opened.unwrap();
             if run_number == 0 {
@@ -460,8 +467,8 @@ mod tests {
 
     #[tokio::test]
     async fn trim_keeps_needed_pages_and_enough_decisions() {
-        let folder = tempfile::tempdir().unwrap();
-        let log = wal::Wal::open(wal::Options::new(folder.path())).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let log = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
         let opened = DecisionJournal::open(&log, "journal/x:".to_owned(), 2).await;
         let (mut journal, _) = opened.unwrap();
         for number in 1..=6 {
@@ -470,13 +477,14 @@ mod tests {
                 .await
                 .unwrap();
         }
-        for (first_unsettled, left) in [(Some(5), 6), (Some(20), 5), (Some(21), 4), (None, 2)] {
-            journal.trim(first_unsettled.map(at));
-            let owed = journal.queue.pending_records();
+        for (first_unacknowledged, left) in [(Some(5), 6), (Some(20), 5), (Some(21), 4), (None, 2)]
+        {
+            journal.trim(first_unacknowledged.map(at));
+            let pending = journal.queue.pending_records();
             assert_eq!(
-                (journal.pages.len(), owed),
+                (journal.pages.len(), pending),
                 (left, left as u64),
-                "{first_unsettled:?}"
+                "{first_unacknowledged:?}"
             );
         }
     }

@@ -36,14 +36,14 @@ pub(super) struct SamplingMetrics {
     /// Traces that an adaptive policy counted under its overflow key.
     pub(super) overflow: Counter,
     /// Indexed by decision.
-    decided: [Counter; PolicyResult::ALL.len()],
+    decisions: [Counter; PolicyResult::ALL.len()],
     /// Indexed by policy and result.
-    answered: Vec<[Counter; PolicyResult::ALL.len()]>,
+    policy_results: Vec<[Counter; PolicyResult::ALL.len()]>,
 }
 
 impl PolicyResult {
     /// The values of the `sampled` and `decision` labels.
-    fn words(self) -> (&'static str, &'static str) {
+    fn label_values(self) -> (&'static str, &'static str) {
         match self {
             Self::Sampled => ("true", "sampled"),
             Self::NotSampled => ("false", "not_sampled"),
@@ -55,35 +55,35 @@ impl PolicyResult {
 impl SamplingMetrics {
     pub(super) fn new<'a>(ctx: &ComponentContext, policies: impl Iterator<Item = &'a str>) -> Self {
         let metrics = ctx.services().metrics();
-        let decided: Family<DecisionLabels, Counter> = metrics.family(
+        let decisions: Family<DecisionLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_global_count_traces_sampled",
             "Number of traces with a final sampling decision, by decision",
         );
-        let answered: Family<PolicyLabels, Counter> = metrics.family(
+        let policy_results: Family<PolicyLabels, Counter> = metrics.family(
             "otelcol_processor_tail_sampling_count_traces_sampled",
             "Number of traces evaluated by sampling policies, by policy and decision",
         );
 
         let component_id = || ctx.id().to_string();
-        let of_decision = |answer: PolicyResult| {
-            let (sampled, decision) = answer.words();
+        let decision_counter = |result: PolicyResult| {
+            let (sampled, decision) = result.label_values();
             let labels = DecisionLabels {
                 component_id: component_id(),
                 sampled,
                 decision,
             };
-            decided.get_or_create(&labels).clone()
+            decisions.get_or_create(&labels).clone()
         };
-        let of_policy = |policy: &str| {
-            PolicyResult::ALL.map(|answer| {
-                let (sampled, decision) = answer.words();
+        let policy_counters = |policy: &str| {
+            PolicyResult::ALL.map(|result| {
+                let (sampled, decision) = result.label_values();
                 let labels = PolicyLabels {
                     component_id: component_id(),
                     policy: policy.to_owned(),
                     sampled,
                     decision,
                 };
-                answered.get_or_create(&labels).clone()
+                policy_results.get_or_create(&labels).clone()
             })
         };
 
@@ -103,24 +103,24 @@ impl SamplingMetrics {
                 "corten_tail_sampling_overflow_traces",
                 "Number of traces that shared an adaptive policy's overflow key because max_keys or the memory limit was reached",
             ),
-            decided: PolicyResult::ALL.map(of_decision),
-            answered: policies.map(of_policy).collect(),
+            decisions: PolicyResult::ALL.map(decision_counter),
+            policy_results: policies.map(policy_counters).collect(),
         }
     }
 
-    pub(super) fn decided(&self, decision: &TraceDecision) {
-        let answer = match (decision.is_sampled, decision.reason) {
+    pub(super) fn record_decision(&self, decision: &TraceDecision) {
+        let result = match (decision.is_sampled, decision.reason) {
             (true, _) => PolicyResult::Sampled,
             (false, DecisionReason::Policy(_)) => PolicyResult::Dropped,
             _ => PolicyResult::NotSampled,
         };
-        self.decided[answer as usize].inc();
+        self.decisions[result as usize].inc();
     }
 
-    pub(super) fn answered(&self, answers: &[[u64; PolicyResult::ALL.len()]]) {
-        for (counters, answers) in self.answered.iter().zip(answers) {
-            for (counter, answers) in counters.iter().zip(answers) {
-                counter.inc_by(*answers);
+    pub(super) fn record_policy_results(&self, result_counts: &[[u64; PolicyResult::ALL.len()]]) {
+        for (counters, counts) in self.policy_results.iter().zip(result_counts) {
+            for (counter, count) in counters.iter().zip(counts) {
+                counter.inc_by(*count);
             }
         }
     }

@@ -39,7 +39,7 @@ impl OpenTrace {
     ) -> Self {
         Self {
             summary: TraceSummary {
-                answers: conditions.none(),
+                met_conditions: conditions.none(),
                 ..TraceSummary::default()
             },
             decision: sampled.map(Box::new),

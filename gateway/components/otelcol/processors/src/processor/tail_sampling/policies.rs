@@ -25,7 +25,7 @@ pub(super) struct TraceSummary {
     /// The latest span end.
     pub(super) ended: u64,
     /// The conditions that any span meets.
-    pub(super) answers: ConditionBits,
+    pub(super) met_conditions: ConditionBits,
     /// `None` unless probabilities are recorded.
     pub(super) lead: Option<Box<LeadSpan>>,
 }
@@ -146,7 +146,7 @@ impl SamplingPolicy {
         }
     }
 
-    pub(super) fn answer(
+    pub(super) fn evaluate(
         &mut self,
         id: &TraceId,
         summary: &TraceSummary,
@@ -163,7 +163,7 @@ impl SamplingPolicy {
             Self::Spans(bucket) => bucket.try_acquire(summary.spans.into(), now),
             Self::Bytes(bucket) => bucket.try_acquire(summary.bytes, now),
             Self::And(policies) => all_sample(policies, id, summary, now),
-            Self::Not(policy) => policy.answer(id, summary, now) != PolicyResult::Sampled,
+            Self::Not(policy) => policy.evaluate(id, summary, now) != PolicyResult::Sampled,
             Self::Drop(policies) => {
                 return if all_sample(policies, id, summary, now) {
                     PolicyResult::Dropped
@@ -185,7 +185,7 @@ fn all_sample(
     now: Instant,
 ) -> bool {
     let samples =
-        |policy: &mut SamplingPolicy| policy.answer(id, summary, now) == PolicyResult::Sampled;
+        |policy: &mut SamplingPolicy| policy.evaluate(id, summary, now) == PolicyResult::Sampled;
     policies.iter_mut().all(samples)
 }
 
@@ -213,8 +213,8 @@ impl TokenBucket {
     /// Takes `tokens` if there are enough.
     fn try_acquire(&mut self, tokens: u64, now: Instant) -> bool {
         let since = self.filled.replace(now);
-        let passed = since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-        let filled = self.tokens + passed.as_secs_f64() * self.per_second;
+        let elapsed = since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
+        let filled = self.tokens + elapsed.as_secs_f64() * self.per_second;
         self.tokens = filled.min(self.capacity);
         let tokens = tokens as f64;
         let is_enough = tokens <= self.tokens;
@@ -238,8 +238,8 @@ impl CompositeSampler {
         }
         let mut parts = self.parts.iter_mut();
         let part = parts.find_map(|part| {
-            let answer = part.policy.answer(id, summary, now);
-            (answer == PolicyResult::Sampled).then_some(part)
+            let result = part.policy.evaluate(id, summary, now);
+            (result == PolicyResult::Sampled).then_some(part)
         });
         let Some(part) = part else {
             return false;
@@ -280,7 +280,7 @@ struct NamedPolicy {
     name: String,
     policy: SamplingPolicy,
     /// The count of each result since the last metrics update.
-    answers: [u64; PolicyResult::ALL.len()],
+    result_counts: [u64; PolicyResult::ALL.len()],
 }
 
 impl SamplingPolicies {
@@ -291,7 +291,7 @@ impl SamplingPolicies {
         let named = |(name, policy)| NamedPolicy {
             name,
             policy,
-            answers: Default::default(),
+            result_counts: Default::default(),
         };
         let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
         // The sort is stable, so the configured order is otherwise kept.
@@ -309,8 +309,8 @@ impl SamplingPolicies {
     }
 
     /// Returns and resets each policy's result counts.
-    pub(super) fn take_answers(&mut self) -> Vec<[u64; PolicyResult::ALL.len()]> {
-        let take = |named: &mut NamedPolicy| std::mem::take(&mut named.answers);
+    pub(super) fn take_result_counts(&mut self) -> Vec<[u64; PolicyResult::ALL.len()]> {
+        let take = |named: &mut NamedPolicy| std::mem::take(&mut named.result_counts);
         self.list.iter_mut().map(take).collect()
     }
 
@@ -324,9 +324,9 @@ impl SamplingPolicies {
     ) -> SamplingVerdict {
         let mut verdict = SamplingVerdict::NotSampled;
         for (number, named) in self.list.iter_mut().enumerate() {
-            let answer = named.policy.answer(id, summary, now);
-            named.answers[answer as usize] += 1;
-            match answer {
+            let result = named.policy.evaluate(id, summary, now);
+            named.result_counts[result as usize] += 1;
+            match result {
                 PolicyResult::Dropped => return SamplingVerdict::Dropped(number),
                 PolicyResult::Sampled if verdict == SamplingVerdict::NotSampled => {
                     verdict = SamplingVerdict::Sampled(number);

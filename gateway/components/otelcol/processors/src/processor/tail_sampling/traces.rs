@@ -247,20 +247,20 @@ impl TraceTable {
             left: 0,
             lost: Vec::new(),
         };
-        let found = self.rules.conditions.find(body);
+        let ottl_results = self.rules.conditions.evaluate_ottl(body);
         let mut spans = 0_usize..;
         // The spans of a trace are often adjacent, and adding one leaves the trace open.
         let mut last_added = None;
         let mut candidates = self.rules.records_probability.then(LeadCandidates::default);
         for resource in protos::resources(body) {
-            let of_resource = self.rules.conditions.of_resource(resource);
+            let resource_conditions = self.rules.conditions.evaluate_resource(resource);
             let identity = resource.identity().len();
             for scope in resource.scopes() {
                 self.scopes = self.scopes.wrapping_add(1);
                 if let Some(candidates) = &mut candidates {
                     candidates.enter_scope(resource, scope);
                 }
-                let wrappers = identity + scope.identity().len() + 2 * HEADER_BYTES;
+                let wrapper_bytes = identity + scope.identity().len() + 2 * HEADER_BYTES;
                 for (span, index) in scope.entries().map(Span::new).zip(spans.by_ref()) {
                     record.left += 1;
                     let fields = SpanFields::read(span);
@@ -270,16 +270,17 @@ impl TraceTable {
                     let outcome = if last_added == Some(id) {
                         None
                     } else {
-                        self.known(position, &id)
+                        self.known_outcome(position, &id)
                     };
                     match outcome {
                         Some(end) => record.end(1, end),
                         None => {
-                            let known = found.with(&of_resource, index);
-                            let trace = self.add(
+                            let span_conditions =
+                                ottl_results.merge_for_span(&resource_conditions, index);
+                            let trace = self.add_span(
                                 number,
-                                &known,
-                                wrappers,
+                                &span_conditions,
+                                wrapper_bytes,
                                 id,
                                 (span, fields.times.clone()),
                                 (seconds, arrival, due_second),
@@ -332,7 +333,7 @@ impl TraceTable {
 
     /// Returns a span's outcome if it needs no processing: its trace is not sampled, or it was
     /// forwarded before a restart.
-    fn known(&mut self, position: wal::Position, id: &TraceId) -> Option<SpanOutcome> {
+    fn known_outcome(&mut self, position: wal::Position, id: &TraceId) -> Option<SpanOutcome> {
         if self.open.contains_key(id) {
             return None;
         }
@@ -348,11 +349,11 @@ impl TraceTable {
     }
 
     /// Adds a span to its trace, and returns the trace.
-    fn add(
+    fn add_span(
         &mut self,
         record: u32,
-        known: &ConditionBits,
-        wrappers: usize,
+        span_conditions: &ConditionBits,
+        wrapper_bytes: usize,
         id: TraceId,
         (span, times): (Span<'_>, Range<u64>),
         (seconds, arrival, due_second): (Duration, SpanArrival, u32),
@@ -363,19 +364,19 @@ impl TraceTable {
 
         let trace = self.open.entry(id).or_insert_with(|| {
             let decision = sampled.get(&id);
-            let at = if decision.is_some() { 0 } else { due_second };
-            due.entry(at).or_default().push(id);
+            let due_at = if decision.is_some() { 0 } else { due_second };
+            due.entry(due_at).or_default().push(id);
             Box::new(OpenTrace::new(
                 &rules.conditions,
                 decision,
                 arrival.time,
-                at,
+                due_at,
             ))
         });
 
         if trace.scope != self.scopes {
             trace.scope = self.scopes;
-            trace.summary.bytes += wrappers as u64;
+            trace.summary.bytes += wrapper_bytes as u64;
         }
         if let Some(key) = trace.late_key() {
             *self.late_spans.entry((key, true)).or_default() += 1;
@@ -383,26 +384,26 @@ impl TraceTable {
         trace.add_span(record, span, times);
         rules
             .conditions
-            .evaluate_span(&mut trace.summary.answers, known, span);
+            .evaluate_span(&mut trace.summary.met_conditions, span_conditions, span);
 
-        let mut at = trace.due;
+        let mut due_at = trace.due;
         if trace.is_undecided()
             && rules
                 .bytes_max
-                .is_some_and(|most| trace.summary.bytes > most)
+                .is_some_and(|limit| trace.summary.bytes > limit)
         {
             trace.mark_too_large();
-            at = 0;
+            due_at = 0;
         }
         if let Some(wait) = rules.wait_after_root
             && is_root(span)
         {
-            at = at.min(second_after(seconds + wait));
+            due_at = due_at.min(second_after(seconds + wait));
         }
 
-        if at < trace.due {
-            trace.due = at;
-            due.entry(at).or_default().push(id);
+        if due_at < trace.due {
+            trace.due = due_at;
+            due.entry(due_at).or_default().push(id);
         }
         trace
     }
@@ -446,26 +447,26 @@ impl TraceTable {
 
     /// Makes the `count` oldest traces due immediately.
     pub(super) fn expedite(&mut self, count: usize) {
-        let mut hastened = Vec::new();
-        while hastened.len() < count
+        let mut expedited = Vec::new();
+        while expedited.len() < count
             && let Some(mut first) = self.due.first_entry()
         {
-            let at = *first.key();
+            let due_at = *first.key();
             let ids = first.get_mut();
-            let several = ids.len().min(count - hastened.len());
-            for id in ids.drain(..several) {
+            let batch_size = ids.len().min(count - expedited.len());
+            for id in ids.drain(..batch_size) {
                 if let Some(trace) = self.open.get_mut(&id)
-                    && trace.due == at
+                    && trace.due == due_at
                 {
                     trace.due = 0;
-                    hastened.push(id);
+                    expedited.push(id);
                 }
             }
             if ids.is_empty() {
                 first.remove();
             }
         }
-        self.due.entry(0).or_default().extend(hastened);
+        self.due.entry(0).or_default().extend(expedited);
     }
 
     /// Removes and returns the undecided traces that another node should decide.
@@ -501,10 +502,10 @@ impl TraceTable {
     /// Returns the state of a trace, if it is known.
     pub(super) fn trace_status(&self, id: &TraceId, now: Instant) -> Option<TraceStatus> {
         if let Some(trace) = self.open.get(id).filter(|trace| trace.is_undecided()) {
-            let passed = now.saturating_duration_since(self.began);
+            let elapsed = now.saturating_duration_since(self.began);
             return Some(TraceStatus::Waits {
                 spans: trace.summary.spans,
-                left: Duration::from_secs(trace.due.into()).saturating_sub(passed),
+                left: Duration::from_secs(trace.due.into()).saturating_sub(elapsed),
             });
         }
         let sampled = self
@@ -531,13 +532,13 @@ impl TraceTable {
         end: SpanOutcome,
     ) -> Option<PendingRecord> {
         let index = self.index(number);
-        let place = self.records.get_mut(index)?;
-        let record = place.as_mut()?;
+        let slot = self.records.get_mut(index)?;
+        let record = slot.as_mut()?;
         record.end(spans, end);
         if record.left > 0 {
             return None;
         }
-        let record = place.take();
+        let record = slot.take();
         while let Some(None) = self.records.front() {
             self.records.pop_front();
             self.first = self.first.wrapping_add(1);

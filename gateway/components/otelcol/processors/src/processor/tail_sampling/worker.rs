@@ -214,7 +214,7 @@ impl SamplingWorker {
 
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
-        let mut questions = ctx.services().trace_tracker().register_sampler(ctx.id());
+        let mut queries = ctx.services().trace_tracker().register_sampler(ctx.id());
         let services = ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(self.common.transfer.as_deref());
         let mut overflow = self.common.overflow.subscribe();
@@ -228,8 +228,8 @@ impl SamplingWorker {
                     self.read_queued(&mut reader)?;
                     self.hand_off(&request.export).await
                 }
-                Some(question) = questions.recv() => {
-                    self.answer(question);
+                Some(query) = queries.recv() => {
+                    self.respond_to_query(query);
                     Ok(())
                 }
                 Ok(()) = overflow.changed() => self.handle_overflow().await,
@@ -242,22 +242,22 @@ impl SamplingWorker {
                 }
                 () = services.shutdown().flush_due(), if self.traces.len() > 0 && !self.is_replicated() => {
                     self.traces.expedite(self.traces.len());
-                    self.round().await
+                    self.run_round().await
                 }
             };
 
             if ended.is_err() {
-                self.end().await;
+                self.shut_down().await;
                 return Ok(());
             }
         }
     }
 
     /// Responds to a query about a trace.
-    fn answer(&self, question: SamplerQuery) {
-        let trace_status = self.traces.trace_status(&question.trace, Instant::now());
+    fn respond_to_query(&self, query: SamplerQuery) {
+        let trace_status = self.traces.trace_status(&query.trace, Instant::now());
         // The caller may have stopped waiting.
-        let _ = question
+        let _ = query
             .reply
             .send(trace_status.map(|trace_status| self.common.describe(trace_status)));
     }
@@ -266,12 +266,12 @@ impl SamplingWorker {
     fn process_entry(&mut self, entry: &wal::Entry) -> Result<(), ComponentError> {
         let (context, body) = self.common.backlog.read(&self.key, &entry.record)?;
         let arrival = SpanArrival::new(entry.record.accepted_at, &context.metadata);
-        let settled = self
+        let completed = self
             .traces
             .ingest(entry.position, &body, arrival, Instant::now());
         self.read = entry.position;
-        self.settle(settled);
-        self.count();
+        self.acknowledge(completed);
+        self.update_count();
         Ok(())
     }
 
@@ -292,7 +292,7 @@ impl SamplingWorker {
     async fn tick(&mut self) -> Result<(), WorkerStopped> {
         match &self.common.transfer {
             Some(transfer) if !transfer.is_settled() => Ok(()),
-            _ => self.round().await,
+            _ => self.run_round().await,
         }
     }
 
@@ -323,11 +323,11 @@ impl SamplingWorker {
         let early = (common.open_max / EARLY_PART).max(1).min(excess);
         common.meters.early.inc_by(early as u64);
         self.traces.expedite(early);
-        self.round().await
+        self.run_round().await
     }
 
     /// Decides the due traces and forwards the sampled ones.
-    async fn round(&mut self) -> Result<(), WorkerStopped> {
+    async fn run_round(&mut self) -> Result<(), WorkerStopped> {
         let now = Instant::now();
         let mut has_more = true;
         while has_more {
@@ -336,7 +336,7 @@ impl SamplingWorker {
             if !due.is_empty() || self.carried_out {
                 let result = self.decide(due).await;
                 self.journal.trim(self.traces.cursor());
-                self.count();
+                self.update_count();
                 result?;
             }
         }
@@ -364,12 +364,12 @@ impl SamplingWorker {
             .filter(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
         let sampled: Vec<_> = sampled.map(|(id, trace)| (*id, 0, &**trace)).collect();
         self.carried_out = false;
-        let failures = self.carry(&sampled, &SpanDestination::On).await?;
+        let failures = self.send_traces(&sampled, &SpanDestination::On).await?;
         self.carried_out = !sampled.is_empty();
-        let failed = ends(&failures);
+        let failed = outcomes_by_record(&failures);
         for (_, trace) in &due {
             if let Some(end) = trace.end {
-                self.close(trace, end, &failed);
+                self.finish_trace(trace, end, &failed);
             }
         }
         for (id, decision) in decisions {
@@ -389,9 +389,9 @@ impl SamplingWorker {
         let decisions = decide_traces(due, &mut policies, adaptive.as_deref_mut(), Instant::now());
 
         let meters = &self.common.meters;
-        meters.answered(&policies.take_answers());
+        meters.record_policy_results(&policies.take_result_counts());
         for (_, decision) in &decisions {
-            meters.decided(decision);
+            meters.record_decision(decision);
         }
         if let Some(adaptive) = &mut adaptive {
             meters.overflow.inc_by(adaptive.take_overflow_traces());
@@ -400,12 +400,12 @@ impl SamplingWorker {
     }
 
     /// Rereads the spans of `traces` and sends each to its destination index.
-    async fn carry(
+    async fn send_traces(
         &self,
         traces: &[(TraceId, u64, &PendingTrace)],
         destination: &SpanDestination,
     ) -> Result<Vec<ForwardFailure>, WorkerStopped> {
-        let wanted = Arc::new(SpanSelection {
+        let selection = Arc::new(SpanSelection {
             destinations: traces.iter().map(|(id, to, _)| (*id, *to)).collect(),
             thresholds: traces
                 .iter()
@@ -427,16 +427,18 @@ impl SamplingWorker {
 
         let mut failures = Vec::new();
         while !records.is_empty() {
-            let mut at_once = BTreeMap::new();
+            let mut read_batch = BTreeMap::new();
             let mut bytes = 0;
             while bytes < READ_BYTES_MAX
                 && let Some((position, (number, length))) = records.pop_first()
             {
                 bytes += length;
-                at_once.insert(position, number);
+                read_batch.insert(position, number);
             }
 
-            let span_batches = self.gather(at_once, wanted.clone(), &mut failures).await?;
+            let span_batches = self
+                .gather(read_batch, selection.clone(), &mut failures)
+                .await?;
             let deliveries = span_batches
                 .into_iter()
                 .map(|span_batch| self.deliver(span_batch, destination));
@@ -454,19 +456,19 @@ impl SamplingWorker {
     async fn gather(
         &self,
         records: BTreeMap<wal::Position, u32>,
-        wanted: Arc<SpanSelection>,
+        selection: Arc<SpanSelection>,
         failures: &mut Vec<ForwardFailure>,
     ) -> Result<Vec<SpanBatch>, WorkerStopped> {
         loop {
             let queue = self.queue.clone();
             let key = self.key.clone();
             let numbers = records.clone();
-            let wanted = wanted.clone();
-            let gather = move || gather(&queue, &key, &numbers, &wanted);
-            let gathered = engine::task::run_blocking(gather).await;
+            let selection = selection.clone();
+            let reread = move || reread_spans(&queue, &key, &numbers, &selection);
+            let gathered = engine::task::run_blocking(reread).await;
             match gathered.unwrap_or_else(|error| Err(error.into())) {
-                Ok((span_batches, damaged)) => {
-                    failures.extend(damaged);
+                Ok((span_batches, corruption)) => {
+                    failures.extend(corruption);
                     return Ok(span_batches);
                 }
                 Err(error) => {
@@ -499,11 +501,11 @@ impl SamplingWorker {
         };
 
         if let SpanDestination::Members(export, members) = destination {
-            let given = self
+            let is_stored = self
                 .send_to_member(export, &members[to as usize], &batch(&spans))
                 .await;
             let end = None;
-            return Ok((!given).then_some(ForwardFailure { to, records, end }));
+            return Ok((!is_stored).then_some(ForwardFailure { to, records, end }));
         }
 
         let output = &*self.common.output;
@@ -593,24 +595,24 @@ impl SamplingWorker {
             .map(|(id, trace)| (*id, to(id), &**trace))
             .collect();
         let destination = SpanDestination::Members(export.clone(), members.clone());
-        let failures = self.carry(&traces, &destination).await?;
+        let failures = self.send_traces(&traces, &destination).await?;
         let staying = failures.iter().filter(|failure| failure.end.is_none());
         let staying: HashSet<u64> = staying.map(|failure| failure.to).collect();
-        let failed = ends(&failures);
+        let failed = outcomes_by_record(&failures);
         for (id, trace) in leaving {
             if staying.contains(&to(&id)) {
                 self.traces.put_back(id, *trace)
             } else {
-                self.close(&trace, SpanOutcome::Forwarded, &failed)
+                self.finish_trace(&trace, SpanOutcome::Forwarded, &failed)
             }
         }
-        self.count();
+        self.update_count();
         Ok(())
     }
 
     /// Records the outcome of a trace's spans. For forwarded spans, an entry in `failed` overrides
     /// it.
-    fn close(
+    fn finish_trace(
         &mut self,
         trace: &PendingTrace,
         end: SpanOutcome,
@@ -621,13 +623,13 @@ impl SamplingWorker {
                 SpanOutcome::Forwarded => failed.get(record).copied().unwrap_or(end),
                 end => end,
             };
-            let settled = self.traces.end(*record, *spans, end);
-            self.settle(settled);
+            let completed = self.traces.end(*record, *spans, end);
+            self.acknowledge(completed);
         }
     }
 
     /// Acknowledges a completed record.
-    fn settle(&self, record: Option<PendingRecord>) {
+    fn acknowledge(&self, record: Option<PendingRecord>) {
         let Some(record) = record else {
             return;
         };
@@ -644,7 +646,7 @@ impl SamplingWorker {
     }
 
     /// Updates the count of undecided traces across all tenants.
-    fn count(&mut self) {
+    fn update_count(&mut self) {
         self.set_count(self.traces.len());
     }
 
@@ -652,7 +654,7 @@ impl SamplingWorker {
         let open = &self.common.open;
         let weights = &self.common.weights;
         open.fetch_add(traces, Ordering::Relaxed);
-        let all = open.fetch_sub(self.counted, Ordering::Relaxed) - self.counted;
+        let total = open.fetch_sub(self.counted, Ordering::Relaxed) - self.counted;
         let weight = match traces {
             0 => 0,
             _ => self
@@ -668,11 +670,11 @@ impl SamplingWorker {
             self.weight = weight;
         }
         self.counted = traces;
-        self.common.meters.open.set(all as i64);
+        self.common.meters.open.set(total as i64);
     }
 
     /// Completes the journal, so that a restart forwards nothing twice.
-    async fn end(&mut self) {
+    async fn shut_down(&mut self) {
         if self.carried_out {
             let _ = self.journal.record(self.read, &[]).await;
         }
@@ -746,11 +748,11 @@ impl SharedState {
 }
 
 /// Rereads records and extracts the wanted spans.
-fn gather(
+fn reread_spans(
     queue: &wal::Queue,
     key: &QueueKey,
     numbers: &BTreeMap<wal::Position, u32>,
-    wanted: &SpanSelection,
+    selection: &SpanSelection,
 ) -> Result<(Vec<SpanBatch>, Option<ForwardFailure>), ComponentError> {
     let positions: Vec<_> = numbers.keys().copied().collect();
     let records = queue
@@ -767,7 +769,7 @@ fn gather(
         let metadata = &mut batch.context.metadata;
         let arrival = SpanArrival::new(record.accepted_at, metadata);
         *metadata = SpanArrival::detach(metadata);
-        if wanted.attaches_arrival {
+        if selection.attaches_arrival {
             *metadata = arrival.attach(metadata);
         }
 
@@ -782,29 +784,34 @@ fn gather(
             SplitGranularity::Entry,
             NO_DESTINATION,
             |span| {
-                let to = wanted
+                let to = selection
                     .destinations
-                    .get(&wanted.id_reader.read_id(Span::new(span)));
+                    .get(&selection.id_reader.read_id(Span::new(span)));
                 to.copied().unwrap_or(NO_DESTINATION)
             },
         );
         for mut part in parts {
-            if let Some(body) = write_thresholds(&part.body, &wanted.thresholds) {
+            if let Some(body) = write_thresholds(&part.body, &selection.thresholds) {
                 part.body = body.into();
             }
-            add(&mut span_batches, &batch.context, number, part);
+            add_to_batch(&mut span_batches, &batch.context, number, part);
         }
     }
-    let damaged = (!missing.is_empty()).then(|| ForwardFailure {
+    let corruption = (!missing.is_empty()).then(|| ForwardFailure {
         to: NO_DESTINATION,
         records: missing.into_values().collect(),
         end: Some(SpanOutcome::Damaged),
     });
-    Ok((span_batches, damaged))
+    Ok((span_batches, corruption))
 }
 
 /// Appends part of a record to the last compatible batch, or starts a new batch.
-fn add(span_batches: &mut Vec<SpanBatch>, context: &BatchContext, record: u32, part: SplitPart) {
+fn add_to_batch(
+    span_batches: &mut Vec<SpanBatch>,
+    context: &BatchContext,
+    record: u32,
+    part: SplitPart,
+) {
     let bytes = part.body.len();
     let fits = |span_batch: &&mut SpanBatch| {
         span_batch.to == part.bucket
@@ -830,11 +837,12 @@ fn add(span_batches: &mut Vec<SpanBatch>, context: &BatchContext, record: u32, p
 }
 
 /// Maps each record with undelivered spans to their outcome.
-fn ends(failures: &[ForwardFailure]) -> HashMap<u32, SpanOutcome> {
-    let ends = failures
+fn outcomes_by_record(failures: &[ForwardFailure]) -> HashMap<u32, SpanOutcome> {
+    let outcomes = failures
         .iter()
         .filter_map(|failure| Some((failure.end?, &failure.records)));
-    ends.flat_map(|(end, records)| records.iter().map(move |record| (*record, end)))
+    outcomes
+        .flat_map(|(outcome, records)| records.iter().map(move |record| (*record, outcome)))
         .collect()
 }
 

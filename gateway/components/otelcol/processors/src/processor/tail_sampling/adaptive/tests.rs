@@ -144,8 +144,8 @@ fn rare_keys_are_kept_although_a_node_sees_few_of_their_traces() {
         }
     }
 
-    let kept = rare_probabilities.iter().sum::<f64>() / rare_probabilities.len() as f64;
-    assert!(kept >= 0.99, "{kept}");
+    let mean_probability = rare_probabilities.iter().sum::<f64>() / rare_probabilities.len() as f64;
+    assert!(mean_probability >= 0.99, "{mean_probability}");
 }
 
 #[test]

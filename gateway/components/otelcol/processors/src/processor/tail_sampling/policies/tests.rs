@@ -47,7 +47,7 @@ fn span(id: TraceId) -> Span {
 }
 
 /// A span with these attributes.
-fn with(values: &[(&str, Value)]) -> Span {
+fn span_with(values: &[(&str, Value)]) -> Span {
     Span {
         attributes: attributes(values),
         ..span(ID)
@@ -55,7 +55,7 @@ fn with(values: &[(&str, Value)]) -> Span {
 }
 
 /// A span with the given start and end in milliseconds.
-fn lasting(from: u64, to: u64) -> Span {
+fn span_between(from: u64, to: u64) -> Span {
     Span {
         start_time_unix_nano: 1_000_000 * (1000 + from),
         end_time_unix_nano: 1_000_000 * (1000 + to),
@@ -129,37 +129,37 @@ fn is_sampled(policy: &str, resource: &[(&str, Value)], spans: Vec<Span>) -> boo
 #[test]
 fn latency_spans_earliest_start_to_latest_end() {
     for (bounds, spans, expected) in [
-        ("threshold_ms = 5000", vec![lasting(0, 5000)], false),
-        ("threshold_ms = 5000", vec![lasting(0, 5001)], true),
+        ("threshold_ms = 5000", vec![span_between(0, 5000)], false),
+        ("threshold_ms = 5000", vec![span_between(0, 5001)], true),
         (
             "threshold_ms = 5000",
-            vec![lasting(0, 4000), lasting(2500, 6500)],
+            vec![span_between(0, 4000), span_between(2500, 6500)],
             true,
         ),
         (
             "threshold_ms = 5000",
-            vec![lasting(2500, 6500), lasting(0, 4000)],
+            vec![span_between(2500, 6500), span_between(0, 4000)],
             true,
         ),
         (
             "threshold_ms = 5000\n upper_threshold_ms = 10000",
-            vec![lasting(0, 5000)],
+            vec![span_between(0, 5000)],
             false,
         ),
         (
             "threshold_ms = 5000\n upper_threshold_ms = 10000",
-            vec![lasting(0, 10000)],
+            vec![span_between(0, 10000)],
             true,
         ),
         (
             "threshold_ms = 5000\n upper_threshold_ms = 10000",
-            vec![lasting(0, 10001)],
+            vec![span_between(0, 10001)],
             false,
         ),
         // Only the final duration matters.
         (
             "threshold_ms = 5000\n upper_threshold_ms = 10000",
-            vec![lasting(0, 6000), lasting(0, 20000)],
+            vec![span_between(0, 6000), span_between(0, 20000)],
             false,
         ),
     ] {
@@ -209,7 +209,7 @@ fn attributes_of_resources_and_spans_match() {
         let it = [("other", text("value")), ("k", value.clone())];
         for (resource, spans) in [
             (&it[..], vec![span(ID)]),
-            (&[][..], vec![span(ID), with(&it)]),
+            (&[][..], vec![span(ID), span_with(&it)]),
         ] {
             let plain = format!("{policy}\n}}");
             assert_eq!(
@@ -288,7 +288,7 @@ fn probabilistic_sampling_is_deterministic() {
             let mut id = ID;
             // Vary the middle bytes, because the last bytes barely affect this hash's high bits.
             id[8..12].copy_from_slice(&number.to_be_bytes());
-            policy.answer(&id, &TraceSummary::default(), now) == PolicyResult::Sampled
+            policy.evaluate(&id, &TraceSummary::default(), now) == PolicyResult::Sampled
         };
         (0..10_000).filter(&mut samples).collect()
     };
@@ -352,7 +352,7 @@ fn spans(error: bool, health: bool) -> Vec<Span> {
     let path = if health { "/health" } else { "/" };
     vec![Span {
         status,
-        ..with(&[("path", text(path))])
+        ..span_with(&[("path", text(path))])
     }]
 }
 
@@ -435,7 +435,7 @@ fn ottl_condition_matches_span_or_event() {
         ..Event::default()
     };
     let spans = vec![
-        with(&[("n", Value::IntValue(1))]),
+        span_with(&[("n", Value::IntValue(1))]),
         Span {
             events: vec![event("start"), event("exception")],
             ..span(ID)
@@ -484,8 +484,8 @@ fn first_match_skips_later_rate_limits() {
             SamplingVerdict::Sampled(0)
         );
         assert_eq!(policies.decide(&ID, &other, now), expected, "{first_match}");
-        let asked: u64 = policies.take_answers().iter().flatten().sum();
-        assert_eq!(asked, if first_match { 3 } else { 4 });
+        let evaluations: u64 = policies.take_result_counts().iter().flatten().sum();
+        assert_eq!(evaluations, if first_match { 3 } else { 4 });
     }
 }
 

@@ -26,7 +26,7 @@ impl SamplingPolicy {
             Self::Meets {
                 condition,
                 inverted,
-            } => certain(summary.answers.holds(*condition) != *inverted),
+            } => certain(summary.met_conditions.holds(*condition) != *inverted),
             Self::SpanCount { least, most } => {
                 certain(summary.spans >= *least && most.is_none_or(|most| summary.spans <= most))
             }

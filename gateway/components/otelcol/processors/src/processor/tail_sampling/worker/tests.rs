@@ -74,9 +74,9 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(folder: &tempfile::TempDir, blocks: &str) -> Self {
+    fn new(directory: &tempfile::TempDir, blocks: &str) -> Self {
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-        services.open(wal::Wal::open(wal::Options::new(folder.path())).unwrap());
+        services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
         let ctx = ComponentContext::alone("otelcol.processor.tail_sampling.x", services.clone());
         let output = Arc::new(CountingOutput::default());
         let arguments = decode(&format!("{blocks}\noutput {{ }}")).unwrap();
@@ -169,8 +169,8 @@ impl Fixture {
     }
 
     /// Stops the component gracefully, or simulates a crash.
-    async fn end(self, is_told: bool) {
-        if is_told {
+    async fn end(self, is_graceful: bool) {
+        if is_graceful {
             self.stop.cancel();
             self.running.await.unwrap().unwrap();
         } else {
@@ -183,9 +183,9 @@ impl Fixture {
 }
 
 /// Waits for a condition without advancing the clock.
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..20_000 {
-        if is_so() {
+        if condition() {
             return;
         }
         yield_now().await;
@@ -199,9 +199,9 @@ async fn wait(seconds: u64) {
 }
 
 /// Advances the clock by a second at a time until a condition holds.
-async fn later(what: &str, is_so: impl Fn() -> bool) {
+async fn advance_until(what: &str, condition: impl Fn() -> bool) {
     for _ in 0..1000 {
-        if is_so() {
+        if condition() {
             return;
         }
         wait(1).await;
@@ -215,30 +215,30 @@ async fn later(what: &str, is_so: impl Fn() -> bool) {
 
 #[tokio::test(start_paused = true)]
 async fn sampled_traces_are_forwarded_and_the_rest_counted() {
-    let folder = tempfile::tempdir().unwrap();
-    let fixture = Fixture::new(&folder, ERRORS);
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, ERRORS);
     fixture.send(&[1, 2, 2, 3]).await;
     fixture.send(&[-1, 3, 4]).await;
-    until("all are read", || fixture.open() == 4).await;
+    wait_until("all are read", || fixture.open() == 4).await;
     wait(29).await;
     fixture.send(&[1, 2, 5]).await;
-    until("a further one is read", || fixture.open() == 5).await;
+    wait_until("a further one is read", || fixture.open() == 5).await;
     assert_eq!(fixture.forwarded(), []);
     wait(2).await;
-    until("the trace is there", || fixture.forwarded() == [(1, 3)]).await;
-    until("two records are settled", || {
+    wait_until("the trace is there", || fixture.forwarded() == [(1, 3)]).await;
+    wait_until("two records are settled", || {
         fixture.queue().unwrap().items == 3
     })
     .await;
-    later("all is settled", || fixture.queue().unwrap().items == 0).await;
-    let account = fixture.queue().unwrap();
-    assert!(account.balances(), "{account:?}");
-    assert_eq!((account.accepted, account.delivered), (10, 3));
-    assert_eq!(account.dropped.get("not_sampled"), Some(&7));
+    advance_until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    let counters = fixture.queue().unwrap();
+    assert!(counters.balances(), "{counters:?}");
+    assert_eq!((counters.accepted, counters.delivered), (10, 3));
+    assert_eq!(counters.dropped.get("not_sampled"), Some(&7));
 
     fixture.send(&[1, 2]).await;
-    later("a late span follows", || fixture.forwarded() == [(1, 4)]).await;
-    until("the other one, too", || fixture.queue().unwrap().items == 0).await;
+    advance_until("a late span follows", || fixture.forwarded() == [(1, 4)]).await;
+    wait_until("the other one, too", || fixture.queue().unwrap().items == 0).await;
     let metrics = fixture.services.metrics().encode().unwrap();
     for row in [
         "otelcol_processor_tail_sampling_global_count_traces_sampled_total{component_id=\"otelcol.processor.tail_sampling.x\",sampled=\"true\",decision=\"sampled\"} 1",
@@ -252,7 +252,7 @@ async fn sampled_traces_are_forwarded_and_the_rest_counted() {
 
 #[tokio::test(start_paused = true)]
 async fn crash_neither_loses_nor_splits_traces() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Sample traces without errors, so that a fragment of a failed trace would be sampled by
     // mistake.
     let fine = "policy {
@@ -266,34 +266,34 @@ async fn crash_neither_loses_nor_splits_traces() {
             }
         }
     }";
-    let fixture = Fixture::new(&folder, fine);
+    let fixture = Fixture::new(&directory, fine);
     fixture.send(&[-1, 2]).await;
-    until("both are read", || fixture.open() == 2).await;
+    wait_until("both are read", || fixture.open() == 2).await;
     wait(20).await;
     // This record also has a trace that stays undecided for longer.
     fixture.send(&[1, 2, 3]).await;
-    until("all are read", || fixture.open() == 3).await;
+    wait_until("all are read", || fixture.open() == 3).await;
     wait(11).await;
-    until("the first two are decided", || fixture.open() == 1).await;
+    wait_until("the first two are decided", || fixture.open() == 1).await;
     assert_eq!(fixture.forwarded(), [(2, 2)]);
     fixture.end(false).await;
 
     // The last decisions may not have been carried out, so sampled spans are repeated. Unsampled
     // ones never appear.
-    let fixture = Fixture::new(&folder, fine);
-    until("unsettled spans are read again", || fixture.open() == 2).await;
+    let fixture = Fixture::new(&directory, fine);
+    wait_until("unsettled spans are read again", || fixture.open() == 2).await;
     fixture.send(&[3, 4]).await;
-    until("new spans are read", || fixture.open() == 3).await;
-    later("it is whole", || {
+    wait_until("new spans are read", || fixture.open() == 3).await;
+    advance_until("it is whole", || {
         fixture.forwarded() == [(2, 1), (3, 2), (4, 1)]
     })
     .await;
-    until("all is settled", || fixture.queue().unwrap().items == 0).await;
+    wait_until("all is settled", || fixture.queue().unwrap().items == 0).await;
     fixture.end(true).await;
 
-    let fixture = Fixture::new(&folder, fine);
+    let fixture = Fixture::new(&directory, fine);
     fixture.send(&[1, 2]).await;
-    later("decisions are remembered", || {
+    advance_until("decisions are remembered", || {
         fixture.queue().unwrap().items == 0
     })
     .await;
@@ -303,11 +303,11 @@ async fn crash_neither_loses_nor_splits_traces() {
 
 #[tokio::test(start_paused = true)]
 async fn full_output_is_retried() {
-    let folder = tempfile::tempdir().unwrap();
-    let fixture = Fixture::new(&folder, ERRORS);
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, ERRORS);
     fixture.output.is_full.store(true, Ordering::Relaxed);
     fixture.send(&[-1, 2]).await;
-    until("both are read", || fixture.open() == 2).await;
+    wait_until("both are read", || fixture.open() == 2).await;
     wait(31).await;
     fixture.send(&[-1, 3]).await;
     assert_eq!(
@@ -315,46 +315,46 @@ async fn full_output_is_retried() {
         (vec![], 4)
     );
     fixture.output.is_full.store(false, Ordering::Relaxed);
-    later("all is there", || fixture.forwarded() == [(1, 2)]).await;
-    later("all is settled", || fixture.queue().unwrap().items == 0).await;
+    advance_until("all is there", || fixture.forwarded() == [(1, 2)]).await;
+    advance_until("all is settled", || fixture.queue().unwrap().items == 0).await;
     fixture.end(true).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn overflow_decides_early_or_blocks() {
     for blocks in [false, true] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let bound = format!("num_traces = 10\n block_on_overflow = {blocks}\n {ERRORS}");
-        let fixture = Fixture::new(&folder, &bound);
+        let fixture = Fixture::new(&directory, &bound);
         for trace in 1..=20 {
             fixture.send(&[-trace]).await;
         }
         let early = if blocks { 0 } else { 10 };
-        until("there are as many as there may be", || {
+        wait_until("there are as many as there may be", || {
             fixture.open() == 10 && fixture.forwarded().len() == early
         })
         .await;
         if !blocks {
             assert_eq!(fixture.forwarded()[9], (10, 1), "the oldest");
         }
-        later("all are there", || fixture.forwarded().len() == 20).await;
+        advance_until("all are there", || fixture.forwarded().len() == 20).await;
         fixture.end(true).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn overflow_spares_tenants_below_their_share() {
-    let folder = tempfile::tempdir().unwrap();
-    let fixture = Fixture::new(&folder, &format!("num_traces = 100\n{ERRORS}"));
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::new(&directory, &format!("num_traces = 100\n{ERRORS}"));
     fixture.send_as("noisy", &Vec::from_iter(1..=99)).await;
-    until("the flood is read", || fixture.open() == 99).await;
+    wait_until("the flood is read", || fixture.open() == 99).await;
 
     fixture.send_as("quiet", &[101, 102, 103]).await;
-    until("ten traces are decided early", || fixture.open() == 92).await;
+    wait_until("ten traces are decided early", || fixture.open() == 92).await;
 
     fixture.send_as("quiet", &[-101, -102, -103]).await;
     let complete = [(101, 2), (102, 2), (103, 2)];
-    later("the errors are sampled", || fixture.forwarded() == complete).await;
+    advance_until("the errors are sampled", || fixture.forwarded() == complete).await;
     fixture.end(true).await;
 }
 
@@ -396,8 +396,8 @@ async fn each_tenant_has_its_own_adaptive_budget() {
     ] {
         fixture.send_as(tenant, &spread_traces(count, group)).await;
     }
-    until("all are read", || fixture.open() == 3080).await;
-    later("all are decided", || fixture.open() == 0).await;
+    wait_until("all are read", || fixture.open() == 3080).await;
+    advance_until("all are decided", || fixture.open() == 0).await;
 
     let mut sampled = [0; 4];
     for (trace, spans) in fixture.forwarded() {
@@ -413,7 +413,7 @@ async fn rates_and_thresholds_survive_a_restart() {
     let traces = spread_traces(256, 1);
     let fixture = Fixture::new(&directory, ADAPTIVE);
     fixture.send(&traces).await;
-    later("all are decided", || fixture.queue().unwrap().items == 0).await;
+    advance_until("all are decided", || fixture.queue().unwrap().items == 0).await;
 
     let keys = fixture.component.debug_info();
     let states = fixture.output.trace_states.lock().clone();
@@ -422,12 +422,12 @@ async fn rates_and_thresholds_survive_a_restart() {
     fixture.end(true).await;
 
     let fixture = Fixture::new(&directory, ADAPTIVE);
-    until("the rates are restored", || {
+    wait_until("the rates are restored", || {
         fixture.component.debug_info() == keys
     })
     .await;
     fixture.send(&traces).await;
-    later("late spans follow", || fixture.queue().unwrap().items == 0).await;
+    advance_until("late spans follow", || fixture.queue().unwrap().items == 0).await;
     assert_eq!(*fixture.output.trace_states.lock(), states);
     fixture.end(true).await;
 }
