@@ -358,6 +358,8 @@ fn convert_logging(root: &YamlNode, converter: &mut Converter, body: &mut BlockB
 }
 
 /// Whether a wildcard pattern matches a tag.
+///
+/// Only `*` is special in Fluent Bit, whereas every mode of `gocompat::glob` also expands `?`.
 fn matches_tag(pattern: &str, tag: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
