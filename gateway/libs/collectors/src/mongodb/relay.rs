@@ -6,8 +6,11 @@
 
 use std::{io, path::PathBuf, process};
 
+use decoders::mongodb::{
+    BODY_OFFSET, mark_done, message_length, needs_empty_exchange, raise_wire_version, read_done,
+};
 use mongodb::{
-    bson::{Binary, Bson, Document, RawDocument, spec::BinarySubtype},
+    bson::{Binary, Bson, Document, spec::BinarySubtype},
     options::ServerAddress,
 };
 use tokio::{
@@ -20,18 +23,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::MongoError;
 use crate::dial::{Dialer, LIMIT};
-
-/// The wire version of MongoDB 3.6, which introduced `OP_MSG`.
-const SERVER_WIRE_VERSION_MIN: i32 = 6;
-
-/// The wire version of MongoDB 4.4, the oldest that the driver accepts.
-const DRIVER_WIRE_VERSION_MIN: i32 = 9;
-
-/// The offset of the document in an `OP_MSG`, after the header, the flags and the section kind.
-const BODY_OFFSET: usize = 21;
-
-/// MongoDB's `maxMessageSizeBytes`.
-const MESSAGE_BYTES_MAX: usize = 48_000_000;
 
 /// Forwards connections to one server. Dropping it closes them.
 #[derive(Debug)]
@@ -116,9 +107,7 @@ async fn relay_messages(
 
     let responses = async {
         while let Some(mut response) = read_message(&mut from_server).await? {
-            if let Some(body) = raise_wire_version(&response[BODY_OFFSET..]) {
-                response[BODY_OFFSET..].copy_from_slice(&body);
-            } else if needs_empty_exchange(&response) {
+            if !raise_wire_version(&mut response) && needs_empty_exchange(&response) {
                 let (server, last_request) = &mut *outgoing.lock().await;
                 let empty = Binary {
                     subtype: BinarySubtype::Generic,
@@ -129,9 +118,9 @@ async fn relay_messages(
                     .await?;
                 server.flush().await?;
                 let last = read_message(&mut from_server).await?.unwrap_or_default();
-                let is_done =
-                    parse_body(&last).is_some_and(|body| matches!(body.get_bool("done"), Ok(true)));
-                response = with_field(&response, "done", is_done.into())?;
+                if read_done(&last) == Some(true) {
+                    mark_done(&mut response);
+                }
             }
             to_driver.write_all(&response).await?;
         }
@@ -151,32 +140,15 @@ async fn read_message(
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         prefix => prefix?,
     };
-    let length = usize::try_from(prefix).unwrap_or(usize::MAX);
-    if !(BODY_OFFSET..=MESSAGE_BYTES_MAX).contains(&length) {
-        return Err(MongoError::MessageLength(prefix));
-    }
+    let length = message_length(prefix).ok_or(MongoError::MessageLength(prefix))?;
     let mut message = vec![0_u8; length];
     message[..4].copy_from_slice(&prefix.to_le_bytes());
     stream.read_exact(&mut message[4..]).await?;
     Ok(Some(message))
 }
 
-fn parse_body(message: &[u8]) -> Option<&RawDocument> {
-    RawDocument::from_bytes(message.get(BODY_OFFSET..)?).ok()
-}
-
-/// Whether this is the last SCRAM message of a server before 4.4. Those complete the login only
-/// after another, empty `saslContinue`, which the driver does not send.
-fn needs_empty_exchange(response: &[u8]) -> bool {
-    parse_body(response).is_some_and(|body| {
-        matches!(body.get_bool("done"), Ok(false))
-            && body
-                .get_binary("payload")
-                .is_ok_and(|payload| payload.bytes.starts_with(b"v="))
-    })
-}
-
-/// Returns a copy of a message in which one field has another value.
+/// Returns a copy of a message in which one field has another value. Decoding is recursive, so this
+/// is only safe for the driver's own requests.
 fn with_field(message: &[u8], name: &str, value: Bson) -> io::Result<Vec<u8>> {
     let parts = message.split_at_checked(BODY_OFFSET);
     let (header, body) = parts.ok_or(io::ErrorKind::InvalidData)?;
@@ -187,22 +159,9 @@ fn with_field(message: &[u8], name: &str, value: Bson) -> io::Result<Vec<u8>> {
     Ok([&length.to_le_bytes()[..], &header[4..], &body].concat())
 }
 
-/// Rewrites a `hello` response of MongoDB 3.6 to 4.2, keeping its length. The driver rejects these
-/// versions, although the exporter only runs plain commands, which they support.
-fn raise_wire_version(body: &[u8]) -> Option<Vec<u8>> {
-    let raw = RawDocument::from_bytes(body).ok()?;
-    let version = raw.get_i32("maxWireVersion").ok()?;
-    if !(SERVER_WIRE_VERSION_MIN..DRIVER_WIRE_VERSION_MIN).contains(&version) {
-        return None;
-    }
-    let mut hello = Document::from_reader(body).ok()?;
-    hello.insert("maxWireVersion", DRIVER_WIRE_VERSION_MIN);
-    hello.to_vec().ok().filter(|new| new.len() == body.len())
-}
-
 #[cfg(test)]
 mod tests {
-    use mongodb::bson::doc;
+    use mongodb::bson::{DateTime, Decimal128, Timestamp, doc, oid::ObjectId};
 
     use super::*;
 
@@ -244,5 +203,39 @@ mod tests {
             read_message(&mut driver).await.unwrap(),
             Some(build_sasl_message(b"v=signature", true))
         );
+    }
+
+    #[test]
+    fn edited_hello_matches_the_bson_encoder() {
+        let encode = |version: i32| {
+            let mut hello = doc! {"ok": 1.0, "me": "db:27017", "hosts": ["a"], "tags": {"a": true}};
+            for (index, value) in [
+                Bson::Null,
+                Bson::Undefined,
+                Bson::MinKey,
+                Bson::MaxKey,
+                Bson::Boolean(true),
+                Bson::Int32(7),
+                Bson::Int64(7),
+                Bson::DateTime(DateTime::from_millis(7)),
+                Bson::Timestamp(Timestamp {
+                    time: 7,
+                    increment: 7,
+                }),
+                Bson::ObjectId(ObjectId::from_bytes([7; 12])),
+                Bson::Decimal128(Decimal128::from_bytes([7; 16])),
+                Bson::Symbol("a".to_owned()),
+            ]
+            .into_iter()
+            .enumerate()
+            {
+                hello.insert(index.to_string(), value);
+            }
+            hello.insert("maxWireVersion", version);
+            [vec![0; BODY_OFFSET], hello.to_vec().unwrap()].concat()
+        };
+        let mut hello = encode(7);
+        assert!(raise_wire_version(&mut hello));
+        assert_eq!(hello, encode(9));
     }
 }
