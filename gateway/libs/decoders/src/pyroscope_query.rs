@@ -23,9 +23,10 @@ pub fn parse_ingest(query: &str, now: u64) -> IngestQuery {
     let mut times = [("from", None), ("until", None)];
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
-        if percent_decode_value(key) == "name" {
+        let key = percent_decode_value(key);
+        if key == "name" {
             name = percent_decode_value(value).into_owned();
-        } else if let Some((_, time)) = times.iter_mut().find(|(of, _)| *of == key) {
+        } else if let Some((_, time)) = times.iter_mut().find(|(of, _)| key == *of) {
             *time = Some(percent_decode_value(value).into_owned()).filter(|time| !time.is_empty());
         } else {
             rest.push(part.to_owned());
@@ -121,5 +122,11 @@ mod tests {
                 "{time}"
             );
         }
+    }
+
+    #[test]
+    fn percent_encoded_time_keys_are_recognised() {
+        let found = parse_ingest("%66rom=now-10s&unti%6C=now", 100);
+        assert_eq!((&*found.rest, found.has_time), ("from=90&until=100", true));
     }
 }
