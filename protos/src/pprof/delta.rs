@@ -131,7 +131,7 @@ pub(super) struct ProfileTables<'a> {
     pub(super) types: Vec<&'a [u8]>,
     pub(super) samples: Vec<&'a [u8]>,
     pub(super) locations: HashMap<u64, &'a [u8]>,
-    pub(super) functions: HashMap<u64, &'a [u8]>,
+    functions: HashMap<u64, &'a [u8]>,
     texts: Vec<&'a [u8]>,
     time: u64,
 }
@@ -169,11 +169,15 @@ impl<'a> ProfileTables<'a> {
     }
 
     pub(super) fn text(&self, number: u64) -> Result<&'a [u8], ProfileError> {
-        let text = usize::try_from(number).ok();
-        let text = text.and_then(|number| self.texts.get(number).copied());
-        text.ok_or(ProfileError {
-            reason: "refers to a missing string",
-        })
+        string_entry(&self.texts, number)
+    }
+
+    /// Returns the string index of each function's name, by function ID.
+    pub(super) fn function_names(&self) -> HashMap<u64, u64> {
+        let functions = self.functions.iter();
+        functions
+            .map(|(id, function)| (*id, field::varint(function, 2)))
+            .collect()
     }
 
     /// Returns which sample types are cumulative.
@@ -192,19 +196,20 @@ impl<'a> ProfileTables<'a> {
         let mut samples: Vec<DeltaSample<'a>> = Vec::with_capacity(self.samples.len());
         let mut indexes = HashMap::with_capacity(self.samples.len());
         let mut identities = HashMap::with_capacity(self.locations.len());
+        let hashes = StringHashes::new(self);
         let mut scratch = Vec::new();
         for message in &self.samples {
             scratch.clear();
             for location in field::varints(message, STACK) {
                 let identity = match identities.entry(location) {
                     Entry::Occupied(known) => *known.get(),
-                    Entry::Vacant(entry) => *entry.insert(self.identity(location)?),
+                    Entry::Vacant(entry) => *entry.insert(self.identity(location, &hashes)?),
                 };
                 scratch.extend_from_slice(&identity.to_le_bytes());
             }
 
             let mut labels = field::all(message, LABEL)
-                .map(|label| self.label(label))
+                .map(|label| hashes.label(label))
                 .collect::<Result<Vec<u64>, _>>()?;
             labels.sort_unstable();
             for label in labels {
@@ -238,7 +243,7 @@ impl<'a> ProfileTables<'a> {
 
     /// Identifies a location across profiles of one process, by address or else by functions and
     /// lines.
-    fn identity(&self, location: u64) -> Result<u64, ProfileError> {
+    fn identity(&self, location: u64, hashes: &StringHashes) -> Result<u64, ProfileError> {
         let Some(message) = self.locations.get(&location) else {
             return malformed("refers to a missing location");
         };
@@ -248,20 +253,9 @@ impl<'a> ProfileTables<'a> {
         }
         let mut scratch = Vec::new();
         for line in field::all(message, 4) {
-            let function = self.functions.get(&field::varint(line, 1));
-            let name = function.map_or(0, |function| field::varint(function, 2));
-            scratch.extend_from_slice(self.text(name)?);
+            let name = hashes.function_name(field::varint(line, 1))?;
+            scratch.extend_from_slice(&name.to_le_bytes());
             scratch.extend_from_slice(&field::varint(line, 2).to_le_bytes());
-        }
-        Ok(xxh3_64(&scratch))
-    }
-
-    fn label(&self, label: &[u8]) -> Result<u64, ProfileError> {
-        let mut scratch = field::varint(label, 3).to_le_bytes().to_vec();
-        for text in [1, 2, 4] {
-            let text = self.text(field::varint(label, text))?;
-            scratch.extend_from_slice(&(text.len() as u64).to_le_bytes());
-            scratch.extend_from_slice(text);
         }
         Ok(xxh3_64(&scratch))
     }
@@ -313,6 +307,43 @@ impl<'a> ProfileTables<'a> {
         write_varint(&mut out, DURATION, duration);
         Ok(out)
     }
+}
+
+/// The hashes of a profile's strings. Any number of lines and labels can refer to one long string,
+/// so copying it for each would take quadratic time and memory.
+struct StringHashes {
+    texts: Vec<u64>,
+    /// String indexes by function ID.
+    function_names: HashMap<u64, u64>,
+}
+
+impl StringHashes {
+    fn new(tables: &ProfileTables<'_>) -> Self {
+        Self {
+            texts: tables.texts.iter().copied().map(xxh3_64).collect(),
+            function_names: tables.function_names(),
+        }
+    }
+
+    fn function_name(&self, function: u64) -> Result<u64, ProfileError> {
+        let name = self.function_names.get(&function).copied().unwrap_or(0);
+        string_entry(&self.texts, name)
+    }
+
+    fn label(&self, label: &[u8]) -> Result<u64, ProfileError> {
+        let text = |number: u32| string_entry(&self.texts, field::varint(label, number));
+        let parts = [text(1)?, text(2)?, field::varint(label, 3), text(4)?];
+        Ok(xxh3_64(parts.map(u64::to_le_bytes).as_flattened()))
+    }
+}
+
+/// Looks up a string index in a table that has one entry per string.
+fn string_entry<T: Copy>(table: &[T], number: u64) -> Result<T, ProfileError> {
+    let index = usize::try_from(number).ok();
+    let entry = index.and_then(|index| table.get(index).copied());
+    entry.ok_or(ProfileError {
+        reason: "refers to a missing string",
+    })
 }
 
 impl DeltaSample<'_> {
@@ -538,6 +569,16 @@ pub(super) mod tests {
         profile.encode_to_vec()
     }
 
+    /// Builds a profile with one location of `lines` inlined calls to `name`, and one sample that
+    /// repeats this location.
+    pub(in crate::pprof) fn inlined_profile(name: &str, lines: usize, repeats: usize) -> Vec<u8> {
+        let stack: &[&str] = &[name];
+        let mut profile = TestProfile::decode(&*profile(1, &[(stack, [1; 4])])).unwrap();
+        profile.locations[0].lines = vec![PprofLine { function: 1 }; lines];
+        profile.samples[0].locations = vec![1; repeats];
+        profile.encode_to_vec()
+    }
+
     /// Returns the stacks with their values, the time and the duration.
     fn decode_stacks(bytes: &[u8]) -> (Vec<(String, Vec<i64>)>, i64, i64) {
         let profile = TestProfile::decode(bytes).unwrap();
@@ -657,5 +698,15 @@ pub(super) mod tests {
             [PprofLabel { key: 1, number: 8 }]
         );
         assert_eq!(difference.samples[0].values, [3, 0, 0, 0]);
+    }
+
+    #[test]
+    fn long_function_name_is_not_copied_per_line() {
+        // One copy per line would take 200 GB.
+        let bytes = inlined_profile(&"a".repeat(2_000_000), 100_000, 1);
+        let mut delta = Delta::new(COUNTED);
+        assert_eq!(delta.since_last(&bytes), Ok(None));
+        let difference = delta.since_last(&bytes).unwrap().unwrap();
+        assert_eq!(decode_stacks(&difference).0[0].1, [0, 0, 1, 1]);
     }
 }

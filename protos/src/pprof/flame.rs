@@ -15,6 +15,10 @@ const DEFAULT_SAMPLE_TYPE: u32 = 14;
 /// Maximum depth. Deeper frames are attributed to their ancestor at this depth.
 const DEPTH_MAX: usize = 128;
 
+/// Maximum size of the call tree, because a sample of a few bytes can add [`DEPTH_MAX`] nodes.
+/// Further frames are attributed to their deepest ancestor in the tree.
+const NODES_MAX: usize = 1 << 20;
+
 /// Nodes smaller than this fraction of the total are omitted.
 const PARTS: u64 = 1000;
 
@@ -55,8 +59,9 @@ pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
         return malformed("has no sample type");
     };
 
+    let frames = location_frames(&tables);
     let mut sums = CallTree::default();
-    let mut stack = Vec::new();
+    let mut stack: Vec<&[u64]> = Vec::new();
     for sample in &tables.samples {
         let value = field::varints(sample, VALUES).nth(type_index).map(signed);
         let Some(value) = value.and_then(|value| u64::try_from(value).ok()) else {
@@ -65,20 +70,13 @@ pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
 
         stack.clear();
         for location in field::varints(sample, STACK) {
-            let Some(message) = tables.locations.get(&location) else {
+            let Some(names) = frames.get(&location) else {
                 return malformed("refers to a missing location");
             };
-            let before = stack.len();
-            let lines = field::all(message, 4).map(|line| field::varint(line, 1));
-            let functions = lines.map(|line| tables.functions.get(&line));
-            stack.extend(
-                functions.map(|function| function.map_or(0, |function| field::varint(function, 2))),
-            );
-            if stack.len() == before {
-                stack.push(0);
-            }
+            stack.push(names.as_slice());
         }
-        sums.add(stack.iter().rev().take(DEPTH_MAX).copied(), value);
+        let names = stack.iter().rev().flat_map(|names| names.iter().rev());
+        sums.add(names.take(DEPTH_MAX).copied(), value);
     }
 
     let kind = tables.types[type_index];
@@ -87,6 +85,24 @@ pub fn flame_graph(profile: &[u8]) -> Result<FlameGraph<'_>, ProfileError> {
         unit: text(field::varint(kind, 2))?,
         whole: sums.tree(0, &text)?,
     })
+}
+
+/// Returns the function names of each location as string indexes, leaf first. Samples borrow them,
+/// because expanding each reference to a location would take quadratic time and memory.
+fn location_frames(tables: &ProfileTables<'_>) -> HashMap<u64, Vec<u64>> {
+    let function_names = tables.function_names();
+    let mut frames = HashMap::with_capacity(tables.locations.len());
+    for (id, location) in &tables.locations {
+        let functions = field::all(location, 4).map(|line| field::varint(line, 1));
+        let mut names: Vec<u64> = functions
+            .map(|function| function_names.get(&function).copied().unwrap_or(0))
+            .collect();
+        if names.is_empty() {
+            names.push(0);
+        }
+        frames.insert(*id, names);
+    }
+    frames
 }
 
 /// A call tree whose names are string indexes.
@@ -120,6 +136,9 @@ impl CallTree {
         self.calls[node].value = self.calls[node].value.saturating_add(value);
         for name in stack {
             let next = self.calls.len();
+            if next == NODES_MAX && !self.indexes.contains_key(&(node, name)) {
+                break;
+            }
             let child = *self.indexes.entry((node, name)).or_insert(next);
             if child == next {
                 self.calls.push(CallNode {
@@ -153,7 +172,10 @@ impl CallTree {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::delta::tests::profile, *};
+    use super::{
+        super::delta::tests::{inlined_profile, profile},
+        *,
+    };
 
     #[test]
     fn stacks_are_summed_from_the_root() {
@@ -191,5 +213,28 @@ mod tests {
             (at, depth) = (call, depth + 1);
         }
         assert_eq!(depth, DEPTH_MAX);
+    }
+
+    #[test]
+    fn inlined_frames_are_not_expanded_beyond_the_depth_limit() {
+        // The whole stack would take 320 GB.
+        let bytes = inlined_profile("again", 200_000, 200_000);
+        let found = flame_graph(&bytes).unwrap();
+        let path = std::iter::successors(found.whole.calls.first(), |node| node.calls.first());
+        let frames: Vec<_> = path.map(|node| (node.name, node.value)).collect();
+        assert_eq!(frames, [("again", 1); DEPTH_MAX]);
+    }
+
+    #[test]
+    fn call_tree_size_is_limited() {
+        let mut sums = CallTree::default();
+        let stacks = (NODES_MAX / DEPTH_MAX + 10) as u64;
+        for name in 0..stacks {
+            sums.add(std::iter::repeat_n(name, DEPTH_MAX), 1);
+        }
+        assert_eq!((sums.calls.len(), sums.calls[0].value), (NODES_MAX, stacks));
+
+        sums.add(std::iter::repeat_n(0, DEPTH_MAX), 1);
+        assert_eq!(sums.calls[DEPTH_MAX].value, 2, "existing nodes still grow");
     }
 }
