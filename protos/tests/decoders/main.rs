@@ -49,6 +49,31 @@ fn mutated_zipkin_input_is_decoded_or_rejected() {
 }
 
 #[test]
+fn mutated_pprof_input_is_decoded_or_rejected() {
+    check_mutated_seeds("pprof", properties::check_pprof);
+}
+
+#[test]
+fn mutated_flame_graph_input_is_decoded_or_rejected() {
+    check_mutated_seeds("flame_graph", properties::check_flame_graph);
+}
+
+#[test]
+fn mutated_pyroscope_input_is_decoded_or_rejected() {
+    check_mutated_seeds("pyroscope", properties::check_pyroscope);
+}
+
+#[test]
+fn mutated_partial_success_input_is_decoded_or_rejected() {
+    check_mutated_seeds("partial_success", properties::check_partial_success);
+}
+
+#[test]
+fn mutated_status_input_is_decoded_or_rejected() {
+    check_mutated_seeds("status", properties::check_status);
+}
+
+#[test]
 fn deeply_nested_events_become_valid_otlp() {
     for depth in 1..=50 {
         let mut fluent = b"\x93\xa1t\x01".to_vec();
