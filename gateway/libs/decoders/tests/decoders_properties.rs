@@ -96,3 +96,18 @@ fn mutated_nginx_input_is_decoded_or_rejected() {
 fn mutated_kafka_relay_input_is_decoded_or_rejected() {
     mutation::check_mutated_seeds("kafka_relay", properties::check_kafka_relay);
 }
+
+#[test]
+fn mutated_pyroscope_query_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("pyroscope_query", properties::check_pyroscope_query);
+}
+
+#[test]
+fn mutated_tracestate_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("tracestate", properties::check_tracestate);
+}
+
+#[test]
+fn mutated_mongodb_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("mongodb", properties::check_mongodb);
+}

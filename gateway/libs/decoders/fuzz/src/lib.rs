@@ -16,7 +16,9 @@ use decoders::{
         self,
         relay::{PendingRequests, relay_requests, relay_responses},
     },
-    lumberjack, memcached, nginx, ntp, pod_logs, resp, snmp, statsd, tds, zookeeper,
+    lumberjack, memcached, mongodb, nginx, ntp, pod_logs, pyroscope_query, resp, snmp, statsd, tds,
+    tracestate::TraceState,
+    zookeeper,
 };
 use hickory_resolver::proto::{rr::Record, serialize::binary::BinDecodable};
 use tokio::{
@@ -589,4 +591,104 @@ pub fn check_probe_replies(input: &[u8]) -> u64 {
         }
     }
     replies
+}
+
+/// A forwarded query has no name and one absolute time range, so parsing it later changes nothing.
+pub fn check_pyroscope_query(input: &[u8]) -> u64 {
+    const NOW: u64 = 1_700_000_000;
+
+    let text = String::from_utf8_lossy(input);
+    let query = pyroscope_query::parse_ingest(&text, NOW);
+    assert!(query.rest.len() <= text.len() + "&from=1700000000&until=1700000000".len());
+    for key in ["from=", "until="] {
+        let parts = query.rest.split('&');
+        let times: Vec<&str> = parts.filter_map(|part| part.strip_prefix(key)).collect();
+        assert_eq!(times.len(), 1);
+        assert!(!times[0].is_empty() && times[0].bytes().all(|byte| byte.is_ascii_digit()));
+    }
+    assert!(query.has_time || query.rest.contains("from=1700000000&"));
+
+    let later = pyroscope_query::parse_ingest(&query.rest, NOW + 60);
+    assert!(later.name.is_empty() && later.has_time);
+    assert_eq!(later.rest, query.rest);
+    u64::from(!query.name.is_empty())
+}
+
+/// Formatting a trace state preserves its sampling fields and never lengthens it. Both parsers
+/// agree on valid input.
+pub fn check_tracestate(input: &[u8]) -> u64 {
+    let text = String::from_utf8_lossy(input);
+    let sampling = |state: &TraceState<'_>| (state.threshold, state.randomness);
+
+    let lenient = TraceState::parse_leniently(&text);
+    let lenient_text = lenient.text();
+    assert!(lenient_text.len() <= text.len());
+    assert!(lenient_text.split(',').count() < 32);
+    let copy = TraceState::parse_leniently(&lenient_text);
+    assert_eq!(sampling(&copy), sampling(&lenient));
+    assert_eq!(copy.text(), lenient_text);
+    if let Some(threshold) = lenient.threshold {
+        assert!(threshold.probability() > 0.0 && threshold.probability() <= 1.0);
+    }
+
+    let Some(strict) = TraceState::parse(&text) else {
+        return 0;
+    };
+    assert_eq!(sampling(&strict), sampling(&lenient));
+    let strict_text = strict.text();
+    // The lenient parser drops the last member if `ot` would not fit.
+    assert!(strict_text.starts_with(&lenient_text));
+    assert_eq!(
+        list_vendor_members(&strict_text),
+        list_vendor_members(&text)
+    );
+    let copy = TraceState::parse(&strict_text).expect("the output is valid");
+    assert_eq!(sampling(&copy), sampling(&strict));
+    assert_eq!(copy.text(), strict_text);
+    1
+}
+
+fn list_vendor_members(state: &str) -> Vec<&str> {
+    let members = state.split(',').map(str::trim);
+    members
+        .filter(|member| !member.is_empty() && !member.starts_with("ot="))
+        .collect()
+}
+
+/// Editing a MongoDB response changes one byte of the intended field, and a truncated response is
+/// never edited.
+pub fn check_mongodb(input: &[u8]) -> u64 {
+    let mut edits = 0;
+
+    let mut hello = input.to_vec();
+    if mongodb::raise_wire_version(&mut hello) {
+        let offset = find_only_difference(input, &hello);
+        assert!(input[..offset].ends_with(b"\x10maxWireVersion\0"));
+        assert!((6..9).contains(&input[offset]) && hello[offset..].starts_with(&[9, 0, 0, 0]));
+        assert!(!mongodb::raise_wire_version(&mut hello));
+        hello[offset] = input[offset];
+        assert!(!mongodb::raise_wire_version(&mut hello[..input.len() - 1]));
+        edits += 1;
+    }
+    assert_eq!(hello, input);
+
+    if mongodb::needs_empty_exchange(input) {
+        assert!(!mongodb::needs_empty_exchange(&input[..input.len() - 1]));
+        let mut done = input.to_vec();
+        mongodb::mark_done(&mut done);
+        assert!(input[..find_only_difference(input, &done)].ends_with(b"\x08done\0"));
+        assert_eq!(mongodb::read_done(&done), Some(true));
+        assert!(!mongodb::needs_empty_exchange(&done));
+        edits += 1;
+    }
+    edits
+}
+
+/// Asserts that exactly one byte differs, and returns its offset.
+fn find_only_difference(before: &[u8], after: &[u8]) -> usize {
+    let offsets: Vec<usize> = (0..before.len())
+        .filter(|offset| before[*offset] != after[*offset])
+        .collect();
+    assert_eq!(offsets.len(), 1);
+    offsets[0]
 }
