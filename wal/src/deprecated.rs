@@ -1,6 +1,6 @@
 //! Deprecated names of public items.
 
-use crate::{Corruption, Outcome, PersistentCounter, Position, Queue, Wal, WalStats};
+use crate::{Corruption, Error, Outcome, PersistentCounter, Position, Queue, Wal, WalStats};
 
 /// Alias of [`Wal`].
 #[deprecated(note = "renamed to `Wal`")]
@@ -17,6 +17,20 @@ pub type Damage = Corruption;
 /// Alias of [`PersistentCounter`].
 #[deprecated(note = "renamed to `PersistentCounter`")]
 pub type Tally = PersistentCounter;
+
+impl Wal {
+    /// Alias of [`Wal::open_counter`].
+    #[deprecated(note = "renamed to `open_counter`")]
+    pub fn tally(&self, name: &str) -> Result<PersistentCounter, Error> {
+        self.open_counter(name)
+    }
+
+    /// Alias of [`Wal::counters`].
+    #[deprecated(note = "renamed to `counters`")]
+    pub fn tallies(&self) -> Vec<PersistentCounter> {
+        self.counters()
+    }
+}
 
 impl crate::Reader {
     /// Alias of [`Reader::persist_watermark`](Self::persist_watermark).

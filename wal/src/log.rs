@@ -300,7 +300,7 @@ impl Wal {
     }
 
     /// Opens the persistent counter with this name.
-    pub fn tally(&self, name: &str) -> Result<PersistentCounter, Error> {
+    pub fn open_counter(&self, name: &str) -> Result<PersistentCounter, Error> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Error::BadName {
                 limit: NAME_BYTES_MAX,
@@ -314,7 +314,7 @@ impl Wal {
     }
 
     /// All persistent counters.
-    pub fn tallies(&self) -> Vec<PersistentCounter> {
+    pub fn counters(&self) -> Vec<PersistentCounter> {
         let shared = &self.inner.shared;
         let cells: Vec<_> = shared.index().counters.cells().cloned().collect();
         let counter = |cell| PersistentCounter {

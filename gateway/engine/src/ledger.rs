@@ -164,7 +164,7 @@ impl Ledger {
     pub fn follow(&self, wal: wal::Wal) {
         // Otherwise every run could add the series of another 1,000 tenants.
         for labels in wal
-            .tallies()
+            .counters()
             .iter()
             .filter_map(|counter| labels_of(counter.name()))
         {
@@ -225,7 +225,7 @@ impl Ledger {
             return Some(counter.clone());
         }
 
-        let counter = self.shared.wal.get()?.tally(&key.name()).ok()?;
+        let counter = self.shared.wal.get()?.open_counter(&key.name()).ok()?;
         let mut counters = counters.write();
         Some(counters.entry(key).or_insert(counter).clone())
     }
@@ -255,7 +255,7 @@ impl Ledger {
             let stats = removed.ok()??;
             for (outcome, reason, items) in outcome_counts(&stats).filter(|(.., items)| *items > 0)
             {
-                if let Ok(counter) = wal.tally(&format!("{prefix}/{outcome}/{reason}")) {
+                if let Ok(counter) = wal.open_counter(&format!("{prefix}/{outcome}/{reason}")) {
                     counter.add(items);
                 }
             }
@@ -323,7 +323,7 @@ impl LedgerState {
     /// counters and queue counts, which are added up.
     fn rows(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<LedgerLabels, u64> {
         let mut rows = BTreeMap::new();
-        for counter in self.wal.get().map(wal::Wal::tallies).unwrap_or_default() {
+        for counter in self.wal.get().map(wal::Wal::counters).unwrap_or_default() {
             if let Some(labels) = labels_of(counter.name()) {
                 *rows.entry(labels).or_default() += counter.get();
             }

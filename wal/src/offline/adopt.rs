@@ -105,8 +105,8 @@ pub fn adopt_in_order(
 /// Opens a WAL and returns its identity, persisting a new one if necessary.
 fn open_with_identity(options: &Options) -> Result<(Wal, u64), OfflineError> {
     let open_counter = |wal: &Wal| {
-        let open_counter = wal.tally(IDENTITY);
-        open_counter.map_err(|error| wal_failure("read the adopted WAL's identity", &error))
+        wal.open_counter(IDENTITY)
+            .map_err(|error| wal_failure("read the adopted WAL's identity", &error))
     };
 
     let wal = Wal::open(options.clone())?;
@@ -135,7 +135,7 @@ fn transfer_records(
     let action = "adopt the other WAL's queued data";
     let counter = |name: String| {
         target
-            .tally(&name)
+            .open_counter(&name)
             .map_err(|error| wal_failure(action, &error))
     };
     let progress = counter(format!("adopted {identity:016x}"))?;

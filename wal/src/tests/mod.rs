@@ -5,6 +5,7 @@ mod behind;
 mod budgets;
 mod bulk;
 mod corruption;
+mod counters;
 mod fair_share;
 mod faults;
 mod file_faults;
@@ -16,7 +17,6 @@ mod offline;
 mod once;
 mod power;
 mod segments;
-mod tallies;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -14,7 +14,7 @@ async fn closed(path: &Path) {
     let log = open(path);
     let a = queue(&log, "a");
     let b = queue(&log, "b");
-    log.tally("taken").unwrap().add(7);
+    log.open_counter("taken").unwrap().add(7);
     for n in 0..20 {
         let to: &[_] = if n % 2 == 0 { &[&a, &b] } else { &[&a] };
         log.commit(vec![append(to, n, 40_000)]).await.unwrap();
@@ -283,7 +283,7 @@ async fn repeated_adoption_copies_each_record_once() {
     closed(&there).await;
     // An interrupted adoption leaves the source with an identity and all its records.
     let log = open(&there);
-    log.tally("identity").unwrap().add(7);
+    log.open_counter("identity").unwrap().add(7);
     log.close();
     copy(&there, &before);
     let log = open(&there);

@@ -21,7 +21,7 @@ async fn duplicate_is_recognised_after_a_restart_and_a_kill() {
     let folder = folder();
     let log = open(folder.path());
     let a = queue(&log, "a");
-    let taken = log.tally("taken").unwrap();
+    let taken = log.open_counter("taken").unwrap();
     for round in 0..2 {
         for n in 0..5 {
             let appends = vec![append(&[&a], n, 100)];

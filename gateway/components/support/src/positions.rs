@@ -64,7 +64,7 @@ impl<const N: usize> PositionStore<N> {
             names,
             slots: Mutex::new(PositionSlots::new(Vec::new())),
         };
-        let known = wal.tallies();
+        let known = wal.counters();
         let keys = known.iter().filter_map(|counter| {
             let number = counter.name().strip_prefix(&positions.prefix)?;
             number.strip_suffix(":key")?.parse().ok()
@@ -79,7 +79,7 @@ impl<const N: usize> PositionStore<N> {
     fn slot(&self, number: usize) -> Result<PositionSlot<N>, wal::Error> {
         let open_counter = |what: &str| {
             let name = format!("{}{number}:{what}", self.prefix);
-            self.wal.tally(&name)
+            self.wal.open_counter(&name)
         };
         let numbers: Result<Vec<wal::PersistentCounter>, _> =
             self.names.into_iter().map(open_counter).collect();

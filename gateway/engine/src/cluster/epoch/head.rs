@@ -44,7 +44,10 @@ impl QueueScopes {
     /// A scope for the queue's tenant that a rename of its exporter leaves the same, or 0.
     pub(crate) fn block_scope(wal: &wal::Wal, queue: &str) -> u32 {
         let scope = QueueKey::parse(queue).and_then(|(destination, key)| {
-            let hash = wal.tally(&format!("{BLOCK_HASH}{destination}")).ok()?.get();
+            let hash = wal
+                .open_counter(&format!("{BLOCK_HASH}{destination}"))
+                .ok()?
+                .get();
             (hash != 0).then(|| xxh64(key.tenant.as_str().as_bytes(), hash) as u32)
         });
         scope.unwrap_or_default()

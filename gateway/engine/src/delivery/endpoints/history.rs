@@ -73,7 +73,7 @@ impl EndpointHistory {
 
         let default_prefix = format!("{DEFAULT}/{component}/");
         let mut listed = Vec::new();
-        for counter in wal.tallies() {
+        for counter in wal.counters() {
             let value = counter.get();
             if let Some(key) = counter.name().strip_prefix(&default_prefix)
                 && value > history.default_value
@@ -119,7 +119,7 @@ impl EndpointHistory {
         replaced: &[(String, usize)],
         default_key: Option<String>,
     ) {
-        let set_counter = |name: String, value: u64| match wal.tally(&name) {
+        let set_counter = |name: String, value: u64| match wal.open_counter(&name) {
             Ok(counter) => counter.add(value.saturating_sub(counter.get())),
             Err(error) => {
                 tracing::warn!(component = %self.component, "failed to record the endpoint list: {error}");

@@ -112,7 +112,7 @@ impl HandoffInbox {
     async fn store(&self, state: &mut InboxState, chunk: &HandoffChunk) -> Result<(), InboxError> {
         let wal = self.services.wal();
         let slot = chunk.origin % DEDUPLICATION_SLOTS;
-        let counter = wal.tally(&format!("handoff received {slot}"))?;
+        let counter = wal.open_counter(&format!("handoff received {slot}"))?;
         let last_stored = counter.get();
         let stored = chunk
             .records

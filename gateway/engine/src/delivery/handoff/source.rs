@@ -146,7 +146,7 @@ impl<'a> HandoffSource<'a> {
     }
 
     async fn transfer_all(&mut self) -> Result<(), wal::Error> {
-        let identity = self.wal.tally(IDENTITY)?;
+        let identity = self.wal.open_counter(IDENTITY)?;
         if identity.get() == 0 {
             identity.add(rand::random());
         }

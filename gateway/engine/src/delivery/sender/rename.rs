@@ -33,13 +33,13 @@ impl QueueSender {
             .ctx
             .services()
             .wal()
-            .tally(&format!("{BLOCK_HASH}{name}"))
+            .open_counter(&format!("{BLOCK_HASH}{name}"))
             .ok()?;
         if counter.get() == hash {
             return None;
         }
 
-        let mut twins = self.ctx.services().wal().tallies();
+        let mut twins = self.ctx.services().wal().counters();
         twins.retain(|twin| twin.get() == hash);
         // Counters wrap, so an increment can set any value.
         counter.add(hash.wrapping_sub(counter.get()));

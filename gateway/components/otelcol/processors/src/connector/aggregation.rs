@@ -192,7 +192,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
         let wal = shared.ctx.services().wal();
-        let flushed_sequence = wal.tally(&format!("counted:{}", queue.name()));
+        let flushed_sequence = wal.open_counter(&format!("counted:{}", queue.name()));
         let flushed_sequence = flushed_sequence.map_err(|error| error.to_string())?;
         let (pending, free) = wal.room();
         let bytes_max = free.map_or(u64::MAX, |free| (pending + free) / UNACKED_WAL_DIVISOR);

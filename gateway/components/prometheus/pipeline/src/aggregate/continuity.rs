@@ -18,13 +18,13 @@ impl Continuity {
 
         let mut rules_since = HashMap::new();
         for rule in rules {
-            let since = wal.tally(&format!("{prefix}{rule}"))?;
+            let since = wal.open_counter(&format!("{prefix}{rule}"))?;
             if since.get() == 0 {
                 set_counter(&since, clock::milliseconds());
             }
             rules_since.insert(*rule, since.get().cast_signed());
         }
-        for since in wal.tallies() {
+        for since in wal.counters() {
             let rule = since
                 .name()
                 .strip_prefix(&prefix)

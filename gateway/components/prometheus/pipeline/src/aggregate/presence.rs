@@ -50,7 +50,7 @@ struct PresenceState {
 
 impl Presence {
     pub(super) fn open(wal: &Wal, component: &str) -> Result<Self, wal::Error> {
-        let open_counter = |name: &str| wal.tally(&format!("{name}:{component}"));
+        let open_counter = |name: &str| wal.open_counter(&format!("{name}:{component}"));
         let members = open_counter("members")?;
         let state = PresenceState {
             absence_max: FAILURE_DETECTION,

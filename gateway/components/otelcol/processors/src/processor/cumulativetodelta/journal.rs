@@ -146,8 +146,8 @@ impl CumulativeJournal {
         // Creating a queue does an fsync.
         let opened = engine::task::run_blocking(move || {
             let queue = wal.queue(&name, wal::QueueLimits::default())?;
-            let stale_before = wal.tally(&format!("stale:{name}"))?;
-            Ok::<_, wal::Error>((queue, wal.tally(&name)?, stale_before))
+            let stale_before = wal.open_counter(&format!("stale:{name}"))?;
+            Ok::<_, wal::Error>((queue, wal.open_counter(&name)?, stale_before))
         });
         let opened = opened.await.map_err(|error| error.to_string())?;
         let (queue, begun, stale_before) = opened.map_err(|error| error.to_string())?;

@@ -111,7 +111,7 @@ impl DecisionJournal {
             // Creating a queue does an fsync.
             tokio::task::spawn_blocking(move || {
                 let queue = log.queue(&name, wal::QueueLimits::default())?;
-                Ok::<_, wal::Error>((queue, log.tally(&name)?))
+                Ok::<_, wal::Error>((queue, log.open_counter(&name)?))
             })
         };
         let opened = opened.await?;

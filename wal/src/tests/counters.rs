@@ -6,25 +6,28 @@ use super::*;
 async fn counters_are_committed_and_survive_a_restart() {
     let folder = folder();
     let log = open(folder.path());
-    let taken = log.tally("taken").unwrap();
-    let refused = log.tally("refused").unwrap();
+    let taken = log.open_counter("taken").unwrap();
+    let refused = log.open_counter("refused").unwrap();
     let a = queue(&log, "a");
     let counts = vec![(taken.clone(), 3)];
     log.commit_counting(vec![append(&[&a], 1, 100)], counts)
         .await
         .unwrap();
     refused.add(2);
-    assert_eq!((taken.get(), log.tally("taken").unwrap().get()), (3, 3));
+    assert_eq!(
+        (taken.get(), log.open_counter("taken").unwrap().get()),
+        (3, 3)
+    );
     log.close();
     let log = open(folder.path());
     let mut counts: Vec<_> = log
-        .tallies()
+        .counters()
         .iter()
         .map(|counter| (counter.name().to_owned(), counter.get()))
         .collect();
     counts.sort();
     assert_eq!(counts, [("refused".to_owned(), 2), ("taken".to_owned(), 3)]);
-    let taken = log.tally("taken").unwrap();
+    let taken = log.open_counter("taken").unwrap();
     taken.add(1);
     assert_eq!(taken.get(), 4);
 }
@@ -33,7 +36,7 @@ async fn counters_are_committed_and_survive_a_restart() {
 async fn counter_matches_committed_records_after_a_kill() {
     let folder = folder();
     let log = open(folder.path());
-    let taken = log.tally("taken").unwrap();
+    let taken = log.open_counter("taken").unwrap();
     let a = queue(&log, "a");
     for number in 0..20 {
         log.commit_counting(vec![append(&[&a], number, 10)], vec![(taken.clone(), 1)])
@@ -44,7 +47,7 @@ async fn counter_matches_committed_records_after_a_kill() {
         let found = open(copied.path());
         let queued = found.queues()[0].records;
         assert_eq!(
-            found.tally("taken").unwrap().get(),
+            found.open_counter("taken").unwrap().get(),
             queued,
             "after {number}"
         );
@@ -60,7 +63,7 @@ async fn refused_commit_counts_nothing() {
         ..QueueLimits::default()
     };
     let a = log.queue("a", limits).unwrap();
-    let taken = log.tally("taken").unwrap();
+    let taken = log.open_counter("taken").unwrap();
     for number in 0..3 {
         let _ = log
             .commit_counting(vec![append(&[&a], number, 10)], vec![(taken.clone(), 1)])
@@ -73,13 +76,13 @@ async fn refused_commit_counts_nothing() {
 async fn increment_without_a_commit_is_persisted() {
     let folder = folder();
     let log = open(folder.path());
-    let refused = log.tally("refused").unwrap();
+    let refused = log.open_counter("refused").unwrap();
     for count in 1..=2 {
         refused.add(1);
         let is_written = || {
             let copied = super::folder();
             super::copy(folder.path(), copied.path());
-            open(copied.path()).tally("refused").unwrap().get() == count
+            open(copied.path()).open_counter("refused").unwrap().get() == count
         };
         let written = async {
             while !is_written() {
