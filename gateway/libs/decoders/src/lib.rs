@@ -12,7 +12,6 @@ pub mod icmp;
 pub mod kafka;
 pub mod lumberjack;
 pub mod memcached;
-pub mod mongodb;
 pub mod nginx;
 pub mod ntp;
 pub mod pod_logs;

@@ -106,8 +106,3 @@ fn mutated_pyroscope_query_input_is_decoded_or_rejected() {
 fn mutated_tracestate_input_is_decoded_or_rejected() {
     mutation::check_mutated_seeds("tracestate", properties::check_tracestate);
 }
-
-#[test]
-fn mutated_mongodb_input_is_decoded_or_rejected() {
-    mutation::check_mutated_seeds("mongodb", properties::check_mongodb);
-}

@@ -4,13 +4,10 @@
 //! CAs, and rejects X.509 version 1 certificates and self-signed ones marked `CA:TRUE`. It therefore
 //! connects to an abstract Unix socket that only serves this process.
 
-use std::{io, path::PathBuf, process};
+use std::{io, ops::Range, path::PathBuf, process};
 
-use decoders::mongodb::{
-    BODY_OFFSET, mark_done, message_length, needs_empty_exchange, raise_wire_version, read_done,
-};
 use mongodb::{
-    bson::{Binary, Bson, Document, spec::BinarySubtype},
+    bson::{Binary, Bson, Document, RawDocument, spec::BinarySubtype},
     options::ServerAddress,
 };
 use tokio::{
@@ -23,6 +20,18 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::error::MongoError;
 use crate::dial::{Dialer, LIMIT};
+
+/// The wire version of MongoDB 3.6, which introduced `OP_MSG`.
+const SERVER_WIRE_VERSION_MIN: i32 = 6;
+
+/// The wire version of MongoDB 4.4, the oldest that the driver accepts.
+const DRIVER_WIRE_VERSION_MIN: i32 = 9;
+
+/// The offset of the document in an `OP_MSG`, after the header, the flags and the section kind.
+const BODY_OFFSET: usize = 21;
+
+/// MongoDB's `maxMessageSizeBytes`.
+const MESSAGE_BYTES_MAX: usize = 48_000_000;
 
 /// Forwards connections to one server. Dropping it closes them.
 #[derive(Debug)]
@@ -107,7 +116,8 @@ async fn relay_messages(
 
     let responses = async {
         while let Some(mut response) = read_message(&mut from_server).await? {
-            if !raise_wire_version(&mut response) && needs_empty_exchange(&response) {
+            raise_wire_version(&mut response);
+            if needs_empty_exchange(&response) {
                 let (server, last_request) = &mut *outgoing.lock().await;
                 let empty = Binary {
                     subtype: BinarySubtype::Generic,
@@ -118,9 +128,9 @@ async fn relay_messages(
                     .await?;
                 server.flush().await?;
                 let last = read_message(&mut from_server).await?.unwrap_or_default();
-                if read_done(&last) == Some(true) {
-                    mark_done(&mut response);
-                }
+                let is_done =
+                    parse_body(&last).is_some_and(|body| matches!(body.get_bool("done"), Ok(true)));
+                overwrite_value(&mut response, "done", &[u8::from(is_done)]);
             }
             to_driver.write_all(&response).await?;
         }
@@ -140,15 +150,32 @@ async fn read_message(
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         prefix => prefix?,
     };
-    let length = message_length(prefix).ok_or(MongoError::MessageLength(prefix))?;
+    let length = usize::try_from(prefix).unwrap_or(usize::MAX);
+    if !(BODY_OFFSET..=MESSAGE_BYTES_MAX).contains(&length) {
+        return Err(MongoError::MessageLength(prefix));
+    }
     let mut message = vec![0_u8; length];
     message[..4].copy_from_slice(&prefix.to_le_bytes());
     stream.read_exact(&mut message[4..]).await?;
     Ok(Some(message))
 }
 
-/// Returns a copy of a message in which one field has another value. Decoding is recursive, so this
-/// is only safe for the driver's own requests.
+fn parse_body(message: &[u8]) -> Option<&RawDocument> {
+    RawDocument::from_bytes(message.get(BODY_OFFSET..)?).ok()
+}
+
+/// Whether this is the last SCRAM message of a server before 4.4. Those complete the login only
+/// after another, empty `saslContinue`, which the driver does not send.
+fn needs_empty_exchange(response: &[u8]) -> bool {
+    parse_body(response).is_some_and(|body| {
+        matches!(body.get_bool("done"), Ok(false))
+            && body
+                .get_binary("payload")
+                .is_ok_and(|payload| payload.bytes.starts_with(b"v="))
+    })
+}
+
+/// Returns a copy of one of the driver's requests in which one field has another value.
 fn with_field(message: &[u8], name: &str, value: Bson) -> io::Result<Vec<u8>> {
     let parts = message.split_at_checked(BODY_OFFSET);
     let (header, body) = parts.ok_or(io::ErrorKind::InvalidData)?;
@@ -159,9 +186,45 @@ fn with_field(message: &[u8], name: &str, value: Bson) -> io::Result<Vec<u8>> {
     Ok([&length.to_le_bytes()[..], &header[4..], &body].concat())
 }
 
+/// Rewrites a `hello` response of MongoDB 3.6 to 4.2, keeping its length. The driver rejects these
+/// versions, although the exporter only runs plain commands, which they support.
+fn raise_wire_version(response: &mut [u8]) {
+    const FIELD: &str = "maxWireVersion";
+
+    let version = parse_body(response).and_then(|body| body.get_i32(FIELD).ok());
+    if let Some(SERVER_WIRE_VERSION_MIN..DRIVER_WIRE_VERSION_MIN) = version {
+        overwrite_value(response, FIELD, &DRIVER_WIRE_VERSION_MIN.to_le_bytes());
+    }
+}
+
+/// Overwrites a top-level value with one of the same size. Decoding the whole response would recurse
+/// once per nesting level, and the server controls the depth.
+fn overwrite_value(response: &mut [u8], name: &str, value: &[u8]) {
+    if let Some(range) = locate_value(response, name)
+        && range.len() == value.len()
+    {
+        response[range].copy_from_slice(value);
+    }
+}
+
+fn locate_value(message: &[u8], name: &str) -> Option<Range<usize>> {
+    let mut end = BODY_OFFSET + size_of::<i32>();
+    for element in parse_body(message)?.iter_elements() {
+        let element = element.ok()?;
+        let key = element.key().as_str();
+        // A type byte precedes the key, and a null byte follows it.
+        let start = end + key.len() + 2;
+        end = start + element.size();
+        if key == name {
+            return Some(start..end);
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
-    use mongodb::bson::{DateTime, Decimal128, Timestamp, doc, oid::ObjectId};
+    use mongodb::bson::doc;
 
     use super::*;
 
@@ -206,36 +269,35 @@ mod tests {
     }
 
     #[test]
-    fn edited_hello_matches_the_bson_encoder() {
-        let encode = |version: i32| {
-            let mut hello = doc! {"ok": 1.0, "me": "db:27017", "hosts": ["a"], "tags": {"a": true}};
-            for (index, value) in [
-                Bson::Null,
-                Bson::Undefined,
-                Bson::MinKey,
-                Bson::MaxKey,
-                Bson::Boolean(true),
-                Bson::Int32(7),
-                Bson::Int64(7),
-                Bson::DateTime(DateTime::from_millis(7)),
-                Bson::Timestamp(Timestamp {
-                    time: 7,
-                    increment: 7,
-                }),
-                Bson::ObjectId(ObjectId::from_bytes([7; 12])),
-                Bson::Decimal128(Decimal128::from_bytes([7; 16])),
-                Bson::Symbol("a".to_owned()),
-            ]
-            .into_iter()
-            .enumerate()
-            {
-                hello.insert(index.to_string(), value);
-            }
-            hello.insert("maxWireVersion", version);
+    fn only_old_wire_versions_are_raised() {
+        let encode_hello = |version: i32| {
+            let hello =
+                doc! {"ok": 1.0, "me": "db", "tags": {"a": [true]}, "maxWireVersion": version};
             [vec![0; BODY_OFFSET], hello.to_vec().unwrap()].concat()
         };
-        let mut hello = encode(7);
-        assert!(raise_wire_version(&mut hello));
-        assert_eq!(hello, encode(9));
+
+        for (version, expected) in [(5, 5), (6, 9), (8, 9), (9, 9), (21, 21)] {
+            let mut hello = encode_hello(version);
+            raise_wire_version(&mut hello);
+            assert_eq!(hello, encode_hello(expected));
+        }
+    }
+
+    #[test]
+    fn deeply_nested_hello_does_not_overflow_the_stack() {
+        const DEPTH: usize = 100_000;
+
+        let mut elements = Vec::new();
+        for level in (0..DEPTH as u32).rev() {
+            elements.extend(b"\x03a\0");
+            elements.extend((5 + 8 * level).to_le_bytes());
+        }
+        elements.extend(vec![0; DEPTH]);
+        elements.extend(b"\x10maxWireVersion\0\x06\0\0\0");
+        let length = (elements.len() as u32 + 5).to_le_bytes();
+        let mut hello = [&[0; BODY_OFFSET][..], &length, &elements, &[0]].concat();
+
+        raise_wire_version(&mut hello);
+        assert!(hello.ends_with(&[9, 0, 0, 0, 0]));
     }
 }

@@ -16,7 +16,7 @@ use decoders::{
         self,
         relay::{PendingRequests, relay_requests, relay_responses},
     },
-    lumberjack, memcached, mongodb, nginx, ntp, pod_logs, pyroscope_query, resp, snmp, statsd, tds,
+    lumberjack, memcached, nginx, ntp, pod_logs, pyroscope_query, resp, snmp, statsd, tds,
     tracestate::TraceState,
     zookeeper,
 };
@@ -653,42 +653,4 @@ fn list_vendor_members(state: &str) -> Vec<&str> {
     members
         .filter(|member| !member.is_empty() && !member.starts_with("ot="))
         .collect()
-}
-
-/// Editing a MongoDB response changes one byte of the intended field, and a truncated response is
-/// never edited.
-pub fn check_mongodb(input: &[u8]) -> u64 {
-    let mut edits = 0;
-
-    let mut hello = input.to_vec();
-    if mongodb::raise_wire_version(&mut hello) {
-        let offset = find_only_difference(input, &hello);
-        assert!(input[..offset].ends_with(b"\x10maxWireVersion\0"));
-        assert!((6..9).contains(&input[offset]) && hello[offset..].starts_with(&[9, 0, 0, 0]));
-        assert!(!mongodb::raise_wire_version(&mut hello));
-        hello[offset] = input[offset];
-        assert!(!mongodb::raise_wire_version(&mut hello[..input.len() - 1]));
-        edits += 1;
-    }
-    assert_eq!(hello, input);
-
-    if mongodb::needs_empty_exchange(input) {
-        assert!(!mongodb::needs_empty_exchange(&input[..input.len() - 1]));
-        let mut done = input.to_vec();
-        mongodb::mark_done(&mut done);
-        assert!(input[..find_only_difference(input, &done)].ends_with(b"\x08done\0"));
-        assert_eq!(mongodb::read_done(&done), Some(true));
-        assert!(!mongodb::needs_empty_exchange(&done));
-        edits += 1;
-    }
-    edits
-}
-
-/// Asserts that exactly one byte differs, and returns its offset.
-fn find_only_difference(before: &[u8], after: &[u8]) -> usize {
-    let offsets: Vec<usize> = (0..before.len())
-        .filter(|offset| before[*offset] != after[*offset])
-        .collect();
-    assert_eq!(offsets.len(), 1);
-    offsets[0]
 }
