@@ -14,7 +14,7 @@ const MEMBER_MAX: usize = 256;
 /// Enough for a threshold and a randomness value.
 const USUAL_LENGTH: usize = 40;
 
-/// The Collector treats a trace state with this many members as invalid.
+/// The W3C limit. The Collector's samplers already treat a trace state with this many members as invalid.
 const MEMBERS_MAX: usize = 32;
 
 /// The name of OpenTelemetry's member.
@@ -100,12 +100,16 @@ impl<'a> TraceState<'a> {
         Some(())
     }
 
-    /// Formats the trace state.
+    /// Formats the trace state. Omits other fields of the `ot` member that no longer fit beside the
+    /// sampling fields, because a longer member would invalidate the whole trace state.
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(USUAL_LENGTH);
         let mut add_field = |name: &str, value: &str| {
             let prefix = if text.is_empty() { "ot=" } else { ";" };
-            text.extend([prefix, name, ":", value]);
+            let length = text.len() + prefix.len() + name.len() + ":".len() + value.len();
+            if length <= "ot=".len() + MEMBER_MAX {
+                text.extend([prefix, name, ":", value]);
+            }
         };
         if let Some(randomness) = self.randomness {
             add_field("rv", &randomness.text());
@@ -123,6 +127,30 @@ impl<'a> TraceState<'a> {
         }
         text
     }
+}
+
+/// Returns the value of a key in a W3C trace state, or `None` if the state is invalid.
+pub fn find_member<'a>(state: &'a str, key: &str) -> Option<&'a str> {
+    let whitespace = [' ', '\t'];
+    let mut found = None;
+    let mut members = 0;
+    for member in state.split(',') {
+        if member.trim_matches(whitespace).is_empty() {
+            continue;
+        }
+        let (name, value) = member.split_once('=')?;
+        let name = name.trim_start_matches(whitespace);
+        let value = value.trim_end_matches(whitespace);
+        members += 1;
+        let is_duplicate = name == key && found.is_some();
+        if name.is_empty() || value.is_empty() || is_duplicate || members > MEMBERS_MAX {
+            return None;
+        }
+        if name == key {
+            found = Some(value);
+        }
+    }
+    found
 }
 
 /// Whether a member name is valid: `vendor` or `tenant@vendor`.
@@ -151,4 +179,46 @@ fn is_value(value: &str) -> bool {
 
 fn is_lower_or_digit(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trace_state_lookup_rejects_invalid_states() {
+        for (state, expected) in [
+            ("", None),
+            ("a=1", Some("1")),
+            ("b=2,a=1", Some("1")),
+            ("b=2 , a=1\t", Some("1")),
+            ("b=2,,a=1", Some("1")),
+            ("a=1=2", Some("1=2")),
+            ("ab=1", None),
+            ("a=1,a=2", None),
+            ("a=1,b", None),
+            ("a=1,=2", None),
+        ] {
+            assert_eq!(find_member(state, "a"), expected, "{state:?}");
+        }
+        let many = "x=1,".repeat(MEMBERS_MAX) + "a=1";
+        assert_eq!(find_member(&many, "a"), None);
+    }
+
+    #[test]
+    fn threshold_displaces_fields_only_from_a_full_member() {
+        for (length, is_kept) in [(249, true), (250, false)] {
+            let field = format!("x:{}", "y".repeat(length));
+            let input = format!("ot={field},a=1");
+            let mut state = TraceState::parse(&input).unwrap();
+            state.threshold = RejectionThreshold::parse("8");
+
+            let expected = match is_kept {
+                true => format!("ot=th:8;{field},a=1"),
+                false => "ot=th:8,a=1".to_owned(),
+            };
+            assert_eq!(state.text(), expected);
+            assert!(TraceState::parse(&expected).is_some());
+        }
+    }
 }

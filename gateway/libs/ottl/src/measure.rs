@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 
+use decoders::tracestate::TraceState;
 use protos::{Attribute, AttributeValue, MetricKind, Signal};
 
 use crate::compile::{CompileTarget, belongs};
@@ -291,16 +292,8 @@ impl ItemVisitor for MeasureVisitor<'_, '_> {
 
 /// The number of spans that a sampled span represents, according to its `tracestate`.
 pub(crate) fn adjusted_count(trace_state: &str) -> f64 {
-    const RANDOM_BITS: u32 = 56;
-    let mut members = trace_state.split(',');
-    let fields = members.find_map(|member| member.trim().strip_prefix("ot="));
-    let digits = fields.and_then(|fields| fields.split(';').find_map(|it| it.strip_prefix("th:")));
-    let rejected = digits.and_then(|digits| {
-        let missing = (RANDOM_BITS as usize / 4).checked_sub(digits.len())?;
-        Some(u64::from_str_radix(digits, 16).ok()? << (4 * missing))
-    });
-    let all = (1_u64 << RANDOM_BITS) as f64;
-    all / (all - rejected.unwrap_or_default() as f64)
+    let threshold = TraceState::parse_leniently(trace_state).threshold;
+    threshold.map_or(1.0, |threshold| 1.0 / threshold.probability())
 }
 
 #[cfg(test)]

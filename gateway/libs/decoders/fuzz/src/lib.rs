@@ -17,7 +17,7 @@ use decoders::{
         relay::{PendingRequests, relay_requests, relay_responses},
     },
     lumberjack, memcached, nginx, ntp, pod_logs, pyroscope_query, resp, snmp, statsd, tds,
-    tracestate::TraceState,
+    tracestate::{self, TraceState, threshold::RejectionThreshold},
     zookeeper,
 };
 use hickory_resolver::proto::{rr::Record, serialize::binary::BinDecodable};
@@ -629,6 +629,16 @@ pub fn check_tracestate(input: &[u8]) -> u64 {
     assert_eq!(copy.text(), lenient_text);
     if let Some(threshold) = lenient.threshold {
         assert!(threshold.probability() > 0.0 && threshold.probability() <= 1.0);
+    }
+
+    let mut sampled = TraceState::parse_leniently(&text);
+    sampled.threshold = RejectionThreshold::parse("123456789abcde");
+    let sampled_text = sampled.text();
+    let copy = TraceState::parse_leniently(&sampled_text);
+    assert_eq!(sampling(&copy), sampling(&sampled));
+
+    if let Some(value) = tracestate::find_member(&text, "ot") {
+        assert!(!value.is_empty() && text.contains(&format!("ot={value}")));
     }
 
     let Some(strict) = TraceState::parse(&text) else {

@@ -3,6 +3,7 @@
 
 use std::{borrow::Cow, collections::HashSet, sync::Arc};
 
+use decoders::tracestate;
 use otelcol_shared::statements::report_failures;
 use ottl::{ClientInfo, ConditionFilter, EvalError};
 use protos::{AttributeValue, Resource, Span};
@@ -74,9 +75,6 @@ pub(super) enum StringMatcher {
 /// The sampled bit in a span's flags.
 const SAMPLED: u32 = 1;
 
-/// Maximum number of trace state members, according to the W3C specification.
-const TRACE_STATE_MEMBERS_MAX: usize = 32;
-
 impl OttlConditions {
     fn find(&self, body: &[u8]) -> Vec<bool> {
         let mut report = |text: &str, failure: &EvalError| {
@@ -116,7 +114,7 @@ impl SpanCondition {
                 .and_then(|value| value.as_str())
                 .is_some_and(|text| !text.is_empty() && wanted.is_match(text)),
             Self::Status(codes) => codes.contains(&span.status_code()),
-            Self::TraceState { key, values } => trace_state_value(span.trace_state(), key)
+            Self::TraceState { key, values } => tracestate::find_member(span.trace_state(), key)
                 .is_some_and(|value| values.contains(value)),
             Self::SampledFlag => span.flags() & SAMPLED != 0,
             Self::Number { .. } | Self::Truth { .. } => self.holds_for(value),
@@ -143,31 +141,6 @@ impl SpanCondition {
             _ => false,
         }
     }
-}
-
-/// Returns the value of a key in a W3C trace state, or `None` if the state is invalid.
-fn trace_state_value<'a>(state: &'a str, key: &str) -> Option<&'a str> {
-    let whitespace = [' ', '\t'];
-    let mut found = None;
-    let mut members = 0;
-    for member in state.split(',') {
-        if member.trim_matches(whitespace).is_empty() {
-            continue;
-        }
-        let (name, value) = member.split_once('=')?;
-        let name = name.trim_start_matches(whitespace);
-        let value = value.trim_end_matches(whitespace);
-        members += 1;
-        let is_duplicate = name == key && found.is_some();
-        if name.is_empty() || value.is_empty() || is_duplicate || members > TRACE_STATE_MEMBERS_MAX
-        {
-            return None;
-        }
-        if name == key {
-            found = Some(value);
-        }
-    }
-    found
 }
 
 /// The conditions and keys that a component's policies read from spans.
@@ -265,26 +238,6 @@ impl PolicyConditions {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn trace_state_lookup_rejects_invalid_states() {
-        for (state, expected) in [
-            ("", None),
-            ("a=1", Some("1")),
-            ("b=2,a=1", Some("1")),
-            ("b=2 , a=1\t", Some("1")),
-            ("b=2,,a=1", Some("1")),
-            ("a=1=2", Some("1=2")),
-            ("ab=1", None),
-            ("a=1,a=2", None),
-            ("a=1,b", None),
-            ("a=1,=2", None),
-        ] {
-            assert_eq!(trace_state_value(state, "a"), expected, "{state:?}");
-        }
-        let many = "x=1,".repeat(TRACE_STATE_MEMBERS_MAX) + "a=1";
-        assert_eq!(trace_state_value(&many, "a"), None);
-    }
 
     #[test]
     fn supports_more_than_64_conditions() {
