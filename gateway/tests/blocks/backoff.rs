@@ -1,4 +1,4 @@
-//! HTTP and gRPC senders apply their configured backoff in the same way.
+//! Senders and API clients apply their backoff in the same way.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -6,15 +6,15 @@ use std::{
 };
 
 use axum::{Router, body::Bytes};
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use parking_lot::Mutex;
-use test_support::{Gateway, free_address, http_request, wait_until};
+use test_support::{Gateway, free_address, http_request, kubernetes::MockApiServer, wait_until};
 use tokio::{net::TcpListener, time::Instant};
 
 /// The delays before jitter.
 const DELAYS_MILLIS: [u64; 10] = [200, 400, 800, 800, 800, 800, 800, 800, 800, 800];
 
-/// The largest jitter of any sender, as a fraction of the delay.
+/// The largest jitter of any component, as a fraction of the delay.
 const JITTER_MAX: f64 = 0.5;
 
 const COLLECTOR_ARGUMENTS: &str = r#"client { endpoint = "$URL" }
@@ -63,6 +63,140 @@ const SENDERS: [(&str, &str, &str); 11] = [
     ),
 ];
 
+/// The number of requests that a client's server fails before it recovers.
+const FAILURES: usize = 4;
+
+/// The delays of requests to cloud APIs.
+const CLOUD_DELAYS_MILLIS: [u64; FAILURES - 1] = [300, 600, 1200];
+
+/// The delays of Kubernetes watches, which use the backoff of the `kube` crate.
+const WATCH_DELAYS_MILLIS: [u64; FAILURES - 1] = [800, 1600, 3200];
+
+/// The delays after a failed sync start at one second, but notifications from the initial list of
+/// Kubernetes resources can shorten the first two to the debounce delay.
+const SYNC_DELAYS_MILLIS: [u64; FAILURES - 1] = [200, 200, 4000];
+
+/// A component that retries requests outside the delivery queue.
+struct RetryingClient {
+    component: &'static str,
+    arguments: &'static str,
+    /// The path of the retried request.
+    path: &'static str,
+    /// The delays before jitter.
+    delays_millis: [u64; FAILURES - 1],
+}
+
+const CLIENTS: [RetryingClient; 12] = [
+    RetryingClient {
+        component: "remote.vault",
+        arguments: r#"server = "$URL"
+            path = "secret/app"
+            auth.token { token = "a" }
+            client_options {
+                min_retry_wait = "200ms"
+                max_retry_wait = "800ms"
+                max_retries = 4
+            }"#,
+        path: "/v1/secret/data/app",
+        delays_millis: [200, 400, 800],
+    },
+    RetryingClient {
+        component: "discovery.ec2",
+        arguments: r#"endpoint = "$URL"
+            region = "a"
+            access_key = "b"
+            secret_key = "c""#,
+        path: "/",
+        delays_millis: CLOUD_DELAYS_MILLIS,
+    },
+    RetryingClient {
+        component: "discovery.kubernetes",
+        arguments: r#"api_server = "$URL"
+            role = "node""#,
+        path: "/api/v1/nodes",
+        delays_millis: WATCH_DELAYS_MILLIS,
+    },
+    RetryingClient {
+        component: "otelcol.receiver.k8s_cluster",
+        arguments: r#"client { api_server = "$URL" }
+            output { metrics = [otelcol.exporter.debug.test.input] }"#,
+        path: "/api/v1/nodes",
+        delays_millis: WATCH_DELAYS_MILLIS,
+    },
+    RetryingClient {
+        component: "otelcol.receiver.k8sobjects",
+        arguments: r#"client { api_server = "$URL" }
+            object { name = "pods" }
+            output { logs = [otelcol.exporter.debug.test.input] }"#,
+        path: "/apis",
+        delays_millis: WATCH_DELAYS_MILLIS,
+    },
+    RetryingClient {
+        component: "loki.source.kubernetes_events",
+        arguments: r#"client { api_server = "$URL" }
+            forward_to = []"#,
+        path: "/api/v1/events",
+        delays_millis: [1000, 2000, 4000],
+    },
+    RetryingClient {
+        component: "loki.source.kubernetes",
+        arguments: r#"client { api_server = "$URL" }
+            targets = [{
+                __pod_namespace__ = "shop",
+                __pod_name__ = "web",
+                __pod_container_name__ = "nginx",
+                __pod_uid__ = "a",
+            }]
+            forward_to = []"#,
+        path: "/api/v1/namespaces/shop/pods/web",
+        delays_millis: [1000, 2000, 4000],
+    },
+    RetryingClient {
+        component: "otelcol.processor.resourcedetection",
+        arguments: r#"detectors = ["consul"]
+            consul { address = "$URL" }
+            fail_on_missing_metadata = true
+            timeout = "2m"
+            output { logs = [otelcol.exporter.debug.test.input] }"#,
+        path: "/v1/agent/self",
+        delays_millis: [1000, 2000, 4000],
+    },
+    RetryingClient {
+        component: "otelcol.exporter.splunkhec",
+        arguments: r#"client { endpoint = "$URL" }
+            splunk {
+                token = "a"
+                ack_timeout = "2m"
+            }"#,
+        path: "/services/collector/ack",
+        // The first poll follows the write, so its delay of 100 ms is not recorded.
+        delays_millis: [200, 400, 800],
+    },
+    RetryingClient {
+        component: "mimir.rules.kubernetes",
+        arguments: r#"address = "$URL""#,
+        path: "/prometheus/config/v1/rules",
+        delays_millis: SYNC_DELAYS_MILLIS,
+    },
+    RetryingClient {
+        component: "loki.rules.kubernetes",
+        arguments: r#"address = "$URL""#,
+        path: "/loki/api/v1/rules",
+        delays_millis: SYNC_DELAYS_MILLIS,
+    },
+    RetryingClient {
+        component: "mimir.alerts.kubernetes",
+        arguments: r#"address = "$URL"
+            global_config = "{route: {receiver: a}, receivers: [{name: a}]}""#,
+        path: "/api/v1/alerts",
+        delays_millis: SYNC_DELAYS_MILLIS,
+    },
+];
+
+/// Contains an acknowledgement ID for Splunk and an empty secret for Vault. The other clients only
+/// need to reach their first failures.
+const SUCCESS_BODY: &str = r#"{"ackId": 0, "data": {"data": {}}}"#;
+
 const LOGS: &str = r#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [
     {"timeUnixNano": "1700000000000000000", "body": {"stringValue": "line"}}]}]}]}"#;
 
@@ -87,6 +221,63 @@ async fn start_unavailable_backend() -> (String, Arc<Mutex<Vec<Instant>>>) {
     });
     tokio::spawn(async move { axum::serve(listener, router).await });
     (url, attempts)
+}
+
+/// Starts a server that responds with 503 to the first requests for `path`. Returns its URL and the
+/// times of those requests. It then recovers, because a gateway cannot start without its secrets.
+async fn start_recovering_server(path: &'static str) -> (String, Arc<Mutex<Vec<Instant>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let attempts = Arc::new(Mutex::new(Vec::new()));
+
+    let recorded = attempts.clone();
+    let router = Router::new().fallback(move |uri: Uri, _body: Bytes| {
+        let mut times = recorded.lock();
+        let response = if uri.path() == path && times.len() < FAILURES {
+            times.push(Instant::now());
+            (StatusCode::SERVICE_UNAVAILABLE, "")
+        } else {
+            (StatusCode::OK, SUCCESS_BODY)
+        };
+        std::future::ready(response)
+    });
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    (url, attempts)
+}
+
+/// Returns a kubeconfig file for components that have no argument for the API server.
+fn format_kubeconfig(api_server: &MockApiServer) -> String {
+    let address = api_server.address;
+    format!(
+        r#"current-context: test
+contexts: [{{name: test, context: {{cluster: test, user: test}}}}]
+clusters: [{{name: test, cluster: {{server: "http://{address}"}}}}]
+users: [{{name: test, user: {{}}}}]
+"#
+    )
+}
+
+/// Waits for a retry after each of `delays_millis`, and checks that no retry was early. Returns the
+/// measured delays.
+async fn check_delays(
+    component: &str,
+    attempts: &Mutex<Vec<Instant>>,
+    delays_millis: &[u64],
+) -> Vec<Duration> {
+    let has_retried = wait_until(async || attempts.lock().len() > delays_millis.len()).await;
+    let delays: Vec<_> = attempts
+        .lock()
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .collect();
+    assert!(has_retried, "{component}: {delays:?}");
+
+    // A busy host can lengthen a delay, but cannot shorten it.
+    for (delay, millis) in delays.iter().zip(delays_millis) {
+        let shortest = Duration::from_millis(*millis).mul_f64(1.0 - JITTER_MAX);
+        assert!(*delay >= shortest, "{component}: {delays:?}");
+    }
+    delays
 }
 
 /// Returns receivers that forward one signal to each sender.
@@ -147,22 +338,49 @@ async fn all_senders_apply_their_backoff() {
     }
 
     for (component, attempts) in backends {
-        let has_retried = wait_until(async || attempts.lock().len() > DELAYS_MILLIS.len()).await;
-        let delays: Vec<_> = attempts
-            .lock()
-            .windows(2)
-            .map(|pair| pair[1] - pair[0])
-            .collect();
-        assert!(has_retried, "{component}: {delays:?}");
+        let delays = check_delays(component, &attempts, &DELAYS_MILLIS).await;
 
         // With any default maximum, each of these delays would exceed three seconds.
         let is_capped = delays[5..].iter().any(|delay| delay.as_secs() < 3);
         assert!(is_capped, "{component}: {delays:?}");
+    }
+}
 
-        // A busy host can lengthen a delay, but cannot shorten it.
-        for (delay, millis) in delays.iter().zip(DELAYS_MILLIS) {
-            let shortest = Duration::from_millis(millis).mul_f64(1.0 - JITTER_MAX);
-            assert!(*delay >= shortest, "{component}: {delays:?}");
-        }
+#[tokio::test(flavor = "multi_thread")]
+async fn all_clients_apply_their_backoff() {
+    let otlp = free_address().to_string();
+    let mut configuration = format!(
+        r#"otelcol.receiver.otlp "test" {{
+            http {{ endpoint = "{otlp}" }}
+            output {{ logs = [otelcol.exporter.splunkhec.test.input] }}
+        }}
+        otelcol.exporter.debug "test" {{ }}
+        "#
+    );
+    let mut servers = Vec::new();
+    for client in CLIENTS {
+        let (url, attempts) = start_recovering_server(client.path).await;
+        let component = client.component;
+        let arguments = client.arguments.replace("$URL", &url);
+        configuration += &format!("{component} \"test\" {{\n{arguments}\n}}\n");
+        servers.push((client, attempts));
+    }
+
+    let directory = tempfile::tempdir().unwrap();
+    let api_server = MockApiServer::start().await;
+    let kubeconfig = format_kubeconfig(&api_server);
+    std::fs::write(directory.path().join("kubeconfig"), kubeconfig).unwrap();
+    let flags = ["--stability.level=experimental"];
+    let _gateway = Gateway::start(directory.path(), &configuration, &flags)
+        .await
+        .unwrap();
+
+    // The Splunk exporter polls for acknowledgements only after a write.
+    let headers = [("content-type", "application/json")];
+    let response = http_request(&otlp, Method::POST, "/v1/logs", &headers, LOGS).await;
+    assert!(matches!(response, Ok((200, _))), "{response:?}");
+
+    for (client, attempts) in servers {
+        check_delays(client.component, &attempts, &client.delays_millis).await;
     }
 }
