@@ -100,8 +100,8 @@ impl<'a> TraceState<'a> {
         Some(())
     }
 
-    /// Formats the trace state. Omits other fields of the `ot` member that no longer fit beside the
-    /// sampling fields, because a longer member would invalidate the whole trace state.
+    /// Formats the trace state. Omits other fields and the oldest members if they do not fit beside
+    /// the sampling fields, because the next sampler would drop a span with an oversized state.
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(USUAL_LENGTH);
         let mut add_field = |name: &str, value: &str| {
@@ -121,12 +121,27 @@ impl<'a> TraceState<'a> {
             add_field(name, value);
         }
 
-        for &(name, value) in &self.members {
+        let vendors_max = MEMBERS_MAX - 1 - usize::from(!text.is_empty());
+        for &(name, value) in self.members.iter().take(vendors_max) {
             let separator = if text.is_empty() { "" } else { "," };
+            if text.len() + separator.len() + name.len() + "=".len() + value.len() > LENGTH_MAX {
+                break;
+            }
             text.extend([separator, name, "=", value]);
         }
         text
     }
+}
+
+/// Returns the sampling threshold of a trace state, even if its other parts are invalid.
+#[inline]
+pub fn find_threshold(state: &str) -> Option<RejectionThreshold> {
+    let mut members = state.split(',');
+    let fields = members.find_map(|member| member.trim().strip_prefix("ot="))?;
+    let digits = fields
+        .split(';')
+        .find_map(|field| field.strip_prefix("th:"))?;
+    RejectionThreshold::parse(digits)
 }
 
 /// Returns the value of a key in a W3C trace state, or `None` if the state is invalid.
@@ -217,6 +232,22 @@ mod tests {
                 true => format!("ot=th:8;{field},a=1"),
                 false => "ot=th:8,a=1".to_owned(),
             };
+            assert_eq!(state.text(), expected);
+            assert!(TraceState::parse(&expected).is_some());
+        }
+    }
+
+    #[test]
+    fn threshold_displaces_members_only_from_a_full_state() {
+        // Members, the length of their values, and how many are kept.
+        for (count, length, kept) in [(30, 1, 30), (31, 1, 30), (4, 249, 4), (4, 250, 3)] {
+            let value = "v".repeat(length);
+            let members: Vec<_> = (0..count).map(|n| format!("m{n:02}={value}")).collect();
+            let input = members.join(",");
+            let mut state = TraceState::parse(&input).unwrap();
+            state.threshold = RejectionThreshold::parse("8");
+
+            let expected = format!("ot=th:8,{}", members[..kept].join(","));
             assert_eq!(state.text(), expected);
             assert!(TraceState::parse(&expected).is_some());
         }

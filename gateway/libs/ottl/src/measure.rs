@@ -2,7 +2,7 @@
 
 use std::borrow::Borrow;
 
-use decoders::tracestate::TraceState;
+use decoders::tracestate;
 use protos::{Attribute, AttributeValue, MetricKind, Signal};
 
 use crate::compile::{CompileTarget, belongs};
@@ -292,7 +292,7 @@ impl ItemVisitor for MeasureVisitor<'_, '_> {
 
 /// The number of spans that a sampled span represents, according to its `tracestate`.
 pub(crate) fn adjusted_count(trace_state: &str) -> f64 {
-    let threshold = TraceState::parse_leniently(trace_state).threshold;
+    let threshold = tracestate::find_threshold(trace_state);
     threshold.map_or(1.0, |threshold| 1.0 / threshold.probability())
 }
 

@@ -1,5 +1,6 @@
 //! Computes the adjusted count of a sampled span.
 
+use decoders::tracestate;
 use protos::SpanHead;
 
 /// Bits of randomness that a sampling threshold is compared with.
@@ -9,25 +10,14 @@ const RANDOM_BITS: usize = 56;
 /// rejected fraction in `tracestate`: `ot=th:c` is three quarters. A fractional count is rounded up
 /// or down at random, based on the span ID, so that the sum is unbiased.
 pub(super) fn adjusted_count(span: SpanHead<'_>) -> u64 {
-    let Some(rejected) = parse_threshold(span.trace_state) else {
+    let Some(threshold) = tracestate::find_threshold(span.trace_state) else {
         return 1;
     };
     let total = 1 << RANDOM_BITS;
-    let sampled = total - rejected;
+    let sampled = total - threshold.to_bits();
     let randomness = span.span_id.first_chunk().copied();
     let randomness = u64::from_be_bytes(randomness.unwrap_or_default());
     total / sampled + u64::from(randomness % sampled < total % sampled)
-}
-
-/// Parses the rejection threshold.
-fn parse_threshold(trace_state: &str) -> Option<u64> {
-    let mut members = trace_state.split(',');
-    let fields = members.find_map(|member| member.trim().strip_prefix("ot="))?;
-    let digits = fields.split(';').find_map(|it| it.strip_prefix("th:"))?;
-    let is_number = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let missing = (RANDOM_BITS / 4).checked_sub(digits.len())?;
-    let number = u64::from_str_radix(digits, 16).ok().filter(|_| is_number)?;
-    Some(number << (4 * missing))
 }
 
 #[cfg(test)]

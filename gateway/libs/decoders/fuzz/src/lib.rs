@@ -636,12 +636,16 @@ pub fn check_tracestate(input: &[u8]) -> u64 {
     let sampled_text = sampled.text();
     let copy = TraceState::parse_leniently(&sampled_text);
     assert_eq!(sampling(&copy), sampling(&sampled));
+    assert_eq!(tracestate::find_threshold(&sampled_text), sampled.threshold);
+    if let Some(threshold) = tracestate::find_threshold(&text) {
+        assert!(threshold < RejectionThreshold::NEVER);
+    }
 
     if let Some(value) = tracestate::find_member(&text, "ot") {
         assert!(!value.is_empty() && text.contains(&format!("ot={value}")));
     }
 
-    let Some(strict) = TraceState::parse(&text) else {
+    let Some(mut strict) = TraceState::parse(&text) else {
         return 0;
     };
     assert_eq!(sampling(&strict), sampling(&lenient));
@@ -655,6 +659,9 @@ pub fn check_tracestate(input: &[u8]) -> u64 {
     let copy = TraceState::parse(&strict_text).expect("the output is valid");
     assert_eq!(sampling(&copy), sampling(&strict));
     assert_eq!(copy.text(), strict_text);
+
+    strict.threshold = sampled.threshold;
+    assert!(TraceState::parse(&strict.text()).is_some());
     1
 }
 
