@@ -395,6 +395,8 @@ def cluster_restart_loses_nothing(test: Fixture) -> None:
     for broker in ("kafka1", "kafka2"):
         test.tier.start_broker(broker)
     test.expect_delivered(2)
+    # Delivery needs only broker 1. A metadata request fails if it reaches the proxy before broker 2 listens.
+    until("broker 2 listens", lambda: test.tier.listens("kafka2"))
     test.expect_stored(FIRST + SECOND)
 
 
