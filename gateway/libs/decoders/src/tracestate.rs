@@ -228,9 +228,10 @@ mod tests {
             let mut state = TraceState::parse(&input).unwrap();
             state.threshold = RejectionThreshold::parse("8");
 
-            let expected = match is_kept {
-                true => format!("ot=th:8;{field},a=1"),
-                false => "ot=th:8,a=1".to_owned(),
+            let expected = if is_kept {
+                format!("ot=th:8;{field},a=1")
+            } else {
+                "ot=th:8,a=1".to_owned()
             };
             assert_eq!(state.text(), expected);
             assert!(TraceState::parse(&expected).is_some());
