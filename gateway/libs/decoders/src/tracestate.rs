@@ -14,7 +14,7 @@ const MEMBER_MAX: usize = 256;
 /// Enough for a threshold and a randomness value.
 const USUAL_LENGTH: usize = 40;
 
-/// The W3C limit. The Collector's samplers already treat a trace state with this many members as invalid.
+/// The W3C maximum number of members. The Collector's samplers accept one member fewer.
 const MEMBERS_MAX: usize = 32;
 
 /// The name of OpenTelemetry's member.
@@ -100,8 +100,8 @@ impl<'a> TraceState<'a> {
         Some(())
     }
 
-    /// Formats the trace state. Omits other fields and the oldest members if they do not fit beside
-    /// the sampling fields, because the next sampler would drop a span with an oversized state.
+    /// Formats the trace state. Omits unknown `ot` fields and trailing vendor members that exceed
+    /// the size limits, because the next sampler would drop a span with an oversized trace state.
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(USUAL_LENGTH);
         let mut add_field = |name: &str, value: &str| {
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn threshold_displaces_members_only_from_a_full_state() {
-        // Members, the length of their values, and how many are kept.
+        // Input member count, value length, and output member count.
         for (count, length, kept) in [(30, 1, 30), (31, 1, 30), (4, 249, 4), (4, 250, 3)] {
             let value = "v".repeat(length);
             let members: Vec<_> = (0..count).map(|n| format!("m{n:02}={value}")).collect();
