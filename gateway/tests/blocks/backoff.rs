@@ -72,9 +72,8 @@ const CLOUD_DELAYS_MILLIS: [u64; FAILURES - 1] = [300, 600, 1200];
 /// The delays of Kubernetes watches, which use the backoff of the `kube` crate.
 const WATCH_DELAYS_MILLIS: [u64; FAILURES - 1] = [800, 1600, 3200];
 
-/// The delays after a failed sync start at one second, but notifications from the initial list of
-/// Kubernetes resources can shorten the first two to the debounce delay.
-const SYNC_DELAYS_MILLIS: [u64; FAILURES - 1] = [200, 200, 4000];
+/// The delays after a failed sync of rules or of an Alertmanager configuration.
+const SYNC_DELAYS_MILLIS: [u64; FAILURES - 1] = [1000, 2000, 4000];
 
 /// A component that retries requests outside the delivery queue.
 struct RetryingClient {

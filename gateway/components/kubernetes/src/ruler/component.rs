@@ -9,7 +9,10 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use support::{blocks::http_client::HttpClient, component_metrics::counter, sharding::LocalShard};
 use syntax::{Object, Value};
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::Backoff;
 
@@ -156,6 +159,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
         };
 
         let mut backoff = BACKOFF;
+        let mut retry_at: Option<Instant> = None;
         loop {
             let (resources, namespaces) = tokio::select! {
                 biased;
@@ -183,38 +187,56 @@ impl<D: RulerBackend> RulerSyncer<D> {
             });
             refusals.are(refused.collect());
 
-            let synced = self.sync(&desired).await;
-            self.updates.inc();
-            self.failures.inc_by(u64::from(synced.is_err()));
-            let problem = match &synced {
-                Ok(is_contested) => is_contested.then(|| {
-                    format!(
-                        "another writer keeps deleting these rule groups; give each component \
-                         and cluster a unique namespace prefix instead of {:?}",
-                        D::naming(&self.arguments).prefix
-                    )
-                }),
-                Err(error) => Some(error.to_string()),
-            };
-            let problem = problem.or_else(|| status.problem());
-            self.report(desired, problem);
+            // A change that does not affect the rules must not shorten the backoff.
+            let is_backing_off = retry_at.is_some_and(|retry_at| Instant::now() < retry_at)
+                && *self.last.lock() == desired;
+            if !is_backing_off {
+                retry_at = match self.sync_and_report(desired, &status).await {
+                    Ok(()) => {
+                        backoff.reset();
+                        None
+                    }
+                    Err(why) => {
+                        let delay = backoff.next_delay();
+                        tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {delay:.1?}");
+                        Some(Instant::now() + delay)
+                    }
+                };
+            }
 
-            let pause = match synced {
-                Ok(_) => {
-                    backoff.reset();
-                    D::sync_interval(&self.arguments)
-                }
-                Err(why) => {
-                    let delay = backoff.next_delay();
-                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {delay:.1?}");
-                    delay
-                }
+            let pause = match retry_at {
+                Some(retry_at) => retry_at.saturating_duration_since(Instant::now()),
+                None => D::sync_interval(&self.arguments),
             };
             tokio::select! {
                 () = sleep(pause) => {}
                 () = status.changed() => sleep(PAUSE).await,
             }
         }
+    }
+
+    /// Applies the desired state, and updates the component's metrics and health.
+    async fn sync_and_report(
+        &self,
+        desired: DesiredState,
+        status: &WatchStatus,
+    ) -> Result<(), ComponentError> {
+        let synced = self.sync(&desired).await;
+        self.updates.inc();
+        self.failures.inc_by(u64::from(synced.is_err()));
+
+        let problem = match &synced {
+            Ok(is_contested) => is_contested.then(|| {
+                format!(
+                    "another writer keeps deleting these rule groups; give each component and \
+                     cluster a unique namespace prefix instead of {:?}",
+                    D::naming(&self.arguments).prefix
+                )
+            }),
+            Err(error) => Some(error.to_string()),
+        };
+        self.report(desired, problem.or_else(|| status.problem()));
+        synced.map(drop)
     }
 
     /// Applies the desired state, continuing past failed changes. Returns whether another writer

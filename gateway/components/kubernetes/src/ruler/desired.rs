@@ -34,7 +34,7 @@ pub struct NamespaceScheme<'a> {
 }
 
 /// The desired state of a ruler.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct DesiredState {
     pub(super) groups: Groups,
     /// Errors by resource name. The ruler namespaces of these resources, in `frozen`, are left

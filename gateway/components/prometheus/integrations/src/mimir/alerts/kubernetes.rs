@@ -59,6 +59,14 @@ const ACTION: &str = "SelectingAlertmanagerConfigResources";
 /// The backoff after a failed update.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
+/// An attempt to write the configuration.
+struct ConfigWrite {
+    body: Bytes,
+    error: Option<String>,
+    /// When to send the same body again. A different body is sent immediately.
+    repeat_at: Instant,
+}
+
 /// Arguments of `mimir.alerts.kubernetes`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -241,8 +249,7 @@ impl Component {
             .then(|| watches.everywhere::<Namespace>(&namespaces, &events));
 
         let mut backoff = BACKOFF;
-        // The last configuration written, and when to rewrite it.
-        let mut written: Option<(Bytes, Instant)> = None;
+        let mut last_write: Option<ConfigWrite> = None;
         let mut problems = BTreeMap::new();
         loop {
             let all = async {
@@ -299,36 +306,44 @@ impl Component {
             refusals.are(refused.collect());
 
             let body = self.body(&merged)?;
-            let is_new = !matches!(&written, Some((last, until)) if *last == body && Instant::now() < *until);
-            let mut problem = None;
-            if is_new {
-                let what = "failed to write the Alertmanager configuration";
-                let sent = self.client.write(what, &[], body.clone()).await;
-                self.updates.inc();
-                self.failures.inc_by(u64::from(sent.is_err()));
-                written = sent
-                    .is_ok()
-                    .then(|| (body, Instant::now() + self.arguments.sync_interval));
-                problem = sent.err().map(|error| error.to_string());
-            }
-
-            self.report(&merged, problem.clone().or_else(|| status.problem()));
-            let until = match &written {
-                Some((_, until)) => {
-                    backoff.reset();
-                    *until
-                }
-                None => {
-                    let why = problem.unwrap_or_default();
-                    let delay = backoff.next_delay();
-                    tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {delay:.1?}");
-                    Instant::now() + delay
-                }
+            let write = match last_write.take() {
+                Some(write) if write.body == body && Instant::now() < write.repeat_at => write,
+                _ => self.write_config(body, &mut backoff).await,
             };
+            self.report(&merged, write.error.clone().or_else(|| status.problem()));
+
+            let repeat_at = write.repeat_at;
+            last_write = Some(write);
             tokio::select! {
-                () = sleep_until(until) => {}
+                () = sleep_until(repeat_at) => {}
                 () = status.changed() => sleep(PAUSE).await,
             }
+        }
+    }
+
+    /// Sends a configuration to Mimir, and schedules the next sync or the retry.
+    async fn write_config(&self, body: Bytes, backoff: &mut Backoff) -> ConfigWrite {
+        let context = "failed to write the Alertmanager configuration";
+        let result = self.client.write(context, &[], body.clone()).await;
+        self.updates.inc();
+        self.failures.inc_by(u64::from(result.is_err()));
+
+        let error = result.err().map(|error| error.to_string());
+        let delay = match &error {
+            None => {
+                backoff.reset();
+                self.arguments.sync_interval
+            }
+            Some(why) => {
+                let delay = backoff.next_delay();
+                tracing::warn!(component = %self.ctx.id(), "{why}; retrying in {delay:.1?}");
+                delay
+            }
+        };
+        ConfigWrite {
+            body,
+            error,
+            repeat_at: Instant::now() + delay,
         }
     }
 
