@@ -57,10 +57,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn background_task_restarts_until_it_returns() {
         let runs = AtomicU32::new(0);
+        let started = tokio::time::Instant::now();
         restart_on_panic("test", &runs, |runs| async move {
             assert!(runs.fetch_add(1, Ordering::Relaxed) >= 2, "injected panic");
         })
         .await;
+
         assert_eq!(runs.into_inner(), 3);
+        assert_eq!(started.elapsed(), Duration::from_secs(1 + 2));
     }
 }

@@ -196,6 +196,8 @@ const CLIENTS: [RetryingClient; 12] = [
 /// need to reach their first failures.
 const SUCCESS_BODY: &str = r#"{"ackId": 0, "data": {"data": {}}}"#;
 
+const UNAVAILABLE: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "");
+
 const LOGS: &str = r#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [
     {"timeUnixNano": "1700000000000000000", "body": {"stringValue": "line"}}]}]}]}"#;
 
@@ -222,9 +224,12 @@ async fn start_unavailable_backend() -> (String, Arc<Mutex<Vec<Instant>>>) {
     (url, attempts)
 }
 
-/// Starts a server that responds with 503 to the first requests for `path`. Returns its URL and the
-/// times of those requests. It then recovers, because a gateway cannot start without its secrets.
-async fn start_recovering_server(path: &'static str) -> (String, Arc<Mutex<Vec<Instant>>>) {
+/// Starts a server that responds with `failure` to the first requests for `path`. Returns its URL and
+/// the times of those requests. It then recovers, because a gateway cannot start without its secrets.
+async fn start_recovering_server(
+    path: &'static str,
+    failure: (StatusCode, &'static str),
+) -> (String, Arc<Mutex<Vec<Instant>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let attempts = Arc::new(Mutex::new(Vec::new()));
@@ -234,7 +239,7 @@ async fn start_recovering_server(path: &'static str) -> (String, Arc<Mutex<Vec<I
         let mut times = recorded.lock();
         let response = if uri.path() == path && times.len() < FAILURES {
             times.push(Instant::now());
-            (StatusCode::SERVICE_UNAVAILABLE, "")
+            failure
         } else {
             (StatusCode::OK, SUCCESS_BODY)
         };
@@ -358,7 +363,7 @@ async fn all_clients_apply_their_backoff() {
     );
     let mut servers = Vec::new();
     for client in CLIENTS {
-        let (url, attempts) = start_recovering_server(client.path).await;
+        let (url, attempts) = start_recovering_server(client.path, UNAVAILABLE).await;
         let component = client.component;
         let arguments = client.arguments.replace("$URL", &url);
         configuration += &format!("{component} \"test\" {{\n{arguments}\n}}\n");
@@ -382,4 +387,42 @@ async fn all_clients_apply_their_backoff() {
     for (client, attempts) in servers {
         check_delays(client.component, &attempts, &client.delays_millis).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ec2_metadata_client_applies_its_backoff() {
+    let path = "/latest/meta-data/instance-id";
+    let (url, attempts) = start_recovering_server(path, UNAVAILABLE).await;
+    let configuration = r#"otelcol.processor.resourcedetection "test" {
+            detectors = ["ec2"]
+            ec2 { max_attempts = 4 }
+            timeout = "2m"
+            output { }
+        }"#;
+
+    let directory = tempfile::tempdir().unwrap();
+    let environment = [("AWS_EC2_METADATA_SERVICE_ENDPOINT", url.as_str())];
+    let _gateway = Gateway::start_in(directory.path(), configuration, &[], &environment)
+        .await
+        .unwrap();
+
+    check_delays("ec2 detector", &attempts, &[100, 200, 400]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pod_without_a_started_container_is_polled_with_backoff() {
+    let pending_pod = r#"{"metadata": {"name": "web", "namespace": "shop", "uid": "a"}}"#;
+    let component = "loki.source.kubernetes";
+    let client = CLIENTS.iter().find(|client| client.component == component);
+    let client = client.unwrap();
+    let (url, attempts) = start_recovering_server(client.path, (StatusCode::OK, pending_pod)).await;
+    let arguments = client.arguments.replace("$URL", &url);
+    let configuration = format!("{component} \"test\" {{\n{arguments}\n}}\n");
+
+    let directory = tempfile::tempdir().unwrap();
+    let _gateway = Gateway::start(directory.path(), &configuration, &[])
+        .await
+        .unwrap();
+
+    check_delays(component, &attempts, &[1000, 2000, 4000]).await;
 }

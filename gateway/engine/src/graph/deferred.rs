@@ -111,3 +111,33 @@ impl ComponentInstance for DeferredComponent {
         self.0.built.get().is_none()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+
+    #[tokio::test(start_paused = true)]
+    async fn build_is_retried_with_backoff() {
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        let ctx = ComponentContext::alone("otelcol.receiver.otlp.test", services);
+        let started = Instant::now();
+        let attempt_seconds = Mutex::new(Vec::new());
+        let try_build = || -> Result<(), ComponentError> {
+            let mut seconds = attempt_seconds.lock();
+            seconds.push(started.elapsed().as_secs());
+            if seconds.len() < 8 {
+                return Err("the certificate is missing".into());
+            }
+            Ok(())
+        };
+
+        let built = retry_build(&ctx, &CancellationToken::new(), &try_build).await;
+
+        assert!(built.is_some());
+        assert_eq!(*attempt_seconds.lock(), [0, 1, 3, 7, 15, 31, 61, 91]);
+    }
+}

@@ -1,7 +1,7 @@
 //! Tests with a segment written by Prometheus's own code. It has 6,000 samples of one series in
 //! records that span pages, and one histogram of each type.
 
-use std::{io::Read, path::Path, sync::Arc};
+use std::{io::Read, path::Path, sync::Arc, time::Duration};
 
 use axum::{Router, http::StatusCode, routing::post};
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use protos::prometheus::messages::{
     Count, ZeroCount,
     v1::{Sample, WriteRequest},
 };
+use tokio::time::Instant;
 
 use super::*;
 use crate::cli::{Cli, Command};
@@ -39,16 +40,22 @@ fn parse_options(directory: &Path, more: &[&str]) -> ReplayOptions {
 /// The requests that a backend accepted.
 type AcceptedRequests = Arc<Mutex<Vec<WriteRequest>>>;
 
-/// Starts a mock backend that fails the first request. Like Prometheus, it then rejects any request
-/// with a sample that is not newer than `newest` and all previously accepted samples.
+/// Starts a mock backend that fails the first request, and rejects a retry within the initial
+/// backoff. Like Prometheus, it then rejects any request with a sample that is not newer than
+/// `newest` and all previously accepted samples.
 async fn start_backend(mut newest: i64) -> (String, AcceptedRequests) {
     let accepted = AcceptedRequests::default();
     let recorded = accepted.clone();
-    let mut is_down = true;
+    let mut first_request: Option<Instant> = None;
     let respond = move |body: Bytes| {
-        if std::mem::take(&mut is_down) {
+        let Some(failed_at) = first_request else {
+            first_request = Some(Instant::now());
             return (StatusCode::SERVICE_UNAVAILABLE, "");
+        };
+        if failed_at.elapsed() < Duration::from_secs(1) {
+            return (StatusCode::UNAUTHORIZED, "retried without a backoff");
         }
+
         let body = snap::raw::Decoder::new().decompress_vec(&body).unwrap();
         let request = WriteRequest::decode(&*body).unwrap();
         let samples = request.timeseries.iter().flat_map(|series| &series.samples);

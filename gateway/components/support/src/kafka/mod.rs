@@ -158,3 +158,37 @@ pub fn wanted(topics: &[String]) -> Result<TopicSubscription, KafkaArgumentError
         }),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_reader_restarts_with_backoff() {
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        let ctx = ComponentContext::alone("otelcol.receiver.kafka.test", services);
+        let delay_ranges_seconds = [1..=1, 1..=3, 2..=6, 4..=12, 8..=24, 15..=30, 15..=30];
+        let starts = Mutex::new(Vec::new());
+
+        keep_reading(&ctx, &CancellationToken::new(), || {
+            let mut starts = starts.lock();
+            starts.push(Instant::now());
+            std::future::ready(if starts.len() > delay_ranges_seconds.len() {
+                Ok(())
+            } else {
+                Err("no broker is reachable".into())
+            })
+        })
+        .await;
+
+        let starts = starts.into_inner();
+        assert_eq!(starts.len(), delay_ranges_seconds.len() + 1);
+        for (pair, range) in starts.windows(2).zip(delay_ranges_seconds) {
+            let delay = pair[1] - pair[0];
+            assert!(range.contains(&delay.as_secs()), "{delay:?} {range:?}");
+        }
+    }
+}
