@@ -25,6 +25,9 @@ const ZSTD_MERGE_INTERVAL: Duration = Duration::from_secs(1);
 const SMALL_QUEUE_BYTES: u64 = 16 << 20;
 const SMALL_QUEUE_AGE: Duration = Duration::from_secs(60);
 
+/// Smaller requests compress noticeably worse, which matters most on the slowest links.
+const ZSTD_MERGE_BYTES: u64 = 256 << 10;
+
 /// The factor on the default concurrency for a link with high latency.
 const LONG_LINK_FACTOR: usize = 4;
 
@@ -66,14 +69,18 @@ impl RequestSender {
 
     /// The size up to which records are merged.
     pub(super) fn merge_bytes(&self) -> u64 {
-        // Requests with the same series cannot overlap, so one must fill the window.
-        let requests = if self.payload_format.is_ordered() {
-            1
-        } else {
-            2
+        let Some(window) = self.uplink_window() else {
+            return self.link.merge_bytes();
         };
-        self.uplink_window()
-            .map_or_else(|| self.link.merge_bytes(), |window| window / requests)
+
+        if self.payload_format.is_ordered() {
+            // Requests with the same series cannot overlap, so one must fill the window.
+            window
+        } else if self.uplink_is(Uplink::uses_zstd) {
+            ZSTD_MERGE_BYTES.clamp(window / 2, window)
+        } else {
+            window / 2
+        }
     }
 
     /// The progress of a new request, with the size at which it is split.
