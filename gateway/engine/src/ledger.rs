@@ -74,7 +74,7 @@ pub enum ItemOutcome {
 
 impl ItemOutcome {
     /// The values of the labels `outcome` and `reason`.
-    fn words(self) -> (&'static str, &'static str) {
+    fn label_values(self) -> (&'static str, &'static str) {
         match self {
             Self::Accepted => ("accepted", ""),
             Self::Repeated => ("repeated", ""),
@@ -120,7 +120,7 @@ struct LedgerKey {
 impl LedgerKey {
     /// The name of the persistent counter. Only the component ID may contain a slash.
     fn name(&self) -> String {
-        let (outcome, reason) = self.outcome.words();
+        let (outcome, reason) = self.outcome.label_values();
         let Self {
             component,
             signal,
@@ -190,7 +190,7 @@ impl Ledger {
     }
 
     /// Counts items that a component accepted and then dropped.
-    pub fn give_up(
+    pub fn count_dropped(
         &self,
         component: &Arc<str>,
         signal: impl Into<Signal>,
@@ -419,9 +419,9 @@ impl LedgerState {
     ) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
         // Unread data can move to another node, and the counter of accepted items must not fall.
         let queues = self.queues_with(retiring, UnreadData::add_to_pending);
-        let survival = self.survival(&queues);
+        let times_to_full = self.times_to_full(&queues);
         let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
-        for ((mut labels, stats), seconds) in queues.into_iter().zip(survival) {
+        for ((mut labels, stats), seconds) in queues.into_iter().zip(times_to_full) {
             let tenant = Tenant::new(&labels.tenant).unwrap_or_default();
             labels.tenant = self.tenants.label_for(&tenant).to_string();
             let entry = series.entry(labels).and_modify(|(sum, shortest)| {
@@ -440,7 +440,7 @@ impl LedgerState {
 impl Collector for Ledger {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let retiring = self.shared.retiring();
-        let (queues, survival) = self.shared.queue_series(&retiring);
+        let (queues, times_to_full) = self.shared.queue_series(&retiring);
         let rows = self.shared.rows(&queues);
         drop(retiring);
 
@@ -505,7 +505,7 @@ impl Collector for Ledger {
             ConstGauge::new(is_paused).encode(family.encode_family(labels)?)?;
         }
 
-        LedgerState::encode_survival(&queues, survival, &mut encoder)?;
+        LedgerState::encode_times_to_full(&queues, times_to_full, &mut encoder)?;
         self.shared.encode_parked(&mut encoder)?;
         self.shared.encode_dead_letters(&mut encoder)
     }
@@ -514,7 +514,7 @@ impl Collector for Ledger {
 impl LedgerState {
     /// The seconds until each queue is full: at its own limits, or at the WAL's if the queue is
     /// growing.
-    fn survival(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
+    fn times_to_full(&self, queues: &BTreeMap<QueueLabels, wal::QueueStats>) -> Vec<f64> {
         let Some((pending, free)) = self.wal.get().map(wal::Wal::room) else {
             return Vec::new();
         };
@@ -528,7 +528,7 @@ impl LedgerState {
 
         let exists = |queue: &Option<_>| queue.as_ref().is_none_or(|key| queues.contains_key(key));
         self.forecast.retain(exists);
-        let survives = |(labels, stats): (&QueueLabels, &wal::QueueStats)| {
+        let seconds_to_full = |(labels, stats): (&QueueLabels, &wal::QueueStats)| {
             let amounts = forecast::pending_amounts(stats);
             let growth = self.forecast.observe(&Some(labels.clone()), amounts);
             let own = forecast::limit_amounts(&stats.limits)
@@ -548,12 +548,12 @@ impl LedgerState {
             };
             own.fold(shared, f64::min)
         };
-        queues.iter().map(survives).collect()
+        queues.iter().map(seconds_to_full).collect()
     }
 
-    fn encode_survival(
+    fn encode_times_to_full(
         queues: &BTreeMap<QueueLabels, wal::QueueStats>,
-        survival: Vec<f64>,
+        times_to_full: Vec<f64>,
         encoder: &mut DescriptorEncoder<'_>,
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(
@@ -563,7 +563,7 @@ impl LedgerState {
             None,
             MetricType::Gauge,
         )?;
-        for (labels, seconds) in queues.keys().zip(survival) {
+        for (labels, seconds) in queues.keys().zip(times_to_full) {
             ConstGauge::new(seconds).encode(family.encode_family(labels)?)?;
         }
         Ok(())

@@ -54,7 +54,7 @@ pub(super) async fn collect_findings(app: &App, id: &TraceId) -> Vec<TraceFindin
     let queued = queued.unwrap_or_else(|_| Err(wal::Error::Closed.into()));
     let failures = services.ledger().accounts().into_iter();
     let failures = failures.filter_map(|account| {
-        let failure = account.owed?.setback?;
+        let failure = account.backlog?.last_failure?;
         Some((account.component, failure.message))
     });
     let failures: Vec<(String, String)> = failures.collect();
@@ -110,7 +110,7 @@ fn describe_trace(
     let is_in_wal = |id: &str| {
         let is_same = |component: &str| component.split('#').next() == Some(id);
         let is_queued = queued
-            .owing
+            .pending
             .iter()
             .any(|pending| is_same(&pending.component));
         let refused = dead_lettered
@@ -139,7 +139,7 @@ fn describe_trace(
     }
 
     findings.extend(trace.decisions.iter().map(decision_finding));
-    let pending = queued.owing.into_iter();
+    let pending = queued.pending.into_iter();
     let pending = pending.filter(|pending| !decides(&pending.component));
     findings.extend(pending.map(|pending| queued_finding(pending, failures)));
     findings.extend(dead_lettered.into_iter().map(dead_letter_finding));
@@ -292,14 +292,14 @@ fn dead_letter_finding(letter: DeadLettered) -> TraceFinding {
     let DeadLettered {
         component,
         spans: count,
-        words,
+        message,
         at,
     } = letter;
     TraceFinding {
         component,
         what: FindingKind::Lost,
         text: format!(
-            "stored {} as a dead letter after the destination rejected it: {words}",
+            "stored {} as a dead letter after the destination rejected it: {message}",
             format_spans(count as u32)
         ),
         at: unix_seconds(at),
@@ -421,13 +421,13 @@ mod tests {
             since: UNIX_EPOCH,
         };
         let queued = QueueSearchResult {
-            owing: vec![pending("b#x"), pending("s")],
+            pending: vec![pending("b#x"), pending("s")],
             is_whole: true,
         };
         let dead_lettered = DeadLettered {
             component: "c".to_owned(),
             spans: 1,
-            words: "too old".to_owned(),
+            message: "too old".to_owned(),
             at: UNIX_EPOCH,
         };
         let failures = [("b#x".to_owned(), "503".to_owned())];

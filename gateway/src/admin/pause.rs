@@ -116,7 +116,7 @@ pub(super) async fn apply_action(
 pub(super) async fn pausable_destinations(app: &App) -> Vec<String> {
     let views = app.components().await;
     let accounts = app.services().ledger().accounts().into_iter();
-    let queues = accounts.filter(|account| account.owed.is_some());
+    let queues = accounts.filter(|account| account.backlog.is_some());
     let mut names: Vec<String> = queues.map(|account| account.component).collect();
     names.dedup();
     names.retain(|name| {

@@ -196,7 +196,7 @@ fn tenant_counts(app: &App, tenant: &str) -> TenantCounts {
             // from a client.
             counts.taken += account.accepted.saturating_sub(account.lost());
         }
-        if let Some(backlog) = &account.owed {
+        if let Some(backlog) = &account.backlog {
             counts.queued += backlog.items;
             counts.bytes += backlog.bytes;
         }

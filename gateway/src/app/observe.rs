@@ -18,7 +18,7 @@ use crate::{
 const BACKLOG_AGE_MIN: Duration = Duration::from_secs(1);
 
 fn has_backlog(account: &LedgerAccount) -> bool {
-    let oldest = account.owed.as_ref().and_then(|queued| queued.oldest);
+    let oldest = account.backlog.as_ref().and_then(|queued| queued.oldest);
     oldest.is_some_and(|oldest| !oldest.elapsed().is_ok_and(|age| age < BACKLOG_AGE_MIN))
 }
 

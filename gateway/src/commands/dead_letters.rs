@@ -108,12 +108,14 @@ fn format_line(component: &str, letter: &DeadLetter) -> String {
     let DeadLetter {
         items,
         reason,
-        words,
+        message,
         ..
     } = letter;
     let signal = key.signal.as_str();
     let tenant = &key.tenant;
-    format!("{id}\t{refused_at}\t{component}\t{signal}\t{tenant}\t{items} items\t{reason}\t{words}")
+    format!(
+        "{id}\t{refused_at}\t{component}\t{signal}\t{tenant}\t{items} items\t{reason}\t{message}"
+    )
 }
 
 fn format_json(component: &str, letter: &DeadLetter) -> String {

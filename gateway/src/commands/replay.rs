@@ -207,7 +207,10 @@ impl ReplayState {
         for (reason, refusal) in &account.refused {
             // Print each reason only once, because every sample may be rejected.
             if !self.sent.account.refused.contains_key(reason) {
-                self.print_notice(&format!("the backend rejected samples: {}", refusal.words));
+                self.print_notice(&format!(
+                    "the backend rejected samples: {}",
+                    refusal.message
+                ));
             }
         }
         self.sent.account.add(account);

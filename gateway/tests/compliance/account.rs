@@ -74,7 +74,7 @@ fn ledger_accounts_for_all_items_not_forwarded() {
             let sink = Arc::new(MockSink::default());
             for other in node.engine.view().await {
                 if *other.id != example.id {
-                    node.engine.stand_in(&other.id, sink.clone()).await;
+                    node.engine.mock_component(&other.id, sink.clone()).await;
                 }
             }
 

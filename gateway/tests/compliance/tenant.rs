@@ -61,7 +61,9 @@ fn forwarded_data_keeps_its_tenant_and_login() {
             let recorder = Arc::new(SenderRecorder::default());
             for other in node.engine.view().await {
                 if *other.id != example.id {
-                    node.engine.stand_in(&other.id, recorder.clone()).await;
+                    node.engine
+                        .mock_component(&other.id, recorder.clone())
+                        .await;
                 }
             }
 

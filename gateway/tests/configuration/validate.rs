@@ -25,8 +25,9 @@ fn assert_diagnostics(text: &str, expected: &[&str]) {
         let [line, severity, message] = words[..] else {
             panic!("{expected:?} is not a line, a severity and a message");
         };
-        let is_there = found.starts_with(&format!("{line} {severity} ")) && found.contains(message);
-        assert!(is_there, "{expected:?} is not {found:?} in\n{text}");
+        let is_present =
+            found.starts_with(&format!("{line} {severity} ")) && found.contains(message);
+        assert!(is_present, "{expected:?} is not {found:?} in\n{text}");
     }
 }
 

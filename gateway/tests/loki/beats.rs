@@ -99,7 +99,7 @@ async fn unusual_events_are_stored_and_oversized_ones_are_refused() {
     );
     assert_eq!(find_body("deep")["nested"], nested);
     let counted = r#"outcome="refused",reason="too_large"} 1"#;
-    assert!(gateway.says("/metrics", counted).await);
+    assert!(gateway.wait_for_text("/metrics", counted).await);
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ async fn acknowledged_events_survive_a_kill_and_invalid_ones_can_be_skipped() {
     assert_eq!(read_ack(&mut stream).await, Some(3));
     assert_eq!(read_ack(&mut stream).await, Some(4));
     let counted = r#"outcome="refused",reason="invalid"} 1"#;
-    assert!(gateway.says("/metrics", counted).await);
+    assert!(gateway.wait_for_text("/metrics", counted).await);
     gateway.kill().await;
 
     let _gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;

@@ -93,7 +93,7 @@ async fn until_taken(gateway: &ReceiverGateway, count: u64) {
         "corten_ledger_items_total{{component=\"loki.source.docker.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
     );
-    assert!(gateway.says("/metrics", &row).await, "{row}");
+    assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
 }
 
 #[tokio::test]

@@ -81,7 +81,7 @@ async fn until_taken(gateway: &ReceiverGateway, lines: usize) {
         "corten_ledger_items_total{{component=\"loki.source.file.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {lines}\n"
     );
-    assert!(gateway.says("/metrics", &row).await, "{row}");
+    assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn renamed_file_is_read_once_across_kills() {
     assert_eq!(loki.names(), [(String::new(), labels)]);
     assert!(
         gateway
-            .says("/metrics", "loki_source_file_read_lines_total")
+            .wait_for_text("/metrics", "loki_source_file_read_lines_total")
             .await
     );
 }
@@ -273,7 +273,7 @@ async fn archives_and_encodings_are_read() {
     let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
     let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
     let opened = "loki_source_file_files_active_total{component_id=\"loki.source.file.in\"} 1\n";
-    assert!(gateway.says("/metrics", opened).await);
+    assert!(gateway.wait_for_text("/metrics", opened).await);
     append_text(&text, "\n");
     loki.until_lines(4).await;
     assert!(
@@ -343,7 +343,7 @@ async fn last_lines_of_deleted_file_arrive() {
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     assert!(
         gateway
-            .says(
+            .wait_for_text(
                 "/metrics",
                 "files_active_total{component_id=\"loki.source.file.in\"} 1"
             )

@@ -85,7 +85,7 @@ async fn first_log_record_already_has_pod_metadata() {
     // A component that starts after the initial list needs its own list, but shares the watch.
     assert!(
         gateway
-            .says("/api/v0/web/components", "found 1 targets")
+            .wait_for_text("/api/v0/web/components", "found 1 targets")
             .await
     );
     while api.watches() != 1 {

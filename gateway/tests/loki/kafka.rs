@@ -83,7 +83,7 @@ async fn each_record_is_read_once_across_kills() {
     write("events", 0, "four").await;
     let taken = "corten_ledger_items_total{component=\"loki.source.kafka.in\",signal=\"logs\",tenant=\"\",\
                  outcome=\"accepted\",reason=\"\"} 4\n";
-    assert!(gateway.says("/metrics", taken).await);
+    assert!(gateway.wait_for_text("/metrics", taken).await);
     gateway.kill().await;
     write("events", 0, "five").await;
     loki.set(ResponseMode::Well);
@@ -139,7 +139,7 @@ async fn record_header_names_the_tenant_under_the_tenancy_policy() {
     }
     assert!(
         gateway
-            .says("/metrics", r#"tenant="denied",outcome="refused""#)
+            .wait_for_text("/metrics", r#"tenant="denied",outcome="refused""#)
             .await
     );
     assert_eq!(loki.lines(), 2);
@@ -173,7 +173,7 @@ async fn limited_tenant_delays_only_its_own_partition() {
     let gateway = ReceiverGateway::start(directory.path(), &config, free_port()).await;
     let has_counted = async |tenant: &str, outcome: &str| {
         let series = format!(r#"kafka.in",signal="logs",tenant="{tenant}",outcome="{outcome}""#);
-        gateway.says("/metrics", &series).await
+        gateway.wait_for_text("/metrics", &series).await
     };
     write(0, "noisy", "one").await;
     assert!(has_counted("noisy", "accepted").await);

@@ -108,7 +108,7 @@ async fn unreplicated_topic_causes_backpressure_or_fallback() {
         let error = "the replication factor is 1, but must be at least 2";
         assert!(
             gateway
-                .says("/api/v0/web/components/kafka_log", error)
+                .wait_for_text("/api/v0/web/components/kafka_log", error)
                 .await
         );
         assert_eq!(push(&gateway, "team", "line").await, status);
@@ -134,15 +134,27 @@ async fn dead_letters_and_the_backlog_of_an_edited_endpoint_survive_the_loss_of_
         assert_eq!(push(&gateway, "blocked", &number.to_string()).await, 204);
     }
     assert_eq!(push(&gateway, "team", "poison").await, 204);
-    assert!(gateway.says("/api/v0/status", r#""deadLetters":4"#).await);
+    assert!(
+        gateway
+            .wait_for_text("/api/v0/status", r#""deadLetters":4"#)
+            .await
+    );
     gateway.end().await;
 
     // The backend would now accept the line, so the letters can only come from Kafka.
     loki.set(ResponseMode::Well);
     let config = config.replace(r#"name = "main""#, r#"name = "edited""#);
     let gateway = ReceiverGateway::start(disks[1].path(), &config, free_port()).await;
-    assert!(gateway.says("/api/v0/status", r#""deadLetters":4"#).await);
-    assert!(gateway.says("/api/v0/queues", r#""items":80"#).await);
+    assert!(
+        gateway
+            .wait_for_text("/api/v0/status", r#""deadLetters":4"#)
+            .await
+    );
+    assert!(
+        gateway
+            .wait_for_text("/api/v0/queues", r#""items":80"#)
+            .await
+    );
     loki.lock().blocked_tenant = None;
     loki.until_lines(80).await;
 }

@@ -52,7 +52,7 @@ async fn until_taken(gateway: &ReceiverGateway, component: &str, count: usize) {
         "corten_ledger_items_total{{component=\"{component}\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
     );
-    let found = gateway.says("/metrics", &row).await;
+    let found = gateway.wait_for_text("/metrics", &row).await;
     assert!(found, "{row}{}", gateway.page("/metrics").await);
 }
 
@@ -278,7 +278,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
         let page = format!("/api/v0/web/components/{id}");
         let problem = format!("failed to read {kind} in namespace theirs: forbidden here");
         assert!(
-            gateway.says(&page, &problem).await,
+            gateway.wait_for_text(&page, &problem).await,
             "{}",
             gateway.page(&page).await
         );
@@ -289,7 +289,7 @@ async fn forbidden_namespace_affects_only_its_own_events_and_logs() {
     for (id, _, healthy_message) in SOURCES {
         until_taken(&gateway, id, 2).await;
         let page = format!("/api/v0/web/components/{id}");
-        assert!(gateway.says(&page, healthy_message).await, "{id}");
+        assert!(gateway.wait_for_text(&page, healthy_message).await, "{id}");
     }
 }
 

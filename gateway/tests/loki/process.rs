@@ -208,11 +208,11 @@ async fn dropped_lines_are_counted_once() {
                 "corten_ledger_items_total{{component=\"{component}\",signal=\"logs\",tenant=\"\",\
                  outcome=\"{outcome}\",reason=\"{reason}\"}} 1\n"
             );
-            assert!(gateway.says("/metrics", &row).await, "{row}");
+            assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
         }
     }
     let row = "loki_process_dropped_lines_total{component_id=\"loki.process.blocks\",reason=\"too/loud\"} 1\n";
-    assert!(gateway.says("/metrics", row).await);
+    assert!(gateway.wait_for_text("/metrics", row).await);
 }
 
 #[tokio::test]

@@ -119,7 +119,7 @@ async fn rules_are_synced_and_unmanaged_groups_are_kept() {
         Some(build_rule_resource(&json!([{ "rules": [] }]))),
     );
     let page = "/api/v0/web/components/mimir.rules.kubernetes.all";
-    assert!(gateway.says(page, "groups[0] has no name").await);
+    assert!(gateway.wait_for_text(page, "groups[0] has no name").await);
     assert_eq!(groups.lock().len(), 3);
     api.set(
         RESOURCES,

@@ -52,7 +52,7 @@ async fn until_taken(gateway: &ReceiverGateway, count: usize) {
         "corten_ledger_items_total{{component=\"loki.source.syslog.in\",signal=\"logs\",tenant=\"\",\
          outcome=\"accepted\",reason=\"\"}} {count}\n"
     );
-    assert!(gateway.says("/metrics", &row).await, "{row}");
+    assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
 }
 
 #[tokio::test]
@@ -175,7 +175,7 @@ async fn malformed_messages_still_become_lines() {
     let of_udp = received_lines(&loki, r#"{way="udp"}"#);
     assert_eq!(of_udp, ["no priority\nand two lines"]);
     let row = "loki_source_syslog_parsing_errors_total{component_id=\"loki.source.syslog.in\"} 5\n";
-    assert!(gateway.says("/metrics", row).await, "{row}");
+    assert!(gateway.wait_for_text("/metrics", row).await, "{row}");
 }
 
 #[tokio::test]

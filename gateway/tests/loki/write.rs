@@ -108,7 +108,7 @@ async fn pushed_lines_reach_every_endpoint() {
     let sent = format!(
         "loki_write_sent_entries_total{{component_id=\"loki.write.out\",host=\"{second}\",tenant=\"team\"}} 3"
     );
-    assert!(gateway.says("/metrics", &sent).await, "{sent}");
+    assert!(gateway.wait_for_text("/metrics", &sent).await, "{sent}");
 }
 
 /// One client sends numeric labels with raw deflate, as JavaScript loggers do. Another sends a
@@ -146,7 +146,7 @@ async fn lenient_input_is_accepted_and_invalid_stream_is_refused_alone() {
     }
     let refused = "outcome=\"refused\",reason=\"invalid_labels\"";
     assert!(
-        gateway.says("/metrics", refused).await,
+        gateway.wait_for_text("/metrics", refused).await,
         "{}",
         gateway.page("/metrics").await
     );
@@ -208,7 +208,7 @@ async fn rejected_line_is_dead_lettered_alone() {
     assert!(loki.answered(400) > 0);
     let dropped = "reason=\"too_far_behind\"} 1";
     assert!(
-        gateway.says("/metrics", dropped).await,
+        gateway.wait_for_text("/metrics", dropped).await,
         "{}",
         gateway.page("/metrics").await
     );
@@ -236,7 +236,11 @@ async fn rate_limited_lines_are_retried_unless_disabled() {
     let body = numbered(r#"{"job":"a"}"#, 0..2);
     let response = gateway.post("/loki/api/v1/push", &[JSON], body).await;
     assert_eq!(response.0, StatusCode::NO_CONTENT);
-    assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
+    assert!(
+        gateway
+            .wait_for_text("/metrics", "reason=\"rate_limited\"} 2")
+            .await
+    );
     // The endpoints are independent, so this one may not have had a request yet.
     retrying.until(|loki| loki.answered(429) > 0).await;
     retrying.set(ResponseMode::Well);
@@ -295,7 +299,7 @@ async fn invalid_push_is_refused_with_reason() {
     loki.until_lines(1).await;
     assert!(
         gateway
-            .says("/metrics", "loki_source_api_entries_written_total")
+            .wait_for_text("/metrics", "loki_source_api_entries_written_total")
             .await
     );
 }

@@ -58,17 +58,17 @@ async fn process_samples_arrive_with_target_labels() {
     if is_forbidden {
         test_skip::skip("perf events are not permitted");
     } else {
-        let is_there = |pyroscope: &Pyroscope| {
+        let is_present = |pyroscope: &Pyroscope| {
             let came = pyroscope.stream("", &labels);
             came.iter().any(|arrived| match arrived {
                 ReceivedProfile::Pushed(profile) => profile.names("pyroscope::ebpf::hum"),
                 ReceivedProfile::Ingested(..) => false,
             })
         };
-        pyroscope.until(is_there).await;
+        pyroscope.until(is_present).await;
         assert_eq!(pyroscope.names().len(), 1, "{:?}", pyroscope.names());
         let counted = "pyroscope_ebpf_active_targets{component_id=\"pyroscope.ebpf.all\"} 1";
-        assert!(gateway.says("/metrics", counted).await);
+        assert!(gateway.wait_for_text("/metrics", counted).await);
 
         // Stopping forwards the incomplete interval.
         gateway.end().await;

@@ -141,10 +141,10 @@ async fn pushed_profiles_reach_every_endpoint() {
     let sent = format!(
         "pyroscope_write_sent_profiles_total{{component_id=\"pyroscope.write.out\",endpoint=\"http://{second}\"}} 3"
     );
-    assert!(gateway.says("/metrics", &sent).await, "{sent}");
+    assert!(gateway.wait_for_text("/metrics", &sent).await, "{sent}");
     let dropped =
         "pyroscope_relabel_profiles_dropped_total{component_id=\"pyroscope.relabel.some\"} 1";
-    assert!(gateway.says("/metrics", dropped).await);
+    assert!(gateway.wait_for_text("/metrics", dropped).await);
 }
 
 /// Calls the push API over gRPC.
@@ -283,7 +283,7 @@ async fn failing_profile_is_parked_when_others_succeed() {
     }
     assert!(
         gateway
-            .says("/api/v0/queues?parked=true", "\"items\":1,")
+            .wait_for_text("/api/v0/queues?parked=true", "\"items\":1,")
             .await
     );
     let dead_letters = gateway.page("/api/v0/dead-letters").await;
@@ -320,7 +320,7 @@ async fn rejected_profile_is_dead_lettered_alone() {
         .await;
     let lost = "outcome=\"dead_lettered\",reason=\"not_in_ingestion_window\"} 1";
     assert!(
-        gateway.says("/metrics", lost).await,
+        gateway.wait_for_text("/metrics", lost).await,
         "{}",
         gateway.page("/metrics").await
     );
@@ -349,7 +349,7 @@ async fn expired_backlog_does_not_pause_delivery() {
     }
     let lost = "outcome=\"dead_lettered\",reason=\"not_in_ingestion_window\"} 40";
     assert!(
-        gateway.says("/metrics", lost).await,
+        gateway.wait_for_text("/metrics", lost).await,
         "{}",
         gateway.page("/metrics").await
     );
@@ -370,7 +370,7 @@ async fn retried_push_is_deduplicated() {
         assert_eq!(response.0, StatusCode::OK);
     }
     let repeated = "outcome=\"repeated\",reason=\"\"} 2";
-    assert!(gateway.says("/metrics", repeated).await);
+    assert!(gateway.wait_for_text("/metrics", repeated).await);
     // Profiles without timestamps can be identical by coincidence, so they are not deduplicated.
     for _ in 0..2 {
         let response = gateway
@@ -394,7 +394,11 @@ async fn rate_limited_profiles_are_retried_unless_disabled() {
     let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
     let response = gateway.post(PUSH, &[PROTO], request(&CPU, [1, 2])).await;
     assert_eq!(response.0, StatusCode::OK);
-    assert!(gateway.says("/metrics", "reason=\"rate_limited\"} 2").await);
+    assert!(
+        gateway
+            .wait_for_text("/metrics", "reason=\"rate_limited\"} 2")
+            .await
+    );
     retrying.set(ResponseMode::Well);
     retrying
         .until(|retrying| retrying.times(SHOP) == [1, 2])
@@ -527,7 +531,7 @@ async fn invalid_profiles_are_refused_and_counted() {
         "outcome=\"refused\",reason=\"invalid_labels\"} 3",
     ] {
         assert!(
-            gateway.says("/metrics", counted).await,
+            gateway.wait_for_text("/metrics", counted).await,
             "{}",
             gateway.page("/metrics").await
         );

@@ -127,7 +127,7 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
     }
     assert!(
         gateway
-            .says(
+            .wait_for_text(
                 "/metrics",
                 "pyroscope_scrape_targets{component_id=\"pyroscope.scrape.all\"} 4"
             )

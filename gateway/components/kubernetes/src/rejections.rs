@@ -145,7 +145,7 @@ impl RejectionReporter {
     }
 
     /// Replaces the set of rejected resources.
-    pub fn are(&self, all: Vec<RejectedResource>) {
+    pub fn replace_all(&self, all: Vec<RejectedResource>) {
         self.written_event.send_if_modified(|last| {
             let has_changed = *last != all;
             *last = all;
@@ -389,7 +389,7 @@ mod tests {
     async fn repeated_rejection_updates_one_event() {
         let server = MockApiServer::new(true);
         let refusals = RejectionReporter::new(&server.client(), "a");
-        refusals.are(vec![rejected_resource("no port")]);
+        refusals.replace_all(vec![rejected_resource("no port")]);
         server.wait_for_requests("POST 201", 3).await;
         let event = || {
             let events = server.events.lock();
@@ -415,7 +415,7 @@ mod tests {
 
         // A second node reports the same problem, then the first repeats it before it expires.
         let others = RejectionReporter::new(&server.client(), "b");
-        others.are(vec![rejected_resource("no port")]);
+        others.replace_all(vec![rejected_resource("no port")]);
         server.wait_for_requests("PATCH 200", 2).await;
         assert_eq!(event().1["series"]["count"], 2);
         drop(others);
@@ -423,7 +423,7 @@ mod tests {
         assert_eq!(event().1["series"]["count"], 3);
 
         // A different problem is a new event.
-        refusals.are(vec![rejected_resource(&"long".repeat(1000))]);
+        refusals.replace_all(vec![rejected_resource(&"long".repeat(1000))]);
         server.wait_for_requests("POST 201", 4 + 2 * 3).await;
         let events = server.events.lock();
         let mut notes = events.values().map(|event| event["note"].as_str().unwrap());
@@ -434,12 +434,12 @@ mod tests {
     async fn skips_events_without_permission() {
         let server = MockApiServer::new(false);
         let refusals = RejectionReporter::new(&server.client(), "a");
-        refusals.are(vec![
+        refusals.replace_all(vec![
             rejected_resource("no port"),
             rejected_resource("no path"),
         ]);
         server.wait_for_requests("POST 201", 1).await;
-        refusals.are(vec![rejected_resource("no name")]);
+        refusals.replace_all(vec![rejected_resource("no name")]);
         server.wait_for_requests("POST 201", 2).await;
         assert!(server.events.lock().is_empty());
     }

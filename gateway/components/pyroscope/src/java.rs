@@ -292,7 +292,7 @@ impl JfrRecorder<'_> {
         let mut last_error = String::new();
         while !stop.is_cancelled() {
             let recorded = self.record(pid, &labels, stop).await;
-            if !files::is_there(pid) {
+            if !files::process_exists(pid) {
                 return;
             }
             let pause = match recorded {

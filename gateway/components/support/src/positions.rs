@@ -136,10 +136,10 @@ impl<const N: usize> PositionStore<N> {
 
     /// Keeps only the `count` most recent positions of targets that no longer exist. The first
     /// number of a position must be a timestamp.
-    pub fn retain_latest(&self, count: usize, is_there: impl Fn(u64) -> bool) {
+    pub fn retain_latest(&self, count: usize, is_present: impl Fn(u64) -> bool) {
         let mut gone = Vec::new();
         self.retain(|key, numbers| {
-            if !is_there(key) {
+            if !is_present(key) {
                 gone.push(numbers[0]);
             }
             true
@@ -147,7 +147,7 @@ impl<const N: usize> PositionStore<N> {
         if gone.len() > count {
             gone.sort_unstable_by(|one, other| other.cmp(one));
             let oldest = gone[count];
-            self.retain(|key, numbers| is_there(key) || numbers[0] > oldest);
+            self.retain(|key, numbers| is_present(key) || numbers[0] > oldest);
         }
     }
 }

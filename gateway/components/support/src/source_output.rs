@@ -266,7 +266,7 @@ impl SourceOutput {
         let no_tenant = Tenant::default();
         for (reason, lines) in drops {
             let ledger = self.services.ledger();
-            ledger.give_up(component, Signal::Logs, &no_tenant, reason, lines);
+            ledger.count_dropped(component, Signal::Logs, &no_tenant, reason, lines);
         }
     }
 

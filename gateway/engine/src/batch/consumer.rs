@@ -42,7 +42,7 @@ pub struct StagedWrites {
     /// Records, each with the queue of a destination.
     pub appends: Vec<(wal::Queue, wal::Record)>,
     /// Whether the client waits for space in a full queue instead of being refused.
-    pub waits_for_room: bool,
+    pub blocks_on_overflow: bool,
     /// Items that a component rejected permanently while accepting the rest.
     pub rejected: u64,
     /// The first reason for a rejection, as a message for the client.
@@ -103,7 +103,7 @@ impl StagedWrites {
         self.subsets.extend(other.subsets.into_iter().map(shift));
         self.policies.extend(other.policies);
         self.appends.extend(other.appends);
-        self.waits_for_room |= other.waits_for_room;
+        self.blocks_on_overflow |= other.blocks_on_overflow;
         self.rejected = self.rejected.max(other.rejected);
         if self.rejection.is_none() {
             (self.rejection, self.is_over_limit) = (other.rejection, other.is_over_limit);

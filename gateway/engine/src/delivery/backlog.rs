@@ -362,7 +362,7 @@ impl InputBacklog {
                 first: 0,
                 items: entry.record.items,
                 reason: reason.to_owned(),
-                words: message.to_owned(),
+                message: message.to_owned(),
                 refused_at: SystemTime::now(),
                 accepted_at: entry.record.accepted_at,
                 frame: stored.frame,

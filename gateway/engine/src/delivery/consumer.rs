@@ -338,7 +338,7 @@ impl QueueConsumer {
             let component = self.ctx.id();
             let items = progress.pending_items();
             tracing::error!(%component, items, reason, "data dropped");
-            progress.give_up(reason);
+            progress.drop_pending(reason);
             self.complete(&request, &mut progress).await;
             self.acknowledge(&request, &progress);
         }

@@ -30,7 +30,7 @@ pub struct DeadLetter {
     /// The reason in the ledger, such as `invalid` or `too_large`.
     pub reason: String,
     /// The backend's error message, on one line.
-    pub words: String,
+    pub message: String,
     /// When it was rejected.
     pub refused_at: SystemTime,
     /// When it was accepted from its client.
@@ -83,7 +83,7 @@ impl DeadLetter {
             "items": self.items,
             "bytes": self.frame.bytes.len(),
             "reason": self.reason,
-            "message": self.words,
+            "message": self.message,
             "refusedAt": time(self.refused_at),
             "acceptedAt": time(self.accepted_at),
         });
@@ -104,7 +104,7 @@ impl DeadLetter {
             origin: self.origin,
             first: self.first,
             reason: self.reason.clone(),
-            words: sanitize_message(&self.words),
+            message: sanitize_message(&self.message),
             refused_at_milliseconds: to_unix_milliseconds(self.refused_at),
         });
         self.record(&attributes, self.accepted_at)
@@ -136,7 +136,7 @@ impl DeadLetter {
             first: letter.first,
             items: record.items,
             reason: letter.reason,
-            words: letter.words,
+            message: letter.message,
             refused_at: UNIX_EPOCH + Duration::from_millis(letter.refused_at_milliseconds),
             accepted_at: record.accepted_at,
             frame: stored.frame,
@@ -195,7 +195,7 @@ mod tests {
             first: 2,
             items: 3,
             reason: "invalid".to_owned(),
-            words: "trace id is too short".to_owned(),
+            message: "trace id is too short".to_owned(),
             refused_at: UNIX_EPOCH + Duration::from_millis(1_790_000_000_123),
             accepted_at: UNIX_EPOCH + Duration::from_millis(1_790_000_000_001),
             frame: OtlpFrame {

@@ -199,7 +199,7 @@ impl Intake {
         &self,
         to: &dyn Consumer,
         batch: Batch,
-        notes: Vec<(wal::PersistentCounter, u64)>,
+        increments: Vec<(wal::PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
         // Not an `async fn`: each async layer stores another copy of the batch in the future.
         let span = if batch.context.own {
@@ -213,7 +213,7 @@ impl Intake {
                 items = batch.items(),
             )
         };
-        self.ingest(to, batch, notes).instrument(span)
+        self.ingest(to, batch, increments).instrument(span)
     }
 
     async fn ingest(
@@ -415,7 +415,7 @@ impl Intake {
                     skipped.push(queue);
                 }
                 Err(wal::CommitError::QueueFull { .. })
-                    if staged.waits_for_room && tokio::time::Instant::now() < deadline =>
+                    if staged.blocks_on_overflow && tokio::time::Instant::now() < deadline =>
                 {
                     tokio::time::sleep(FULL_QUEUE_POLL).await;
                 }
@@ -500,7 +500,7 @@ impl Intake {
         let owner = owner.into();
         self.services
             .ledger()
-            .give_up(&owner, key.signal, &key.tenant, reason, items);
+            .count_dropped(&owner, key.signal, &key.tenant, reason, items);
         let now = tokio::time::Instant::now();
         let mut warned = self.warned.lock();
         if warned.is_none_or(|last| now - last >= WARN_INTERVAL) {

@@ -75,7 +75,7 @@ pub(super) struct StoredDeadLetter {
     #[prost(string, tag = "5")]
     pub(super) reason: String,
     #[prost(string, tag = "6")]
-    pub(super) words: String,
+    pub(super) message: String,
     #[prost(uint64, tag = "7")]
     pub(super) refused_at_milliseconds: u64,
 }

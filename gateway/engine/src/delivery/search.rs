@@ -29,7 +29,7 @@ pub struct PendingSpans {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueSearchResult {
     /// The destinations that have matching spans queued.
-    pub owing: Vec<PendingSpans>,
+    pub pending: Vec<PendingSpans>,
     /// Whether the search covered all queued data.
     pub is_whole: bool,
 }
@@ -42,7 +42,7 @@ pub struct DeadLettered {
     /// The number of spans.
     pub spans: usize,
     /// The backend's error message.
-    pub words: String,
+    pub message: String,
     /// When the backend rejected the spans.
     pub at: SystemTime,
 }
@@ -89,7 +89,7 @@ pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResul
                 let body = batch.payload.otlp().ok().and_then(|otlp| otlp.bytes().ok());
                 let spans = body.map_or(0, |body| count_spans(&body, trace));
                 if spans > 0 {
-                    add_pending_spans(&mut result.owing, component, spans, record.accepted_at);
+                    add_pending_spans(&mut result.pending, component, spans, record.accepted_at);
                 }
             }
         }
@@ -100,17 +100,20 @@ pub fn search_queues(wal: &wal::Wal, trace: &TraceId) -> Result<QueueSearchResul
 }
 
 fn add_pending_spans(
-    owing: &mut Vec<PendingSpans>,
+    pending: &mut Vec<PendingSpans>,
     component: &str,
     spans: usize,
     since: SystemTime,
 ) {
-    match owing.iter_mut().find(|known| known.component == component) {
+    match pending
+        .iter_mut()
+        .find(|known| known.component == component)
+    {
         Some(known) => {
             known.spans += spans;
             known.since = known.since.min(since);
         }
-        None => owing.push(PendingSpans {
+        None => pending.push(PendingSpans {
             component: component.to_owned(),
             spans,
             since,
@@ -138,7 +141,7 @@ pub async fn dead_lettered(
             found.push(DeadLettered {
                 component,
                 spans,
-                words: letter.words,
+                message: letter.message,
                 at: letter.refused_at,
             });
         }

@@ -61,7 +61,7 @@ const READY_BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(30)).with_jitter(Jitter::None);
 
 /// The destination name, signal and tenant of a queue pair.
-type Owned = (Arc<str>, QueueKey);
+type PairKey = (Arc<str>, QueueKey);
 
 /// Queues data for one backend in the WAL, and delivers it.
 pub struct QueueSender {
@@ -71,7 +71,7 @@ pub struct QueueSender {
     settings: DeliverySettings,
     destination: Arc<dyn Destination>,
     /// This destination's queues, and those inherited from a removed endpoint.
-    queues: Mutex<HashMap<Owned, Arc<QueuePair>>>,
+    queues: Mutex<HashMap<PairKey, Arc<QueuePair>>>,
     /// Notified when a queue is opened.
     opened: Arc<OpenedQueues>,
     open_permits: Semaphore,
@@ -272,7 +272,7 @@ impl QueueSender {
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let wal = self.ctx.services().wal();
         let name = self.name();
-        let mut additional: Vec<(Owned, batch::QueueLocation)> = Vec::new();
+        let mut additional: Vec<(PairKey, batch::QueueLocation)> = Vec::new();
         for stats in wal.iter_queues() {
             let Some((owner, key)) = QueueKey::parse(&stats.name) else {
                 continue;
@@ -302,8 +302,8 @@ impl QueueSender {
             }
         }
 
-        for (owned, location) in additional {
-            let pair = self.queues.lock().get(&owned).cloned();
+        for (pair_key, location) in additional {
+            let pair = self.queues.lock().get(&pair_key).cloned();
             match pair {
                 Some(pair) if location.is_parked() => {
                     drop(pair.open_parked(wal, location.level())?)
@@ -321,19 +321,19 @@ impl QueueSender {
     }
 
     async fn pair_of(&self, owner: Arc<str>, key: &QueueKey) -> Result<Arc<QueuePair>, wal::Error> {
-        let owned = (owner, key.clone());
-        if let Some(pair) = self.queues.lock().get(&owned) {
+        let pair_key = (owner, key.clone());
+        if let Some(pair) = self.queues.lock().get(&pair_key) {
             return Ok(pair.clone());
         }
-        let charge = self.ctx.services().queue_memory().charge_queue(&owned.0);
-        self.open_pair(owned, charge).await
+        let charge = self.ctx.services().queue_memory().charge_queue(&pair_key.0);
+        self.open_pair(pair_key, charge).await
     }
 
     /// Returns the queues for new data, if there is memory for them and their consumer.
     async fn admit_pair(&self, key: QueueKey) -> Result<Arc<QueuePair>, Refusal> {
-        let owned = (self.name(), key);
-        let (owner, QueueKey { tenant, .. }) = &owned;
-        let existing = self.queues.lock().get(&owned).cloned();
+        let pair_key = (self.name(), key);
+        let (owner, QueueKey { tenant, .. }) = &pair_key;
+        let existing = self.queues.lock().get(&pair_key).cloned();
         if let Some(pair) = existing {
             pair.charge.admit_data(tenant)?;
             return Ok(pair);
@@ -346,23 +346,23 @@ impl QueueSender {
             .admit_queue(owner, tenant)?;
         // The semaphore is never closed.
         let _permit = self.open_permits.acquire().await;
-        self.open_pair(owned, charge)
+        self.open_pair(pair_key, charge)
             .await
             .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))
     }
 
     async fn open_pair(
         &self,
-        owned: Owned,
+        pair_key: PairKey,
         charge: QueueCharge,
     ) -> Result<Arc<QueuePair>, wal::Error> {
         // A batch can arrive before `run` starts.
         self.name.register_shared_name(self.ctx.services());
         let wal = self.ctx.services().wal().clone();
-        let payload_format = PayloadFormat::for_signal(self.family, owned.1.signal);
+        let payload_format = PayloadFormat::for_signal(self.family, pair_key.1.signal);
         let settings = self.settings.queue.clone();
         let opened = self.opened.clone();
-        let (name, key) = owned.clone();
+        let (name, key) = pair_key.clone();
         // Creating a queue blocks on an fsync.
         let open = move || {
             QueuePair::open(
@@ -381,16 +381,16 @@ impl QueueSender {
             self.ctx
                 .services()
                 .tenants()
-                .attach_queue(&owned.1.tenant, &queue);
+                .attach_queue(&pair_key.1.tenant, &queue);
         }
 
         let mut queues = self.queues.lock();
-        if let Some(pair) = queues.get(&owned) {
+        if let Some(pair) = queues.get(&pair_key) {
             // A concurrent request opened it first. Both pairs refer to the same queues.
             return Ok(pair.clone());
         }
-        queues.insert(owned.clone(), pair.clone());
-        self.opened.push(owned);
+        queues.insert(pair_key.clone(), pair.clone());
+        self.opened.push(pair_key);
         Ok(pair)
     }
 
@@ -502,7 +502,7 @@ impl QueueSender {
         let pair = self.admit_pair(key).await?;
         let mut staged = StagedWrites::append(pair.intake(), record);
         if let Some(settings) = &self.settings.queue {
-            staged.waits_for_room = settings.block_on_overflow;
+            staged.blocks_on_overflow = settings.block_on_overflow;
             if let policy @ (OnFull::Block | OnFull::DropNewest) = settings.budget.on_full {
                 staged.policies.push((staged.appends[0].0.clone(), policy));
             }

@@ -602,7 +602,7 @@ async fn only_invalid_items_become_dead_letters_and_replay_once() {
     let mut found = Vec::new();
     for letter in &listed[0].letters {
         let message = "something in it\\nis bad";
-        assert_eq!((&*letter.reason, &*letter.words), ("invalid", message));
+        assert_eq!((&*letter.reason, &*letter.message), ("invalid", message));
         assert_eq!(letter.key.tenant.as_str(), "a");
         found.extend(numbers_in(&letter.plain().unwrap()));
     }

@@ -107,7 +107,7 @@ impl ComponentInstance for DeferredComponent {
         })
     }
 
-    fn is_late(&self) -> bool {
+    fn is_deferred(&self) -> bool {
         self.0.built.get().is_none()
     }
 }

@@ -208,7 +208,7 @@ pub(super) trait ErasedArguments: Send + Sync {
     fn build(&self, ctx: ComponentContext) -> Result<Arc<dyn ComponentInstance>, ComponentError>;
 
     /// Creates a placeholder that builds the component later.
-    fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance>;
+    fn defer(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance>;
 
     fn tenant_role(&self) -> TenantRole {
         TenantRole::Neutral
@@ -242,7 +242,7 @@ impl<C: Component> ErasedArguments for DecodedArguments<C> {
         )?))))
     }
 
-    fn late(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance> {
+    fn defer(&self, ctx: ComponentContext) -> Arc<dyn ComponentInstance> {
         Arc::new(DeferredComponent::new(Box::new(Self(self.0.clone())), ctx))
     }
 
@@ -290,7 +290,7 @@ pub(super) trait ComponentInstance: Send + Sync {
     fn install(&self) {}
 
     /// Whether this is a placeholder for a component that cannot be built yet.
-    fn is_late(&self) -> bool {
+    fn is_deferred(&self) -> bool {
         false
     }
 }

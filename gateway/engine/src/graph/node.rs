@@ -308,9 +308,9 @@ impl GraphNode {
     }
 
     /// Whether it is a placeholder that waits for files.
-    pub(super) fn is_late(&self) -> bool {
+    pub(super) fn is_deferred(&self) -> bool {
         let work = self.work.as_ref();
-        work.is_some_and(|work| work.instance.is_late())
+        work.is_some_and(|work| work.instance.is_deferred())
     }
 
     /// Whether it has an input.

@@ -30,7 +30,7 @@ pub struct LedgerAccount {
     /// Items that the backend rejected permanently, by reason.
     pub dead_lettered: BTreeMap<String, u64>,
     /// The state of the queue, if the component has one.
-    pub owed: Option<QueueBacklog>,
+    pub backlog: Option<QueueBacklog>,
 }
 
 /// The pending data and delivery state of a queue.
@@ -51,11 +51,11 @@ pub struct QueueBacklog {
     /// The used fraction of the queue's own limits, if it has any.
     pub used: Option<f64>,
     /// Seconds until the queue is full at the current rate; infinite if it is not growing.
-    pub survives: f64,
+    pub seconds_to_full: f64,
     /// Set if an operator has paused delivery.
-    pub halt: Option<ManualPause>,
+    pub pause: Option<ManualPause>,
     /// The failure that is currently delaying delivery.
-    pub setback: Option<RetryableFailure>,
+    pub last_failure: Option<RetryableFailure>,
 }
 
 impl LedgerAccount {
@@ -69,7 +69,7 @@ impl LedgerAccount {
             refused: BTreeMap::new(),
             dropped: BTreeMap::new(),
             dead_lettered: BTreeMap::new(),
-            owed: None,
+            backlog: None,
         })
     }
 
@@ -82,7 +82,7 @@ impl LedgerAccount {
     /// Whether the component has a queue or delivers items. The caller must exclude stateful
     /// processors.
     pub fn is_destination(&self) -> bool {
-        self.owed.is_some() || self.delivered > 0
+        self.backlog.is_some() || self.delivered > 0
     }
 
     /// The total number of dropped items.
@@ -93,7 +93,7 @@ impl LedgerAccount {
 
 impl Ledger {
     /// Samples the delivered totals, from which the delivery rates are computed.
-    pub(super) fn clock(&self, accounts: &[LedgerAccount]) {
+    pub(super) fn sample_rates(&self, accounts: &[LedgerAccount]) {
         let delivered = accounts.iter().filter_map(|account| {
             let labels = QueueLabels {
                 component: account.component.clone(),
@@ -103,7 +103,7 @@ impl Ledger {
             let delivered = DeliveredTotals {
                 accepted: account.accepted,
                 items: account.delivered,
-                bytes: account.owed.as_ref()?.delivered_bytes,
+                bytes: account.backlog.as_ref()?.delivered_bytes,
             };
             Some((labels, delivered))
         });
@@ -157,9 +157,9 @@ impl Ledger {
             }
         }
 
-        let survival = self.shared.survival(&queues);
+        let times_to_full = self.shared.times_to_full(&queues);
         let now = Instant::now();
-        for ((labels, stats), time_to_full) in queues.iter().zip(survival) {
+        for ((labels, stats), time_to_full) in queues.iter().zip(times_to_full) {
             if let Ok(index) = accounts.binary_search_by(|account| account.compare_labels(labels)) {
                 let account = &mut accounts[index];
                 let delivered = DeliveredTotals {
@@ -167,7 +167,7 @@ impl Ledger {
                     items: account.delivered,
                     bytes: stats.delivered_bytes,
                 };
-                account.owed = Some(QueueBacklog {
+                account.backlog = Some(QueueBacklog {
                     speed: self.shared.rates.rate_at(now, labels, delivered),
                     ..self.backlog(labels, stats, time_to_full)
                 });
@@ -180,7 +180,7 @@ impl Ledger {
         &self,
         labels: &QueueLabels,
         stats: &wal::QueueStats,
-        survives: f64,
+        seconds_to_full: f64,
     ) -> QueueBacklog {
         let bounds = forecast::limit_amounts(&stats.limits).into_iter();
         let used = bounds.zip(forecast::pending_amounts(stats));
@@ -193,9 +193,9 @@ impl Ledger {
             delivered_bytes: stats.delivered_bytes,
             speed: DeliveryRate::default(),
             used: used.reduce(f64::max),
-            survives,
-            halt: self.paused_queues().find_pause(&labels.component),
-            setback: self.last_failure(labels),
+            seconds_to_full,
+            pause: self.paused_queues().find_pause(&labels.component),
+            last_failure: self.last_failure(labels),
         }
     }
 
@@ -276,17 +276,17 @@ mod tests {
         };
         assert_eq!((source.accepted, source.refused["memory"]), (10, 3));
         assert!(!source.is_destination());
-        let backlog = queue.owed.as_ref().unwrap();
+        let backlog = queue.backlog.as_ref().unwrap();
         assert_eq!((backlog.items, backlog.used), (10, Some(0.25)));
-        assert_eq!(backlog.setback, Some(failure));
+        assert_eq!(backlog.last_failure, Some(failure));
 
         ledger.clear_failure("a.b.c/logs/t");
         assert!(
             ledger.accounts()[0]
-                .owed
+                .backlog
                 .as_ref()
                 .unwrap()
-                .setback
+                .last_failure
                 .is_none()
         );
         wal.close();

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The minimum interval between samples. Growth over a shorter time is noise.
-const LOOK_MIN: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The time constant of the smoothing.
 const HORIZON: Duration = Duration::from_secs(30);
@@ -89,7 +89,7 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
         };
 
         let between = now.duration_since(seen.at);
-        if between < LOOK_MIN {
+        if between < SAMPLE_INTERVAL_MIN {
             return seen.growth;
         }
 
@@ -106,7 +106,7 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
         seen.growth
     }
 
-    /// Removes the keys for which `is_there` is false.
+    /// Removes the keys for which `exists` is false.
     pub fn retain(&self, exists: impl Fn(&K) -> bool) {
         let mut seen = self.seen.lock();
         seen.retain(|queue, _| exists(queue));

@@ -47,7 +47,7 @@ impl Ledger {
     /// forwards its data, so it is not a destination even if it has a queue. Returns the accounts.
     pub fn record(&self, is_forwarder: impl Fn(&str) -> bool) -> Vec<LedgerAccount> {
         let accounts = self.accounts();
-        self.clock(&accounts);
+        self.sample_rates(&accounts);
         self.update_incidents(&accounts, &is_forwarder);
         let row = HistorySample {
             signals: sum_by_signal(&accounts, is_forwarder),
@@ -83,7 +83,7 @@ fn sum_by_signal(
             .sum::<u64>();
         if account.is_destination() && !is_forwarder(&account.component) {
             totals.delivered += account.delivered;
-            totals.queued += account.owed.as_ref().map_or(0, |backlog| backlog.items);
+            totals.queued += account.backlog.as_ref().map_or(0, |backlog| backlog.items);
         } else if !account.is_destination() {
             // Items that a processor drops came from another component, so they are not received
             // from a client.

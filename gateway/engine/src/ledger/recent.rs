@@ -182,7 +182,7 @@ mod tests {
         let ledger = Ledger::default();
         ledger.follow(wal.clone());
         let drop_items = |component: &str, reason, items| {
-            ledger.give_up(
+            ledger.count_dropped(
                 &component.into(),
                 Signal::Logs,
                 &Tenant::default(),

@@ -56,7 +56,7 @@ pub fn outage_tolerance(
 
         let oldest = queues
             .iter()
-            .filter_map(|account| account.owed.as_ref()?.oldest)
+            .filter_map(|account| account.backlog.as_ref()?.oldest)
             .min();
         let age = oldest
             .and_then(|oldest| oldest.elapsed().ok())
@@ -95,7 +95,7 @@ struct QueueGrowth {
 
 impl QueueGrowth {
     fn measure(services: &Services, account: &LedgerAccount) -> Option<Self> {
-        let backlog = account.owed.as_ref()?;
+        let backlog = account.backlog.as_ref()?;
         let key = QueueKey {
             signal: account.signal,
             tenant: Tenant::new(&account.tenant).ok()?,

@@ -43,7 +43,7 @@ pub struct ScrapeQuery {
     /// The decoded query parameters, in order.
     parameters: Vec<(String, String)>,
     /// The scrape timeout, if the scraper sent one.
-    pub patience: Option<Duration>,
+    pub scrape_timeout: Option<Duration>,
 }
 
 /// The header that carries the scrape timeout in seconds.
@@ -67,7 +67,7 @@ impl ScrapeQuery {
         let seconds = seconds.and_then(|seconds| seconds.to_str().ok()?.parse().ok());
         Self {
             parameters: pairs.collect(),
-            patience: seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
+            scrape_timeout: seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
         }
     }
 
@@ -184,7 +184,7 @@ mod tests {
         let handler = |body: &'static str| {
             move |query: &ScrapeQuery| {
                 let all = query.all("a");
-                let timeout = query.patience;
+                let timeout = query.scrape_timeout;
                 let body = format!("{body} {:?} {timeout:?}", all.collect::<Vec<_>>());
                 let endpoint = MetricsEndpoint {
                     content_type: "text/plain",

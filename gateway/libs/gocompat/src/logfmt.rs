@@ -30,7 +30,7 @@ impl<'t> LogfmtPairs<'t> {
         }
     }
 
-    fn give_up(&mut self) {
+    fn stop_parsing(&mut self) {
         self.rest = "";
         self.is_broken = true;
     }
@@ -48,7 +48,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
             return None;
         }
         if key.is_empty() || rest.starts_with('"') {
-            self.give_up();
+            self.stop_parsing();
             return None;
         }
 
@@ -59,7 +59,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
         let Some(quoted) = value.strip_prefix('"') else {
             let (value, rest) = split_word(value);
             if rest.starts_with(['=', '"']) {
-                self.give_up();
+                self.stop_parsing();
                 return None;
             }
             self.rest = rest;
@@ -73,7 +73,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
             ends
         });
         let Some(end) = end else {
-            self.give_up();
+            self.stop_parsing();
             return None;
         };
 
@@ -86,7 +86,7 @@ impl<'t> Iterator for LogfmtPairs<'t> {
         match serde_json::from_str(&lenient::replace_lone_surrogates(&value[..end + 2])) {
             Ok(text) => Some((key, Cow::Owned(text))),
             Err(_) => {
-                self.give_up();
+                self.stop_parsing();
                 None
             }
         }

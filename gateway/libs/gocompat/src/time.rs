@@ -606,8 +606,8 @@ fn read_offset<'t>(
     let is_west = text.starts_with('-');
     let mut rest = text.strip_prefix(['+', '-'])?;
     let mut total = 0;
-    for (unit, is_there) in [(3600, true), (60, minutes), (1, seconds)] {
-        if !is_there {
+    for (unit, is_present) in [(3600, true), (60, minutes), (1, seconds)] {
+        if !is_present {
             continue;
         }
         if colon && unit != 3600 {

@@ -59,9 +59,9 @@ impl<'t> Parser<'t> {
     }
 
     fn take_if(&mut self, kind: &TokenKind<'_>) -> bool {
-        let is_there = self.peek().kind == *kind;
-        self.next += usize::from(is_there);
-        is_there
+        let is_next = self.peek().kind == *kind;
+        self.next += usize::from(is_next);
+        is_next
     }
 
     fn take_sign(&mut self, sign: &'static str) -> bool {

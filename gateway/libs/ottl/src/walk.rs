@@ -152,7 +152,7 @@ impl<'a> RequestWalker<'a, '_> {
             return Ok(VisitOutcome::Gone);
         }
 
-        let goes_on = self.wants_below(level);
+        let visits_children = self.wants_below(level);
         self.output.open(number, content.len());
         match (identity, self.context.frame(inner)) {
             (EntryEncoding::Absent, inner) if !inner.is_changed() => {}
@@ -169,7 +169,7 @@ impl<'a> RequestWalker<'a, '_> {
             let Some(part) = field.value.bytes() else {
                 continue;
             };
-            let outcome = if !goes_on {
+            let outcome = if !visits_children {
                 self.output.keep(field.raw);
                 VisitOutcome::Same
             } else if is_resource {
@@ -202,7 +202,7 @@ impl<'a> RequestWalker<'a, '_> {
             entry.fields().for_each(|field| self.output.keep(field.raw))
         }
         // Statements on items may have modified the resource or scope.
-        let first = (goes_on && inner.is_changed()).then(|| {
+        let first = (visits_children && inner.is_changed()).then(|| {
             let mut first = Vec::new();
             write::bytes(&mut first, IDENTITY, &inner.encoded());
             first

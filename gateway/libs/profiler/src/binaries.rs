@@ -167,8 +167,8 @@ impl BinaryCache {
         let Some(known) = self.known.get(&number) else {
             return;
         };
-        let is_there = known.open.is_some() || known.function(address).is_some();
-        if is_there || self.open >= OPEN_MAX || known.segments.is_empty() {
+        let is_resolvable = known.open.is_some() || known.function(address).is_some();
+        if is_resolvable || self.open >= OPEN_MAX || known.segments.is_empty() {
             return;
         }
         let source = open_mapping(pid, mapping, &known.about.path);

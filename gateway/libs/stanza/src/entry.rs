@@ -34,7 +34,7 @@ pub struct LogEntry {
     pub resource: SharedMap,
     /// Whether the container runtime marked the line as partial, or `None` if it is not a container
     /// log.
-    pub goes_on: Option<bool>,
+    pub is_partial: Option<bool>,
     /// The path of the source file, even if it is not included as an attribute.
     pub path: Option<Arc<str>>,
     /// The metadata that the `beats_*` operators can add.
@@ -118,7 +118,7 @@ impl LogEntry {
             is_raw: false,
             attributes: SharedMap::default(),
             resource: SharedMap::default(),
-            goes_on: None,
+            is_partial: None,
             path: None,
             metadata: None,
             lines,

@@ -170,8 +170,8 @@ impl<D: FileSystem> DecompressingReader<D> {
             tail: self.read(offset - tail as u64, tail)?,
             line: 0,
         };
-        let is_there = around.head.len() == head && around.tail.len() == tail;
-        Ok(is_there.then_some(around))
+        let is_complete = around.head.len() == head && around.tail.len() == tail;
+        Ok(is_complete.then_some(around))
     }
 
     /// Releases the decompressor.

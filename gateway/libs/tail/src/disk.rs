@@ -241,12 +241,12 @@ mod tests {
             );
 
             std::fs::rename(&path, &renamed).unwrap();
-            for is_there in [false, true] {
+            for is_present in [false, true] {
                 let read = HostFileSystem
                     .read(&handle, 0, &mut bytes)
                     .map_err(|error| error.kind());
                 let stale = Err(io::ErrorKind::StaleNetworkFileHandle);
-                assert_eq!(read, if is_held { Ok(8) } else { stale }, "{is_there}");
+                assert_eq!(read, if is_held { Ok(8) } else { stale }, "{is_present}");
                 assert_eq!(HostFileSystem.stat_open(&handle).is_ok(), is_held);
                 std::fs::write(&path, "another\n").unwrap();
             }

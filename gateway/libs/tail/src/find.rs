@@ -281,9 +281,9 @@ impl<D: FileSystem> Tailer<D> {
     fn is_read_by_other(&self, stat: &FileStat) -> bool {
         let reader = self.known.reader(stat.id);
         reader.is_some_and(|path| {
-            let leads_there =
+            let is_same_file =
                 |path: &Path| self.disk.stat(path).is_ok_and(|found| found.id == stat.id);
-            path != self.path && !leads_there(&path)
+            path != self.path && !is_same_file(&path)
         })
     }
 

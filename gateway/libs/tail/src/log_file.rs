@@ -178,8 +178,8 @@ impl<D: FileSystem> LogFile<D> {
 
     /// Whether the file may still receive writes after the tailer has moved on.
     pub(crate) fn may_be_late(&self, now: u64) -> bool {
-        let is_there = self.stat.links > 0 && !self.is_finished && !self.text.is_compressed();
-        is_there && self.changed.saturating_add(LATE_NANOSECONDS) > now
+        let can_grow = self.stat.links > 0 && !self.is_finished && !self.text.is_compressed();
+        can_grow && self.changed.saturating_add(LATE_NANOSECONDS) > now
     }
 
     /// Returns the start of the next line.

@@ -55,7 +55,7 @@ pub(super) async fn page(request: PageRequest, Query(query): Query<LetterQuery>)
     };
     request.respond(request.frame.dead_letter(
         &query.component,
-        &redact::text(&letter.words),
+        &redact::text(&letter.message),
         &text,
     ))
 }

@@ -219,10 +219,10 @@ fn relabelled_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<Relabe
         .into_iter()
         .filter_map(|target| {
             let (steps, output) = trace_rules(&rules, &target, &mut scratch);
-            let goes_out = output
+            let is_forwarded = output
                 .as_ref()
                 .is_some_and(|output| terms.are_in(output.iter()));
-            (goes_out || terms.are_in(target.iter())).then(|| RelabelExplanation {
+            (is_forwarded || terms.are_in(target.iter())).then(|| RelabelExplanation {
                 component: node.id.to_string(),
                 labels: redacted_labels(target.iter()),
                 steps,

@@ -248,11 +248,11 @@ struct StallReason {
 impl StallReason {
     /// Returns why the account's destination receives no data, if that is the case.
     fn from_account(account: &LedgerAccount) -> Option<Self> {
-        let backlog = account.owed.as_ref()?;
-        if let Some(pause) = &backlog.halt {
+        let backlog = account.backlog.as_ref()?;
+        if let Some(pause) = &backlog.pause {
             return Some(Self::paused(pause));
         }
-        let failure = backlog.setback.as_ref()?;
+        let failure = backlog.last_failure.as_ref()?;
         Some(Self {
             state: ui::DisplayState::Waiting,
             message: redact::text(&failure.message).into_owned(),

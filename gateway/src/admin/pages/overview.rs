@@ -192,9 +192,9 @@ fn pipeline_problems(
     // A destination has one queue per signal and tenant, and they usually fail for the same reason.
     let mut failures: BTreeMap<&str, (&ledger::RetryableFailure, u64)> = BTreeMap::new();
     for account in accounts {
-        if let Some(backlog) = &account.owed
-            && let Some(failure) = &backlog.setback
-            && backlog.halt.is_none()
+        if let Some(backlog) = &account.backlog
+            && let Some(failure) = &backlog.last_failure
+            && backlog.pause.is_none()
         {
             let known = failures.entry(&account.component).or_insert((failure, 0));
             known.1 += backlog.items;
@@ -252,8 +252,10 @@ async fn targets_down(app: &App) -> Vec<HealthProblem> {
 /// Returns the destinations that an operator has paused, including those without queued data.
 fn paused_destinations(app: &App, accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
     let problem = |pause: ManualPause| {
-        let backlogs = accounts.iter().filter_map(|account| account.owed.as_ref());
-        let backlog = backlogs.filter(|backlog| backlog.halt.as_ref() == Some(&pause));
+        let backlogs = accounts
+            .iter()
+            .filter_map(|account| account.backlog.as_ref());
+        let backlog = backlogs.filter(|backlog| backlog.pause.as_ref() == Some(&pause));
         let items: u64 = backlog.map(|backlog| backlog.items).sum();
         let StallReason {
             state,
@@ -302,7 +304,7 @@ pub(super) fn destination_accounts(
             });
         sum.accepted += account.accepted;
         sum.delivered += account.delivered;
-        sum.queued += account.owed.as_ref().map_or(0, |backlog| backlog.items);
+        sum.queued += account.backlog.as_ref().map_or(0, |backlog| backlog.items);
         add_reasons(&mut sum.dropped, &account.dropped);
         add_reasons(&mut sum.dead_lettered, &account.dead_lettered);
     }

@@ -139,11 +139,11 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         oldest,
         speed,
         used,
-        survives,
-        halt: pause,
-        setback: failure,
+        seconds_to_full,
+        pause,
+        last_failure: failure,
         ..
-    } = account.owed?;
+    } = account.backlog?;
     let failure = failure.map(|failure| RetryableFailure {
         message: redact::text(&failure.message).into_owned(),
         since: failure.since,
@@ -160,7 +160,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         items_rate: speed.items,
         bytes_rate: speed.bytes,
         used,
-        lasts: Duration::try_from_secs_f64(survives).ok(),
+        lasts: Duration::try_from_secs_f64(seconds_to_full).ok(),
         paused: pause.map(|pause| (pause.name, pause.since)),
         can_be_paused: false,
         setback: failure,
@@ -181,7 +181,7 @@ fn newest_letters(stats: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow>
             tenant: letter.key.tenant.to_string(),
             items: letter.items,
             bytes: letter.frame.bytes.len() as u64,
-            words: redact::text(&letter.words).into_owned(),
+            words: redact::text(&letter.message).into_owned(),
             reason: letter.reason,
             refused: letter.refused_at,
         })

@@ -56,7 +56,7 @@ pub(super) struct RejectedSamples {
     /// rejected ones.
     pub(super) among: u64,
     /// The backend's first error message.
-    pub(super) words: String,
+    pub(super) message: String,
 }
 
 impl SampleCounts {
@@ -66,8 +66,8 @@ impl SampleCounts {
             let sum = self.refused.entry(reason).or_default();
             sum.samples += refusal.samples;
             sum.among += refusal.among;
-            if sum.words.is_empty() {
-                sum.words = refusal.words;
+            if sum.message.is_empty() {
+                sum.message = refusal.message;
             }
         }
     }
@@ -175,7 +175,7 @@ impl RemoteWriteEndpoint {
             let refusal = RejectedSamples {
                 samples,
                 among,
-                words: message,
+                message,
             };
             // A request with only exemplars has no samples to count.
             if refusal.samples + refusal.among > 0 {

@@ -127,7 +127,7 @@ impl TestHarness {
             }
             if role == TestRole::Mocked {
                 let mock = MockComponent::new(&engine, &view.id).await;
-                engine.stand_in(&view.id, Arc::new(mock)).await;
+                engine.mock_component(&view.id, Arc::new(mock)).await;
             }
             if role == TestRole::Runs
                 && let Some(port) = engine.port(&view.id).await

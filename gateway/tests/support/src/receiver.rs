@@ -29,7 +29,7 @@ impl ReceiverGateway {
     }
 
     /// Whether an admin page contains `text` before the timeout.
-    pub async fn says(&self, path: &str, text: &str) -> bool {
+    pub async fn wait_for_text(&self, path: &str, text: &str) -> bool {
         self.program.until(path, text).await.is_ok()
     }
 

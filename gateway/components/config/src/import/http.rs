@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::ModuleSlot;
 
 /// Maximum response size: the parser's limit plus room for surrounding whitespace.
-const ANSWER_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
+const RESPONSE_BYTES_MAX: usize = syntax::FILE_BYTES_MAX + 1024;
 
 /// The URL to poll and the request settings.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -80,7 +80,7 @@ impl graph::FetchExports for Component {
 impl Component {
     async fn fetch_module(&self) -> Result<ModuleContent, ComponentError> {
         let source = &self.arguments.source;
-        let body = source.fetch(&self.client, ANSWER_BYTES_MAX).await?;
+        let body = source.fetch(&self.client, RESPONSE_BYTES_MAX).await?;
         let url = source.url();
         let file = SourceFile::from_bytes(url.to_owned(), body.trim_ascii());
         Ok(ModuleContent {

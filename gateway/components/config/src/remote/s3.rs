@@ -218,7 +218,7 @@ pub struct Component {
     client: HttpClient,
     content: CachedValue<String>,
     /// Whether the initial fetch succeeded.
-    is_there: AtomicBool,
+    is_fetched: AtomicBool,
 }
 
 impl graph::Component for Component {
@@ -244,7 +244,7 @@ impl graph::Component for Component {
             client: client?,
             arguments,
             content: CachedValue::new(ctx),
-            is_there: AtomicBool::new(false),
+            is_fetched: AtomicBool::new(false),
         })
     }
 
@@ -261,7 +261,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let mut polls = poll_timer(self.arguments.poll_frequency);
-        if !self.is_there.load(Ordering::Relaxed) {
+        if !self.is_fetched.load(Ordering::Relaxed) {
             polls.reset_immediately();
         }
         let exports = || self.exports();
@@ -278,7 +278,7 @@ impl graph::FetchExports for Component {
         // Startup does not fail if the storage is unavailable.
         if let Ok(content) = self.fetch_object().await {
             self.content.set(content);
-            self.is_there.store(true, Ordering::Relaxed);
+            self.is_fetched.store(true, Ordering::Relaxed);
         }
         Ok(())
     }

@@ -51,7 +51,7 @@ use transport::backoff::Backoff;
 use super::CachedValue;
 
 /// Maximum response size. Vault limits a secret to 1 MiB.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 const REDIRECTS_MAX: usize = 10;
 
@@ -365,7 +365,7 @@ impl Component {
 
             let response = self
                 .client
-                .send_whole(request, timeout, ANSWER_BYTES_MAX)
+                .send_whole(request, timeout, RESPONSE_BYTES_MAX)
                 .await?;
             match redirect::find_location(&location, &response)? {
                 Some(next) => location = next,

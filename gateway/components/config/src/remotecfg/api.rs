@@ -18,7 +18,7 @@ use super::messages::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum response size, far above that of any realistic configuration.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number of bytes of a server's error message to include in an error.
 const WORDS_MAX: usize = 512;
@@ -102,7 +102,7 @@ impl RemoteConfigClient {
         (*request.method_mut(), *request.uri_mut()) = (Method::POST, url);
         *request.headers_mut() = headers;
 
-        let pending = self.client.send_whole(request, TIMEOUT, ANSWER_BYTES_MAX);
+        let pending = self.client.send_whole(request, TIMEOUT, RESPONSE_BYTES_MAX);
         let response = pending.await?;
         let status = response.status();
         if status != StatusCode::OK {

@@ -185,7 +185,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
                 let resource = resources.get(key)?;
                 Some(RejectedResource::new(&**resource, ACTION, why))
             });
-            refusals.are(refused.collect());
+            refusals.replace_all(refused.collect());
 
             // A change that does not affect the rules must not shorten the backoff.
             let is_backing_off = retry_at.is_some_and(|retry_at| Instant::now() < retry_at)

@@ -90,7 +90,7 @@ impl WrittenGroups {
     }
 
     /// Whether the ruler still has the group as it was written.
-    fn are(&self, namespace: &str, group: &RuleGroup, known: &[RuleGroup]) -> bool {
+    fn is_unchanged(&self, namespace: &str, group: &RuleGroup, known: &[RuleGroup]) -> bool {
         let written = self.forms.get(&(namespace.to_owned(), group.name.clone()));
         written.is_some_and(|(written, found)| written == group && known.contains(found))
     }
@@ -189,9 +189,9 @@ impl DesiredState {
         let mut changes = Vec::new();
         for (namespace, groups) in &self.groups {
             let known = known.get(namespace).unwrap_or(none);
-            let missing = groups
-                .iter()
-                .filter(|group| !known.contains(group) && !written.are(namespace, group, known));
+            let missing = groups.iter().filter(|group| {
+                !known.contains(group) && !written.is_unchanged(namespace, group, known)
+            });
             changes.extend(missing.map(|group| RulerChange::Set(namespace, group)));
         }
         let own = known

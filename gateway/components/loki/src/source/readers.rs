@@ -220,9 +220,9 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             .reusable
             .lock()
             .retain(|number, _| targets.contains_key(number));
-        let is_there = |number| targets.contains_key(&number);
-        self.state.checkpoints.retain(is_there);
-        self.positions.retain_latest(REMOVED_MAX, is_there);
+        let is_target = |number| targets.contains_key(&number);
+        self.state.checkpoints.retain(is_target);
+        self.positions.retain_latest(REMOVED_MAX, is_target);
         self.settle().await;
     }
 
@@ -288,7 +288,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         while let Some(left) = self.leaving.join_next().await {
             self.left(left);
         }
-        self.shard.give_back().await;
+        self.shard.release_claim().await;
     }
 
     /// Stops the readers whose target changed or moved, and starts the missing ones.

@@ -22,7 +22,7 @@ use sha2::{Digest, Sha256};
 const RECORDING_BYTES_MAX: u64 = 256 << 20;
 
 /// Whether a process with this ID exists.
-pub(super) fn is_there(pid: u32) -> bool {
+pub(super) fn process_exists(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
@@ -149,7 +149,7 @@ mod tests {
     fn library_is_not_copied_for_same_root() {
         let own = std::process::id();
         assert_eq!(copy_library(own, Path::new("/nonexistent")).unwrap(), None);
-        assert!(is_there(own) && !is_there(u32::MAX));
+        assert!(process_exists(own) && !process_exists(u32::MAX));
         assert!(copy_library(u32::MAX, Path::new("/nonexistent")).is_err());
     }
 }

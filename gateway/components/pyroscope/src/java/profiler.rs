@@ -159,7 +159,7 @@ mod tests {
     static SCRIPT_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
     /// A fake `asprof` that logs its arguments and writes the requested file.
-    const STAND_IN: &str = r#"#!/bin/sh
+    const MOCK_SCRIPT: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 echo "$@" >>"$here/told"
 case "$*" in
@@ -171,12 +171,12 @@ esac
 exit 0
 "#;
 
-    fn stand_in(directory: &Path) -> AsyncProfiler {
+    fn mock_profiler(directory: &Path) -> AsyncProfiler {
         fs::create_dir_all(directory.join("bin")).unwrap();
         fs::create_dir_all(directory.join("lib")).unwrap();
         fs::write(directory.join("lib/libasyncProfiler.so"), "").unwrap();
         let program = directory.join("bin/asprof");
-        fs::write(&program, STAND_IN).unwrap();
+        fs::write(&program, MOCK_SCRIPT).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         AsyncProfiler::find(directory.to_str().unwrap()).unwrap()
     }
@@ -185,7 +185,7 @@ exit 0
     async fn recording_is_read_and_removed() {
         let _guard = SCRIPT_LOCK.lock().await;
         let directory = tempfile::tempdir().unwrap();
-        let profiler = stand_in(directory.path());
+        let profiler = mock_profiler(directory.path());
         let own = std::process::id();
         // A leftover recording is stopped first.
         fs::write(directory.path().join("bin/busy"), "").unwrap();
@@ -212,7 +212,7 @@ exit 0
             .unwrap_err()
             .to_string();
         assert!(missing.contains("bin/asprof"), "{missing}");
-        let profiler = stand_in(directory.path());
+        let profiler = mock_profiler(directory.path());
         fs::write(
             directory.path().join("bin/asprof"),
             "#!/bin/sh\necho no JVM\nexit 3\n",

@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Maximum response size. Profiles of large Go processes are a few megabytes.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Instrumentation scope labels, as set by Pyroscope's own collectors.
 const SCOPE: [(&str, &str); 2] = [
@@ -106,8 +106,10 @@ impl ProfileScrapeJob {
         while let Some(frame) = body.frame().await {
             let frame = frame.context("failed to read the profile")?;
             let data = frame.into_data().unwrap_or_default();
-            if profile.len() + data.len() > ANSWER_BYTES_MAX {
-                return Err(format!("the profile is larger than {ANSWER_BYTES_MAX} bytes").into());
+            if profile.len() + data.len() > RESPONSE_BYTES_MAX {
+                return Err(
+                    format!("the profile is larger than {RESPONSE_BYTES_MAX} bytes").into(),
+                );
             }
             // The buffer is copied when it grows.
             reservation.grow(2 * data.len() as u64)?;

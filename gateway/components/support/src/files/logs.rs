@@ -61,8 +61,8 @@ pub struct TailedFiles<S: TailSource> {
     quiet: Vec<TailedFile<S::Lines>>,
     /// Files being read. A task returns `None` for a file that it closed.
     reading: JoinSet<(TailerKey, Option<TailedFile<S::Lines>>)>,
-    next_look: Instant,
-    next_quiet_look: Instant,
+    next_poll: Instant,
+    next_quiet_poll: Instant,
 }
 
 impl<S: TailSource> TailedFiles<S> {
@@ -79,8 +79,8 @@ impl<S: TailSource> TailedFiles<S> {
             lively: Vec::new(),
             quiet: Vec::new(),
             reading: JoinSet::new(),
-            next_look: now,
-            next_quiet_look: now,
+            next_poll: now,
+            next_quiet_poll: now,
         }
     }
 
@@ -254,7 +254,7 @@ impl<S: TailSource> TailedFiles<S> {
     pub async fn until_due(&mut self) {
         loop {
             tokio::select! {
-                () = sleep_until(self.next_look) => return,
+                () = sleep_until(self.next_poll) => return,
                 Some(read) = self.reading.join_next() => match read {
                     Ok((_, Some(tail))) => {
                         if self.wanted.get(&tail.key) == self.running.get(&tail.key) { self.sort(tail) } else { self.leave(tail) }
@@ -286,7 +286,7 @@ impl<S: TailSource> TailedFiles<S> {
         }
         let started = Instant::now();
         let mut tails = std::mem::take(&mut self.lively);
-        let is_quiet_turn = self.next_quiet_look <= started;
+        let is_quiet_turn = self.next_quiet_poll <= started;
         if is_quiet_turn {
             tails.append(&mut self.quiet);
         }
@@ -301,10 +301,10 @@ impl<S: TailSource> TailedFiles<S> {
 
         let [shortest, longest] = self.source.work().pauses;
         let ended = Instant::now();
-        self.next_look = ended + shortest;
+        self.next_poll = ended + shortest;
         if is_quiet_turn {
             let pause = (ended - started) * POLLING_TIME_SHARE;
-            self.next_quiet_look = ended + longest.max(pause.min(QUIET_PAUSE_MAX));
+            self.next_quiet_poll = ended + longest.max(pause.min(QUIET_PAUSE_MAX));
         }
 
         Ok(())

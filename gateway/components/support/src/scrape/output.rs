@@ -31,7 +31,7 @@ impl ScrapeOutput {
         }
     }
 
-    /// Forwards a batch of size `bytes`, retrying for up to `patience` or until `stop` is
+    /// Forwards a batch of size `bytes`, retrying for up to `retry_timeout` or until `stop` is
     /// cancelled.
     ///
     /// # Errors
@@ -40,10 +40,10 @@ impl ScrapeOutput {
         &self,
         batch: &Batch,
         bytes: u64,
-        patience: Duration,
+        retry_timeout: Duration,
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + retry_timeout;
         loop {
             let Err(refusal) = self.offer(batch, bytes).await else {
                 return Ok(());

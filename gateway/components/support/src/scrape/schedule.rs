@@ -211,7 +211,7 @@ pub async fn follow<W: Scraper>(
         }
     }
     while loops.leaving.join_next().await.is_some() {}
-    loops.share.give_back().await;
+    loops.share.release_claim().await;
 }
 
 /// The scrape loops of the targets that this node owns.

@@ -205,12 +205,12 @@ impl LocalShard {
                 ended = work() => break ended,
             }
         };
-        share.give_back().await;
+        share.release_claim().await;
         result
     }
 
     /// Withdraws this node's claim on the component's items.
-    pub async fn give_back(&self) {
+    pub async fn release_claim(&self) {
         if let Some((tier, _)) = &self.clustered {
             tier.withdraw(&self.component).await;
         }

@@ -35,7 +35,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 const LINE_WAIT: Duration = Duration::from_millis(30);
 
 /// Timeout for writing an acknowledgement to the sender.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many more reads are made after the listener stops, so that buffered data is not lost.
 const LAST_READS: usize = 8;
@@ -147,7 +147,7 @@ async fn read_messages<S: LineProtocol>(
         drop(permit);
         if is_durable {
             let response = reader.respond();
-            let written = timeout(ANSWER_TIMEOUT, stream.write_all(&response)).await;
+            let written = timeout(ACK_TIMEOUT, stream.write_all(&response)).await;
             ends |= !matches!(written, Ok(Ok(())));
         } else {
             // Closing makes the sender retry, and keeps these acknowledgements from being sent later.

@@ -22,7 +22,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const PARSED_FACTOR: usize = 3;
 
 /// How often the kernel's count of dropped datagrams is checked.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Backoff after a failed receive.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -116,7 +116,7 @@ impl KernelDropCounter {
     fn new(socket: &UdpSocket) -> Self {
         let about = rustix::fs::fstat(socket);
         let socket = about.ok().map(|about| about.st_ino.to_string());
-        let mut look = interval(LOOK_EVERY);
+        let mut look = interval(CHECK_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             known: socket.as_deref().and_then(kernel_drops).unwrap_or_default(),

@@ -376,7 +376,7 @@ impl RequestProgress {
     }
 
     /// Drops everything that is pending.
-    pub(crate) fn give_up(&mut self, reason: &'static str) {
+    pub(crate) fn drop_pending(&mut self, reason: &'static str) {
         for sub in std::mem::take(&mut self.pending) {
             self.lose_range(sub.range, reason, None);
         }

@@ -208,7 +208,7 @@ impl RequestSender {
                 NextStep::Failed(failure) => {
                     failures += 1;
                     if let Some(reason) = retry.gives_up(progress.since) {
-                        progress.give_up(reason);
+                        progress.drop_pending(reason);
                     }
                     let delay = failure.backoff(retry, failures, shutdown.is_draining());
                     backoff = Some(Instant::now() + delay);

@@ -338,7 +338,7 @@ impl QueueConsumer {
         for letter in &letters {
             by_reason
                 .entry(&letter.reason)
-                .or_insert((0, &letter.words))
+                .or_insert((0, &letter.message))
                 .0 += letter.items;
         }
         for (reason, (items, message)) in by_reason {
@@ -387,7 +387,7 @@ impl QueueConsumer {
                     first: first - span.start,
                     items: items.len() as u64,
                     reason: reason.to_owned(),
-                    words: message.to_owned(),
+                    message: message.to_owned(),
                     refused_at: SystemTime::now(),
                     accepted_at: record.accepted_at,
                     frame: request.frame_with(items, record.frame.codec).await?,

@@ -351,7 +351,7 @@ mod tests {
             first: 0,
             items: 1,
             reason: "invalid".to_owned(),
-            words: "bad".to_owned(),
+            message: "bad".to_owned(),
             refused_at: SystemTime::now(),
             accepted_at: SystemTime::UNIX_EPOCH,
             frame: OtlpFrame {

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Owned, QUEUES_MAX, QueueSender, RESCAN_INTERVAL};
+use super::{PairKey, QUEUES_MAX, QueueSender, RESCAN_INTERVAL};
 use crate::{
     batch::{QueueKey, QueueLocation},
     delivery::{
@@ -68,12 +68,12 @@ const REMOVALS_PER_ROUND: usize = 64;
 /// independent of the number of tenants.
 #[derive(Debug, Default)]
 pub(crate) struct OpenedQueues {
-    pairs: Mutex<Vec<Owned>>,
+    pairs: Mutex<Vec<PairKey>>,
     notify: Notify,
 }
 
 impl OpenedQueues {
-    pub(crate) fn push(&self, pair: Owned) {
+    pub(crate) fn push(&self, pair: PairKey) {
         self.pairs.lock().push(pair);
         self.notify.notify_one();
     }
@@ -88,7 +88,7 @@ pub(super) struct ConsumerSupervisor<'a> {
     bisection: Arc<BisectionRateLimiter>,
     /// All queues of a signal and a tenant go to the same backend, so they share one limit.
     limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
-    running: HashMap<Owned, RunningConsumers>,
+    running: HashMap<PairKey, RunningConsumers>,
     /// A task returns its queue if that is to be suspended.
     tasks: JoinSet<Option<SuspendedQueue>>,
     /// Each completes when its queue needs a consumer again.
@@ -104,7 +104,7 @@ struct SuspendedQueue {
 }
 
 impl SuspendedQueue {
-    fn pair_key(&self) -> Owned {
+    fn pair_key(&self) -> PairKey {
         (self.slot.pair.component.clone(), self.slot.pair.key.clone())
     }
 
@@ -166,7 +166,7 @@ impl<'a> ConsumerSupervisor<'a> {
         let mut next_round = Instant::now() + RESCAN_INTERVAL;
         let mut removable = Vec::new();
 
-        let mut all: Vec<Owned> = sender.queues.lock().keys().cloned().collect();
+        let mut all: Vec<PairKey> = sender.queues.lock().keys().cloned().collect();
         // A fixed order makes simulations repeatable.
         all.sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
         self.start_consumers(all);
@@ -224,21 +224,21 @@ impl<'a> ConsumerSupervisor<'a> {
         self.suspended.push(idle.until_pending());
     }
 
-    fn start_consumers(&mut self, pairs: Vec<Owned>) {
+    fn start_consumers(&mut self, pairs: Vec<PairKey>) {
         let sender = self.sender;
-        for owned in pairs {
-            let Some(pair) = sender.queues.lock().get(&owned).cloned() else {
+        for pair_key in pairs {
+            let Some(pair) = sender.queues.lock().get(&pair_key).cloned() else {
                 continue;
             };
-            let running = self
-                .running
-                .entry(owned.clone())
-                .or_insert_with(|| RunningConsumers {
-                    pair: pair.clone(),
-                    locations: Vec::with_capacity(1),
-                    stop: Weak::new(),
-                    last_use: (0, Instant::now()),
-                });
+            let running =
+                self.running
+                    .entry(pair_key.clone())
+                    .or_insert_with(|| RunningConsumers {
+                        pair: pair.clone(),
+                        locations: Vec::with_capacity(1),
+                        stop: Weak::new(),
+                        last_use: (0, Instant::now()),
+                    });
 
             let mut queues = pair.queues();
             queues.retain(|(location, _)| !running.locations.contains(location));
@@ -251,7 +251,7 @@ impl<'a> ConsumerSupervisor<'a> {
                     .ctx
                     .services()
                     .tenants()
-                    .attach_queue(&owned.1.tenant, &queue);
+                    .attach_queue(&pair_key.1.tenant, &queue);
                 let pair = pair.clone();
                 let slot = QueueSlot { pair, location };
                 let opened = SuspendedQueue {
@@ -259,7 +259,7 @@ impl<'a> ConsumerSupervisor<'a> {
                     queue,
                     is_sparse: false,
                 };
-                if self.may_suspend(&owned) {
+                if self.may_suspend(&pair_key) {
                     self.suspended.push(opened.until_pending());
                 } else {
                     self.start_consumer(opened);
@@ -269,18 +269,18 @@ impl<'a> ConsumerSupervisor<'a> {
     }
 
     /// An inherited queue is never suspended, because it counts as stranded without a consumer.
-    fn may_suspend(&self, (owner, _): &Owned) -> bool {
+    fn may_suspend(&self, (owner, _): &PairKey) -> bool {
         self.tasks.len() >= RESIDENT_CONSUMERS && *owner == self.sender.name()
     }
 
     fn start_consumer(&mut self, suspended: SuspendedQueue) {
         let sender = self.sender;
-        let owned = suspended.pair_key();
-        let may_suspend = self.may_suspend(&owned);
+        let pair_key = suspended.pair_key();
+        let may_suspend = self.may_suspend(&pair_key);
         let pair = suspended.slot.pair.clone();
         let location = suspended.slot.location;
         // The pair may have been closed, and even opened again, while the queue was suspended.
-        let running = self.running.get_mut(&owned);
+        let running = self.running.get_mut(&pair_key);
         let running = running.filter(|running| Arc::ptr_eq(&running.pair, &pair));
         let Some(running) = running.filter(|_| !suspended.queue.is_removed()) else {
             return;
@@ -291,7 +291,7 @@ impl<'a> ConsumerSupervisor<'a> {
         running.stop = Arc::downgrade(&stop);
         running.update_charge();
 
-        let key = &owned.1;
+        let key = &pair_key.1;
         let limit = self.limits.entry(key.clone()).or_insert_with(|| {
             let services = sender.ctx.services();
             let ceiling = self.settings.consumers;
@@ -366,7 +366,7 @@ impl<'a> ConsumerSupervisor<'a> {
     }
 
     /// The empty queues of tenants that have sent nothing for a while.
-    fn idle_queues(&mut self) -> Vec<Owned> {
+    fn idle_queues(&mut self) -> Vec<PairKey> {
         let memory = self.sender.ctx.services().queue_memory();
         let is_scarce = memory.is_scarce(&self.sender.name());
         let timeout = if is_scarce || self.running.len() > NEARLY_FULL_QUEUES {
@@ -379,17 +379,17 @@ impl<'a> ConsumerSupervisor<'a> {
 
         let now = Instant::now();
         let mut idle = Vec::new();
-        for (owned, running) in &mut self.running {
+        for (pair_key, running) in &mut self.running {
             // A request that is refused after it was staged starts no consumer.
             running.update_charge();
             let accepted = running.pair.accepted();
             if accepted != Some(running.last_use.0) || !running.pair.is_empty() {
                 running.last_use = (accepted.unwrap_or_default(), now);
             }
-            let has_tenant = !owned.1.tenant.as_str().is_empty();
+            let has_tenant = !pair_key.1.tenant.as_str().is_empty();
             // Another instance of the component may have removed it.
             if accepted.is_none() || has_tenant && now - running.last_use.1 >= timeout {
-                idle.push(owned.clone());
+                idle.push(pair_key.clone());
             }
         }
         idle
@@ -397,9 +397,9 @@ impl<'a> ConsumerSupervisor<'a> {
 
     /// Removes the queues that are still idle. Their counts move to the ledger. Returns whether a queue
     /// has to be opened again.
-    async fn remove_idle_queues(&mut self, mut idle: Vec<Owned>) -> bool {
-        idle.retain(|owned| {
-            self.running.get(owned).is_some_and(|running| {
+    async fn remove_idle_queues(&mut self, mut idle: Vec<PairKey>) -> bool {
+        idle.retain(|pair_key| {
+            self.running.get(pair_key).is_some_and(|running| {
                 running
                     .pair
                     .accepted()
@@ -409,10 +409,10 @@ impl<'a> ConsumerSupervisor<'a> {
 
         let services = self.sender.ctx.services();
         let mut has_leftovers = false;
-        for owned in &idle {
+        for pair_key in &idle {
             let Some(pair) = self
                 .running
-                .remove(owned)
+                .remove(pair_key)
                 .map(|running| running.pair.clone())
             else {
                 continue;
@@ -426,13 +426,17 @@ impl<'a> ConsumerSupervisor<'a> {
             }
 
             // If data arrived in the meantime, the queue is still there and is opened again.
-            self.sender.queues.lock().remove(owned);
+            self.sender.queues.lock().remove(pair_key);
             has_leftovers |= pair
                 .queues()
                 .iter()
                 .any(|(_, queue)| services.wal().find_queue(queue.name()).is_some());
-            self.limits.remove(&owned.1);
-            AdaptiveConcurrency::remove_metric(services.metrics(), &self.sender.name(), &owned.1);
+            self.limits.remove(&pair_key.1);
+            AdaptiveConcurrency::remove_metric(
+                services.metrics(),
+                &self.sender.name(),
+                &pair_key.1,
+            );
         }
         has_leftovers
     }

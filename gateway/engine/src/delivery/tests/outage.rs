@@ -222,8 +222,8 @@ async fn manual_pause_survives_a_restart() {
     rig.submit("a", logs([2]), 1).await.unwrap();
     tokio::time::sleep(HOUR).await;
     assert_eq!(backend.attempts().len(), 1);
-    let account = ledger.accounts().pop().unwrap().owed.unwrap();
-    assert!(account.halt.is_some() && account.setback.is_none());
+    let account = ledger.accounts().pop().unwrap().backlog.unwrap();
+    assert!(account.pause.is_some() && account.last_failure.is_none());
 
     // The paused hour does not count towards `max_elapsed_time`.
     ledger.resume(destination).unwrap();

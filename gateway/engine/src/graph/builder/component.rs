@@ -63,14 +63,14 @@ impl GraphBuilder<'_> {
         let ctx = slot.ctx(&node, environment.services, publisher);
         let instance_id = ctx.publisher.instance();
         // Never replace a working instance with a placeholder.
-        let may_wait = definition.is_deferrable && existing.is_none_or(GraphNode::is_late);
+        let may_wait = definition.is_deferrable && existing.is_none_or(GraphNode::is_deferred);
         let instance = match node.build(&*arguments, ctx.clone()) {
             Ok(instance) => instance,
             Err(_) if environment.may_lack(definition.name, &node, &files) => {
                 return self.substitute(environment, node, definition);
             }
             Err(_) if may_wait && node.lacks_files(&files, &mut Diagnostics::default()) => {
-                arguments.late(ctx)
+                arguments.defer(ctx)
             }
             Err(diagnostic) => return self.diagnostics.push(diagnostic),
         };

@@ -113,7 +113,7 @@ impl ErasedArguments for PlaceholderArguments {
         Ok(Arc::new(Self))
     }
 
-    fn late(&self, _: ComponentContext) -> Arc<dyn ComponentInstance> {
+    fn defer(&self, _: ComponentContext) -> Arc<dyn ComponentInstance> {
         Arc::new(Self)
     }
 

@@ -23,7 +23,7 @@ use crate::{
 const STAY_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// How often its queue is checked.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A component's turn to stop, which comes after all components that reference it.
 pub(super) struct StopPermit {
@@ -89,7 +89,7 @@ pub(super) struct DrainingComponents {
     /// A later reload must not stop these first.
     references: Vec<(Arc<str>, CancellationToken)>,
     /// Cancelled when draining must end.
-    hurry: CancellationToken,
+    skip_wait: CancellationToken,
 }
 
 impl DrainingComponents {
@@ -122,10 +122,10 @@ impl DrainingComponents {
             let slot = Arc::new(Mutex::new(Some(node)));
             self.slots.insert(id.clone(), slot.clone());
             let services = services.clone();
-            let hurry = self.hurry.clone();
+            let skip_wait = self.skip_wait.clone();
             tasks.spawn(async move {
                 turn.wait().await;
-                wait_until_drained(&services, &id, &slot, &hurry).await;
+                wait_until_drained(&services, &id, &slot, &skip_wait).await;
                 let node = slot.lock().take();
                 if let Some(node) = node {
                     node.stop(stop_deadline).await;
@@ -156,7 +156,7 @@ impl DrainingComponents {
             }
         }
 
-        self.hurry.cancel();
+        self.skip_wait.cancel();
         forwarding
     }
 
@@ -173,12 +173,12 @@ async fn wait_until_drained(
     services: &Services,
     id: &str,
     slot: &NodeSlot,
-    hurry: &CancellationToken,
+    skip_wait: &CancellationToken,
 ) {
     let pause = async || {
         tokio::select! {
-            () = sleep(LOOK_EVERY) => {}
-            () = hurry.cancelled() => {}
+            () = sleep(CHECK_INTERVAL) => {}
+            () = skip_wait.cancelled() => {}
         }
     };
 
@@ -204,7 +204,7 @@ async fn wait_until_drained(
     // The order of the checks matters: a batch in flight becomes pending only when it is committed.
     let is_in_use = || slot.lock().as_ref().is_some_and(GraphNode::is_in_use);
     while (is_in_use() || has_backlog()) && slot.lock().is_some() {
-        if hurry.is_cancelled() || Instant::now() > deadline {
+        if skip_wait.is_cancelled() || Instant::now() > deadline {
             return;
         }
         if !std::mem::replace(&mut has_logged, true) {

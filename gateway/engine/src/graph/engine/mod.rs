@@ -316,7 +316,7 @@ impl Engine {
 
     /// Redirects the input of a component that is only built ([`TestRole::Mocked`]).
     #[boxed]
-    pub async fn stand_in(&self, id: &str, consumer: Arc<dyn Consumer>) {
+    pub async fn mock_component(&self, id: &str, consumer: Arc<dyn Consumer>) {
         let state = self.state.lock().await;
         let runtime = state.nodes.get(id).and_then(|node| node.work.as_ref());
         if let Some(runtime) = runtime {

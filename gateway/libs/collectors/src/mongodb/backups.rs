@@ -12,11 +12,14 @@ const SILENCE: f64 = 30.0;
 /// Writes the backup configuration, and the status of backups and agents.
 pub(super) async fn collect_backups(context: &mut ScrapeContext<'_, '_>) -> Result<(), MongoError> {
     let config = find_documents(context, "pbmConfig").await?;
-    let is_there = f64::from(u8::from(!config.is_empty()));
+    let is_configured = f64::from(u8::from(!config.is_empty()));
     let help = "Whether backups are configured.";
-    context
-        .samples
-        .gauge("pbm_cluster_backup_configured", help, Vec::new(), is_there);
+    context.samples.gauge(
+        "pbm_cluster_backup_configured",
+        help,
+        Vec::new(),
+        is_configured,
+    );
     let Some(config) = config.first() else {
         return Ok(());
     };

@@ -287,8 +287,8 @@ impl KeyThrottle {
     }
 
     /// Evicts keys that no longer exist.
-    fn keep(&mut self, is_there: impl Fn(&str) -> bool) {
-        self.0.retain(|key, _| is_there(key));
+    fn keep(&mut self, is_present: impl Fn(&str) -> bool) {
+        self.0.retain(|key, _| is_present(key));
     }
 }
 

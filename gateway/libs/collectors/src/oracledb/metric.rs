@@ -230,16 +230,16 @@ impl MetricQuery {
             return Err(ResultError::LabelConflict(label.to_owned()));
         }
 
-        let is_there = |name: &str| {
+        let is_present = |name: &str| {
             let mut columns = rows.columns.iter();
             columns.any(|column| column.eq_ignore_ascii_case(name))
         };
         let values: Vec<_> = self
             .values
             .iter()
-            .filter(|one| is_there(&one.name))
+            .filter(|one| is_present(&one.name))
             .collect();
-        let absent = self.labels.iter().find(|label| !is_there(label));
+        let absent = self.labels.iter().find(|label| !is_present(label));
         let reason = absent.map(|label| {
             format!(
                 "the result has no column for the label {label}, so rows may be dropped as \

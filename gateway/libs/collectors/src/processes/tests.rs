@@ -112,8 +112,8 @@ fn scrape_page(processes: &ProcessCollector) -> String {
 fn assert_lines(text: &str, lines: &[&str]) {
     for line in lines {
         let line = format!("namedprocess_{line}");
-        let is_there = text.lines().any(|found| found == line);
-        assert!(is_there, "{line} is missing in {text}");
+        let is_present = text.lines().any(|found| found == line);
+        assert!(is_present, "{line} is missing in {text}");
     }
 }
 

@@ -225,7 +225,7 @@ fn merge_maps(
         context,
         arguments,
         |inputs| inputs.any(1),
-        |is_there| if is_there { replaces } else { adds },
+        |is_present| if is_present { replaces } else { adds },
     )
 }
 

@@ -23,7 +23,7 @@ struct ContainerLine<'t> {
     tag: Option<Cow<'static, str>>,
     text: String,
     /// Whether the runtime split the line after this part. Docker does not mark partial lines.
-    goes_on: Option<bool>,
+    is_partial: Option<bool>,
     /// Any other fields in Docker's JSON.
     others: Vec<(String, Value)>,
 }
@@ -79,7 +79,7 @@ impl ContainerParser {
             stream,
             tag,
             text,
-            goes_on,
+            is_partial,
             others,
         } = if is_docker {
             parse_docker(text)?
@@ -93,7 +93,7 @@ impl ContainerParser {
         drop(time_text);
 
         entry.timestamp = Some(timestamp);
-        entry.goes_on = goes_on;
+        entry.is_partial = is_partial;
         cache.add_stream_and_tag(&mut entry.attributes, &stream, tag.as_deref());
         for (name, value) in others {
             entry.set_attribute(&name, value);
@@ -231,7 +231,7 @@ fn parse_cri(text: &str) -> Option<ContainerLine<'_>> {
     let (tag, text) = split_word(rest).unwrap_or((rest, ""));
     matches!(stream, "stdout" | "stderr").then(|| ContainerLine {
         // More tags may follow, separated by colons.
-        goes_on: Some(tag == "P" || tag.starts_with("P:")),
+        is_partial: Some(tag == "P" || tag.starts_with("P:")),
         time: time.into(),
         stream: intern(stream),
         tag: Some(intern(tag)),
@@ -257,7 +257,7 @@ fn parse_docker(text: &str) -> Result<ContainerLine<'_>, EntryError> {
             stream: intern(fields.stream),
             tag: None,
             text: fields.log,
-            goes_on: None,
+            is_partial: None,
             others: Vec::new(),
         }),
         _ => docker_with_any_fields(text),
@@ -282,7 +282,7 @@ fn docker_with_any_fields(text: &str) -> Result<ContainerLine<'_>, EntryError> {
     let time = field("time")?;
     // The trailing newline stays, as in the Collector: recombine operators use it to find the end of a record.
     Ok(ContainerLine {
-        goes_on: None,
+        is_partial: None,
         time: time.into(),
         stream: stream.into(),
         tag: None,

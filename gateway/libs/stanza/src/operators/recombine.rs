@@ -98,14 +98,14 @@ impl RecombineOperator {
         entry: LogEntry,
         state: &mut PipelineState,
     ) -> Result<(), RecombineError> {
-        let is_boundary = match (&self.rule, entry.goes_on) {
+        let is_boundary = match (&self.rule, entry.is_partial) {
             (BoundaryRule::First(condition) | BoundaryRule::Last(condition), _) => {
                 match condition.is_true(&entry) {
                     Ok(matches) => matches,
                     Err(error) => return Err(RecombineError::new(entry, error.into())),
                 }
             }
-            (BoundaryRule::Marked, Some(goes_on)) => !goes_on,
+            (BoundaryRule::Marked, Some(is_partial)) => !is_partial,
             // Not a CRI log line.
             (BoundaryRule::Marked, None) => {
                 pipeline.forward(operator_index, entry, state);

@@ -85,8 +85,8 @@ impl MemoryFileSystem {
     fn file<'h>(&self, handle: &'h MemoryHandle) -> io::Result<&'h File> {
         let state = self.0.lock();
         let found = state.names.get(&handle.path);
-        let is_there = found.is_some_and(|file| Arc::ptr_eq(file, &handle.file));
-        if handle.mount == state.mounts && (is_there || !state.holds_none) {
+        let is_present = found.is_some_and(|file| Arc::ptr_eq(file, &handle.file));
+        if handle.mount == state.mounts && (is_present || !state.holds_none) {
             Ok(&handle.file)
         } else {
             Err(ErrorKind::StaleNetworkFileHandle.into())

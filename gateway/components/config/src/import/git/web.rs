@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use super::url::GitCredentials;
 
 /// Maximum response size, equal to the size limit of a commit.
-const ANSWER_BYTES_MAX: usize = super::checkout::BYTES_MAX;
+const RESPONSE_BYTES_MAX: usize = super::checkout::BYTES_MAX;
 
 /// Idle connection timeout. It is short because a pull's requests are consecutive.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -211,9 +211,9 @@ async fn send_request(
         let Ok(data) = frame.into_data() else {
             continue;
         };
-        if bytes.len() + data.len() > ANSWER_BYTES_MAX {
+        if bytes.len() + data.len() > RESPONSE_BYTES_MAX {
             return Err(format!(
-                "the response has more than {ANSWER_BYTES_MAX} bytes: keep modules in a \
+                "the response has more than {RESPONSE_BYTES_MAX} bytes: keep modules in a \
                  separate repository"
             ));
         }

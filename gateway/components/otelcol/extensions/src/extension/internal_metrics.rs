@@ -245,7 +245,7 @@ impl Arguments {
                 if role == "exporter" {
                     let queues: Vec<_> = accounts
                         .iter()
-                        .filter_map(|account| account.owed.as_ref())
+                        .filter_map(|account| account.backlog.as_ref())
                         .collect();
                     let queued: u64 = queues.iter().map(|queue| queue.items).sum();
                     let capacity = estimate_capacity(&queues, free_bytes);

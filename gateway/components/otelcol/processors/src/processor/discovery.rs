@@ -177,10 +177,10 @@ impl LabelsByHost {
                 };
                 let labels = target.iter().filter(|(name, _)| !name.starts_with("__"));
                 for (name, value) in labels {
-                    let is_there = list.get(name).is_some();
+                    let has_attribute = list.get(name).is_some();
                     if match self.operation {
-                        AttributeOperation::Insert => !is_there,
-                        AttributeOperation::Update => is_there,
+                        AttributeOperation::Insert => !has_attribute,
+                        AttributeOperation::Update => has_attribute,
                         AttributeOperation::Upsert => true,
                     } {
                         list.set(name, value.into());

@@ -307,11 +307,11 @@ impl K8sAttributesProcessor {
         let mut state = self.state.subscribe();
         let decided = state.wait_for(|state| *state != ReadinessState::Waiting);
         let decided = timeout(self.arguments.wait_for_metadata_timeout, decided).await;
-        let goes_on = match decided {
+        let may_proceed = match decided {
             Ok(state) => state.is_ok_and(|state| *state == ReadinessState::Ready),
             Err(_) => !self.arguments.wait_for_metadata,
         };
-        if goes_on {
+        if may_proceed {
             return Ok(());
         }
         let message = "pod metadata is not available yet";

@@ -174,7 +174,7 @@ impl SendingQueue {
                 bytes: self.budget_bytes.map(|size| size.bytes()),
                 age: self.budget_age,
                 on_full: match self.on_full {
-                    QueueFullPolicy::Refuse if !self.waits_for_room() => OnFull::Refuse,
+                    QueueFullPolicy::Refuse if !self.blocks_on_overflow() => OnFull::Refuse,
                     QueueFullPolicy::Refuse | QueueFullPolicy::Block => OnFull::Block,
                     QueueFullPolicy::DropNewest => OnFull::DropNewest,
                     QueueFullPolicy::DropOldest => OnFull::DropOldest,
@@ -186,7 +186,7 @@ impl SendingQueue {
                 CatchUpOrder::InOrder => CatchUp::InOrder,
             },
             consumers: usize::try_from(self.num_consumers).unwrap_or(usize::MAX),
-            block_on_overflow: self.waits_for_room(),
+            block_on_overflow: self.blocks_on_overflow(),
             merging: self.batch.as_ref().map(QueueBatch::merging),
             request_bytes_max: self
                 .batch
@@ -207,7 +207,7 @@ impl SendingQueue {
         storage.map(Path::to_owned)
     }
 
-    fn waits_for_room(&self) -> bool {
+    fn blocks_on_overflow(&self) -> bool {
         self.block_on_overflow || self.blocking || self.on_full == QueueFullPolicy::Block
     }
 
@@ -247,7 +247,7 @@ impl SendingQueue {
             return Err(ArgumentError::new("budget_age", "must be at least \"1s\""));
         }
 
-        if self.waits_for_room()
+        if self.blocks_on_overflow()
             && matches!(
                 self.on_full,
                 QueueFullPolicy::DropOldest | QueueFullPolicy::DropNewest

@@ -53,7 +53,7 @@ pub(super) struct GcpBlock {
 impl CloudProvider {
     fn check(&self) -> Result<(), ArgumentError> {
         let blocks = [self.aws.is_some(), self.azure.is_some(), self.gcp.is_some()];
-        match blocks.into_iter().filter(|is_there| *is_there).count() {
+        match blocks.into_iter().filter(|is_present| *is_present).count() {
             0 | 1 => Ok(()),
             _ => {
                 let why = "cannot be combined with another cloud provider";
@@ -80,7 +80,7 @@ impl CloudProvider {
         ];
         let unread = unread
             .into_iter()
-            .filter(|(_, is_there, _)| none && *is_there);
+            .filter(|(_, is_present, _)| none && *is_present);
         unread
             .map(|(name, _, why)| (name, format!("has no effect: its {why}")))
             .collect()

@@ -307,7 +307,7 @@ impl MetricsSource for BlackboxSource {
             module: text("module"),
             target: text("target"),
             hostname: text("hostname"),
-            scrape_timeout: query.patience,
+            scrape_timeout: query.scrape_timeout,
         };
         let offset = self.arguments.probe_timeout_offset;
         let modules = self.modules();

@@ -253,11 +253,11 @@ impl Arguments {
         }
         for namespace in self.discovery_exported_tags.keys() {
             let service = SupportedService::named(namespace);
-            let is_there = |service: &SupportedService| {
+            let is_present = |service: &SupportedService| {
                 let mut all = self.discovery.iter();
                 all.any(|job| SupportedService::named(&job.kind).as_ref() == Some(service))
             };
-            if !service.as_ref().is_some_and(is_there) {
+            if !service.as_ref().is_some_and(is_present) {
                 let why = format!("contains {namespace:?}, but no discovery block has that type");
                 return Err(ArgumentError::new("discovery_exported_tags", why));
             }

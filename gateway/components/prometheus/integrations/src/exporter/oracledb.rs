@@ -263,12 +263,14 @@ impl MetricsSource for OracleSource {
         query: &ScrapeQuery,
         page: &mut Exposition,
     ) -> Result<(), ComponentError> {
-        let patience = query.patience.filter(|patience| !patience.is_zero());
-        let patience = patience
+        let scrape_timeout = query
+            .scrape_timeout
+            .filter(|scrape_timeout| !scrape_timeout.is_zero());
+        let scrape_timeout = scrape_timeout
             .unwrap_or(SCRAPE_TIMEOUT)
             .min(Duration::from_secs(3600));
         self.oracle
-            .collect(patience.mul_f64(QUERIES_PART), page)
+            .collect(scrape_timeout.mul_f64(QUERIES_PART), page)
             .await;
         Ok(())
     }

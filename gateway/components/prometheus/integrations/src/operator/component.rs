@@ -287,7 +287,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             let key = RingKey::from_identity(refusal.resource_path().as_bytes());
             shard.other(key).is_none()
         });
-        self.refusals.are(refused.collect());
+        self.refusals.replace_all(refused.collect());
 
         let problem = self.watch_context.watch_status.problem();
         let mut problems = reports.iter().filter_map(|report| report.problem(M::KIND));

@@ -86,8 +86,8 @@ pub(super) fn discovered_targets(
 fn select_targets(world: &ClusterObjects, objects: &ObjectSelector) -> Vec<Target> {
     let names = &objects.namespaces;
     objects.role.chosen(world, &|namespace, labels| {
-        let is_there = names.is_empty() || names.iter().any(|name| name == namespace);
-        is_there && objects.selection.admits(labels)
+        let is_selected_namespace = names.is_empty() || names.iter().any(|name| name == namespace);
+        is_selected_namespace && objects.selection.admits(labels)
     })
 }
 

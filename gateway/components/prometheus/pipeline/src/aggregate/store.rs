@@ -243,7 +243,7 @@ impl GroupStore {
                 Err(refusal) if refusal.is_retryable() || items == 0 => return Err(refusal),
                 Err(refusal) => {
                     tracing::error!(component = %ctx.id(), tenant = %self.tenant, "dropping aggregated samples after a permanent error: {refusal}");
-                    ctx.services().ledger().give_up(
+                    ctx.services().ledger().count_dropped(
                         ctx.id(),
                         Signal::Metrics,
                         &self.tenant,

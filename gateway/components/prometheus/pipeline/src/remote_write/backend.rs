@@ -38,7 +38,7 @@ use super::{
 };
 
 /// How much of a response body is read.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// How long an endpoint without remote write 2.0 gets 1.0 before 2.0 is tried again, in case it was
 /// upgraded.
@@ -517,14 +517,14 @@ fn select_parts(plain: &[u8], parts: Parts) -> (Bytes, Written) {
 /// Reads a response body up to the limit. A truncated body is still useful.
 async fn read_body(mut body: PooledBody) -> Bytes {
     let mut bytes = BytesMut::new();
-    while bytes.len() < ANSWER_BYTES_MAX
+    while bytes.len() < RESPONSE_BYTES_MAX
         && let Some(Ok(frame)) = body.frame().await
     {
         if let Ok(data) = frame.into_data() {
             bytes.extend_from_slice(&data);
         }
     }
-    bytes.truncate(ANSWER_BYTES_MAX);
+    bytes.truncate(RESPONSE_BYTES_MAX);
     bytes.freeze()
 }
 

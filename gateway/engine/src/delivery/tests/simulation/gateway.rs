@@ -366,7 +366,7 @@ impl SimulatedGateway {
         for account in accounts.filter(|account| account.component == name(destination)) {
             totals.accepted += account.accepted;
             totals.delivered += account.delivered;
-            totals.queued += account.owed.map_or(0, |backlog| backlog.items);
+            totals.queued += account.backlog.map_or(0, |backlog| backlog.items);
             for (reason, items) in account.dead_lettered {
                 *totals
                     .dropped

@@ -22,15 +22,15 @@ fn bool_result(is_true: bool) -> CallResult {
 
 /// Converts a list, or a single value, to strings, skipping nil.
 pub(super) fn string_list(value: &TemplateValue) -> Vec<String> {
-    let is_there = |value: &&TemplateValue| !matches!(value, TemplateValue::Missing);
+    let is_present = |value: &&TemplateValue| !matches!(value, TemplateValue::Missing);
     match value.items() {
         Ok(items) => items
             .iter()
-            .filter(is_there)
+            .filter(is_present)
             .map(TemplateValue::shown)
             .collect(),
         Err(_) => Some(value)
-            .filter(is_there)
+            .filter(is_present)
             .map(TemplateValue::shown)
             .into_iter()
             .collect(),

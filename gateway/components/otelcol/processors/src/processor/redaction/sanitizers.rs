@@ -188,8 +188,8 @@ impl Sanitizers {
         if self.url_names && matches!(kind, CLIENT | SERVER) && is_of_http() {
             let sanitized = sanitize::url(name);
             // A name of only wildcards would be useless.
-            let says_something = sanitized.split('/').any(|part| !matches!(part, "" | "*"));
-            if sanitized != name && says_something {
+            let has_literal_segment = sanitized.split('/').any(|part| !matches!(part, "" | "*"));
+            if sanitized != name && has_literal_segment {
                 return Some(sanitized);
             }
         }

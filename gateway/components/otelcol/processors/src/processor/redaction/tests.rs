@@ -275,8 +275,8 @@ fn all_parts_of_a_span_are_redacted() {
             .unwrap()
             .apply(Signal::Traces, &body, &mut protos::Unmetered)
             .unwrap();
-        let is_there = after.windows(6).any(|bytes| bytes == b"secret");
-        assert!(!is_there);
+        let is_present = after.windows(6).any(|bytes| bytes == b"secret");
+        assert!(!is_present);
         let spans = ExportTraceServiceRequest::decode(&after[..]).unwrap();
         assert_eq!(
             spans.resource_spans[0].scope_spans[0].spans[0].events.len(),

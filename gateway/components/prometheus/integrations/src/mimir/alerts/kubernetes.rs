@@ -303,7 +303,7 @@ impl Component {
                 let resource = resources.get(key)?;
                 Some(RejectedResource::new(&**resource, ACTION, why))
             });
-            refusals.are(refused.collect());
+            refusals.replace_all(refused.collect());
 
             let body = self.body(&merged)?;
             let write = match last_write.take() {
