@@ -1,11 +1,12 @@
-//! Multi-line stages in the `corten` binary.
+//! The stages of `loki.process` in the `corten` binary.
 
 use std::{collections::BTreeSet, fs::OpenOptions, io::Write, path::Path, time::Duration};
 
 use http::Method;
 use test_support::{
-    ReceiverGateway, free_port,
+    Gateway, ReceiverGateway, free_port,
     loki::{Loki, ResponseMode},
+    wait_until,
 };
 
 fn render_config(address: &str, source: &str, stages: &str) -> String {
@@ -263,4 +264,43 @@ async fn open_block_too_large_to_requeue_does_not_stall() {
     test_support::eventually(push).await;
     loki.until_lines(2).await;
     assert!(received_lines(&loki) == wanted.into());
+}
+
+#[tokio::test]
+async fn parse_failures_are_logged_once_and_keep_the_lines() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let path = directory.path().join("0.log");
+    append_text(&path, "time=noon a=\"1\ntime=noon a=\"2\n");
+    let stages = r#"stage.cri { }
+        stage.docker { }
+        stage.json { expressions = { a = "" } }
+        stage.split_json { }
+        stage.regex { expression = "^level=(?P<level>.*)" }
+        stage.pattern { pattern = "level=<level>" }
+        stage.logfmt { mapping = { time = "" } }
+        stage.timestamp {
+            source = "time"
+            format = "RFC3339"
+        }"#;
+    let pipeline = render_config(&address, &file_source(&path), stages);
+    let configuration = format!("{pipeline}\nlogging {{ level = \"debug\" }}");
+
+    let flags = ["--stability.level=experimental"];
+    let gateway = Gateway::start(directory.path(), &configuration, &flags)
+        .await
+        .unwrap();
+    assert!(wait_until(async || received_lines(&loki).len() == 2).await);
+    let last_message = "no configured format matches time = noon";
+    assert!(wait_until(async || gateway.log().contains(last_message)).await);
+
+    let log = gateway.log();
+    for stage in stages
+        .split_whitespace()
+        .filter(|word| word.starts_with("stage."))
+    {
+        let message = format!("{stage} failed to parse a line");
+        assert_eq!(log.matches(&message).count(), 1, "{stage}: {log}");
+    }
+    gateway.kill().await.unwrap();
 }

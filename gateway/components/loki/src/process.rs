@@ -43,6 +43,7 @@ mod matcher;
 mod metadata;
 mod metrics;
 mod multiline;
+mod parse_failure;
 mod pattern;
 mod pending_blocks;
 mod progress;

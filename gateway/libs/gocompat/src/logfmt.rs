@@ -11,14 +11,13 @@ pub fn pairs(text: &str) -> Option<Vec<(String, String)>> {
         .by_ref()
         .map(|(key, value)| (key.to_owned(), value.into_owned()));
     let found = found.collect();
-    (!pairs.is_broken).then_some(found)
+    (!pairs.has_syntax_error).then_some(found)
 }
 
 /// An iterator over pairs that stops at the first syntax error.
 pub struct LogfmtPairs<'t> {
     rest: &'t str,
-    /// Whether a syntax error was found.
-    is_broken: bool,
+    has_syntax_error: bool,
 }
 
 impl<'t> LogfmtPairs<'t> {
@@ -26,13 +25,18 @@ impl<'t> LogfmtPairs<'t> {
     pub fn new(text: &'t str) -> Self {
         Self {
             rest: text,
-            is_broken: false,
+            has_syntax_error: false,
         }
+    }
+
+    /// Whether a syntax error ended the iteration.
+    pub fn has_syntax_error(&self) -> bool {
+        self.has_syntax_error
     }
 
     fn stop_parsing(&mut self) {
         self.rest = "";
-        self.is_broken = true;
+        self.has_syntax_error = true;
     }
 }
 

@@ -11,6 +11,7 @@ use support::{ArgumentError, time};
 
 use super::{
     line::PipelineLine,
+    parse_failure::log_parse_failure,
     stage::{PipelinePass, PipelineStage, StageBuilder},
 };
 
@@ -65,6 +66,7 @@ impl PipelineStage for DockerDecoder {
         let mut blocks = pass.blocks(self.0);
         for mut line in lines {
             let Some(parsed) = parse_docker_line(&line.entry.line) else {
+                log_parse_failure("stage.docker", "expected Docker's JSON log format");
                 out.push(line);
                 continue;
             };
@@ -184,6 +186,7 @@ impl PipelineStage for CriDecoder {
         for mut line in lines {
             let text = std::mem::take(&mut line.entry.line);
             let Some((stamp, stream, is_part, content)) = parse_cri_line(&text) else {
+                log_parse_failure("stage.cri", "expected the CRI log format");
                 line.entry.line = text;
                 out.push(line);
                 continue;

@@ -8,6 +8,7 @@ use support::ArgumentError;
 
 use super::{
     line::PipelineLine,
+    parse_failure::log_parse_failure,
     stage::{LineStage, PipelinePass, PipelineStage},
 };
 
@@ -80,8 +81,11 @@ impl PipelineStage for SplitJsonStage {
         for mut line in lines {
             let items: Option<Vec<String>> = line.text(self.source.as_deref()).and_then(|text| {
                 // Counting allocates nothing, because the elements have no size.
-                let count = serde_json::from_str::<Vec<IgnoredAny>>(&text).ok()?.len();
-                let bytes = count * line.header_size();
+                let Ok(elements) = serde_json::from_str::<Vec<IgnoredAny>>(&text) else {
+                    log_parse_failure("stage.split_json", "expected a JSON array");
+                    return None;
+                };
+                let bytes = elements.len() * line.header_size();
                 if !pass.memory.charge(bytes) {
                     return None;
                 }

@@ -11,6 +11,7 @@ use support::ArgumentError;
 use super::{
     jmespath::JmesPath,
     line::{ExtractedValue, PipelineLine},
+    parse_failure::log_parse_failure,
     stage::{LineStage, compile_regex},
 };
 
@@ -89,7 +90,10 @@ impl LineStage for JsonExtractor {
             Ok(data @ Json::Object(_)) => data,
             // Go decodes null as an empty object.
             Ok(Json::Null) => Json::Object(Map::new()),
-            _ => return !self.drop_malformed,
+            _ => {
+                log_parse_failure("stage.json", "expected a JSON object");
+                return !self.drop_malformed;
+            }
         };
         for (name, path) in &self.expressions {
             if let Some(found) = path.search(&data) {

@@ -10,6 +10,7 @@ use engine::graph::ComponentError;
 
 use super::{
     line::PipelineLine,
+    parse_failure::log_parse_failure,
     stage::{LineStage, compile_regex},
 };
 
@@ -77,13 +78,18 @@ impl LineStage for LogfmtExtractor {
 
     fn apply(&self, line: &mut PipelineLine) -> bool {
         line.read(self.source.as_deref(), |line, text| {
-            for (key, value) in LogfmtPairs::new(text) {
+            let mut pairs = LogfmtPairs::new(text);
+            for (key, value) in &mut pairs {
                 for (_, name) in self.names.iter().filter(|(wanted, _)| wanted == key) {
                     line.extracted.set_text(name, &*value);
                 }
                 if self.regex.as_ref().is_some_and(|regex| regex.is_match(key)) {
                     line.extracted.set_text(key, value);
                 }
+            }
+
+            if pairs.has_syntax_error() {
+                log_parse_failure("stage.logfmt", "invalid logfmt syntax");
             }
         });
         true

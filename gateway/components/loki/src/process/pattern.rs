@@ -1,6 +1,8 @@
 //! `stage.pattern`: extracts values with a LogQL pattern.
 
-use super::{super::labels::is_name, line::PipelineLine, stage::LineStage};
+use super::{
+    super::labels::is_name, line::PipelineLine, parse_failure::log_parse_failure, stage::LineStage,
+};
 use engine::graph::ComponentError;
 use support::ArgumentError;
 
@@ -106,13 +108,22 @@ impl PatternExtractor {
             match part {
                 PatternPart::Text(expected) => match rest.strip_prefix(expected.as_str()) {
                     Some(remainder) => rest = remainder,
-                    None => return values,
+                    None => {
+                        log_parse_failure("stage.pattern", format_args!("expected {expected:?}"));
+                        return values;
+                    }
                 },
                 PatternPart::Value(name) => {
                     let (value, is_terminated) = match parts.peek() {
                         Some(PatternPart::Text(next)) => match rest.find(next.as_str()) {
                             Some(end) => (&rest[..end], true),
-                            None => (rest, false),
+                            None => {
+                                log_parse_failure(
+                                    "stage.pattern",
+                                    format_args!("expected {next:?}"),
+                                );
+                                (rest, false)
+                            }
                         },
                         _ => (rest, true),
                     };

@@ -6,6 +6,7 @@ use support::ArgumentError;
 
 use super::{
     line::PipelineLine,
+    parse_failure::log_parse_failure,
     stage::{PipelinePass, compile_regex},
 };
 
@@ -68,7 +69,12 @@ impl super::stage::PipelineStage for RegexExtractor {
 impl RegexExtractor {
     /// Stores the captured groups as extracted values.
     fn store_groups(&self, line: &mut PipelineLine, text: &str) {
-        for (name, value) in self.groups.extract(text).into_iter().flatten() {
+        let Some(groups) = self.groups.extract(text) else {
+            log_parse_failure("stage.regex", "the expression does not match");
+            return;
+        };
+
+        for (name, value) in groups {
             let value = value.unwrap_or_default();
             if self.labels_from_groups {
                 line.set_label(name, value);

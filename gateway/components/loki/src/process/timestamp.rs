@@ -11,7 +11,7 @@ use support::{
     time::{TimeLayout, named},
 };
 
-use super::{line::PipelineLine, stage::PipelinePass};
+use super::{line::PipelineLine, parse_failure::log_parse_failure, stage::PipelinePass};
 
 /// Maximum number of streams whose last timestamp is tracked. Matches Alloy.
 const STREAMS_MAX: usize = 10_000;
@@ -191,9 +191,24 @@ impl TimestampStage {
 impl TimestampParser {
     /// Parses the timestamp of a line.
     fn parse(&self, line: &PipelineLine, now: Timestamp) -> Option<i64> {
-        let text = line.extracted.text(&self.source)?;
+        let source = &self.source;
+        let Some(text) = line.extracted.text(source) else {
+            log_parse_failure(
+                "stage.timestamp",
+                format_args!("no earlier stage extracted {source:?}"),
+            );
+            return None;
+        };
+
         let mut formats = self.formats.iter();
-        formats.find_map(|format| format.parse(&text, &self.zone, now))
+        let parsed = formats.find_map(|format| format.parse(&text, &self.zone, now));
+        if parsed.is_none() {
+            log_parse_failure(
+                "stage.timestamp",
+                format_args!("no configured format matches {source} = {text:.64}"),
+            );
+        }
+        parsed
     }
 
     /// Computes a stream's next timestamp. Returns `None` if the line keeps its own.
