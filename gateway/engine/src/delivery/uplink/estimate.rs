@@ -6,7 +6,8 @@ const WINDOW_MIN: f64 = 16_000.0;
 const WINDOW_INITIAL: f64 = 64_000.0;
 
 /// How long data may queue in the network, in seconds. It covers retransmissions, and it is also
-/// how long a request of high priority waits behind others.
+/// how long a request of high priority waits behind others. Requests that fill the window can
+/// double that.
 const QUEUE_DELAY: f64 = 1.0;
 
 /// The typical compression ratio of OTLP.
