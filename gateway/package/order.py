@@ -117,6 +117,13 @@ def run_loadtest(build: Path, arguments: list[str], gateway: str) -> None:
     read_output(build / "loadtest", *arguments, "--repeats=1", f"--gateway={gateway}")
 
 
+def run_tenants(build: Path, gateway: str) -> None:
+    # So few requests cannot meet the CPU targets, so the report shows success better than the exit status does.
+    command = [str(build / "loadtest"), "tenants", "--rows=many-tenants", "--requests=40", f"--gateway={gateway}"]
+    if "idle tenants" not in subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout:
+        sys.exit("the tenants workload failed, so the list would be incomplete")
+
+
 def run_scrapes(gateway: str) -> None:
     with sink() as port:
         pipeline = (PIPELINE + HTTP_SCRAPE).replace("PORT", str(port)).replace("INTERVAL", "10")
@@ -130,6 +137,7 @@ def list_workloads(build: Path) -> Iterator[tuple[str, Callable[[str], None]]]:
     for name in PIPELINES:
         yield name, partial(run_loadtest, build, ["pipelines", "--items=20000", "--rate=20000", f"--pipelines={name}"])
     yield "forwarding", partial(run_loadtest, build, ["bench", "--no-tonic", "--items=10", "--duration=1s", "--rate=2000"])
+    yield "tenants", partial(run_tenants, build)
     yield "scraping", run_scrapes
 
 
