@@ -37,8 +37,11 @@ scripts:
 overrides:
   deb:
     depends: ["libc6 (>= ${GLIBC})", "${CXX_DEB}", libgcc-s1, ca-certificates, tzdata]
+    # For `import.git` over SSH.
+    suggests: [openssh-client]
   rpm:
     depends: ["libc.so.6(GLIBC_${GLIBC})(64bit)", "${CXX_RPM}", "libgcc_s.so.1()(64bit)", ca-certificates, tzdata, /usr/sbin/useradd]
+    suggests: [openssh-clients]
 
 deb:
   # Needed to create the user before the files that it owns are installed.
