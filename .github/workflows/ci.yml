@@ -4,6 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -19,6 +20,8 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
+    # arm64 is not a supported platform.
+    continue-on-error: ${{ endsWith(matrix.runner, '-arm') }}
     container:
       image: rust:1.95-bookworm
       # The tests mount file systems and create network namespaces.

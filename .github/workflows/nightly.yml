@@ -36,6 +36,8 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: .ci/nightly "$SHARD"
+        # Below the limit of the job, so that the next step runs after a timeout.
+        timeout-minutes: 340
         env:
           SHARD: ${{ matrix.shard }}
       - if: failure() && matrix.shard == 'fuzz'
@@ -43,3 +45,10 @@ jobs:
         with:
           name: fuzz-failures
           path: target/fuzz/failures
+
+  image:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+      - run: docker build --file gateway/Dockerfile --tag corten .
+      - run: docker run --rm corten --version
