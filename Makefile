@@ -34,7 +34,7 @@ DURATION ?= 60s
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
-SUITES := aggregation azure-gcp bench-aggregation bench-collector \
+SUITES := aggregation azure-gcp bench bench-aggregation bench-collector \
   bench-pipelines chart chart-install clients collector compare counters discovery edge elastic exporters \
   handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
