@@ -11,7 +11,7 @@ use tracing::Level;
 pub(super) fn log_parse_failure(stage: &'static str, cause: impl fmt::Display) {
     static LOG: LazyLock<RateLimitedLog> = LazyLock::new(RateLimitedLog::default);
 
-    if tracing::enabled!(Level::DEBUG)
+    if tracing::event_enabled!(Level::DEBUG)
         && let Some(lines) = LOG.count(stage, Instant::now())
     {
         tracing::debug!(lines, "{stage} failed to parse a line: {cause}");
