@@ -228,6 +228,7 @@ impl DeliveryFixture {
         let services = Services::new(MemoryBudget::new(1 << 30), LogHandle::start());
         options.path = directory.path().to_owned();
         services.open(wal::Wal::open(options).unwrap());
+        clock::wait_for(services.wal());
         let ctx = ComponentContext::alone("otelcol.exporter.otlp.x", services.clone());
         let sender = Arc::new(QueueSender::new(ctx.clone(), settings, backend.clone()));
         Self {
@@ -328,383 +329,405 @@ fn busy_verdict() -> DeliveryVerdict {
     DeliveryVerdict::retry(RetryCause::Busy, None, "unavailable")
 }
 
-#[tokio::test(start_paused = true)]
-async fn queued_records_are_merged_in_order() {
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    for number in 0..10 {
-        rig.submit("a", logs([2 * number, 2 * number + 1]), 2)
-            .await
-            .unwrap();
-    }
-    rig.run();
-    let stats = rig.drained("a").await;
-    assert_eq!((stats.accepted, stats.delivered), (20, 20));
-    let attempts = backend.attempts();
-    assert!(
-        attempts.len() < 10,
-        "requests were not merged: {attempts:?}"
-    );
-    let all: Vec<u64> = attempts
-        .into_iter()
-        .flat_map(|(_, numbers)| numbers)
-        .collect();
-    assert_eq!(all, (0..20).collect::<Vec<_>>());
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn retry_keeps_request_bounds_and_starts_with_one_request() {
-    let backend = ScriptedBackend::with_verdicts([
-        busy_verdict(),
-        busy_verdict(),
-        busy_verdict(),
-        busy_verdict(),
-        busy_verdict(),
-    ]);
-    let merging = Some(MergeSettings {
-        items: 2,
-        items_max: 2,
-        wait_milliseconds: 0,
-    });
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    for number in 0..8 {
-        let context = BatchContext {
-            merging,
-            ..BatchContext::default()
-        };
-        rig.submit_with(context, "a", logs([number]), 1)
-            .await
-            .unwrap();
-    }
-
-    rig.run();
-    let stats = rig.drained("a").await;
-    assert_eq!(stats.delivered, 8);
-
-    let attempts = backend.attempts();
-    // Four concurrent requests fail, one retry fails, and then each of the four succeeds.
-    assert_eq!(attempts.len(), 9, "{attempts:?}");
-    let mut bounds: Vec<_> = attempts
-        .iter()
-        .map(|(_, numbers)| numbers.clone())
-        .collect();
-    assert_eq!(bounds[4], bounds[5], "the first request is retried first");
-    bounds.sort();
-    bounds.dedup();
-    assert_eq!(
-        bounds,
-        [[0, 1], [2, 3], [4, 5], [6, 7]],
-        "bounds never change"
-    );
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn retry_after_is_honoured() {
-    let wait = Duration::from_secs(300);
-    let busy = DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy");
-    let backend = ScriptedBackend::with_verdicts([busy]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.submit("", logs([1]), 1).await.unwrap();
-    let started = tokio::time::Instant::now();
-    rig.run();
-    rig.drained("").await;
-    assert!(started.elapsed() >= wait);
-    assert_eq!(backend.attempts().len(), 2);
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn oversized_request_is_split_until_it_fits() {
-    let backend = Arc::new(ScriptedBackend {
-        items_max: 3,
-        ..ScriptedBackend::default()
-    });
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.submit("", logs(0..10), 10).await.unwrap();
-    rig.run();
-    let stats = rig.drained("").await;
-    assert_eq!((stats.delivered, stats.dropped.len()), (10, 0));
-    let sent = backend.attempts().into_iter().map(|(_, numbers)| numbers);
-    let sent: Vec<u64> = sent
-        .filter(|numbers| numbers.len() <= 3)
-        .flatten()
-        .collect();
-    assert_eq!(sent, (0..10).collect::<Vec<_>>());
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn configured_maximums_hold_on_the_first_attempt() {
-    for (items_max, request_bytes_max) in [(100, None), (0, Some(1100))] {
+#[test]
+fn queued_records_are_merged_in_order() {
+    clock::run(async {
         let backend = ScriptedBackend::with_verdicts([]);
-        let mut limited = settings();
-        limited.queue = Some(QueueSettings {
-            merging: Some(MergeSettings {
-                items_max,
-                ..MergeSettings::NONE
-            }),
-            request_bytes_max,
-            ..QueueSettings::default()
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        for number in 0..10 {
+            rig.submit("a", logs([2 * number, 2 * number + 1]), 2)
+                .await
+                .unwrap();
+        }
+        rig.run();
+        let stats = rig.drained("a").await;
+        assert_eq!((stats.accepted, stats.delivered), (20, 20));
+        let attempts = backend.attempts();
+        assert!(
+            attempts.len() < 10,
+            "requests were not merged: {attempts:?}"
+        );
+        let all: Vec<u64> = attempts
+            .into_iter()
+            .flat_map(|(_, numbers)| numbers)
+            .collect();
+        assert_eq!(all, (0..20).collect::<Vec<_>>());
+        rig.end().await;
+    });
+}
+
+#[test]
+fn retry_keeps_request_bounds_and_starts_with_one_request() {
+    clock::run(async {
+        let backend = ScriptedBackend::with_verdicts([
+            busy_verdict(),
+            busy_verdict(),
+            busy_verdict(),
+            busy_verdict(),
+            busy_verdict(),
+        ]);
+        let merging = Some(MergeSettings {
+            items: 2,
+            items_max: 2,
+            wait_milliseconds: 0,
         });
-        let mut rig = DeliveryFixture::new(&backend, limited);
-        rig.submit("", logs(1..=950), 950).await.unwrap();
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        for number in 0..8 {
+            let context = BatchContext {
+                merging,
+                ..BatchContext::default()
+            };
+            rig.submit_with(context, "a", logs([number]), 1)
+                .await
+                .unwrap();
+        }
+
+        rig.run();
+        let stats = rig.drained("a").await;
+        assert_eq!(stats.delivered, 8);
+
+        let attempts = backend.attempts();
+        // Four concurrent requests fail, one retry fails, and then each of the four succeeds.
+        assert_eq!(attempts.len(), 9, "{attempts:?}");
+        let mut bounds: Vec<_> = attempts
+            .iter()
+            .map(|(_, numbers)| numbers.clone())
+            .collect();
+        assert_eq!(bounds[4], bounds[5], "the first request is retried first");
+        bounds.sort();
+        bounds.dedup();
+        assert_eq!(
+            bounds,
+            [[0, 1], [2, 3], [4, 5], [6, 7]],
+            "bounds never change"
+        );
+        rig.end().await;
+    });
+}
+
+#[test]
+fn retry_after_is_honoured() {
+    clock::run(async {
+        let wait = Duration::from_secs(300);
+        let busy = DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy");
+        let backend = ScriptedBackend::with_verdicts([busy]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("", logs([1]), 1).await.unwrap();
+        let started = tokio::time::Instant::now();
         rig.run();
         rig.drained("").await;
-
-        assert_eq!(backend.taken(), Vec::from_iter(1..=950));
-        assert!(
-            backend
-                .attempts()
-                .iter()
-                .all(|(_, numbers)| numbers.len() <= 100)
-        );
-        assert_eq!(backend.attempts().len(), 10);
+        assert!(started.elapsed() >= wait);
+        assert_eq!(backend.attempts().len(), 2);
         rig.end().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn delivered_parts_are_not_resent() {
-    let large = DeliveryVerdict::TooLarge {
-        message: String::new(),
-    };
-    let backend =
-        ScriptedBackend::with_verdicts([large, DeliveryVerdict::Delivered, busy_verdict()]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.submit("", logs(0..100), 100).await.unwrap();
-    rig.run();
-    assert_eq!(rig.drained("").await.delivered, 100);
-    let attempts: Vec<_> = backend
-        .attempts()
-        .into_iter()
-        .map(|(_, numbers)| numbers)
-        .collect();
-    assert_eq!(attempts.len(), 4, "{attempts:?}");
-    assert_eq!(attempts[2], attempts[3]);
-    let all = [&attempts[1][..], &attempts[2]].concat();
-    assert_eq!(all, (0..100).collect::<Vec<_>>());
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn rejections_are_counted_by_reason() {
-    let invalid = || DeliveryVerdict::refused("invalid", "bad");
-    let backend = ScriptedBackend::with_verdicts([
-        invalid(),
-        DeliveryVerdict::Partial {
-            rejected: 1,
-            message: "one is bad".into(),
-        },
-        DeliveryVerdict::TooLarge {
-            message: "too large".into(),
-        },
-    ]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.run();
-    for items in [1, 3, 1] {
-        rig.submit("", logs(0..items), items).await.unwrap();
-        rig.drained("").await;
-    }
-    let stats = rig.stats("");
-    assert_eq!((stats.accepted, stats.delivered), (5, 2));
-    let dropped: Vec<_> = stats
-        .dropped
-        .iter()
-        .map(|(reason, n)| (reason.as_str(), *n))
-        .collect();
-    let expected = [
-        ("dead_lettered:invalid", 1),
-        ("dead_lettered:partial_success", 1),
-        ("dead_lettered:too_large", 1),
-    ];
-    assert_eq!(dropped, expected);
-
-    let dead_items = DeadLetters::new(rig.services.wal().clone()).items();
-    assert_eq!(
-        dead_items[0].1, 5,
-        "the partly rejected request is kept whole"
-    );
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn invalid_data_of_one_client_does_not_affect_others() {
-    let backend = Arc::new(ScriptedBackend {
-        bad: vec![11],
-        ..ScriptedBackend::default()
     });
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    for number in 0..4 {
-        let records = [10 * number, 10 * number + 1, 10 * number + 2];
-        rig.submit("", logs(records), 3).await.unwrap();
-    }
-
-    rig.run();
-    let stats = rig.drained("").await;
-    let dead = stats.dropped.get("dead_lettered:invalid");
-    assert_eq!((stats.delivered, dead), (11, Some(&1)));
-
-    let attempts: Vec<_> = backend
-        .attempts()
-        .into_iter()
-        .map(|(_, numbers)| numbers)
-        .collect();
-    let expected = [
-        // All four records, then the first two, then the first, ...
-        vec![0, 1, 2, 10, 11, 12, 20, 21, 22, 30, 31, 32],
-        vec![0, 1, 2, 10, 11, 12],
-        vec![0, 1, 2],
-        // ... then the items of the second, which must be invalid, and then the rest.
-        vec![10],
-        vec![11],
-        vec![12],
-        vec![20, 21, 22],
-        vec![30, 31, 32],
-    ];
-    assert_eq!(attempts, expected);
-    rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn only_invalid_items_become_dead_letters_and_replay_once() {
-    let bad = vec![5, 77, 78];
-    let backend = Arc::new(ScriptedBackend {
-        bad: bad.clone(),
-        ..ScriptedBackend::default()
+#[test]
+fn oversized_request_is_split_until_it_fits() {
+    clock::run(async {
+        let backend = Arc::new(ScriptedBackend {
+            items_max: 3,
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("", logs(0..10), 10).await.unwrap();
+        rig.run();
+        let stats = rig.drained("").await;
+        assert_eq!((stats.delivered, stats.dropped.len()), (10, 0));
+        let sent = backend.attempts().into_iter().map(|(_, numbers)| numbers);
+        let sent: Vec<u64> = sent
+            .filter(|numbers| numbers.len() <= 3)
+            .flatten()
+            .collect();
+        assert_eq!(sent, (0..10).collect::<Vec<_>>());
+        rig.end().await;
     });
-    let mut gzip = settings();
-    gzip.codec = Codec::Gzip;
-    let mut rig = DeliveryFixture::new(&backend, gzip.clone());
-    rig.submit("a", logs(0..50), 50).await.unwrap();
-    rig.submit("a", logs(50..100), 50).await.unwrap();
-    rig.submit("b", logs(0..5), 5).await.unwrap();
-    rig.run();
-    let stats = rig.drained("a").await;
-    rig.drained("b").await;
-    let dead = stats.dropped.get("dead_lettered:invalid");
-    assert_eq!((stats.delivered, dead), (97, Some(&3)));
-    assert!(
-        backend.attempts().len() < 40,
-        "{}",
-        backend.attempts().len()
-    );
-
-    let letters = DeadLetters::new(rig.services.wal().clone());
-    let all = DeadLetterSelection::default();
-    let listed = letters.list(&all).await.unwrap();
-    assert_eq!(
-        (listed.len(), &*listed[0].component),
-        (1, "otelcol.exporter.otlp.x")
-    );
-    let items: u64 = listed[0].letters.iter().map(|letter| letter.items).sum();
-    let mut found = Vec::new();
-    for letter in &listed[0].letters {
-        let message = "something in it\\nis bad";
-        assert_eq!((&*letter.reason, &*letter.message), ("invalid", message));
-        assert_eq!(letter.key.tenant.as_str(), "a");
-        found.extend(numbers_in(&letter.plain().unwrap()));
-    }
-    assert_eq!((items, found), (3, bad));
-
-    // The letters survive a restart and are replayed once to a backend that now accepts them.
-    let directory = rig.end().await;
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut rig = DeliveryFixture::in_folder(directory, &backend, gzip);
-    rig.run();
-    let letters = DeadLetters::new(rig.services.wal().clone());
-    let other = DeadLetterSelection {
-        tenant: Some("b".to_owned()),
-        ..DeadLetterSelection::default()
-    };
-    assert_eq!(
-        letters.replay(&other).await.unwrap(),
-        MovedTotals::default()
-    );
-    let one = letters.list(&all).await.unwrap()[0].letters[1].id();
-    let one = DeadLetterSelection {
-        ids: [one].into(),
-        ..DeadLetterSelection::default()
-    };
-    let first = letters.replay(&one).await;
-    let again = letters.replay(&one).await;
-    assert!(first.unwrap().letters == 1 && again.unwrap().letters == 0);
-    letters.replay(&all).await.unwrap();
-    let stats = rig.drained("a").await;
-    assert_eq!((stats.accepted, stats.delivered), (103, 100));
-    let mut sent: Vec<u64> = backend
-        .attempts()
-        .into_iter()
-        .flat_map(|(_, n)| n)
-        .collect();
-    sent.sort_unstable();
-    assert_eq!(sent, [5, 77, 78]);
-    assert!(letters.list(&all).await.unwrap().is_empty());
-    rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn removed_dead_letters_stay_removed() {
-    let backend = Arc::new(ScriptedBackend {
-        bad: (0..6).collect(),
-        ..ScriptedBackend::default()
+#[test]
+fn configured_maximums_hold_on_the_first_attempt() {
+    clock::run(async {
+        for (items_max, request_bytes_max) in [(100, None), (0, Some(1100))] {
+            let backend = ScriptedBackend::with_verdicts([]);
+            let mut limited = settings();
+            limited.queue = Some(QueueSettings {
+                merging: Some(MergeSettings {
+                    items_max,
+                    ..MergeSettings::NONE
+                }),
+                request_bytes_max,
+                ..QueueSettings::default()
+            });
+            let mut rig = DeliveryFixture::new(&backend, limited);
+            rig.submit("", logs(1..=950), 950).await.unwrap();
+            rig.run();
+            rig.drained("").await;
+
+            assert_eq!(backend.taken(), Vec::from_iter(1..=950));
+            assert!(
+                backend
+                    .attempts()
+                    .iter()
+                    .all(|(_, numbers)| numbers.len() <= 100)
+            );
+            assert_eq!(backend.attempts().len(), 10);
+            rig.end().await;
+        }
     });
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    for number in 0..6 {
-        rig.submit("a", logs([number]), 1).await.unwrap();
-    }
-    rig.run();
-    rig.drained("a").await;
-
-    let letters = DeadLetters::new(rig.services.wal().clone());
-    let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
-    let ids: Vec<_> = listed[0].letters.iter().map(DeadLetter::id).collect();
-    assert_eq!(ids.len(), 6);
-
-    let some = DeadLetterSelection {
-        ids: [ids[1].clone(), ids[4].clone()].into(),
-        ..DeadLetterSelection::default()
-    };
-    let moved = MovedTotals {
-        letters: 2,
-        items: 2,
-    };
-    assert_eq!(letters.remove(&some).await.unwrap(), moved);
-
-    let directory = rig.end().await;
-    let rig = DeliveryFixture::in_folder(directory, &backend, settings());
-    let letters = DeadLetters::new(rig.services.wal().clone());
-    let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
-    let mut remaining: Vec<_> = listed[0].letters.iter().map(DeadLetter::id).collect();
-    let mut expected = [&ids[0], &ids[2], &ids[3], &ids[5]].map(String::clone);
-    remaining.sort();
-    expected.sort();
-    assert_eq!(remaining, expected);
-    rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn bisection_resumes_after_a_retryable_failure() {
-    let invalid = || DeliveryVerdict::refused("invalid", "bad");
-    // The request is rejected. Its first half is accepted; the second is retried and then rejected.
-    let backend = ScriptedBackend::with_verdicts([
-        invalid(),
-        DeliveryVerdict::Delivered,
-        busy_verdict(),
-        invalid(),
-        invalid(),
-    ]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.submit("", logs(0..4), 4).await.unwrap();
-    rig.run();
-    let stats = rig.drained("").await;
-    let dead = stats.dropped.get("dead_lettered:invalid");
-    assert_eq!((stats.delivered, dead), (2, Some(&2)));
-    let attempts: Vec<_> = backend.attempts().into_iter().map(|(_, n)| n).collect();
-    let expected = [vec![0, 1, 2, 3], vec![0, 1], vec![2], vec![2], vec![3]];
-    assert_eq!(attempts, expected);
-    rig.end().await;
+#[test]
+fn delivered_parts_are_not_resent() {
+    clock::run(async {
+        let large = DeliveryVerdict::TooLarge {
+            message: String::new(),
+        };
+        let backend =
+            ScriptedBackend::with_verdicts([large, DeliveryVerdict::Delivered, busy_verdict()]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("", logs(0..100), 100).await.unwrap();
+        rig.run();
+        assert_eq!(rig.drained("").await.delivered, 100);
+        let attempts: Vec<_> = backend
+            .attempts()
+            .into_iter()
+            .map(|(_, numbers)| numbers)
+            .collect();
+        assert_eq!(attempts.len(), 4, "{attempts:?}");
+        assert_eq!(attempts[2], attempts[3]);
+        let all = [&attempts[1][..], &attempts[2]].concat();
+        assert_eq!(all, (0..100).collect::<Vec<_>>());
+        rig.end().await;
+    });
+}
+
+#[test]
+fn rejections_are_counted_by_reason() {
+    clock::run(async {
+        let invalid = || DeliveryVerdict::refused("invalid", "bad");
+        let backend = ScriptedBackend::with_verdicts([
+            invalid(),
+            DeliveryVerdict::Partial {
+                rejected: 1,
+                message: "one is bad".into(),
+            },
+            DeliveryVerdict::TooLarge {
+                message: "too large".into(),
+            },
+        ]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.run();
+        for items in [1, 3, 1] {
+            rig.submit("", logs(0..items), items).await.unwrap();
+            rig.drained("").await;
+        }
+        let stats = rig.stats("");
+        assert_eq!((stats.accepted, stats.delivered), (5, 2));
+        let dropped: Vec<_> = stats
+            .dropped
+            .iter()
+            .map(|(reason, n)| (reason.as_str(), *n))
+            .collect();
+        let expected = [
+            ("dead_lettered:invalid", 1),
+            ("dead_lettered:partial_success", 1),
+            ("dead_lettered:too_large", 1),
+        ];
+        assert_eq!(dropped, expected);
+
+        let dead_items = DeadLetters::new(rig.services.wal().clone()).items();
+        assert_eq!(
+            dead_items[0].1, 5,
+            "the partly rejected request is kept whole"
+        );
+        rig.end().await;
+    });
+}
+
+#[test]
+fn invalid_data_of_one_client_does_not_affect_others() {
+    clock::run(async {
+        let backend = Arc::new(ScriptedBackend {
+            bad: vec![11],
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        for number in 0..4 {
+            let records = [10 * number, 10 * number + 1, 10 * number + 2];
+            rig.submit("", logs(records), 3).await.unwrap();
+        }
+
+        rig.run();
+        let stats = rig.drained("").await;
+        let dead = stats.dropped.get("dead_lettered:invalid");
+        assert_eq!((stats.delivered, dead), (11, Some(&1)));
+
+        let attempts: Vec<_> = backend
+            .attempts()
+            .into_iter()
+            .map(|(_, numbers)| numbers)
+            .collect();
+        let expected = [
+            // All four records, then the first two, then the first, ...
+            vec![0, 1, 2, 10, 11, 12, 20, 21, 22, 30, 31, 32],
+            vec![0, 1, 2, 10, 11, 12],
+            vec![0, 1, 2],
+            // ... then the items of the second, which must be invalid, and then the rest.
+            vec![10],
+            vec![11],
+            vec![12],
+            vec![20, 21, 22],
+            vec![30, 31, 32],
+        ];
+        assert_eq!(attempts, expected);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn only_invalid_items_become_dead_letters_and_replay_once() {
+    clock::run(async {
+        let bad = vec![5, 77, 78];
+        let backend = Arc::new(ScriptedBackend {
+            bad: bad.clone(),
+            ..ScriptedBackend::default()
+        });
+        let mut gzip = settings();
+        gzip.codec = Codec::Gzip;
+        let mut rig = DeliveryFixture::new(&backend, gzip.clone());
+        rig.submit("a", logs(0..50), 50).await.unwrap();
+        rig.submit("a", logs(50..100), 50).await.unwrap();
+        rig.submit("b", logs(0..5), 5).await.unwrap();
+        rig.run();
+        let stats = rig.drained("a").await;
+        rig.drained("b").await;
+        let dead = stats.dropped.get("dead_lettered:invalid");
+        assert_eq!((stats.delivered, dead), (97, Some(&3)));
+        assert!(
+            backend.attempts().len() < 40,
+            "{}",
+            backend.attempts().len()
+        );
+
+        let letters = DeadLetters::new(rig.services.wal().clone());
+        let all = DeadLetterSelection::default();
+        let listed = letters.list(&all).await.unwrap();
+        assert_eq!(
+            (listed.len(), &*listed[0].component),
+            (1, "otelcol.exporter.otlp.x")
+        );
+        let items: u64 = listed[0].letters.iter().map(|letter| letter.items).sum();
+        let mut found = Vec::new();
+        for letter in &listed[0].letters {
+            let message = "something in it\\nis bad";
+            assert_eq!((&*letter.reason, &*letter.message), ("invalid", message));
+            assert_eq!(letter.key.tenant.as_str(), "a");
+            found.extend(numbers_in(&letter.plain().unwrap()));
+        }
+        assert_eq!((items, found), (3, bad));
+
+        // The letters survive a restart and are replayed once to a backend that now accepts them.
+        let directory = rig.end().await;
+        let backend = ScriptedBackend::with_verdicts([]);
+        let mut rig = DeliveryFixture::in_folder(directory, &backend, gzip);
+        rig.run();
+        let letters = DeadLetters::new(rig.services.wal().clone());
+        let other = DeadLetterSelection {
+            tenant: Some("b".to_owned()),
+            ..DeadLetterSelection::default()
+        };
+        assert_eq!(
+            letters.replay(&other).await.unwrap(),
+            MovedTotals::default()
+        );
+        let one = letters.list(&all).await.unwrap()[0].letters[1].id();
+        let one = DeadLetterSelection {
+            ids: [one].into(),
+            ..DeadLetterSelection::default()
+        };
+        let first = letters.replay(&one).await;
+        let again = letters.replay(&one).await;
+        assert!(first.unwrap().letters == 1 && again.unwrap().letters == 0);
+        letters.replay(&all).await.unwrap();
+        let stats = rig.drained("a").await;
+        assert_eq!((stats.accepted, stats.delivered), (103, 100));
+        let mut sent: Vec<u64> = backend
+            .attempts()
+            .into_iter()
+            .flat_map(|(_, n)| n)
+            .collect();
+        sent.sort_unstable();
+        assert_eq!(sent, [5, 77, 78]);
+        assert!(letters.list(&all).await.unwrap().is_empty());
+        rig.end().await;
+    });
+}
+
+#[test]
+fn removed_dead_letters_stay_removed() {
+    clock::run(async {
+        let backend = Arc::new(ScriptedBackend {
+            bad: (0..6).collect(),
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        for number in 0..6 {
+            rig.submit("a", logs([number]), 1).await.unwrap();
+        }
+        rig.run();
+        rig.drained("a").await;
+
+        let letters = DeadLetters::new(rig.services.wal().clone());
+        let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
+        let ids: Vec<_> = listed[0].letters.iter().map(DeadLetter::id).collect();
+        assert_eq!(ids.len(), 6);
+
+        let some = DeadLetterSelection {
+            ids: [ids[1].clone(), ids[4].clone()].into(),
+            ..DeadLetterSelection::default()
+        };
+        let moved = MovedTotals {
+            letters: 2,
+            items: 2,
+        };
+        assert_eq!(letters.remove(&some).await.unwrap(), moved);
+
+        let directory = rig.end().await;
+        let rig = DeliveryFixture::in_folder(directory, &backend, settings());
+        let letters = DeadLetters::new(rig.services.wal().clone());
+        let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
+        let mut remaining: Vec<_> = listed[0].letters.iter().map(DeadLetter::id).collect();
+        let mut expected = [&ids[0], &ids[2], &ids[3], &ids[5]].map(String::clone);
+        remaining.sort();
+        expected.sort();
+        assert_eq!(remaining, expected);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn bisection_resumes_after_a_retryable_failure() {
+    clock::run(async {
+        let invalid = || DeliveryVerdict::refused("invalid", "bad");
+        // The request is rejected. Its first half is accepted; the second is retried and then rejected.
+        let backend = ScriptedBackend::with_verdicts([
+            invalid(),
+            DeliveryVerdict::Delivered,
+            busy_verdict(),
+            invalid(),
+            invalid(),
+        ]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("", logs(0..4), 4).await.unwrap();
+        rig.run();
+        let stats = rig.drained("").await;
+        let dead = stats.dropped.get("dead_lettered:invalid");
+        assert_eq!((stats.delivered, dead), (2, Some(&2)));
+        let attempts: Vec<_> = backend.attempts().into_iter().map(|(_, n)| n).collect();
+        let expected = [vec![0, 1, 2, 3], vec![0, 1], vec![2], vec![2], vec![3]];
+        assert_eq!(attempts, expected);
+        rig.end().await;
+    });
 }
 
 #[test]
@@ -745,200 +768,219 @@ fn throttled_stream_does_not_delay_others() {
     });
 }
 
-#[tokio::test(start_paused = true)]
-async fn invalid_credentials_never_drop_data() {
-    let refused = || DeliveryVerdict::Pause {
-        message: "who are you?".into(),
-    };
-    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(refused).take(10));
-    let mut bounded = settings();
-    bounded.retry.max_elapsed = Some(Duration::from_secs(60));
-    let mut rig = DeliveryFixture::new(&backend, bounded);
-    rig.submit("", logs([1]), 1).await.unwrap();
-    rig.run();
-    let stats = rig.drained("").await;
-    assert_eq!((stats.delivered, stats.dropped.len()), (1, 0));
-    assert_eq!(backend.attempts().len(), 11);
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn existing_queue_is_delivered_when_queueing_is_disabled() {
-    let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
-    rig.submit("a", logs([1]), 1).await.unwrap();
-    let directory = {
-        rig.run();
-        rig.stop.cancel();
-        rig.end().await
-    };
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut direct = settings();
-    direct.queue = None;
-    let mut rig = DeliveryFixture::in_folder(directory, &backend, direct);
-    rig.run();
-    rig.drained("a").await;
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn data_is_dropped_only_if_retry_settings_allow() {
-    let endless =
-        || ScriptedBackend::with_verdicts(std::iter::repeat_with(busy_verdict).take(10_000));
-    let mut bounded = settings();
-    bounded.retry.max_elapsed = Some(Duration::from_secs(60));
-    let mut once = settings();
-    once.retry.enabled = false;
-    for (settings, reason) in [(bounded, "max_elapsed_time"), (once, "retry_disabled")] {
-        let mut rig = DeliveryFixture::new(&endless(), settings);
+#[test]
+fn invalid_credentials_never_drop_data() {
+    clock::run(async {
+        let refused = || DeliveryVerdict::Pause {
+            message: "who are you?".into(),
+        };
+        let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(refused).take(10));
+        let mut bounded = settings();
+        bounded.retry.max_elapsed = Some(Duration::from_secs(60));
+        let mut rig = DeliveryFixture::new(&backend, bounded);
         rig.submit("", logs([1]), 1).await.unwrap();
         rig.run();
         let stats = rig.drained("").await;
-        assert_eq!(stats.dropped.get(reason), Some(&1), "{stats:?}");
+        assert_eq!((stats.delivered, stats.dropped.len()), (1, 0));
+        assert_eq!(backend.attempts().len(), 11);
         rig.end().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn failing_tenant_does_not_block_others() {
-    let backend = Arc::new(ScriptedBackend {
-        refuses: "noisy",
-        ..ScriptedBackend::default()
     });
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.run();
-    rig.submit("noisy", logs([1]), 1).await.unwrap();
-    while backend.attempts().is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    for number in 0..5 {
-        rig.submit("quiet", logs([number]), 1).await.unwrap();
-    }
-    rig.drained("quiet").await;
-    assert_eq!(rig.stats("noisy").items, 1);
-    rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn queued_data_survives_a_restart() {
-    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(busy_verdict).take(1000));
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.run();
-    rig.submit("a", logs([7, 8]), 2).await.unwrap();
-    while backend.attempts().is_empty() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    let directory = rig.end().await;
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut rig = DeliveryFixture::in_folder(directory, &backend, settings());
-    assert_eq!(rig.stats("a").items, 2);
-    rig.run();
-    rig.drained("a").await;
-    assert_eq!(backend.attempts(), [("a".to_owned(), vec![7, 8])]);
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn full_queue_applies_backpressure() {
-    let mut bounded = settings();
-    bounded.queue.as_mut().unwrap().size = QueueSize::Requests(2);
-    let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), bounded);
-    for number in 0..2 {
-        rig.submit("", logs([number]), 1).await.unwrap();
-    }
-    let refusal = rig.submit("", logs([2]), 1).await.unwrap_err();
-    assert!(refusal.is_retryable());
-    assert_eq!(refusal.reason, "queue_full");
-    rig.run();
-    rig.drained("").await;
-    rig.submit("", logs([2]), 1).await.unwrap();
-    assert_eq!(rig.drained("").await.delivered, 3);
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn without_a_queue_the_client_gets_the_backend_response() {
-    let wait = Duration::from_secs(9);
-    let backend = ScriptedBackend::with_verdicts([
-        DeliveryVerdict::Delivered,
-        DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy"),
-        DeliveryVerdict::refused("invalid", "bad"),
-    ]);
-    let mut direct = settings();
-    direct.queue = None;
-    direct.codec = Codec::Gzip;
-    let rig = DeliveryFixture::new(&backend, direct);
-    rig.submit("", logs([1]), 1).await.unwrap();
-    let busy = rig.submit("", logs([2]), 1).await.unwrap_err();
-    assert_eq!(busy.kind, RefusalKind::Unavailable { retry_after: wait });
-    let bad = rig.submit("", logs([3]), 1).await.unwrap_err();
-    assert_eq!((bad.kind, &*bad.message), (RefusalKind::Invalid, "bad"));
-    let requests = backend.requests.lock().clone();
-    assert!(
-        requests
-            .iter()
-            .all(|request| request.frame.codec == Codec::Gzip)
-    );
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn frame_in_the_destination_codec_is_not_recompressed() {
-    let mut gzip = settings();
-    gzip.codec = Codec::Gzip;
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut rig = DeliveryFixture::new(&backend, gzip);
-    let plain = logs(0..5);
-    let bytes = Codec::Gzip.compress_at(&plain, 9);
-    let frame = crate::batch::OtlpFrame {
-        codec: Codec::Gzip,
-        bytes,
-        plain_length: plain.len() as u64,
-    };
-    let payload = Payload::Otlp(OtlpPayload::new(Signal::Logs, 5, frame.clone(), None));
-    let batch = Batch {
-        context: BatchContext::default(),
-        payload,
-    };
-    Intake::new(&rig.ctx)
-        .submit(&*rig.sender, batch)
-        .await
-        .unwrap();
-    rig.run();
-    rig.drained("").await;
-    assert_eq!(backend.requests.lock()[0].frame, frame);
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn waiting_for_a_permit_loses_no_record() {
-    // Three consumers share two permits and merge nothing, so building a request is often cancelled
-    // while it holds a record.
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut narrow = settings();
-    narrow.queue.as_mut().unwrap().consumers = 2;
-    let mut rig = DeliveryFixture::new(&backend, narrow);
-    let tenants = ["a", "b", "c"];
-    for number in 0..300 {
-        let merging = Some(MergeSettings {
-            items: 9,
-            items_max: 1,
-            wait_milliseconds: 0,
-        });
-        let context = BatchContext {
-            merging,
-            ..BatchContext::default()
+#[test]
+fn existing_queue_is_delivered_when_queueing_is_disabled() {
+    clock::run(async {
+        let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
+        rig.submit("a", logs([1]), 1).await.unwrap();
+        let directory = {
+            rig.run();
+            rig.stop.cancel();
+            rig.end().await
         };
-        let tenant = tenants[number as usize % 3];
-        rig.submit_with(context, tenant, logs([number]), 1)
+        let backend = ScriptedBackend::with_verdicts([]);
+        let mut direct = settings();
+        direct.queue = None;
+        let mut rig = DeliveryFixture::in_folder(directory, &backend, direct);
+        rig.run();
+        rig.drained("a").await;
+        rig.end().await;
+    });
+}
+
+#[test]
+fn data_is_dropped_only_if_retry_settings_allow() {
+    clock::run(async {
+        let endless =
+            || ScriptedBackend::with_verdicts(std::iter::repeat_with(busy_verdict).take(10_000));
+        let mut bounded = settings();
+        bounded.retry.max_elapsed = Some(Duration::from_secs(60));
+        let mut once = settings();
+        once.retry.enabled = false;
+        for (settings, reason) in [(bounded, "max_elapsed_time"), (once, "retry_disabled")] {
+            let mut rig = DeliveryFixture::new(&endless(), settings);
+            rig.submit("", logs([1]), 1).await.unwrap();
+            rig.run();
+            let stats = rig.drained("").await;
+            assert_eq!(stats.dropped.get(reason), Some(&1), "{stats:?}");
+            rig.end().await;
+        }
+    });
+}
+
+#[test]
+fn failing_tenant_does_not_block_others() {
+    clock::run(async {
+        let backend = Arc::new(ScriptedBackend {
+            refuses: "noisy",
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.run();
+        rig.submit("noisy", logs([1]), 1).await.unwrap();
+        while backend.attempts().is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        for number in 0..5 {
+            rig.submit("quiet", logs([number]), 1).await.unwrap();
+        }
+        rig.drained("quiet").await;
+        assert_eq!(rig.stats("noisy").items, 1);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn queued_data_survives_a_restart() {
+    clock::run(async {
+        let backend =
+            ScriptedBackend::with_verdicts(std::iter::repeat_with(busy_verdict).take(1000));
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.run();
+        rig.submit("a", logs([7, 8]), 2).await.unwrap();
+        while backend.attempts().is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let directory = rig.end().await;
+        let backend = ScriptedBackend::with_verdicts([]);
+        let mut rig = DeliveryFixture::in_folder(directory, &backend, settings());
+        assert_eq!(rig.stats("a").items, 2);
+        rig.run();
+        rig.drained("a").await;
+        assert_eq!(backend.attempts(), [("a".to_owned(), vec![7, 8])]);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn full_queue_applies_backpressure() {
+    clock::run(async {
+        let mut bounded = settings();
+        bounded.queue.as_mut().unwrap().size = QueueSize::Requests(2);
+        let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), bounded);
+        for number in 0..2 {
+            rig.submit("", logs([number]), 1).await.unwrap();
+        }
+        let refusal = rig.submit("", logs([2]), 1).await.unwrap_err();
+        assert!(refusal.is_retryable());
+        assert_eq!(refusal.reason, "queue_full");
+        rig.run();
+        rig.drained("").await;
+        rig.submit("", logs([2]), 1).await.unwrap();
+        assert_eq!(rig.drained("").await.delivered, 3);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn without_a_queue_the_client_gets_the_backend_response() {
+    clock::run(async {
+        let wait = Duration::from_secs(9);
+        let backend = ScriptedBackend::with_verdicts([
+            DeliveryVerdict::Delivered,
+            DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy"),
+            DeliveryVerdict::refused("invalid", "bad"),
+        ]);
+        let mut direct = settings();
+        direct.queue = None;
+        direct.codec = Codec::Gzip;
+        let rig = DeliveryFixture::new(&backend, direct);
+        rig.submit("", logs([1]), 1).await.unwrap();
+        let busy = rig.submit("", logs([2]), 1).await.unwrap_err();
+        assert_eq!(busy.kind, RefusalKind::Unavailable { retry_after: wait });
+        let bad = rig.submit("", logs([3]), 1).await.unwrap_err();
+        assert_eq!((bad.kind, &*bad.message), (RefusalKind::Invalid, "bad"));
+        let requests = backend.requests.lock().clone();
+        assert!(
+            requests
+                .iter()
+                .all(|request| request.frame.codec == Codec::Gzip)
+        );
+        rig.end().await;
+    });
+}
+
+#[test]
+fn frame_in_the_destination_codec_is_not_recompressed() {
+    clock::run(async {
+        let mut gzip = settings();
+        gzip.codec = Codec::Gzip;
+        let backend = ScriptedBackend::with_verdicts([]);
+        let mut rig = DeliveryFixture::new(&backend, gzip);
+        let plain = logs(0..5);
+        let bytes = Codec::Gzip.compress_at(&plain, 9);
+        let frame = crate::batch::OtlpFrame {
+            codec: Codec::Gzip,
+            bytes,
+            plain_length: plain.len() as u64,
+        };
+        let payload = Payload::Otlp(OtlpPayload::new(Signal::Logs, 5, frame.clone(), None));
+        let batch = Batch {
+            context: BatchContext::default(),
+            payload,
+        };
+        Intake::new(&rig.ctx)
+            .submit(&*rig.sender, batch)
             .await
             .unwrap();
-    }
-    rig.run();
-    for tenant in tenants {
-        let stats = rig.drained(tenant).await;
-        assert_eq!((stats.accepted, stats.delivered), (100, 100));
-    }
-    rig.end().await;
+        rig.run();
+        rig.drained("").await;
+        assert_eq!(backend.requests.lock()[0].frame, frame);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn waiting_for_a_permit_loses_no_record() {
+    clock::run(async {
+        // Three consumers share two permits and merge nothing, so building a request is often cancelled
+        // while it holds a record.
+        let backend = ScriptedBackend::with_verdicts([]);
+        let mut narrow = settings();
+        narrow.queue.as_mut().unwrap().consumers = 2;
+        let mut rig = DeliveryFixture::new(&backend, narrow);
+        let tenants = ["a", "b", "c"];
+        for number in 0..300 {
+            let merging = Some(MergeSettings {
+                items: 9,
+                items_max: 1,
+                wait_milliseconds: 0,
+            });
+            let context = BatchContext {
+                merging,
+                ..BatchContext::default()
+            };
+            let tenant = tenants[number as usize % 3];
+            rig.submit_with(context, tenant, logs([number]), 1)
+                .await
+                .unwrap();
+        }
+        rig.run();
+        for tenant in tenants {
+            let stats = rig.drained(tenant).await;
+            assert_eq!((stats.accepted, stats.delivered), (100, 100));
+        }
+        rig.end().await;
+    });
 }
 
 #[tokio::test]

@@ -204,87 +204,93 @@ fn new_data_passes_a_backlog_and_both_survive_a_restart() {
     });
 }
 
-#[tokio::test(start_paused = true)]
-async fn manual_pause_survives_a_restart() {
-    const HOUR: Duration = Duration::from_secs(3600);
-    let destination = "otelcol.exporter.otlp.x";
-    let mut settings = settings();
-    settings.retry.max_elapsed = Some(HOUR / 2);
-    let backend = ScriptedBackend::with_verdicts([]);
-    backend.down.store(true, Ordering::Relaxed);
-    let mut rig = DeliveryFixture::new(&backend, settings.clone());
-    rig.services.set_storage(rig.folder.path().to_owned());
-    rig.submit("a", logs([1]), 1).await.unwrap();
-    rig.run();
-    until("it is tried", || !backend.attempts().is_empty()).await;
-    let ledger = rig.services.ledger().clone();
-    ledger.pause(destination).unwrap();
-    rig.submit("a", logs([2]), 1).await.unwrap();
-    tokio::time::sleep(HOUR).await;
-    assert_eq!(backend.attempts().len(), 1);
-    let account = ledger.accounts().pop().unwrap().backlog.unwrap();
-    assert!(account.pause.is_some() && account.last_failure.is_none());
+#[test]
+fn manual_pause_survives_a_restart() {
+    clock::run(async {
+        const HOUR: Duration = Duration::from_secs(3600);
+        let destination = "otelcol.exporter.otlp.x";
+        let mut settings = settings();
+        settings.retry.max_elapsed = Some(HOUR / 2);
+        let backend = ScriptedBackend::with_verdicts([]);
+        backend.down.store(true, Ordering::Relaxed);
+        let mut rig = DeliveryFixture::new(&backend, settings.clone());
+        rig.services.set_storage(rig.folder.path().to_owned());
+        rig.submit("a", logs([1]), 1).await.unwrap();
+        rig.run();
+        until("it is tried", || !backend.attempts().is_empty()).await;
+        let ledger = rig.services.ledger().clone();
+        ledger.pause(destination).unwrap();
+        rig.submit("a", logs([2]), 1).await.unwrap();
+        tokio::time::sleep(HOUR).await;
+        assert_eq!(backend.attempts().len(), 1);
+        let account = ledger.accounts().pop().unwrap().backlog.unwrap();
+        assert!(account.pause.is_some() && account.last_failure.is_none());
 
-    // The paused hour does not count towards `max_elapsed_time`.
-    ledger.resume(destination).unwrap();
-    until("it is tried again", || backend.attempts().len() > 2).await;
-    ledger.pause(destination).unwrap();
-    backend.down.store(false, Ordering::Relaxed);
-    drop(ledger);
-    let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
-    rig.services.set_storage(rig.folder.path().to_owned());
-    let attempts = backend.attempts().len();
-    rig.run();
-    rig.submit("b", logs([3]), 1).await.unwrap();
-    tokio::time::sleep(HOUR).await;
-    assert_eq!(backend.attempts().len(), attempts);
-    assert_eq!(rig.stats("a").items, 2);
+        // The paused hour does not count towards `max_elapsed_time`.
+        ledger.resume(destination).unwrap();
+        until("it is tried again", || backend.attempts().len() > 2).await;
+        ledger.pause(destination).unwrap();
+        backend.down.store(false, Ordering::Relaxed);
+        drop(ledger);
+        let mut rig = DeliveryFixture::in_folder(rig.end().await, &backend, settings);
+        rig.services.set_storage(rig.folder.path().to_owned());
+        let attempts = backend.attempts().len();
+        rig.run();
+        rig.submit("b", logs([3]), 1).await.unwrap();
+        tokio::time::sleep(HOUR).await;
+        assert_eq!(backend.attempts().len(), attempts);
+        assert_eq!(rig.stats("a").items, 2);
 
-    rig.services.ledger().resume(destination).unwrap();
-    assert_eq!(rig.drained("a").await.delivered, 2);
-    assert_eq!(rig.drained("b").await.delivered, 1);
-    let mut stored = backend.taken();
-    stored.sort_unstable();
-    assert_eq!(stored, [1, 2, 3]);
-    rig.end().await;
+        rig.services.ledger().resume(destination).unwrap();
+        assert_eq!(rig.drained("a").await.delivered, 2);
+        assert_eq!(rig.drained("b").await.delivered, 1);
+        let mut stored = backend.taken();
+        stored.sort_unstable();
+        assert_eq!(stored, [1, 2, 3]);
+        rig.end().await;
+    });
 }
 
-#[tokio::test(start_paused = true)]
-async fn new_data_waits_when_order_is_required() {
-    let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
-    // Either the configuration requires order, or Loki would reject the backlog as too far behind.
-    for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
+#[test]
+fn new_data_waits_when_order_is_required() {
+    clock::run(async {
+        let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
+        // Either the configuration requires order, or Loki would reject the backlog as too far behind.
+        for (settings, age) in [(in_order(4), minutes(5)), (settings(), minutes(40))] {
+            let backend = ScriptedBackend::with_verdicts([]);
+            let mut rig = DeliveryFixture::new(&backend, settings);
+            pile_up(rig.services.wal(), NAME, 0..1100, age).await;
+            rig.run();
+            until("it flows", || backend.taken().len() > 20).await;
+            rig.submit_with(unmerged_context(), "a", logs([9999]), 1)
+                .await
+                .unwrap();
+            rig.drained("a").await;
+            let stored = backend.taken();
+            let last = stored.iter().position(|number| *number == 9999).unwrap();
+            assert!(last + 4 >= stored.len(), "{last} of {}", stored.len());
+            assert!(rig.services.wal().find_queue(SECOND).is_none());
+            rig.end().await;
+        }
+    });
+}
+
+#[test]
+fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
+    clock::run(async {
         let backend = ScriptedBackend::with_verdicts([]);
-        let mut rig = DeliveryFixture::new(&backend, settings);
-        pile_up(rig.services.wal(), NAME, 0..1100, age).await;
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        let wal = rig.services.wal().clone();
+        pile_up(&wal, NAME, 0..100, Duration::from_secs(50 * 60)).await;
+        pile_up(&wal, SECOND, 100..110, Duration::ZERO).await;
         rig.run();
-        until("it flows", || backend.taken().len() > 20).await;
-        rig.submit_with(unmerged_context(), "a", logs([9999]), 1)
-            .await
-            .unwrap();
         rig.drained("a").await;
         let stored = backend.taken();
-        let last = stored.iter().position(|number| *number == 9999).unwrap();
-        assert!(last + 4 >= stored.len(), "{last} of {}", stored.len());
-        assert!(rig.services.wal().find_queue(SECOND).is_none());
+        let fresh = stored.iter().position(|number| *number >= 100).unwrap();
+        assert!(fresh >= 100, "{stored:?}");
+        drop(wal);
         rig.end().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn fresh_logs_wait_when_the_backlog_would_become_too_old() {
-    let backend = ScriptedBackend::with_verdicts([]);
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    let wal = rig.services.wal().clone();
-    pile_up(&wal, NAME, 0..100, Duration::from_secs(50 * 60)).await;
-    pile_up(&wal, SECOND, 100..110, Duration::ZERO).await;
-    rig.run();
-    rig.drained("a").await;
-    let stored = backend.taken();
-    let fresh = stored.iter().position(|number| *number >= 100).unwrap();
-    assert!(fresh >= 100, "{stored:?}");
-    drop(wal);
-    rig.end().await;
+    });
 }
 
 #[tokio::test]
@@ -432,49 +438,53 @@ fn copy_wal_files(from: &std::path::Path, to: &std::path::Path) {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn request_that_keeps_failing_is_split() {
-    // Like a rate limit's burst or a timeout, the error does not mention the size.
-    let backend = Arc::new(ScriptedBackend {
-        busy_above: 300,
-        ..ScriptedBackend::default()
+#[test]
+fn request_that_keeps_failing_is_split() {
+    clock::run(async {
+        // Like a rate limit's burst or a timeout, the error does not mention the size.
+        let backend = Arc::new(ScriptedBackend {
+            busy_above: 300,
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        let record = |number| LogRecord {
+            time_unix_nano: number,
+            severity_text: "x".repeat(1000),
+            ..LogRecord::default()
+        };
+        let scope_logs = vec![ScopeLogs {
+            log_records: (0..1000).map(record).collect(),
+            ..ScopeLogs::default()
+        }];
+        let resource_logs = vec![ResourceLogs {
+            scope_logs,
+            ..ResourceLogs::default()
+        }];
+        let body = ExportLogsServiceRequest { resource_logs };
+        rig.submit("a", body.encode_to_vec().into(), 1000)
+            .await
+            .unwrap();
+        rig.run();
+        let stats = rig.drained("a").await;
+        assert_eq!((stats.delivered, stats.dropped.len()), (1000, 0));
+        assert_eq!(backend.taken(), (0..1000).collect::<Vec<_>>());
+        rig.end().await;
     });
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    let record = |number| LogRecord {
-        time_unix_nano: number,
-        severity_text: "x".repeat(1000),
-        ..LogRecord::default()
-    };
-    let scope_logs = vec![ScopeLogs {
-        log_records: (0..1000).map(record).collect(),
-        ..ScopeLogs::default()
-    }];
-    let resource_logs = vec![ResourceLogs {
-        scope_logs,
-        ..ResourceLogs::default()
-    }];
-    let body = ExportLogsServiceRequest { resource_logs };
-    rig.submit("a", body.encode_to_vec().into(), 1000)
-        .await
-        .unwrap();
-    rig.run();
-    let stats = rig.drained("a").await;
-    assert_eq!((stats.delivered, stats.dropped.len()), (1000, 0));
-    assert_eq!(backend.taken(), (0..1000).collect::<Vec<_>>());
-    rig.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn zero_retry_after_still_backs_off() {
-    let now = || DeliveryVerdict::retry(RetryCause::Busy, Some(Duration::ZERO), "at once");
-    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(now).take(10));
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    rig.submit("a", logs([1]), 1).await.unwrap();
-    let start = tokio::time::Instant::now();
-    rig.run();
-    rig.drained("a").await;
-    assert!(start.elapsed() > Duration::from_secs(60));
-    rig.end().await;
+#[test]
+fn zero_retry_after_still_backs_off() {
+    clock::run(async {
+        let now = || DeliveryVerdict::retry(RetryCause::Busy, Some(Duration::ZERO), "at once");
+        let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(now).take(10));
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("a", logs([1]), 1).await.unwrap();
+        let start = tokio::time::Instant::now();
+        rig.run();
+        rig.drained("a").await;
+        assert!(start.elapsed() > Duration::from_secs(60));
+        rig.end().await;
+    });
 }
 
 #[test]
@@ -513,60 +523,64 @@ fn failing_item_is_parked_and_the_others_delivered() {
     });
 }
 
-#[tokio::test(start_paused = true)]
-async fn backend_that_fails_everything_loses_nothing() {
-    let failed = || DeliveryVerdict::Failed {
-        after: None,
-        message: "HTTP status 500".into(),
-    };
-    let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(failed).take(40));
-    let mut rig = DeliveryFixture::new(&backend, settings());
-    for number in 0..30 {
-        rig.submit_with(unmerged_context(), "a", logs([number]), 1)
-            .await
-            .unwrap();
-    }
-    rig.run();
-    let stats = rig.drained("a").await;
-    assert_eq!((stats.delivered, stats.dropped.len()), (30, 0), "{stats:?}");
-    assert!(backend.attempts().len() >= 70);
-    rig.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn duplicate_after_a_lost_response_is_kept_as_replayed() {
-    // The classification that a metrics backend's message would get.
-    let stale = |message: &str| {
-        DeliveryVerdict::Refused(Rejection {
-            reason: "invalid",
-            message: message.into(),
-            cause: if message.contains("order") {
-                RejectionCause::Stale
-            } else {
-                RejectionCause::Item
-            },
-            ..Rejection::default()
-        })
-    };
-    let no_response = || DeliveryVerdict::Unanswered {
-        after: None,
-        message: "no answer".into(),
-    };
-
-    for (message, outcome) in [
-        ("out of order sample", "dead_lettered:replayed"),
-        ("label name too long", "dead_lettered:invalid"),
-    ] {
-        let backend = Arc::new(ScriptedBackend {
-            verdicts: Mutex::new([no_response()].into()),
-            duplicate_verdict: Some(stale(message)),
-            ..ScriptedBackend::default()
-        });
+#[test]
+fn backend_that_fails_everything_loses_nothing() {
+    clock::run(async {
+        let failed = || DeliveryVerdict::Failed {
+            after: None,
+            message: "HTTP status 500".into(),
+        };
+        let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(failed).take(40));
         let mut rig = DeliveryFixture::new(&backend, settings());
-        rig.submit("a", logs([1]), 1).await.unwrap();
+        for number in 0..30 {
+            rig.submit_with(unmerged_context(), "a", logs([number]), 1)
+                .await
+                .unwrap();
+        }
         rig.run();
         let stats = rig.drained("a").await;
-        assert_eq!(stats.dropped.get(outcome), Some(&1), "{message}: {stats:?}");
+        assert_eq!((stats.delivered, stats.dropped.len()), (30, 0), "{stats:?}");
+        assert!(backend.attempts().len() >= 70);
         rig.end().await;
-    }
+    });
+}
+
+#[test]
+fn duplicate_after_a_lost_response_is_kept_as_replayed() {
+    clock::run(async {
+        // The classification that a metrics backend's message would get.
+        let stale = |message: &str| {
+            DeliveryVerdict::Refused(Rejection {
+                reason: "invalid",
+                message: message.into(),
+                cause: if message.contains("order") {
+                    RejectionCause::Stale
+                } else {
+                    RejectionCause::Item
+                },
+                ..Rejection::default()
+            })
+        };
+        let no_response = || DeliveryVerdict::Unanswered {
+            after: None,
+            message: "no answer".into(),
+        };
+
+        for (message, outcome) in [
+            ("out of order sample", "dead_lettered:replayed"),
+            ("label name too long", "dead_lettered:invalid"),
+        ] {
+            let backend = Arc::new(ScriptedBackend {
+                verdicts: Mutex::new([no_response()].into()),
+                duplicate_verdict: Some(stale(message)),
+                ..ScriptedBackend::default()
+            });
+            let mut rig = DeliveryFixture::new(&backend, settings());
+            rig.submit("a", logs([1]), 1).await.unwrap();
+            rig.run();
+            let stats = rig.drained("a").await;
+            assert_eq!(stats.dropped.get(outcome), Some(&1), "{message}: {stats:?}");
+            rig.end().await;
+        }
+    });
 }
