@@ -15,7 +15,7 @@ use super::{BudgetExhausted, Codec, CodecError};
 /// A buffer of this size ends a zstd block, so that the next one gets its own entropy tables.
 const BLOCK_MIN: usize = 256;
 
-/// For small inputs, zstd's default allows shorter matches. Those occur by chance in numbers and
+/// For small inputs, zstd's default allows shorter matches. Those occur at random in numbers and
 /// IDs, and cost more bytes than they save.
 const MATCH_LENGTH_MIN: u32 = 5;
 
