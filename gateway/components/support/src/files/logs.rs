@@ -57,8 +57,8 @@ pub struct TailedFiles<S: TailSource> {
     /// The files known to the tailers of each rank.
     known: Vec<Arc<FileRegistry>>,
     /// Recently active files, which are polled most often.
-    lively: Vec<TailedFile<S::Lines>>,
-    quiet: Vec<TailedFile<S::Lines>>,
+    active: Vec<TailedFile<S::Lines>>,
+    idle: Vec<TailedFile<S::Lines>>,
     /// Files being read. A task returns `None` for a file that it closed.
     reading: JoinSet<(TailerKey, Option<TailedFile<S::Lines>>)>,
     next_poll: Instant,
@@ -76,8 +76,8 @@ impl<S: TailSource> TailedFiles<S> {
             old_before: None,
             skipped: BTreeSet::new(),
             known: Vec::new(),
-            lively: Vec::new(),
-            quiet: Vec::new(),
+            active: Vec::new(),
+            idle: Vec::new(),
             reading: JoinSet::new(),
             next_poll: now,
             next_quiet_poll: now,
@@ -102,7 +102,7 @@ impl<S: TailSource> TailedFiles<S> {
         });
         self.skipped.retain(|key| self.wanted.contains_key(key));
         let mut left = Vec::new();
-        for tails in [&mut self.lively, &mut self.quiet] {
+        for tails in [&mut self.active, &mut self.idle] {
             let is_gone = |tail: &mut TailedFile<S::Lines>| {
                 self.wanted.get(&tail.key) != self.running.get(&tail.key)
             };
@@ -222,7 +222,7 @@ impl<S: TailSource> TailedFiles<S> {
 
         let opened = engine::task::run_blocking(open).await;
         let opened = opened.context("failed to open files")?;
-        opened.into_iter().for_each(|tail| self.sort(tail));
+        opened.into_iter().for_each(|tail| self.schedule(tail));
         self.count();
         Ok(())
     }
@@ -257,7 +257,7 @@ impl<S: TailSource> TailedFiles<S> {
                 () = sleep_until(self.next_poll) => return,
                 Some(read) = self.reading.join_next() => match read {
                     Ok((_, Some(tail))) => {
-                        if self.wanted.get(&tail.key) == self.running.get(&tail.key) { self.sort(tail) } else { self.leave(tail) }
+                        if self.wanted.get(&tail.key) == self.running.get(&tail.key) { self.schedule(tail) } else { self.leave(tail) }
                     }
                     Ok((key, None)) => {
                         self.running.remove(&key);
@@ -285,10 +285,10 @@ impl<S: TailSource> TailedFiles<S> {
             self.begin().await?;
         }
         let started = Instant::now();
-        let mut tails = std::mem::take(&mut self.lively);
+        let mut tails = std::mem::take(&mut self.active);
         let is_quiet_turn = self.next_quiet_poll <= started;
         if is_quiet_turn {
-            tails.append(&mut self.quiet);
+            tails.append(&mut self.idle);
         }
         let look = move || {
             let now = clock::nanoseconds();
@@ -297,7 +297,7 @@ impl<S: TailSource> TailedFiles<S> {
         };
         let tails = engine::task::run_blocking(look).await;
         let tails = tails.context("failed to poll files")?;
-        tails.into_iter().for_each(|tail| self.sort(tail));
+        tails.into_iter().for_each(|tail| self.schedule(tail));
 
         let [shortest, longest] = self.source.work().pauses;
         let ended = Instant::now();
@@ -311,7 +311,7 @@ impl<S: TailSource> TailedFiles<S> {
     }
 
     /// Starts reading a file, or files it as active or idle.
-    fn sort(&mut self, mut tail: TailedFile<S::Lines>) {
+    fn schedule(&mut self, mut tail: TailedFile<S::Lines>) {
         if tail.is_due {
             tail.is_due = false;
             let source = self.source.clone();
@@ -323,9 +323,9 @@ impl<S: TailSource> TailedFiles<S> {
                 (tail.key.clone(), Some(tail))
             });
         } else if tail.is_active() {
-            self.lively.push(tail);
+            self.active.push(tail);
         } else {
-            self.quiet.push(tail);
+            self.idle.push(tail);
         }
     }
 
@@ -351,8 +351,8 @@ impl<S: TailSource> TailedFiles<S> {
     #[boxed]
     pub async fn drain(&mut self) {
         self.wanted.clear();
-        let mut idle = std::mem::take(&mut self.lively);
-        idle.append(&mut self.quiet);
+        let mut idle = std::mem::take(&mut self.active);
+        idle.append(&mut self.idle);
         idle.into_iter().for_each(|tail| self.leave(tail));
 
         while let Some(read) = self.reading.join_next().await {
