@@ -304,3 +304,31 @@ async fn parse_failures_are_logged_once_and_keep_the_lines() {
     }
     gateway.kill().await.unwrap();
 }
+
+#[tokio::test]
+async fn each_component_logs_its_own_parse_failures() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_loki, address) = Loki::start().await;
+    let path = directory.path().join("0.log");
+    append_text(&path, "plain text\n");
+    let source = file_source(&path).replace("process.blocks", "process.first");
+    let pipeline = render_config(&address, &source, "stage.docker { }");
+    let configuration = format!(
+        r#"{pipeline}
+        loki.process "first" {{
+            forward_to = [loki.process.blocks.receiver]
+            stage.docker {{ }}
+        }}
+        logging {{ level = "debug" }}"#
+    );
+
+    let gateway = Gateway::start(directory.path(), &configuration, &[])
+        .await
+        .unwrap();
+    for component in ["loki.process.first", "loki.process.blocks"] {
+        let is_failure = |line: &str| line.contains("failed to parse") && line.contains(component);
+        let is_logged = wait_until(async || gateway.log().lines().any(is_failure)).await;
+        assert!(is_logged, "{component}: {}", gateway.log());
+    }
+    gateway.kill().await.unwrap();
+}

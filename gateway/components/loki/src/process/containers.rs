@@ -11,7 +11,7 @@ use support::{ArgumentError, time};
 
 use super::{
     line::PipelineLine,
-    parse_failure::log_parse_failure,
+    parse_failure::ParseFailureLog,
     stage::{PipelinePass, PipelineStage, StageBuilder},
 };
 
@@ -33,8 +33,11 @@ pub(super) fn is_part(line: &str) -> bool {
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct DockerStage {}
 
-/// `stage.docker`, with its index among the joining stages.
-pub(super) struct DockerDecoder(usize);
+pub(super) struct DockerDecoder {
+    failures: ParseFailureLog,
+    /// The index among the joining stages.
+    stage_index: usize,
+}
 
 #[derive(Deserialize)]
 struct DockerLine {
@@ -56,17 +59,21 @@ fn parse_docker_line(line: &str) -> Option<DockerLine> {
 
 impl DockerStage {
     pub(super) fn build(&self, builder: &mut StageBuilder) -> DockerDecoder {
-        DockerDecoder(builder.joins())
+        DockerDecoder {
+            failures: builder.failure_log(),
+            stage_index: builder.joins(),
+        }
     }
 }
 
 impl PipelineStage for DockerDecoder {
     fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
-        let mut blocks = pass.blocks(self.0);
+        let mut blocks = pass.blocks(self.stage_index);
         for mut line in lines {
             let Some(parsed) = parse_docker_line(&line.entry.line) else {
-                log_parse_failure("stage.docker", "expected Docker's JSON log format");
+                self.failures
+                    .log("stage.docker", "expected Docker's JSON log format");
                 out.push(line);
                 continue;
             };
@@ -124,6 +131,7 @@ pub struct CriStage {
 
 /// `stage.cri`, with its metrics.
 pub(super) struct CriDecoder {
+    failures: ParseFailureLog,
     number: usize,
     bytes_max: Option<usize>,
     lines_max: usize,
@@ -145,6 +153,7 @@ impl CriStage {
     pub(super) fn build(&self, builder: &mut StageBuilder) -> CriDecoder {
         let bytes_max = usize::try_from(self.max_partial_line_size).unwrap_or(usize::MAX);
         CriDecoder {
+            failures: builder.failure_log(),
             number: builder.joins(),
             bytes_max: self.max_partial_line_size_truncate.then_some(bytes_max),
             lines_max: usize::try_from(self.max_partial_lines).unwrap_or(usize::MAX),
@@ -186,7 +195,8 @@ impl PipelineStage for CriDecoder {
         for mut line in lines {
             let text = std::mem::take(&mut line.entry.line);
             let Some((stamp, stream, is_part, content)) = parse_cri_line(&text) else {
-                log_parse_failure("stage.cri", "expected the CRI log format");
+                self.failures
+                    .log("stage.cri", "expected the CRI log format");
                 line.entry.line = text;
                 out.push(line);
                 continue;

@@ -8,7 +8,7 @@ use support::ArgumentError;
 
 use super::{
     line::PipelineLine,
-    parse_failure::log_parse_failure,
+    parse_failure::ParseFailureLog,
     stage::{LineStage, PipelinePass, PipelineStage},
 };
 
@@ -46,6 +46,13 @@ pub struct SplitJsonStage {
 }
 
 impl SplitJsonStage {
+    pub(super) fn build(&self, failures: ParseFailureLog) -> JsonSplitter {
+        JsonSplitter {
+            failures,
+            source: self.source.clone(),
+        }
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         match self.source.as_deref() {
             Some("") => Err(ArgumentError::new("source", "must not be empty")),
@@ -75,14 +82,20 @@ fn raw_array_items(text: &str) -> Option<Vec<String>> {
     }
 }
 
-impl PipelineStage for SplitJsonStage {
+pub(super) struct JsonSplitter {
+    failures: ParseFailureLog,
+    source: Option<String>,
+}
+
+impl PipelineStage for JsonSplitter {
     fn run(&self, lines: Vec<PipelineLine>, pass: &mut PipelinePass<'_>) -> Vec<PipelineLine> {
         let mut out = Vec::with_capacity(lines.len());
         for mut line in lines {
             let items: Option<Vec<String>> = line.text(self.source.as_deref()).and_then(|text| {
                 // Counting allocates nothing, because the elements have no size.
                 let Ok(elements) = serde_json::from_str::<Vec<IgnoredAny>>(&text) else {
-                    log_parse_failure("stage.split_json", "expected a JSON array");
+                    self.failures
+                        .log("stage.split_json", "expected a JSON array");
                     return None;
                 };
                 let bytes = elements.len() * line.header_size();

@@ -11,7 +11,7 @@ use support::ArgumentError;
 use super::{
     jmespath::JmesPath,
     line::{ExtractedValue, PipelineLine},
-    parse_failure::log_parse_failure,
+    parse_failure::ParseFailureLog,
     stage::{LineStage, compile_regex},
 };
 
@@ -36,6 +36,7 @@ pub struct JsonStage {
 }
 
 pub(super) struct JsonExtractor {
+    failures: ParseFailureLog,
     drop_malformed: bool,
     expressions: Vec<(String, JmesPath)>,
     regex: Option<Regex>,
@@ -51,7 +52,7 @@ impl JsonStage {
             return Err(ArgumentError::new("source", "must not be empty"));
         }
         compile_regex(&self.regex).map_err(|error| ArgumentError::new("regex", error))?;
-        self.build()
+        self.build(ParseFailureLog::default())
             .map(drop)
             .map_err(|error| ArgumentError::new("expressions", error))
     }
@@ -62,8 +63,9 @@ impl JsonStage {
 
     /// # Errors
     /// Fails if an expression is invalid.
-    pub(super) fn build(&self) -> Result<JsonExtractor, ComponentError> {
+    pub(super) fn build(&self, failures: ParseFailureLog) -> Result<JsonExtractor, ComponentError> {
         Ok(JsonExtractor {
+            failures,
             drop_malformed: self.drop_malformed,
             expressions: JmesPath::named(&self.expressions)?,
             regex: match self.regex.as_str() {
@@ -91,7 +93,7 @@ impl LineStage for JsonExtractor {
             // Go decodes null as an empty object.
             Ok(Json::Null) => Json::Object(Map::new()),
             _ => {
-                log_parse_failure("stage.json", "expected a JSON object");
+                self.failures.log("stage.json", "expected a JSON object");
                 return !self.drop_malformed;
             }
         };

@@ -10,7 +10,7 @@ use engine::graph::ComponentError;
 
 use super::{
     line::PipelineLine,
-    parse_failure::log_parse_failure,
+    parse_failure::ParseFailureLog,
     stage::{LineStage, compile_regex},
 };
 
@@ -30,6 +30,7 @@ pub struct LogfmtStage {
 }
 
 pub(super) struct LogfmtExtractor {
+    failures: ParseFailureLog,
     /// Pairs of logfmt key and extracted value name.
     names: Vec<(String, String)>,
     regex: Option<Regex>,
@@ -41,19 +42,23 @@ impl LogfmtStage {
         if self.mapping.is_empty() && self.regex.is_empty() {
             return Err(ArgumentError::new("mapping", "or regex must be set"));
         }
-        self.build()
+        self.build(ParseFailureLog::default())
             .map(drop)
             .map_err(|error| ArgumentError::new("regex", error))
     }
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<LogfmtExtractor, ComponentError> {
+    pub(super) fn build(
+        &self,
+        failures: ParseFailureLog,
+    ) -> Result<LogfmtExtractor, ComponentError> {
         let names = self.mapping.iter().map(|(name, key)| {
             let key = if key.is_empty() { name } else { key };
             (key.clone(), name.clone())
         });
         Ok(LogfmtExtractor {
+            failures,
             names: names.collect(),
             regex: match self.regex.as_str() {
                 "" => None,
@@ -89,7 +94,7 @@ impl LineStage for LogfmtExtractor {
             }
 
             if pairs.has_syntax_error() {
-                log_parse_failure("stage.logfmt", "invalid logfmt syntax");
+                self.failures.log("stage.logfmt", "invalid logfmt syntax");
             }
         });
         true

@@ -1,7 +1,7 @@
 //! `stage.pattern`: extracts values with a LogQL pattern.
 
 use super::{
-    super::labels::is_name, line::PipelineLine, parse_failure::log_parse_failure, stage::LineStage,
+    super::labels::is_name, line::PipelineLine, parse_failure::ParseFailureLog, stage::LineStage,
 };
 use engine::graph::ComponentError;
 use support::ArgumentError;
@@ -22,6 +22,7 @@ pub struct PatternStage {
 }
 
 pub(super) struct PatternExtractor {
+    failures: ParseFailureLog,
     parts: Vec<PatternPart>,
     labels_from_groups: bool,
     source: Option<String>,
@@ -39,15 +40,19 @@ impl PatternStage {
         if self.source.as_deref() == Some("") {
             return Err(ArgumentError::new("source", "must not be empty"));
         }
-        self.build()
+        self.build(ParseFailureLog::default())
             .map(drop)
             .map_err(|error| ArgumentError::new("pattern", error))
     }
 
     /// # Errors
     /// Fails if the pattern is invalid.
-    pub(super) fn build(&self) -> Result<PatternExtractor, ComponentError> {
+    pub(super) fn build(
+        &self,
+        failures: ParseFailureLog,
+    ) -> Result<PatternExtractor, ComponentError> {
         Ok(PatternExtractor {
+            failures,
             parts: parse_pattern(&self.pattern)?,
             labels_from_groups: self.labels_from_groups,
             source: self.source.clone(),
@@ -109,7 +114,8 @@ impl PatternExtractor {
                 PatternPart::Text(expected) => match rest.strip_prefix(expected.as_str()) {
                     Some(remainder) => rest = remainder,
                     None => {
-                        log_parse_failure("stage.pattern", format_args!("expected {expected:?}"));
+                        self.failures
+                            .log("stage.pattern", format_args!("expected {expected:?}"));
                         return values;
                     }
                 },
@@ -118,10 +124,8 @@ impl PatternExtractor {
                         Some(PatternPart::Text(next)) => match rest.find(next.as_str()) {
                             Some(end) => (&rest[..end], true),
                             None => {
-                                log_parse_failure(
-                                    "stage.pattern",
-                                    format_args!("expected {next:?}"),
-                                );
+                                self.failures
+                                    .log("stage.pattern", format_args!("expected {next:?}"));
                                 (rest, false)
                             }
                         },

@@ -6,7 +6,7 @@ use support::ArgumentError;
 
 use super::{
     line::PipelineLine,
-    parse_failure::log_parse_failure,
+    parse_failure::ParseFailureLog,
     stage::{PipelinePass, compile_regex},
 };
 
@@ -26,6 +26,7 @@ pub struct RegexStage {
 }
 
 pub(super) struct RegexExtractor {
+    failures: ParseFailureLog,
     groups: GroupExtractor,
     labels_from_groups: bool,
     source: Option<String>,
@@ -39,15 +40,19 @@ impl RegexStage {
         if self.source.as_deref() == Some("") {
             return Err(ArgumentError::new("source", "must not be empty"));
         }
-        self.build()
+        self.build(ParseFailureLog::default())
             .map(drop)
             .map_err(|error| ArgumentError::new("expression", error))
     }
 
     /// # Errors
     /// Fails if the regular expression is invalid.
-    pub(super) fn build(&self) -> Result<RegexExtractor, ComponentError> {
+    pub(super) fn build(
+        &self,
+        failures: ParseFailureLog,
+    ) -> Result<RegexExtractor, ComponentError> {
         Ok(RegexExtractor {
+            failures,
             groups: GroupExtractor::new(compile_regex(&self.expression)?),
             labels_from_groups: self.labels_from_groups,
             source: self.source.clone(),
@@ -70,7 +75,8 @@ impl RegexExtractor {
     /// Stores the captured groups as extracted values.
     fn store_groups(&self, line: &mut PipelineLine, text: &str) {
         let Some(groups) = self.groups.extract(text) else {
-            log_parse_failure("stage.regex", "the expression does not match");
+            self.failures
+                .log("stage.regex", "the expression does not match");
             return;
         };
 

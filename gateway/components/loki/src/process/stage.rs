@@ -22,6 +22,7 @@ use super::{
     limit::BlockingLimit,
     line::PipelineLine,
     metrics::CustomMetrics,
+    parse_failure::ParseFailureLog,
     pending_blocks::{PendingBlocks, StageBlocksView},
     sets::LabelSets,
 };
@@ -304,6 +305,10 @@ impl StageBuilder {
             field,
         };
         family.get_or_create(&labels).clone()
+    }
+
+    pub(super) fn failure_log(&self) -> ParseFailureLog {
+        ParseFailureLog::new(self.ctx.id().to_string())
     }
 
     /// Allocates the index of a joining stage.

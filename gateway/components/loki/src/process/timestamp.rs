@@ -11,7 +11,7 @@ use support::{
     time::{TimeLayout, named},
 };
 
-use super::{line::PipelineLine, parse_failure::log_parse_failure, stage::PipelinePass};
+use super::{line::PipelineLine, parse_failure::ParseFailureLog, stage::PipelinePass};
 
 /// Maximum number of streams whose last timestamp is tracked. Matches Alloy.
 const STREAMS_MAX: usize = 10_000;
@@ -66,6 +66,7 @@ pub(super) enum FailureAction {
 }
 
 pub(super) struct TimestampParser {
+    failures: ParseFailureLog,
     source: String,
     formats: Vec<TimestampFormat>,
     zone: TimeZone,
@@ -161,14 +162,17 @@ impl TimestampStage {
                 return Err(ArgumentError::new(argument, "must not be empty"));
             }
         }
-        self.build()
+        self.build(ParseFailureLog::default())
             .map(drop)
             .map_err(|error| ArgumentError::new("location", error))
     }
 
     /// # Errors
     /// Fails if the time zone is unknown.
-    pub(super) fn build(&self) -> Result<TimestampParser, ComponentError> {
+    pub(super) fn build(
+        &self,
+        failures: ParseFailureLog,
+    ) -> Result<TimestampParser, ComponentError> {
         let zone = match self.location.as_deref() {
             None | Some("" | "UTC") => TimeZone::UTC,
             Some("Local") => TimeZone::system(),
@@ -178,6 +182,7 @@ impl TimestampStage {
         };
         let formats = std::iter::once(&self.format).chain(&self.fallback_formats);
         Ok(TimestampParser {
+            failures,
             source: self.source.clone(),
             formats: formats.map(|format| TimestampFormat::new(format)).collect(),
             zone,
@@ -193,7 +198,7 @@ impl TimestampParser {
     fn parse(&self, line: &PipelineLine, now: Timestamp) -> Option<i64> {
         let source = &self.source;
         let Some(text) = line.extracted.text(source) else {
-            log_parse_failure(
+            self.failures.log(
                 "stage.timestamp",
                 format_args!("no earlier stage extracted {source:?}"),
             );
@@ -203,7 +208,7 @@ impl TimestampParser {
         let mut formats = self.formats.iter();
         let parsed = formats.find_map(|format| format.parse(&text, &self.zone, now));
         if parsed.is_none() {
-            log_parse_failure(
+            self.failures.log(
                 "stage.timestamp",
                 format_args!("no configured format matches {source} = {text:.64}"),
             );
