@@ -97,6 +97,32 @@ mod tests {
         }
     }
 
+    #[test]
+    fn error_for_an_omitted_component_names_its_feature() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let tables = FOLDERS
+            .map(|(directory, _)| {
+                fs::read_to_string(root.join(directory).join("table.rs")).unwrap()
+            })
+            .concat();
+        let optional_rows: Vec<&str> = tables.split("#[cfg(feature = ").skip(1).collect();
+        assert!(!optional_rows.is_empty());
+
+        let empty_registry = ComponentRegistry::from(&[][..]);
+        for row in optional_rows {
+            let mut literals = row.split('"').skip(1).step_by(2);
+            let feature = literals.next().unwrap();
+            let name = literals.next().unwrap();
+
+            let message = empty_registry.explain_missing_feature(name).expect(name);
+            assert!(
+                message.contains(&format!("the {feature} feature")),
+                "{message}"
+            );
+            assert_eq!(REGISTRY.explain_missing_feature(name), None);
+        }
+    }
+
     /// Source fragments that mark a component definition.
     const BEGINNINGS: [&str; 7] = [
         "impl AggregationArguments for",

@@ -134,6 +134,8 @@ fn report_body(
                 (true, Some(advantage)) => Compatibility::Better(advantage),
                 (true, None) => Compatibility::Same,
             }
+        } else if REGISTRY.explain_missing_feature(&name).is_some() {
+            Compatibility::Missing("use a binary with all features, which `make build` creates")
         } else if REGISTRY.known(&name).is_some() {
             Compatibility::Missing(find_note(INSTEAD, &name).unwrap_or("remove it"))
         } else {

@@ -114,9 +114,10 @@ pub(super) fn read_matching(source: &Path, pattern: &str) -> io::Result<Vec<(Pat
         .collect()
 }
 
-/// Whether Corten implements this component.
+/// Whether Corten implements this component. If this build omits it, validation reports that.
 pub(super) fn is_implemented(component: &str) -> bool {
-    registry::REGISTRY.has(component)
+    let registry = &registry::REGISTRY;
+    registry.has(component) || registry.explain_missing_feature(component).is_some()
 }
 
 /// Returns a warning if the configuration requires `--stability.level`.

@@ -57,6 +57,9 @@ fn find_page(name: &str) -> Result<String, String> {
             "is part of the language and has no reference page; see docs/process/modules.md";
         return Err(format!("{name} {reason}"));
     }
+    if let Some(message) = REGISTRY.explain_missing_feature(name) {
+        return Err(message);
+    }
     if let Some(known) = REGISTRY.known(name) {
         return Err(match known.reason {
             Some(reason) => format!("{name} exists in Alloy but is not supported: {reason}"),

@@ -33,6 +33,10 @@ fn top_level(name: &str) -> Option<String> {
             .or_else(|| page.find("\n## Exports"));
         return Some(page[..end.unwrap_or(page.len())].to_owned());
     }
+    if let Some(message) = REGISTRY.explain_missing_feature(name) {
+        return Some(message);
+    }
+
     let known = REGISTRY.known(name)?;
     if REGISTRY.has(name) {
         return Some(format!("`{name}` is part of the language."));

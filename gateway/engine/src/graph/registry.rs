@@ -42,6 +42,27 @@ const RENAMED: &[(&str, &str)] = &[
     ("prometheus.exporter.vsphere", "otelcol.receiver.vcenter"),
 ];
 
+/// Blocks that a build can omit, and their Cargo features.
+const OPTIONAL: &[(&str, &str)] = &[
+    ("database_observability.mysql", "mysql"),
+    ("database_observability.postgres", "postgres"),
+    ("kafka_log", "kafka"),
+    ("loki.source.azure_event_hubs", "kafka"),
+    ("loki.source.kafka", "kafka"),
+    ("otelcol.exporter.kafka", "kafka"),
+    ("otelcol.receiver.kafka", "kafka"),
+    ("otelcol.receiver.kafkametrics", "kafka"),
+    ("otelcol.receiver.postgresql", "postgres"),
+    ("otelcol.receiver.profiling", "ebpf"),
+    ("prometheus.exporter.kafka", "kafka"),
+    ("prometheus.exporter.mongodb", "mongodb"),
+    ("prometheus.exporter.mssql", "mssql"),
+    ("prometheus.exporter.mysql", "mysql"),
+    ("prometheus.exporter.oracledb", "oracledb"),
+    ("prometheus.exporter.postgres", "postgres"),
+    ("pyroscope.ebpf", "ebpf"),
+];
+
 impl AlloyComponent {
     /// Marks the block as intentionally unsupported.
     #[must_use]
@@ -92,8 +113,22 @@ impl ComponentRegistry {
         self.definition(name).is_some() || STRUCTURAL.contains(&name)
     }
 
+    /// The error message for a block that this build omits.
+    pub fn explain_missing_feature(&self, name: &str) -> Option<String> {
+        let (_, feature) = OPTIONAL.iter().find(|(block, _)| *block == name)?;
+        (!self.has(name)).then(|| {
+            format!(
+                "{name} is not available: this binary was built without the {feature} feature; \
+                 `make build` enables all features"
+            )
+        })
+    }
+
     /// The error message for an unsupported name, and a hint.
     pub(super) fn explain(&self, name: &str) -> (String, Option<String>) {
+        if let Some(message) = self.explain_missing_feature(name) {
+            return (message, None);
+        }
         if let Some(component) = self.known(name) {
             let noun = if name.contains('.') && !name.starts_with("import.") {
                 "component"
