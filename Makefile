@@ -44,10 +44,13 @@ SUITES += databases kafka-recovery upstream-exporters
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
+# The demo and the quickstart need no Kafka or database client, and no profiler.
+DEMO_FEATURES := $(if $(filter dev,$(PROFILE)),--no-default-features)
+
 # Incremental compilation slows down a first build.
 demo: export CARGO_INCREMENTAL ?= 0
 demo: tools
-	$(CARGO) build $(WORKSPACE) --bin corten
+	$(CARGO) build --locked --profile $(PROFILE) --package corten $(DEMO_FEATURES)
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
 
 test: tools
