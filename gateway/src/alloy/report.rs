@@ -135,7 +135,9 @@ fn report_body(
                 (true, None) => Compatibility::Same,
             }
         } else if REGISTRY.explain_missing_feature(&name).is_some() {
-            Compatibility::Missing("use a binary with all features, which `make build` creates")
+            Compatibility::Missing(
+                "this binary omits it; run `make build` and use target/release/corten",
+            )
         } else if REGISTRY.known(&name).is_some() {
             Compatibility::Missing(find_note(INSTEAD, &name).unwrap_or("remove it"))
         } else {

@@ -119,7 +119,7 @@ impl ComponentRegistry {
         (!self.has(name)).then(|| {
             format!(
                 "{name} is not available: this binary was built without the {feature} feature; \
-                 `make build` enables all features"
+                 `make build` creates target/release/corten with all features"
             )
         })
     }

@@ -36,6 +36,9 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 enum CreateError {
     #[error("unsupported scraper {0:?}: expected httpcheck, nginx, postgresql or redis")]
     UnknownScraper(String),
+    #[cfg(not(feature = "postgres"))]
+    #[error("postgresql is not available: this binary was built without the postgres feature")]
+    MissingPostgres,
     #[error("invalid config annotation: {0}")]
     Arguments(String),
     #[error("a pod with hostNetwork has the node's address; configure a receiver for it instead")]
@@ -239,6 +242,8 @@ impl PodReceivers {
             "postgresql" => {
                 self.scraper::<crate::receiver::postgresql::PostgresScraper>(request, ctx)
             }
+            #[cfg(not(feature = "postgres"))]
+            "postgresql" => Err(CreateError::MissingPostgres),
             "prometheus" | "prometheussimple" if request.is_template => decode_arguments::<
                 TemplateJobs,
             >(request)?
