@@ -243,7 +243,7 @@ impl PodReceivers {
                 self.scraper::<crate::receiver::postgresql::PostgresScraper>(request, ctx)
             }
             #[cfg(not(feature = "postgres"))]
-            "postgresql" => Err(CreateError::MissingPostgres),
+            "postgresql" => Err(CreateError::MissingPostgres.into()),
             "prometheus" | "prometheussimple" if request.is_template => decode_arguments::<
                 TemplateJobs,
             >(request)?
