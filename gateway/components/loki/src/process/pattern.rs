@@ -183,6 +183,7 @@ mod tests {
         ] {
             let parts = parse_pattern(pattern).unwrap();
             let stage = PatternExtractor {
+                failures: ParseFailureLog::default(),
                 parts,
                 labels_from_groups: false,
                 source: None,
