@@ -9,6 +9,7 @@ use std::{
 };
 
 use kafka::{ClusterClient, KafkaError, PartitionEnd, PartitionId, consumer::OffsetReader};
+use sorting::CollectBTree;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -144,7 +145,7 @@ impl ProgressPoller<'_> {
             let offsets = cursor.deferred.values().copied().chain([cursor.head]);
             wanted.insert(
                 id.clone(),
-                offsets.filter(|offset| *offset < ends[&id]).collect(),
+                offsets.filter(|offset| *offset < ends[&id]).collect_btree(),
             );
             cursors.push((id.number, cursor));
         }
@@ -182,7 +183,7 @@ impl ProgressPoller<'_> {
             let from: BTreeMap<_, _> = wanted
                 .iter()
                 .filter_map(|(id, offsets)| Some((id.clone(), *offsets.first()?)))
-                .collect();
+                .collect_btree();
             if from.is_empty() {
                 break;
             }

@@ -17,6 +17,7 @@ use kafka::{
     consumer::{DeliveryWindow, OffsetCommit},
 };
 use parking_lot::{Mutex, MutexGuard};
+use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use self::{
@@ -132,7 +133,7 @@ impl QueueWindow {
         let state = self.state.lock();
         PartitionAssignment {
             generation: state.order.generation,
-            partitions: state.partitions.keys().map(|id| id.number).collect(),
+            partitions: state.partitions.keys().map(|id| id.number).collect_btree(),
         }
     }
 
@@ -312,7 +313,7 @@ impl QueueWindow {
             let offset = if oldest { ready.min() } else { ready.max() };
             Some((id.clone(), offset?))
         })
-        .collect()
+        .collect_btree()
     }
 
     /// Forgets partitions, and returns the tags of their undelivered records by queue.
@@ -473,6 +474,6 @@ impl DeliveryWindow for QueueWindow {
             .partitions
             .iter()
             .map(|(id, assigned)| (id.clone(), assigned.checkpoint.clone()))
-            .collect()
+            .collect_btree()
     }
 }

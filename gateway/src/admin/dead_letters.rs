@@ -13,6 +13,7 @@ use axum::{
 use futures::{Stream, StreamExt, stream};
 use serde::Deserialize;
 use serde_json::json;
+use sorting::CollectBTree;
 
 use crate::{
     app::App,
@@ -54,7 +55,10 @@ impl DeadLetterQuery {
             component: self.component.clone(),
             signal: signal.map_err(|_| SelectionError::UnknownSignal)?,
             tenant: self.tenant.clone(),
-            ids: ids.filter(|id| !id.is_empty()).map(str::to_owned).collect(),
+            ids: ids
+                .filter(|id| !id.is_empty())
+                .map(str::to_owned)
+                .collect_btree(),
         })
     }
 

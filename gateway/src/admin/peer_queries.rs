@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use sorting::CollectBTree;
 
 use super::{findings, tenants::UsagePage};
 use crate::{
@@ -140,7 +141,7 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
     response
         .map(|response| (peer.name.clone(), response))
         .into_iter()
-        .collect()
+        .collect_btree()
 }
 
 /// Queries one other member, and returns its response as JSON.

@@ -12,6 +12,7 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sorting::CollectBTree;
 use ui::{DestinationAccount, HealthProblem, OverviewPage, PageSelection, QueueRow, SignalFlow};
 
 use super::pages;
@@ -136,7 +137,7 @@ fn signal_json(flow: &SignalFlow, accounts: &[DestinationAccount]) -> Value {
 }
 
 fn destination_json(account: &DestinationAccount) -> Value {
-    let reasons = |parts: &[(String, u64)]| parts.iter().cloned().collect::<BTreeMap<_, _>>();
+    let reasons = |parts: &[(String, u64)]| parts.iter().cloned().collect_btree::<BTreeMap<_, _>>();
     json!({
         "destination": account.destination,
         "signal": account.signal,

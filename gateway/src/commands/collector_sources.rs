@@ -9,6 +9,7 @@ use std::{
 };
 
 use ::convert::Format;
+use sorting::CollectBTree;
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
 use super::{CommandError, sources::read_file};
@@ -50,7 +51,7 @@ pub(super) fn read_environment() -> BTreeMap<String, String> {
                 value.to_string_lossy().into(),
             )
         })
-        .collect()
+        .collect_btree()
 }
 
 fn split_scheme(location: &Path) -> Option<(&str, &str)> {

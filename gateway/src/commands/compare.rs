@@ -10,6 +10,7 @@ use std::{
 
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::Value;
+use sorting::{ColdSort, CollectBTree};
 use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 use super::{
@@ -254,7 +255,7 @@ fn parse_counts(response: &Value) -> Option<Counts> {
 
 /// Formats labels as a selector.
 fn format_selector<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
-    let labels: BTreeMap<&str, &Value> = labels.collect();
+    let labels: BTreeMap<&str, &Value> = labels.collect_btree();
     let labels: Vec<String> = labels
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
@@ -270,7 +271,7 @@ fn report_differences(
     tolerance: f64,
     text: &mut String,
 ) -> bool {
-    let groups: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
+    let groups: BTreeSet<&String> = one.keys().chain(other.keys()).collect_btree();
     let count_in = |counts: &Counts, group: &String| counts.get(group).copied().unwrap_or_default();
     let rows = groups
         .iter()
@@ -278,7 +279,7 @@ fn report_differences(
     let differs =
         |(_, one, other): &(_, f64, f64)| (one - other).abs() * 100.0 > tolerance * one.max(*other);
     let mut different: Vec<(&String, f64, f64)> = rows.filter(differs).collect();
-    different.sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
+    different.cold_sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
 
     // An empty float sum is -0.
     let total = |counts: &Counts| counts.values().sum::<f64>() + 0.0;

@@ -16,6 +16,7 @@ use std::{
 
 use ::convert::Format;
 use clap::ValueEnum;
+use sorting::ColdSort;
 use syntax::SourceFile;
 
 use self::identity::ComponentIdentity;
@@ -208,7 +209,7 @@ fn replace_all(file: &SourceFile, replacements: &[(String, String)]) -> SourceFi
         let matches = file.text().match_indices(old.as_str());
         edits.extend(matches.map(|(start, _)| (start, start + old.len(), new)));
     }
-    edits.sort();
+    edits.cold_sort();
     edits.dedup_by_key(|(start, ..)| *start);
 
     let mut text = file.text().to_owned();
@@ -234,7 +235,7 @@ fn assign_labels(
             );
         }
     }
-    pairs.sort();
+    pairs.cold_sort();
 
     let mut unpaired: Vec<_> = previous.iter().map(Some).collect();
     for (_, new, old) in pairs {

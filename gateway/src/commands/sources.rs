@@ -13,6 +13,7 @@ use ::convert::{
     ValueProviders,
 };
 use parking_lot::Mutex;
+use sorting::ColdSort;
 use syntax::SourceFile;
 
 use super::{CommandError, collector_sources};
@@ -252,7 +253,7 @@ impl ConfigSources {
                 format!("more than {FILES_MAX} *.alloy files in directory {directory}").into(),
             );
         }
-        files.sort();
+        files.cold_sort();
         files.iter().map(|file| read_file(file)).collect()
     }
 

@@ -1,6 +1,8 @@
 //! Generates the reference: a page per component from its argument structs, and a command-line page
 //! from the clap definition.
 
+use sorting::ColdSort;
+
 mod command_line;
 mod index;
 mod markdown;
@@ -29,6 +31,6 @@ pub fn pages() -> Vec<(String, String)> {
         .collect();
     pages.push(("README.md".to_owned(), index::page()));
     pages.push(("cli.md".to_owned(), command_line::page()));
-    pages.sort();
+    pages.cold_sort();
     pages
 }

@@ -14,6 +14,7 @@ use engine::{
     graph::{ComponentError, ErrorContext},
 };
 use serde_json::Value;
+use sorting::CollectBTree;
 use support::ArgumentError;
 use tokio::sync::Mutex;
 
@@ -152,7 +153,7 @@ impl<F: MemberFormat> ZooKeeperDiscovery<F> {
             .paths
             .iter()
             .map(|path| format!("/{}", path.trim_matches('/')))
-            .collect();
+            .collect_btree();
         let mut pending: Vec<String> = seen.iter().cloned().collect();
         for path in &pending {
             session.watch_creation(path).await?;

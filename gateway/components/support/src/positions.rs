@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use engine::boxed;
 use parking_lot::Mutex;
+use sorting::ColdSort;
 
 /// A component's positions, each consisting of `N` numbers.
 pub struct PositionStore<const N: usize> {
@@ -145,7 +146,7 @@ impl<const N: usize> PositionStore<N> {
             true
         });
         if gone.len() > count {
-            gone.sort_unstable_by(|one, other| other.cmp(one));
+            gone.cold_sort_by(|one, other| other.cmp(one));
             let oldest = gone[count];
             self.retain(|key, numbers| is_present(key) || numbers[0] > oldest);
         }

@@ -7,6 +7,7 @@ use std::{
 
 use parking_lot::Mutex;
 use ring::{Member, View};
+use sorting::CollectBTree;
 
 use super::{MinimumSize, admission::ClusterAdmission};
 
@@ -60,14 +61,14 @@ impl MembershipEvents {
         view.missing()
             .iter()
             .filter_map(|name| Some((name.clone(), *backlogs.get(name)?)))
-            .collect()
+            .collect_btree()
     }
 }
 
 fn by_name(view: &View) -> BTreeMap<&str, &Member> {
     view.members()
         .map(|member| (&*member.name, member))
-        .collect()
+        .collect_btree()
 }
 
 /// Logs the differences between two views.

@@ -9,6 +9,7 @@ use ring::{
     Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, KeyChecksum, LEAVE_NOTICE, Load,
     Member, Ring, RingKey, State, View,
 };
+use sorting::CollectBTree;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -557,7 +558,7 @@ impl NodeState {
                 seconds,
             )
         });
-        named.collect()
+        named.collect_btree()
     }
 
     /// The number of targets that the clustered components know of.

@@ -6,6 +6,7 @@ mod unread;
 
 use std::{sync::Arc, time::Duration};
 
+use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::record::{self, RecordError};
@@ -191,7 +192,7 @@ impl QueueAdmin {
         });
 
         let mut list: Vec<_> = selected.collect();
-        list.sort_by_cached_key(|queue| {
+        list.cold_sort_by_cached_key(|queue| {
             queue
                 .key
                 .queue_name(&queue.destination, QueueLocation::First)
@@ -416,7 +417,7 @@ impl QueueAdmin {
         let mut queues: Vec<_> = names
             .filter_map(|name| self.services.wal().find_queue(&name))
             .collect();
-        queues.sort_by_cached_key(|queue| {
+        queues.cold_sort_by_cached_key(|queue| {
             (
                 std::cmp::Reverse(QueueLocation::from_queue_name(queue.name()).depth()),
                 queue.oldest(),

@@ -21,6 +21,7 @@ use std::{
 
 use parking_lot::Mutex;
 use protos::Signal;
+use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{payload_format::PayloadFormat, record};
@@ -159,7 +160,7 @@ impl ParkedQueues {
             .iter()
             .filter(|(level, _)| is_below(**level, below))
             .collect();
-        deeper.sort_by_key(|(level, _)| QueueLocation::Parked(**level).depth());
+        deeper.cold_sort_by_key(|(level, _)| QueueLocation::Parked(**level).depth());
 
         for (level, parked) in deeper {
             let first_pending = parked.queue.first_pending();

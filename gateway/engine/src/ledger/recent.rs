@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{Ledger, LedgerAccount};
@@ -100,7 +101,7 @@ impl CounterWindow {
                 ));
             }
         }
-        recent.sort_by_key(|(_, items)| std::cmp::Reverse(*items));
+        recent.cold_sort_by_key(|(_, items)| std::cmp::Reverse(*items));
         recent
     }
 }

@@ -20,6 +20,7 @@ use http::Uri;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use sorting::ColdSort;
 use tokio::{
     net::lookup_host,
     time::{Instant, timeout},
@@ -168,7 +169,7 @@ impl BackendAddresses {
             peers.rotate_left(turn);
         }
         let now = Instant::now();
-        peers.sort_by_key(|peer| peer.skipped_until.lock().is_some_and(|until| until > now));
+        peers.cold_sort_by_key(|peer| peer.skipped_until.lock().is_some_and(|until| until > now));
 
         let mut failure = None;
         for peer in &peers {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use engine::batch::{QueueKey, QueueLocation, component_of};
+use sorting::CollectBTree;
 
 use super::TopicReader;
 use crate::{
@@ -93,7 +94,7 @@ impl LeftoverCopies {
                         || stalled.contains(&origin.partition))
                     && queue.is_pending(*position)
             });
-            let positions: BTreeSet<_> = unowned.map(|(_, (position, _))| position).collect();
+            let positions: BTreeSet<_> = unowned.map(|(_, (position, _))| position).collect_btree();
             if !positions.is_empty() {
                 copies::remove_records(services, &queue, positions).await?;
             }

@@ -8,6 +8,7 @@ use std::{
 
 use engine::services::{BacklogFence, UnreadData};
 use kafka::PartitionId;
+use sorting::CollectBTree;
 
 use super::{AssignedPartition, PartitionBatch, QueueWindow, WindowState};
 use crate::{
@@ -212,7 +213,7 @@ impl QueueWindow {
             .partitions
             .iter()
             .filter_map(|(id, assigned)| Some((id.clone(), assigned.first_uncounted()?)))
-            .collect()
+            .collect_btree()
     }
 
     /// Counts a batch that was read at one of the [`Self::uncounted_offsets`].
@@ -231,7 +232,7 @@ impl QueueWindow {
             .partitions
             .iter()
             .map(|(id, assigned)| (id.number, assigned.cursor.head));
-        let ends = Arc::new(heads.collect());
+        let ends = Arc::new(heads.collect_btree());
         state.fences.retain(|_, ends| ends.strong_count() > 0);
         state.fences.insert(queue, Arc::downgrade(&ends));
         Arc::new(WindowFence {

@@ -7,6 +7,8 @@ mod collector_types;
 
 use std::collections::HashMap;
 
+use sorting::ColdSort;
+
 use crate::{
     Exists,
     body::{self, BlockBody, quote},
@@ -615,7 +617,7 @@ fn convert_size(text: &str) -> Option<String> {
 
 /// Formats an object with sorted keys.
 pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
-    fields.sort();
+    fields.cold_sort();
     body::object(&fields)
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
+use sorting::CollectBTree;
 
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, context::CallbackContext, detached::DetachedDrop,
@@ -68,6 +69,6 @@ impl TopicAdmin {
             .flat_map(|topic| topic.entries);
         Ok(entries
             .filter_map(|entry| Some((entry.name, entry.value?)))
-            .collect())
+            .collect_btree())
     }
 }

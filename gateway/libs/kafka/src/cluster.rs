@@ -15,6 +15,7 @@ use rdkafka::{
     error::KafkaResult,
     metadata::Metadata,
 };
+use sorting::{ColdSort, CollectBTree};
 
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
@@ -182,7 +183,7 @@ impl ClusterClient {
                     .iter()
                     .filter_map(|member| decode_assignment(member.assignment()?))
                     .flatten()
-                    .collect(),
+                    .collect_btree(),
             });
             Ok(groups.collect())
         });
@@ -302,13 +303,13 @@ impl ClusterMetadata {
                     in_sync: partition.isr().to_vec(),
                 });
             let mut partitions: Vec<_> = partitions.collect();
-            partitions.sort_by_key(|partition| partition.number);
+            partitions.cold_sort_by_key(|partition| partition.number);
             (topic.name().into(), partitions)
         });
 
         Self {
-            brokers: brokers.collect(),
-            topics: topics.collect(),
+            brokers: brokers.collect_btree(),
+            topics: topics.collect_btree(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sorting::{ColdSort, CollectBTree};
 use ui::{
     DestinationAccount, DisplayState, HealthProblem, OverviewPage, PageSelection, PipelineNode,
     QueueRow, SignalFlow, TimeSeries,
@@ -50,7 +51,7 @@ pub(super) fn sum_nodes(
         }));
     total
         .pipeline_problems
-        .sort_by_key(|problem| std::cmp::Reverse(problem.state));
+        .cold_sort_by_key(|problem| std::cmp::Reverse(problem.state));
     total.selection = selection;
     total
 }
@@ -121,10 +122,13 @@ fn add_account(sum: &mut DestinationAccount, account: DestinationAccount) {
     sum.accepted += account.accepted;
     sum.delivered += account.delivered;
     sum.queued += account.queued;
-    add_reasons(&mut sum.dropped, &account.dropped.into_iter().collect());
+    add_reasons(
+        &mut sum.dropped,
+        &account.dropped.into_iter().collect_btree(),
+    );
     add_reasons(
         &mut sum.dead_lettered,
-        &account.dead_lettered.into_iter().collect(),
+        &account.dead_lettered.into_iter().collect_btree(),
     );
 }
 

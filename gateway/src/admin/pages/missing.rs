@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
+use sorting::ColdSort;
 use support::files::Glob;
 use syntax::{FromValue, Object, Value};
 use ui::{
@@ -67,9 +68,9 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
 
         // Problems come first.
         page.scraped
-            .sort_by_key(|target| std::cmp::Reverse(target.state));
+            .cold_sort_by_key(|target| std::cmp::Reverse(target.state));
         page.relabelled
-            .sort_by_key(|explanation| explanation.output.is_some());
+            .cold_sort_by_key(|explanation| explanation.output.is_some());
         page.is_cut = [
             page.found.len(),
             page.relabelled.len(),

@@ -9,6 +9,7 @@ use std::{fs, io::Read, path::Path};
 
 use engine::graph::{ComponentContext, ComponentError, Health, ModuleContent};
 use parking_lot::Mutex;
+use sorting::ColdSort;
 use syntax::SourceFile;
 
 /// Maximum number of files read from a directory. The engine enforces and reports the limit across
@@ -83,7 +84,7 @@ fn read_sources(
             break;
         }
     }
-    files.sort();
+    files.cold_sort();
     let read = |file: &std::path::PathBuf| read_file(file, shown(file));
     files.iter().map(read).collect()
 }

@@ -36,6 +36,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use lease::Lease;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
+use sorting::CollectBTree;
 use support::{
     ArgumentError,
     blocks::{
@@ -306,7 +307,7 @@ impl Component {
                 None
             }
         };
-        Ok(data.iter().filter_map(text).collect())
+        Ok(data.iter().filter_map(text).collect_btree())
     }
 
     /// Sends a request to a path under `/v1`, retrying transient failures.

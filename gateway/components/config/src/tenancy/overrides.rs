@@ -10,6 +10,7 @@ use engine::{
 };
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value};
+use sorting::{ColdSort, CollectBTree};
 use syntax::{ByteSize, OptionalSecret};
 
 use super::limits::{LimitsBlock, RatesBlock};
@@ -117,7 +118,7 @@ impl OverridesBlock {
             }
         }
 
-        patterns.sort_by_key(|(pattern, _)| pattern.len());
+        patterns.cold_sort_by_key(|(pattern, _)| pattern.len());
         for (pattern, limits) in patterns {
             table.overrides.push((NamePatterns(vec![pattern]), limits));
         }
@@ -245,7 +246,7 @@ impl TenantSettings {
         };
         Ok(TenantLimits {
             rates: [(key, RateLimit { per_second, burst })].into(),
-            backend_rates: per_second.map(|_| key).into_iter().collect(),
+            backend_rates: per_second.map(|_| key).into_iter().collect_btree(),
             accept_ha_samples: self.boolean("accept_ha_samples")?,
             ha_cluster_label: self.label("ha_cluster_label")?,
             ha_replica_label: self.label("ha_replica_label")?,
@@ -266,7 +267,7 @@ impl TenantSettings {
         };
         Ok(TenantLimits {
             rates: [(key, rate)].into(),
-            backend_rates: rate.per_second.map(|_| key).into_iter().collect(),
+            backend_rates: rate.per_second.map(|_| key).into_iter().collect_btree(),
             active_streams: self.count("max_global_streams_per_user")?,
             ..TenantLimits::default()
         })

@@ -17,6 +17,7 @@ use kubernetes::{
     },
 };
 use prometheus_client::metrics::counter::Counter;
+use sorting::ColdSort;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{Arguments, ClusterObjects, DiscoveryRole, role::PodTargetCache};
@@ -134,7 +135,7 @@ impl KubernetesDiscovery {
         if namespaces.iter().any(String::is_empty) {
             namespaces.clear();
         }
-        namespaces.sort();
+        namespaces.cold_sort();
         namespaces.dedup();
 
         let connection = &ApiServerConnection::to(&self.access).await?;

@@ -9,6 +9,7 @@ use engine::graph::ComponentError;
 use gocompat::{go_json, go_text::cut};
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
+use sorting::CollectBTree;
 use support::ArgumentError;
 use syntax::ByteSize;
 
@@ -72,7 +73,7 @@ impl LineStage for PackStage {
                 let value = value.or_else(|| line.labels.get(name).map(str::to_owned));
                 Some((name.as_str(), value?))
             })
-            .collect();
+            .collect_btree();
         let mut text = String::from("{");
         for (name, value) in &packed {
             text.push_str(&go_json::text(name));
@@ -83,7 +84,7 @@ impl LineStage for PackStage {
         text.push_str("\"_entry\":");
         text.push_str(&go_json::text(&line.entry.line));
         text.push('}');
-        let names: BTreeSet<String> = packed.keys().map(|name| (*name).to_owned()).collect();
+        let names: BTreeSet<String> = packed.keys().map(|name| (*name).to_owned()).collect_btree();
         line.entry.line = text;
         line.retain_labels(|name| !names.contains(name));
         if self.ingest_timestamp {

@@ -38,6 +38,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::AUTHORIZATION};
 use http_body_util::BodyExt;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use serde::Deserialize;
+use sorting::ColdSort;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -181,7 +182,7 @@ impl Arguments {
             .flat_map(|(_, fields)| fields.split_whitespace());
         let more = self.additional_fields.iter().map(String::as_str);
         let mut fields: Vec<&str> = fields.chain(more).collect();
-        fields.sort_unstable();
+        fields.cold_sort();
         fields.dedup();
         Ok(fields.join(","))
     }
@@ -314,7 +315,7 @@ impl ZonePoller<'_> {
             .into_iter()
             .map(|(from, until)| self.fetch_range(from, until));
         let mut lines: Vec<_> = try_join_all(parts).await?.into_iter().flatten().collect();
-        lines.sort_by_key(|entry| entry.timestamp_nanoseconds);
+        lines.cold_sort_by_key(|entry| entry.timestamp_nanoseconds);
         Ok(lines)
     }
 
@@ -388,7 +389,7 @@ impl ZonePoller<'_> {
                 return Err(format!("a log entry is larger than {LINE_BYTES_MAX} bytes").into());
             }
             if bytes > bytes_max {
-                entries.sort_by_key(|entry| entry.timestamp_nanoseconds);
+                entries.cold_sort_by_key(|entry| entry.timestamp_nanoseconds);
                 self.forward(std::mem::take(&mut entries), Vec::new()).await;
                 bytes = 0;
             }

@@ -16,6 +16,7 @@ use engine::{
     boxed,
     graph::{ComponentError, ErrorContext},
 };
+use sorting::{ColdSort, CollectBTree};
 use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
 use tokio::{
     task::JoinSet,
@@ -147,7 +148,7 @@ impl<S: TailSource> TailedFiles<S> {
                 limit = LOGS_MAX,
                 "too many files; skipping those above the limit"
             );
-            wanted = wanted.into_iter().take(LOGS_MAX).collect();
+            wanted = wanted.into_iter().take(LOGS_MAX).collect_btree();
         }
         wanted
     }
@@ -199,7 +200,7 @@ impl<S: TailSource> TailedFiles<S> {
             return Ok(());
         }
         // Tailers with a saved position claim their files first.
-        files.sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
+        files.cold_sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
 
         let source = self.source.clone();
         let open = move || {

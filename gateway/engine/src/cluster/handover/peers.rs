@@ -6,6 +6,7 @@ use std::{
 };
 
 use ring::{Ring, View};
+use sorting::{ColdSort, CollectBTree};
 use tokio::time::Instant;
 
 use super::report::HandoverReport;
@@ -59,7 +60,7 @@ impl PeerReports {
         let members = restored
             .iter()
             .map(|name| (name.clone(), KnownMember::default()))
-            .collect();
+            .collect_btree();
         Self {
             order_timeout,
             members,
@@ -135,7 +136,7 @@ impl PeerReports {
             }
             Some((OrderStamp::writer_id(name), *last_epoch))
         });
-        returned.take(AWAITED_MAX).collect()
+        returned.take(AWAITED_MAX).collect_btree()
     }
 
     /// Whether each member that has reconnected knows that it has to wait for this node.
@@ -213,7 +214,7 @@ impl PeerReports {
             heads.extend(unseen.map(|(_, epoch)| QueueHead::open_epoch(*epoch)));
         }
 
-        heads.sort_unstable();
+        heads.cold_sort();
         heads.dedup();
         heads
     }
@@ -229,7 +230,7 @@ impl PeerReports {
                 known.heads().iter().min()?.epoch,
             ))
         });
-        epochs.take(AWAITED_MAX).collect()
+        epochs.take(AWAITED_MAX).collect_btree()
     }
 
     /// The members that may have undelivered samples.

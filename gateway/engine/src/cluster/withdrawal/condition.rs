@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ring::{State, View};
 use serde::{Deserialize, Serialize};
+use sorting::CollectBTree;
 
 /// A member of a version that publishes no condition counts as healthy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -100,7 +101,7 @@ pub(in crate::cluster) fn evicted_members(view: &View) -> Vec<&str> {
                     MemberCondition::read(view, &member.name),
                 )
             })
-            .collect(),
+            .collect_btree(),
     );
     let is_evicted = |name: &&str| {
         let count = |list: fn(&MemberCondition) -> &[String]| {
@@ -142,7 +143,7 @@ impl<'a> ClusterConditions<'a> {
                     MemberCondition::read(view, &member.name),
                 )
             })
-            .collect();
+            .collect_btree();
         conditions.insert(view.me(), own);
         Self(conditions)
     }

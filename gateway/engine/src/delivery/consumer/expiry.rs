@@ -12,6 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::merged_request::MergedRequest;
@@ -133,7 +134,7 @@ pub(super) fn apply_cutoff(
         *oldest = sample.time.min(*oldest);
     }
     let mut times: Vec<i64> = oldest_by_origin.values().copied().collect();
-    times.sort_unstable();
+    times.cold_sort();
     times.dedup();
 
     let median = times.get(times.len() / 2);

@@ -5,6 +5,8 @@ use std::{
     ops::Range,
 };
 
+use sorting::ColdSort;
+
 use super::{
     QueueConsumer,
     merged_request::{MergedRequest, items_within},
@@ -186,7 +188,7 @@ impl QueueConsumer {
                 parked.delay(*level, delay);
             }
 
-            items.sort_unstable();
+            items.cold_sort();
             for (record, span) in request.spans() {
                 let items = items_within(items, &span);
                 if !items.is_empty() {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use sorting::ColdSort;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -377,7 +378,7 @@ impl QueueConsumer {
         }
         let mut letters = Vec::new();
         for ((_, reason, message), mut lost) in groups {
-            lost.sort_unstable();
+            lost.cold_sort();
             for ((record, span), (position, _)) in request.spans().zip(&request.entries) {
                 let items = items_within(&lost, &span);
                 let Some(first) = items.first() else { continue };
@@ -398,7 +399,7 @@ impl QueueConsumer {
         }
 
         // A replay sends them in this order, in which each series must be ascending.
-        letters.sort_by_key(|letter| (letter.origin, letter.first));
+        letters.cold_sort_by_key(|letter| (letter.origin, letter.first));
         Ok(letters)
     }
 }

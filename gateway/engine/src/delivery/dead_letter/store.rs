@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sorting::ColdSort;
+
 use super::{
     DeadLetter,
     scan::{DeadLetterScan, read_newest},
@@ -184,7 +186,7 @@ impl DeadLetters {
         }
 
         let lists = by_destination.into_iter().map(|(component, mut letters)| {
-            letters.sort_by_key(|letter| letter.refused_at);
+            letters.cold_sort_by_key(|letter| letter.refused_at);
             DeadLetterStats { component, letters }
         });
         Ok(lists.collect())

@@ -5,6 +5,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use sorting::ColdSort;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -114,7 +115,7 @@ impl LetterSweep<'_> {
             match self.action {
                 DeadLetterAction::Remove => self.acknowledge_letters(queue, &selected, REMOVED),
                 DeadLetterAction::Replay(wake) => {
-                    selected.sort_by_key(|(_, letter)| {
+                    selected.cold_sort_by_key(|(_, letter)| {
                         (
                             letter.key.signal.as_str(),
                             letter.accepted_at,

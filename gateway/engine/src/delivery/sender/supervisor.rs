@@ -15,6 +15,7 @@ use std::{
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::Mutex;
+use sorting::ColdSort;
 use tokio::{
     sync::Notify,
     task::{JoinError, JoinSet},
@@ -168,7 +169,7 @@ impl<'a> ConsumerSupervisor<'a> {
 
         let mut all: Vec<PairKey> = sender.queues.lock().keys().cloned().collect();
         // A fixed order makes simulations repeatable.
-        all.sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
+        all.cold_sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
         self.start_consumers(all);
 
         loop {

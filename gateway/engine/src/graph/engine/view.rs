@@ -6,6 +6,7 @@ use std::{
     time::SystemTime,
 };
 
+use sorting::{ColdSort, CollectBTree};
 use syntax::{Capsule, Value};
 
 use super::Engine;
@@ -106,7 +107,10 @@ impl Engine {
             Some((node, kind))
         });
         let visible: Vec<(&GraphNode, NodeKind)> = visible.collect();
-        let ids: BTreeSet<&str> = visible.iter().map(|(node, _)| &*node.planned.id).collect();
+        let ids: BTreeSet<&str> = visible
+            .iter()
+            .map(|(node, _)| &*node.planned.id)
+            .collect_btree();
 
         let mut referrers: HashMap<&str, Vec<String>> = HashMap::new();
         let is_sibling =
@@ -121,7 +125,7 @@ impl Engine {
         }
 
         let mut edges = data_flow_edges(&visible);
-        let module_ids: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect();
+        let module_ids: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect_btree();
         let view = |(node, kind): &(&GraphNode, NodeKind)| NodeView {
             id: node.planned.id.clone(),
             kind: *kind,
@@ -155,7 +159,7 @@ impl Engine {
         };
 
         let mut views: Vec<NodeView> = visible.iter().map(view).collect();
-        views.sort_by(|a, b| a.id.cmp(&b.id));
+        views.cold_sort_by(|a, b| a.id.cmp(&b.id));
         views
     }
 }

@@ -3,6 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use sorting::ColdSort;
 use syntax::{Object, ast::BlockName};
 
 use super::{DeclareBlock, ModuleScope};
@@ -108,7 +109,7 @@ impl<'a> CustomComponentCatalogue<'a> {
             current = catalogue.outer;
         }
 
-        declared_names.sort();
+        declared_names.cold_sort();
         CatalogueLookup::Missing(declared_names)
     }
 }

@@ -21,6 +21,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use self::{
@@ -368,7 +369,7 @@ fn read_device_names(paths: &HostPaths) -> BTreeMap<String, String> {
         let name = fields.next()?;
         Some((format!("{major}:{minor}"), format!("/dev/{name}")))
     });
-    lines.collect()
+    lines.collect_btree()
 }
 
 /// Reads a field of `/proc/meminfo`, in bytes.
@@ -405,7 +406,7 @@ fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
 
     let distinct = |key: &str| -> usize {
         let lines = cpuinfo.lines().filter(|line| line.starts_with(key));
-        lines.collect::<BTreeSet<_>>().len()
+        lines.collect_btree::<BTreeSet<_>>().len()
     };
     let sockets = distinct("physical id").max(1);
     page.gauge(

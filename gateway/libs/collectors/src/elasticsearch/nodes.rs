@@ -1,6 +1,7 @@
 //! Node metrics, from `/_nodes/stats`.
 
 use serde_json::Value;
+use sorting::ColdSort;
 
 use super::rows::{parse_mappings, text_at, write_metrics};
 use crate::page::ExpositionWriter;
@@ -224,7 +225,7 @@ impl<'a> NodeRoles<'a> {
         if is_client && serves_http {
             roles.push("client");
         }
-        roles.sort_unstable();
+        roles.cold_sort();
         roles.dedup();
         Self(roles)
     }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use mongodb::bson::{Bson, Document};
 use protos::prometheus::MetricKind;
+use sorting::ColdSort;
 
 use super::{fields::BsonExt, legacy, names};
 use crate::page::ExpositionWriter;
@@ -124,7 +125,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
     }
 
     pub(super) fn write(&mut self, mut sample: FlattenedSample) {
-        sample.labels.sort_unstable();
+        sample.labels.cold_sort();
         let labels: Vec<(&str, &str)> = sample
             .labels
             .iter()

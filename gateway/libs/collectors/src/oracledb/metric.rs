@@ -9,6 +9,7 @@ use std::{
 use protos::prometheus::MetricKind;
 use serde::Deserialize;
 use serde_json::Value;
+use sorting::ColdSort;
 use syntax::parse_duration;
 
 use crate::{
@@ -176,7 +177,7 @@ impl MetricQuery {
         let name_column = entry.fieldtoappend.to_lowercase();
         let mut labels: Vec<_> = entry.labels.iter().map(|one| one.to_lowercase()).collect();
         labels.retain(|label| *label != name_column);
-        labels.sort();
+        labels.cold_sort();
         labels.dedup();
 
         Ok(Self {
@@ -306,7 +307,7 @@ impl ValueColumn {
                     buckets.push((bound, column));
                 }
                 buckets.retain(|(bound, _)| bound.is_finite());
-                buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
+                buckets.cold_sort_by(|one, other| one.0.total_cmp(&other.0));
                 buckets.dedup_by_key(|(bound, _)| *bound);
                 MetricKind::Histogram
             }

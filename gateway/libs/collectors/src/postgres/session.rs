@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use super::{connection::PostgresConnection, source::DataSource};
@@ -47,7 +48,7 @@ impl PostgresSession {
             let cells = result.columns.iter().zip(row);
             cells
                 .filter_map(|(column, value)| Some((column.clone(), value?)))
-                .collect()
+                .collect_btree()
         });
         Ok(rows.collect())
     }

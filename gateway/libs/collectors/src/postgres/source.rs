@@ -10,6 +10,7 @@ use std::{
 };
 
 use percent_encoding::percent_decode_str;
+use sorting::CollectBTree;
 use tokio_postgres::{
     Config,
     config::{LoadBalanceHosts, SslMode, SslNegotiation, TargetSessionAttrs},
@@ -129,7 +130,7 @@ impl DataSource {
         let set = settings.iter().filter(|(_, value)| !value.is_empty());
         let settings = set
             .map(|&(name, value)| (name.to_owned(), value.to_owned()))
-            .collect();
+            .collect_btree();
         let source = Self {
             settings,
             is_isolated: false,

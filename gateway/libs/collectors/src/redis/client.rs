@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use sorting::ColdSort;
+
 use crate::dial::{Dialer, Stream};
 
 use super::{
@@ -176,7 +178,7 @@ impl RedisClient {
             })
         });
         let mut masters: Vec<String> = masters.collect();
-        masters.sort();
+        masters.cold_sort();
         masters.dedup();
         Ok(masters)
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use percent_encoding::percent_decode_str;
+use sorting::CollectBTree;
 
 use super::{
     client::RedisClient,
@@ -150,7 +151,7 @@ pub(super) async fn expand_patterns(
         patterns.iter().partition(|key| key.is_pattern());
     let plain = plain.into_iter().chain(single);
     let named = plain.map(|key| (key.database, key.name.clone().into_bytes()));
-    let mut all: BTreeSet<_> = named.collect();
+    let mut all: BTreeSet<_> = named.collect_btree();
     for key in patterns {
         let mut names = BTreeSet::new();
         scan_keys(client, key, page, &mut KeyScan::Names(&mut names)).await?;

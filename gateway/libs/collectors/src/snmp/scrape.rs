@@ -9,6 +9,7 @@ use std::{
 
 use async_snmp::{EngineCache, Oid, VarBind};
 use decoders::snmp::ValueType;
+use sorting::CollectBTree;
 use tokio::time::{Instant, sleep};
 use tracing::{instrument::WithSubscriber, subscriber::NoSubscriber};
 
@@ -62,7 +63,7 @@ impl SnmpModule {
             objects: objects
                 .into_iter()
                 .map(|object| (object.oid, object.value))
-                .collect(),
+                .collect_btree(),
         })
     }
 
@@ -112,7 +113,7 @@ impl RowFilter {
             self.values.iter().any(|pattern| pattern.is_match(&text))
         });
         let rows = selected.filter_map(|object| object.oid.strip_prefix(&self.column));
-        rows.map(|row| row.arcs().to_vec()).collect()
+        rows.map(|row| row.arcs().to_vec()).collect_btree()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sorting::CollectBTree;
 use zbus::OwnedObjectPath;
 
 use super::{CollectError, UnixCollector, block_on, dbus::BusClient};
@@ -46,7 +47,7 @@ async fn count_sessions(bus: &BusClient) -> Result<BTreeMap<String, Sessions>, C
         .into_iter()
         .map(|(name, _)| name)
         .chain([String::new()]);
-    let mut seats: BTreeMap<_, _> = names.map(|name| (name, Sessions::new())).collect();
+    let mut seats: BTreeMap<_, _> = names.map(|name| (name, Sessions::new())).collect_btree();
     let listed: Vec<ListedSession> = bus.call(MANAGER_PATH, MANAGER, "ListSessions").await?;
     for (_, _, _, seat, path) in listed {
         let path = path.as_str();

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sorting::CollectBTree;
+
 use super::{CollectError, UnixCollector};
 use crate::{
     files::count,
@@ -91,7 +93,7 @@ pub(super) fn collect_mountstats(
     let statistics = read("self/mountstats")?;
     let mounts = read("self/mountinfo")?;
 
-    let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect();
+    let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect_btree();
     let mut seen = BTreeSet::new();
 
     for block in statistics.split("\ndevice ") {

@@ -11,6 +11,7 @@ use protos::prometheus::{
     LabelSet, MetricKind, NAME,
     exposition::{Entry, Format, Options, Parser},
 };
+use sorting::ColdSort;
 
 use super::{CollectError, UnixCollector};
 use crate::{
@@ -87,7 +88,7 @@ fn list_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
                 .is_some_and(|extension| extension == "prom")
         })
         .collect();
-    files.sort();
+    files.cold_sort();
     Ok(files)
 }
 

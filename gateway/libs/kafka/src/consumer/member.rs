@@ -13,6 +13,7 @@ use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer},
 };
+use sorting::{ColdSort, CollectBTree};
 use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -367,7 +368,7 @@ impl GroupMember {
                 }
             },
         };
-        topics.sort();
+        topics.cold_sort();
         topics.dedup();
 
         if topics.is_empty() {
@@ -529,7 +530,7 @@ impl GroupMember {
             }
             (Some(&commit) != progress.committed.as_ref()).then(|| (id.clone(), commit))
         });
-        changed.collect()
+        changed.collect_btree()
     }
 
     /// Commits the offsets that have changed. It blocks, because `rdkafka` does not report the result
@@ -772,7 +773,7 @@ fn select_without_offset(
         .iter()
         .filter(|(_, progress)| progress.next.is_none())
         .map(|(id, _)| id.clone())
-        .collect()
+        .collect_btree()
 }
 
 /// Blocks until the condition is true or the timeout has passed.

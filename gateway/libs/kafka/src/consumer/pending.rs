@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use rdkafka::{Offset, TopicPartitionList};
+use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use super::{ConsumedRecord, FetchedRecords};
@@ -38,7 +39,7 @@ impl PendingBatch {
             .map(|(id, fetched)| (id.clone(), fetched.next));
         let all = records.iter().flat_map(|(_, fetched)| &fetched.records);
         let batch = Self {
-            ends: ends.collect(),
+            ends: ends.collect_btree(),
             bytes: all.map(ConsumedRecord::bytes).sum(),
             has_tenant,
             started: Instant::now(),
@@ -65,7 +66,7 @@ pub(super) fn split_by_tenants(
             .iter()
             .filter_map(|record| record.header(header))
             .cloned()
-            .collect();
+            .collect_btree();
         groups
             .entry(tenants)
             .or_default()

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
+use sorting::ColdSort;
+
 use super::{
     FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
 };
@@ -204,10 +206,11 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
     };
 
     if values.iter().all(is_number) {
-        values.sort_by(order)
+        values.cold_sort_by(order)
     } else {
-        values
-            .sort_by_cached_key(|value| value.stringify().map(Cow::into_owned).unwrap_or_default())
+        values.cold_sort_by_cached_key(|value| {
+            value.stringify().map(Cow::into_owned).unwrap_or_default()
+        })
     }
     if is_descending {
         values.reverse();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use engine::graph::ComponentError;
 use http::Method;
 use serde_json::json;
+use sorting::CollectBTree;
 use syntax::Secret;
 
 use super::{Component, lease::Lease};
@@ -156,8 +157,9 @@ impl AuthMethod {
             }
             Self::Custom(custom) => {
                 let data = custom.data.iter();
-                let data: BTreeMap<_, _> =
-                    data.map(|(name, value)| (name, value.expose())).collect();
+                let data: BTreeMap<_, _> = data
+                    .map(|(name, value)| (name, value.expose()))
+                    .collect_btree();
                 (custom.path.clone(), json!(data))
             }
             Self::Kubernetes(account) => {

@@ -11,6 +11,7 @@ use kubernetes::{
     watch::{Objects, join},
 };
 use protos::prometheus::LabelSet;
+use sorting::CollectBTree;
 use support::scrape::status::format_time;
 use syntax::{Object, Value};
 
@@ -58,7 +59,7 @@ impl ClusterSnapshot {
         let mut containers = Vec::new();
         let mut reports = Vec::new();
         // Sort by name.
-        let resources: BTreeMap<_, _> = self.pod_logs.iter().collect();
+        let resources: BTreeMap<_, _> = self.pod_logs.iter().collect_btree();
         for resource in resources.into_values() {
             let metadata = kube::Resource::meta(&**resource);
             if !self.selects(selector, namespace(metadata)) {
@@ -111,11 +112,11 @@ impl PodSelection<'_> {
     fn run(&self, containers: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
         let mut set = LabelSet::new();
         let mut scratch = RelabelScratch::default();
-        let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
+        let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect_btree();
         for pod in pods.into_values() {
             let labels = pod.labels.iter();
             let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let is_wanted = self.wanted.pods.matches(&labels.collect());
+            let is_wanted = self.wanted.pods.matches(&labels.collect_btree());
             let pod_namespace = &*pod.namespace;
             if !is_wanted
                 || !self

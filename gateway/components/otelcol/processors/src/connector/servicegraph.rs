@@ -29,6 +29,7 @@ use connectors::{
 };
 use engine::graph::ComponentContext;
 use otelcol_shared::{DebugMetrics, OutputBlock};
+use sorting::ColdSort;
 use support::ArgumentError;
 
 use super::aggregation::{self, AggregationArguments};
@@ -145,7 +146,7 @@ impl AggregationArguments for Arguments {
 
     fn settings(&self, ctx: &ComponentContext) -> ServiceGraphSettings {
         let mut bounds = self.latency_histogram_buckets.clone();
-        bounds.sort_unstable();
+        bounds.cold_sort();
         bounds.dedup();
         ServiceGraphSettings {
             dimensions: self.dimensions.clone(),

@@ -36,6 +36,7 @@ use connectors::{
 use engine::graph::ComponentContext;
 use otelcol_shared::{DebugMetrics, OutputBlock};
 use protos::otlp::metrics::v1::AggregationTemporality;
+use sorting::ColdSort;
 use support::ArgumentError;
 
 use super::aggregation::{self, AggregationArguments};
@@ -215,7 +216,7 @@ impl HistogramBlock {
             _ if self.disable => return None,
             (Some(explicit), _) => {
                 let mut bounds = explicit.buckets.clone();
-                bounds.sort_unstable();
+                bounds.cold_sort();
                 bounds.dedup();
                 let unit = self.unit.build();
                 BucketLayout::Explicit(

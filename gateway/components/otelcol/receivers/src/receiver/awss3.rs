@@ -43,6 +43,7 @@ use otelcol_shared::{
     s3::{ArchiveArguments, S3Archive},
 };
 use protos::Signal;
+use sorting::ColdSort;
 use support::{
     ArgumentError,
     positions::{PositionStore, TargetPosition},
@@ -279,7 +280,7 @@ fn skip_replayed(mut keys: Vec<String>, last: u64) -> (Vec<String>, u64) {
             .position(|key| xxh3_64_with_seed(key.as_bytes(), seed) == last)
     };
     let seed = if find_last(&keys, NAME_ORDER_SEED).is_some() {
-        keys.sort_unstable();
+        keys.cold_sort();
         NAME_ORDER_SEED
     } else {
         TIME_ORDER_SEED

@@ -46,6 +46,7 @@ use engine::{
 };
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
+use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
 
@@ -230,7 +231,7 @@ impl Arguments {
                 .iter()
                 .filter(|(name, _)| !matches!(*name, "name" | "address" | "__address__" | "module"))
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
+                .collect_btree(),
         });
         probed.collect()
     }

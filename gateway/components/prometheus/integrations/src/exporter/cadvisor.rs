@@ -45,6 +45,7 @@ use engine::{
 };
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
+use sorting::{ColdSort, CollectBTree};
 use support::{ArgumentError, blocks::http_client::HttpClient};
 use tokio::time::Instant;
 
@@ -186,7 +187,7 @@ impl Arguments {
         let enabled = named(&self.enabled_metrics);
         let disabled = named(&self.disabled_metrics);
         if !enabled.is_empty() {
-            return enabled.into_iter().collect();
+            return enabled.into_iter().collect_btree();
         }
         let disabled = if self.disabled_metrics.is_empty() {
             NOT_BY_DEFAULT.to_vec()
@@ -196,7 +197,7 @@ impl Arguments {
         KINDS
             .into_iter()
             .filter(|kind| !disabled.contains(kind))
-            .collect()
+            .collect_btree()
     }
 }
 
@@ -433,7 +434,7 @@ impl CadvisorSource {
         let mut labels: Vec<_> = wanted
             .map(|(name, value)| (label_name("container_label_", name), value.clone()))
             .collect();
-        labels.sort();
+        labels.cold_sort();
         // Two names can be equal after sanitizing.
         labels.dedup_by(|a, b| a.0 == b.0);
         labels

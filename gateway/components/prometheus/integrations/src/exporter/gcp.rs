@@ -36,6 +36,7 @@ use parking_lot::Mutex;
 use project::MonitoredProject;
 use protos::prometheus::exposition::Exposition;
 use series::MetricsByType;
+use sorting::ColdSort;
 use support::{ArgumentError, clock, response_memory};
 
 use super::MetricsSource;
@@ -122,7 +123,7 @@ impl MetricsSource for GcpSource {
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let mut ids = arguments.project_ids.clone();
-        ids.sort();
+        ids.cold_sort();
         ids.dedup();
         Ok(Self {
             arguments,

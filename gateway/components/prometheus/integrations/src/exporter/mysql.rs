@@ -37,6 +37,7 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
+use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
@@ -212,9 +213,9 @@ impl Arguments {
                 .collect()
         };
         let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
-            default_collectors().collect()
+            default_collectors().collect_btree()
         } else {
-            all(&self.set_collectors).into_iter().collect()
+            all(&self.set_collectors).into_iter().collect_btree()
         };
         for name in all(&self.disable_collectors) {
             chosen.remove(name);

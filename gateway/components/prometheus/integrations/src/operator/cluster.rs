@@ -26,6 +26,7 @@ use kubernetes::{
         WatchStatus, WatchedObjects,
     },
 };
+use sorting::CollectBTree;
 use tokio::task::JoinSet;
 
 use super::job::ObjectSelector;
@@ -199,7 +200,7 @@ impl ClusterWatches {
                 [] => vec![EVERYWHERE],
                 names => names.iter().map(String::as_str).collect(),
             });
-            names.collect()
+            names.collect_btree()
         };
 
         self.pods

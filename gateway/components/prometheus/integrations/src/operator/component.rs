@@ -15,6 +15,7 @@ use kubernetes::{
 };
 use parking_lot::Mutex;
 use prometheus_pipeline::scrape::{JobContext, ReloadState, follow_plans};
+use sorting::CollectBTree;
 use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule::Plan, status::TargetStatuses},
@@ -236,7 +237,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         let namespaces = &M::common(arguments).namespaces;
         let namespaces: BTreeSet<&str> = match namespaces.as_slice() {
             [] => [""].into(),
-            names => names.iter().map(String::as_str).collect(),
+            names => names.iter().map(String::as_str).collect_btree(),
         };
         self.resources.want(&self.watch_context, &namespaces);
         let resources = self.resources.objects();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use sorting::CollectBTree;
+
 use super::{
     super::{DatabaseCollector, EventSender, SqlRowReader},
     MetricState, Server, quote_string,
@@ -29,7 +31,7 @@ impl DatabaseCollector for SetupConsumers<'_> {
             let mut fields = SqlRowReader::new(row);
             (fields.text(), fields.flag())
         });
-        *self.seen.consumers.lock() = consumers.collect();
+        *self.seen.consumers.lock() = consumers.collect_btree();
         Ok(())
     }
 }

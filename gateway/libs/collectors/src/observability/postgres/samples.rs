@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+use sorting::ColdSort;
+
 use super::{
     super::{
         DatabaseCollector, EventSender, LogLine, SqlRowReader,
@@ -219,7 +221,7 @@ impl SessionRow {
             blockers: {
                 let all = fields.next().unwrap_or_default().split(' ');
                 let mut all: Vec<i64> = all.filter_map(|pid| pid.parse().ok()).collect();
-                all.sort_unstable();
+                all.cold_sort();
                 all.dedup();
                 all
             },

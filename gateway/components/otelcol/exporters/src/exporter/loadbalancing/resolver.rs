@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, net::Ipv6Addr, time::Duration};
 
 use engine::{discovery::join_host_port, graph::ComponentError};
 use kubernetes::ClusterService;
+use sorting::CollectBTree;
 use support::ArgumentError;
 use tokio::{
     net::lookup_host,
@@ -129,7 +130,7 @@ impl ResolverBlock {
                 dns: None,
                 kubernetes: None,
                 ..
-            } => Some(list.hostnames.iter().cloned().collect()),
+            } => Some(list.hostnames.iter().cloned().collect_btree()),
             _ => None,
         }
     }
@@ -201,7 +202,7 @@ impl DnsResolver {
         let port = &self.port;
         Ok(addresses
             .map(|address| join_host_port(&address.ip().to_string(), port))
-            .collect())
+            .collect_btree())
     }
 }
 
@@ -214,7 +215,7 @@ impl KubernetesResolver {
                 ports.iter().map(backend).collect()
             }
         };
-        hosts.iter().flat_map(of_host).collect()
+        hosts.iter().flat_map(of_host).collect_btree()
     }
 }
 

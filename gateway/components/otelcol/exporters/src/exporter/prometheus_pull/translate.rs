@@ -10,6 +10,7 @@ use protos::{
     prometheus::{from_otlp::native_histogram, messages::client},
     resources,
 };
+use sorting::{ColdSort, CollectBTree};
 use support::ArgumentError;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
@@ -166,7 +167,7 @@ impl TranslationSettings {
             .filter(|point| Some(point.kind()) == kind)
             .collect();
         // Some clients send the newest point first.
-        points.sort_by_cached_key(|point| point.time_unix_nano());
+        points.cold_sort_by_cached_key(|point| point.time_unix_nano());
 
         for point in points {
             let delta = is_delta.then(|| xxh3_64_with_seed(point.bytes(), source));
@@ -265,7 +266,7 @@ impl TranslationSettings {
     ) -> Result<LabelMap, DropReason> {
         let by_key: BTreeMap<_, _> = attributes
             .map(|attribute| (attribute.key, attribute.value))
-            .collect();
+            .collect_btree();
         let mut labels = LabelMap::new();
         for (key, value) in by_key {
             let name = self

@@ -15,6 +15,7 @@ use protos::otlp::{
     metrics::v1::{Metric, metric::Data},
 };
 use regex::Regex;
+use sorting::CollectBTree;
 use support::ArgumentError;
 
 use super::operation::{
@@ -258,7 +259,7 @@ impl TransformRule {
                 .into_iter()
                 .flatten()
                 .map(|pair| pair.key.clone())
-                .collect();
+                .collect_btree();
             let shape = (
                 metric.data.as_ref().map(discriminant),
                 semantics,

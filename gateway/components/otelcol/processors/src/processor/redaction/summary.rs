@@ -1,6 +1,7 @@
 //! The attributes that summarize a redaction.
 
 use protos::{AttributeValue, edit::AttributeList};
+use sorting::ColdSort;
 
 /// The level of detail of the summary.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +105,7 @@ impl RedactionReport {
                     let before = before.split(',').filter(|name| !name.is_empty());
                     names.extend(before.map(str::to_owned));
                 }
-                names.sort_unstable();
+                names.cold_sort();
                 list.set(attribute, names.join(",").as_str().into());
             }
             let before = match list.get(count_attribute).map(|it| it.view()) {

@@ -8,6 +8,7 @@ mod thresholds;
 use std::{sync::LazyLock, time::Duration};
 
 use engine::trace_tracker::TraceId;
+use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{conditions::ConditionBits, lead_span::LeadSpan};
@@ -295,7 +296,7 @@ impl SamplingPolicies {
         };
         let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
         // The sort is stable, so the configured order is otherwise kept.
-        list.sort_by_key(|named| !matches!(named.policy, SamplingPolicy::Drop(_)));
+        list.cold_sort_by_key(|named| !matches!(named.policy, SamplingPolicy::Drop(_)));
         Self {
             list,
             first_match,

@@ -10,6 +10,7 @@ use engine::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sorting::CollectBTree;
 use support::blocks::http_client::{self, HttpClient, HttpClientArguments};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -231,7 +232,7 @@ impl LogsClient {
                 .named
                 .iter()
                 .flat_map(|named| LogSelection::of_group(&named.group_name, &named.streams, false))
-                .collect());
+                .collect_btree());
         }
 
         let search = groups.autodiscover.clone().unwrap_or_default();
@@ -261,7 +262,7 @@ impl LogsClient {
         Ok(found
             .iter()
             .flat_map(|group| LogSelection::of_group(&group.log_group_name, &streams, true))
-            .collect())
+            .collect_btree())
     }
 
     pub(super) async fn events(

@@ -8,6 +8,7 @@ use std::{
 
 use collectors::mounts::{MountInfo, PendingMounts, Size, StatError, mounts};
 use engine::{graph::ErrorContext, relabel::PatternError};
+use sorting::CollectBTree;
 
 use super::{
     ReadSubsystem,
@@ -101,7 +102,7 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
         let visible: BTreeMap<_, _> = all
             .into_iter()
             .map(|mount| (mount.point.clone(), mount))
-            .collect();
+            .collect_btree();
         let selected = visible.into_values().filter(|mount| {
             (includes_virtual || physical.contains(mount.kind.as_str()))
                 && devices.keeps(&mount.device)

@@ -10,6 +10,7 @@ use engine::graph::ComponentError;
 use futures::StreamExt;
 use http::StatusCode;
 use kube::{Client, runtime::watcher::DefaultBackoff};
+use sorting::CollectBTree;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -78,7 +79,7 @@ impl ClusterCache {
     ) -> Self {
         let mut kinds = Vec::new();
         let mut tasks = JoinSet::new();
-        let mut namespaces: BTreeSet<&str> = namespaces.iter().map(String::as_str).collect();
+        let mut namespaces: BTreeSet<&str> = namespaces.iter().map(String::as_str).collect_btree();
         let mut watched = NAMESPACED_KINDS.to_vec();
         if namespaces.is_empty() {
             namespaces.insert("");

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
+use sorting::CollectBTree;
 
 use crate::polling::{
     catalog::{MetricCatalog, MetricDefinition, MetricKind},
@@ -38,7 +39,7 @@ impl NodeMetrics {
                         name.clone(),
                     )
                 })
-                .collect()
+                .collect_btree()
         };
         Self {
             conditions: by_metric("condition", conditions),

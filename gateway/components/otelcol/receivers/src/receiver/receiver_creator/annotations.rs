@@ -8,6 +8,7 @@ use std::{
 use convert::AnnotatedReceiver;
 use kube::{ResourceExt, core::DynamicObject};
 use serde_json::Value;
+use sorting::CollectBTree;
 
 use super::Arguments;
 use crate::polling::{json::JsonFields, kubernetes::container_id};
@@ -125,7 +126,7 @@ impl AnnotatedContainer<'_> {
             .map(|(key, value)| (format!("pod.labels[\"{key}\"]"), value.clone()));
         labels
             .chain(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())))
-            .collect()
+            .collect_btree()
     }
 
     fn logs(&self) -> Option<ReceiverRequest> {

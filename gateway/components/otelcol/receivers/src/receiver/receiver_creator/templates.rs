@@ -9,6 +9,7 @@ use convert::AnnotatedReceiver;
 use engine::graph::{ComponentError, ErrorContext};
 use kube::{ResourceExt, core::DynamicObject};
 use serde_json::{Value, json};
+use sorting::CollectBTree;
 use stanza::{ExpressionError, VariableExpression};
 use syntax::Secret;
 
@@ -247,7 +248,7 @@ fn default_attributes(endpoint: &Value) -> BTreeMap<String, String> {
     pointers
         .into_iter()
         .map(|(name, pointer)| (name.to_owned(), endpoint.text(pointer).to_owned()))
-        .collect()
+        .collect_btree()
 }
 
 fn compile_expression(source: &str) -> Result<VariableExpression, ExpressionError> {

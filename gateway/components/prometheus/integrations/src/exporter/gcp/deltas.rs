@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use sorting::CollectBTree;
+
 use super::series::{MetricsByType, PointValue, SeriesKey, SeriesPoints};
 
 /// The sample period of most metrics.
@@ -47,7 +49,7 @@ impl DeltaTotals {
                 let samples = totals
                     .iter_mut()
                     .map(|(key, series)| (key.clone(), series.sample(now)));
-                metric.series = samples.collect();
+                metric.series = samples.collect_btree();
             }
             !totals.is_empty()
         });
