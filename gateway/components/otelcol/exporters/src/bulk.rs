@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
     delivery::DeliveryVerdict,
@@ -189,6 +190,7 @@ impl<M> BulkStore<M> {
     }
 }
 
+#[async_trait]
 impl<M: DocumentMapping> RecordStore for BulkStore<M> {
     fn encode(
         &self,

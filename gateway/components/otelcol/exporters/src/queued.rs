@@ -105,7 +105,7 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
         let backend: Arc<dyn Destination> = match blocks.tenant_attribute.as_str() {
             "" => Arc::new(backend),
             attribute => Arc::new(TenantTagger {
-                backend,
+                backend: Box::new(backend) as Box<dyn Destination>,
                 attribute: attribute.to_owned(),
                 budget: ctx.services().memory().clone(),
             }),

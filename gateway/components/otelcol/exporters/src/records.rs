@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
     batch::{MemoryBudget, Refusal, WorkingMemory, offload},
@@ -37,6 +38,7 @@ impl EncodeError {
 }
 
 /// The format and the transport of a backend.
+#[async_trait]
 pub(crate) trait RecordStore: Send + Sync + 'static {
     /// Writes the records of one item.
     fn encode(
@@ -51,11 +53,11 @@ pub(crate) trait RecordStore: Send + Sync + 'static {
 
     /// Sends a chunk, and returns how many of its records the backend processed, which is at least
     /// one. Those count as delivered unless they are added to `outcomes`.
-    fn write(
+    async fn write(
         &self,
         chunk: RecordChunk<'_>,
         outcomes: &mut AttemptOutcomes,
-    ) -> impl Future<Output = Result<usize, DeliveryVerdict>> + Send;
+    ) -> Result<usize, DeliveryVerdict>;
 
     /// See [`Destination::ready`].
     fn ready(&self) -> Result<(), ComponentError>;
@@ -156,7 +158,7 @@ impl RecordWriter<'_> {
 }
 
 pub(crate) fn encode_request(
-    store: &impl RecordStore,
+    store: &dyn RecordStore,
     signal: Signal,
     request: &ExportRequest,
     memory: &mut WorkingMemory,
@@ -191,13 +193,13 @@ pub(crate) fn encode_request(
 }
 
 /// Translates each request for a store, and sends it in chunks.
-pub(crate) struct RecordBackend<S> {
-    pub(crate) store: Arc<S>,
+pub(crate) struct RecordBackend {
+    pub(crate) store: Arc<dyn RecordStore>,
     budget: MemoryBudget,
 }
 
-impl<S: RecordStore> RecordBackend<S> {
-    pub(crate) fn new(store: S, ctx: &ComponentContext) -> Self {
+impl RecordBackend {
+    pub(crate) fn new(store: impl RecordStore, ctx: &ComponentContext) -> Self {
         Self {
             store: Arc::new(store),
             budget: ctx.services().memory().clone(),
@@ -247,7 +249,7 @@ impl<S: RecordStore> RecordBackend<S> {
     }
 }
 
-impl<S: RecordStore> Destination for RecordBackend<S> {
+impl Destination for RecordBackend {
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             self.attempt(request)

@@ -114,7 +114,7 @@ impl<B> TenantTagger<B> {
     }
 }
 
-impl<B: Destination> Destination for TenantTagger<B> {
+impl Destination for TenantTagger<Box<dyn Destination>> {
     fn send(&self, mut request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             match self.tag(&mut request) {

@@ -20,7 +20,7 @@ use crate::{
     exporter::{clickhouse, elasticsearch, file, influxdb, opensearch, splunkhec, syslog, zipkin},
     item::working_memory,
     queued::ExporterArguments,
-    records::{RecordBackend, RecordStore, encode_request},
+    records::{RecordBackend, encode_request},
 };
 
 const BUDGET_BYTES: u64 = 8 << 20;
@@ -96,10 +96,7 @@ fn histogram_request() -> ExportRequest {
     )
 }
 
-fn encoded_body(
-    backend: Result<RecordBackend<impl RecordStore>, String>,
-    request: &ExportRequest,
-) -> String {
+fn encoded_body(backend: Result<RecordBackend, String>, request: &ExportRequest) -> String {
     let mut memory = working_memory(&MemoryBudget::new(BUDGET_BYTES), request);
     let records = encode_request(
         &*backend.unwrap().store,

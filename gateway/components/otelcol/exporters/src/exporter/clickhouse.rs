@@ -31,6 +31,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Buf;
 use engine::{
     delivery::{DeliveryVerdict, ExportRequest},
@@ -96,7 +97,7 @@ pub(crate) struct Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<ClickhouseStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "clickhouse";
 
@@ -185,6 +186,7 @@ impl ClickhouseStore {
     }
 }
 
+#[async_trait]
 impl RecordStore for ClickhouseStore {
     /// The first byte of a record identifies its table.
     fn encode(

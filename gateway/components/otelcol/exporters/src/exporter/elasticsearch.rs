@@ -385,7 +385,7 @@ impl DocumentMapping for Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<BulkStore<Self>>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "elasticsearch";
 

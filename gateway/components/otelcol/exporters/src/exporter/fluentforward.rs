@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use data_encoding::BASE64;
 use engine::{
     batch::MergeSettings,
@@ -88,7 +89,7 @@ pub(crate) struct Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<ForwardStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "fluentforward";
 
@@ -207,6 +208,7 @@ impl ForwardStore {
     }
 }
 
+#[async_trait]
 impl RecordStore for ForwardStore {
     fn encode(
         &self,

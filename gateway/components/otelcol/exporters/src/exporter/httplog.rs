@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
@@ -60,7 +61,7 @@ enum BodyFraming {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<HttpLogStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "httplog";
 
@@ -111,6 +112,7 @@ pub(crate) struct HttpLogStore {
     framing: BodyFraming,
 }
 
+#[async_trait]
 impl RecordStore for HttpLogStore {
     fn encode(
         &self,

@@ -31,6 +31,7 @@ mod schema;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
@@ -136,7 +137,7 @@ impl Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<InfluxStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "influxdb";
 
@@ -188,6 +189,7 @@ pub(crate) struct InfluxStore {
     limits: (usize, usize),
 }
 
+#[async_trait]
 impl RecordStore for InfluxStore {
     fn encode(
         &self,

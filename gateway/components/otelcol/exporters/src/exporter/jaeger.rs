@@ -15,6 +15,7 @@ pub(super) mod span;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
     batch::{Codec, offload},
@@ -53,7 +54,7 @@ pub(crate) struct Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<JaegerStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "jaeger";
 
@@ -92,6 +93,7 @@ pub(crate) struct JaegerStore {
     timeout: Duration,
 }
 
+#[async_trait]
 impl RecordStore for JaegerStore {
     fn encode(
         &self,

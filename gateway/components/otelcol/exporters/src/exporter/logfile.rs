@@ -21,6 +21,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use engine::{
     batch::MergeSettings,
     delivery::DeliveryVerdict,
@@ -66,7 +67,7 @@ pub(crate) struct Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<LogFileStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "logfile";
 
@@ -107,6 +108,7 @@ pub(crate) struct LogFileStore {
     turn: Arc<Mutex<()>>,
 }
 
+#[async_trait]
 impl RecordStore for LogFileStore {
     fn encode(
         &self,

@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use engine::{
     batch::{Codec, MergeSettings, offload},
     delivery::{DeliveryVerdict, RetryCause},
@@ -110,7 +111,7 @@ impl Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<LogstashStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "logstash";
 
@@ -190,6 +191,7 @@ fn encode_u32(value: usize) -> [u8; 4] {
     (value as u32).to_be_bytes()
 }
 
+#[async_trait]
 impl RecordStore for LogstashStore {
     fn encode(
         &self,

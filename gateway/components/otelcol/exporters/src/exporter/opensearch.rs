@@ -178,7 +178,7 @@ impl DocumentMapping for OpenSearchMapping {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<BulkStore<OpenSearchMapping>>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "opensearch";
 

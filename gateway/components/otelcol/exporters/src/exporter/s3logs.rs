@@ -21,6 +21,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use cloud::sigv4::Sigv4;
 use data_encoding::BASE64;
@@ -117,7 +118,7 @@ pub(crate) struct Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<S3LogStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "s3logs";
 
@@ -334,6 +335,7 @@ impl S3LogStore {
     }
 }
 
+#[async_trait]
 impl RecordStore for S3LogStore {
     fn encode(
         &self,

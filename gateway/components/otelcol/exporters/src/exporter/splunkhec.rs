@@ -34,6 +34,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
     delivery::{DeliveryVerdict, ExportRequest},
@@ -65,7 +66,7 @@ const INCORRECT_INDEX: u32 = 7;
 const CONFIGURATION_ERRORS: [u32; 6] = [10, 11, 14, 16, 21, 22];
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<SplunkStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "splunk_hec";
 
@@ -244,6 +245,7 @@ fn size_limit(bytes: u64) -> usize {
         .unwrap_or(usize::MAX)
 }
 
+#[async_trait]
 impl RecordStore for SplunkStore {
     fn encode(
         &self,

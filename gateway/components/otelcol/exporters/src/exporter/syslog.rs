@@ -23,6 +23,7 @@ mod message;
 
 use std::{io, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use engine::{
     batch::MergeSettings,
     delivery::{DeliveryVerdict, RetryCause},
@@ -117,7 +118,7 @@ impl Arguments {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<SyslogStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "syslog";
 
@@ -212,6 +213,7 @@ impl SyslogStore {
     }
 }
 
+#[async_trait]
 impl RecordStore for SyslogStore {
     fn encode(
         &self,

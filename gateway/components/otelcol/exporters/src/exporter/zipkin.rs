@@ -15,6 +15,7 @@ pub(super) mod span;
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use engine::{
     delivery::DeliveryVerdict,
     graph::{ComponentContext, ComponentError},
@@ -58,7 +59,7 @@ enum SpanFormat {
 }
 
 impl ExporterArguments for Arguments {
-    type Backend = RecordBackend<ZipkinStore>;
+    type Backend = RecordBackend;
 
     const COLLECTOR_TYPE: &'static str = "zipkin";
 
@@ -95,6 +96,7 @@ pub(crate) struct ZipkinStore {
     default_service: String,
 }
 
+#[async_trait]
 impl RecordStore for ZipkinStore {
     fn encode(
         &self,
