@@ -101,7 +101,7 @@ impl FromValue for Object {
 }
 
 /// Converts each field of an object.
-fn convert_fields<T: FromValue, M: FromIterator<(String, T)>>(
+fn convert_fields<T: FromValue, M: Default + Extend<(String, T)>>(
     value: &Value,
 ) -> Result<M, ValueError> {
     let object = Object::from_value(value)?;
@@ -109,13 +109,18 @@ fn convert_fields<T: FromValue, M: FromIterator<(String, T)>>(
         Ok(value) => Ok((name.clone(), value)),
         Err(error) => Err(error.in_field(name)),
     };
-    collect_results(object.iter().map(field))
+    let fields = collect_results(object.iter().map(field))?;
+
+    // Collecting into a `BTreeMap` would generate a sort for each `T` in each crate.
+    let mut map = M::default();
+    map.extend(fields);
+    Ok(map)
 }
 
 /// Collects the results. A real error takes precedence over an unknown value.
-fn collect_results<T, C: FromIterator<T>>(
+fn collect_results<T>(
     results: impl Iterator<Item = Result<T, ValueError>>,
-) -> Result<C, ValueError> {
+) -> Result<Vec<T>, ValueError> {
     let mut unknown = None;
     let mut values = Vec::new();
     for result in results {
@@ -127,7 +132,7 @@ fn collect_results<T, C: FromIterator<T>>(
     }
     match unknown {
         Some(error) => Err(error),
-        None => Ok(values.into_iter().collect()),
+        None => Ok(values),
     }
 }
 

@@ -1,8 +1,9 @@
 //! The component that syncs rules to a ruler. Only one node of a cluster runs the sync.
 
-use std::{sync::Arc, time::Duration};
+use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use engine::graph::{self, ComponentContext, ComponentError, Health};
+use futures::future::BoxFuture;
 use http::HeaderValue;
 use k8s_openapi::api::core::v1::Namespace;
 use parking_lot::Mutex;
@@ -69,7 +70,33 @@ pub struct Exports {}
 
 /// Syncs a cluster's `PrometheusRule` resources to a ruler.
 pub struct RulerSyncer<D: RulerBackend> {
-    arguments: D::Arguments,
+    worker: SyncWorker,
+    backend: PhantomData<D>,
+}
+
+/// The arguments of any [`RulerBackend`].
+trait SyncArguments: Send + Sync {
+    fn common(&self) -> &Arguments;
+    fn naming(&self) -> NamespaceScheme<'_>;
+}
+
+struct BackendArguments<D: RulerBackend>(D::Arguments);
+
+impl<D: RulerBackend> SyncArguments for BackendArguments<D> {
+    fn common(&self) -> &Arguments {
+        D::common(&self.0)
+    }
+
+    fn naming(&self) -> NamespaceScheme<'_> {
+        D::naming(&self.0)
+    }
+}
+
+/// The part of the component that is compiled once for all backends.
+struct SyncWorker {
+    arguments: Box<dyn SyncArguments>,
+    language: QueryLanguage,
+    sync_interval: Duration,
     client: RulerClient,
     written: tokio::sync::Mutex<WrittenGroups>,
     /// The most recent desired state, for debug info.
@@ -96,14 +123,17 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
         let tenant = Some(&common.tenant_id).filter(|tenant| !tenant.is_empty());
         let tenant = tenant.map(|tenant| HeaderValue::from_str(tenant));
         let tenant = tenant.transpose();
-        Ok(Self {
+
+        let worker = SyncWorker {
             client: RulerClient {
                 client: HttpClient::new(&client)?,
                 url,
                 tenant: tenant
                     .map_err(|_| "tenant_id is not a valid HTTP header value".to_owned())?,
             },
-            arguments,
+            language: D::LANGUAGE,
+            sync_interval: D::sync_interval(&arguments),
+            arguments: Box::new(BackendArguments::<D>(arguments)),
             written: tokio::sync::Mutex::default(),
             last: Mutex::default(),
             updates: counter(&ctx, D::COUNTERS[0], "Total number of ruler syncs"),
@@ -113,6 +143,10 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
                 "Total number of ruler syncs that failed",
             ),
             ctx,
+        };
+        Ok(Self {
+            worker,
+            backend: PhantomData,
         })
     }
 
@@ -121,25 +155,31 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        describe_rules(&self.last.lock())
+        describe_rules(&self.worker.last.lock())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let access = ApiServerConfig::usual();
-        // Two writers would revert each other's changes.
-        let elsewhere = "another cluster node is syncing the rules";
-        LocalShard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        self.worker.run(stop).await
     }
 }
 
-impl<D: RulerBackend> RulerSyncer<D> {
+impl SyncWorker {
+    fn run(&self, stop: CancellationToken) -> BoxFuture<'_, Result<(), ComponentError>> {
+        Box::pin(async move {
+            let access = ApiServerConfig::usual();
+            // Two writers would revert each other's changes.
+            let elsewhere = "another cluster node is syncing the rules";
+            LocalShard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        })
+    }
+
     /// Syncs on every change until a watch fails.
     async fn follow(&self, access: &ApiServerConfig) -> Result<(), ComponentError> {
         let status = Arc::new(WatchStatus::default());
         let mut tasks = JoinSet::new();
         let connection = ApiServerConnection::to(access).await?;
         let refusals = RejectionReporter::new(connection.client(), self.ctx.id());
-        let common = D::common(&self.arguments);
+        let common = self.arguments.common();
         let mut watches = WatchFactory {
             connection: &connection,
             watch_status: &status,
@@ -178,8 +218,8 @@ impl<D: RulerBackend> RulerSyncer<D> {
                 &resources,
                 namespaces.as_ref(),
                 common,
-                D::naming(&self.arguments),
-                D::LANGUAGE,
+                self.arguments.naming(),
+                self.language,
             );
             let refused = desired.problems.iter().filter_map(|(key, why)| {
                 let resource = resources.get(key)?;
@@ -206,7 +246,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
 
             let pause = match retry_at {
                 Some(retry_at) => retry_at.saturating_duration_since(Instant::now()),
-                None => D::sync_interval(&self.arguments),
+                None => self.sync_interval,
             };
             tokio::select! {
                 () = sleep(pause) => {}
@@ -230,7 +270,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
                 format!(
                     "another writer keeps deleting these rule groups; give each component and \
                      cluster a unique namespace prefix instead of {:?}",
-                    D::naming(&self.arguments).prefix
+                    self.arguments.naming().prefix
                 )
             }),
             Err(error) => Some(error.to_string()),
@@ -243,7 +283,7 @@ impl<D: RulerBackend> RulerSyncer<D> {
     /// keeps deleting this component's groups.
     async fn sync(&self, desired: &DesiredState) -> Result<bool, ComponentError> {
         let known = self.client.list().await?;
-        let naming = D::naming(&self.arguments);
+        let naming = self.arguments.naming();
         let mut written = self.written.lock().await;
         let mut set = Vec::new();
         let mut failed = None;
