@@ -56,8 +56,7 @@ pub fn split_mapped<'a>(
     for leaf in &mut outline.leaves {
         leaf.bucket = bucket(leaf.bucket);
     }
-    // A stable sort preserves item order within each part.
-    outline.leaves.sort_by_key(|leaf| leaf.bucket);
+    sort_by_bucket(&mut outline);
     build_parts(signal, body, &outline)
 }
 
@@ -72,12 +71,17 @@ pub fn split_except<'a>(
     let mut outline = RequestOutline::new(signal, body, grain, &mut key);
     let all = outline.leaves.len();
     outline.leaves.retain(|leaf| leaf.bucket != omitted);
-    outline.leaves.sort_by_key(|leaf| leaf.bucket);
+    sort_by_bucket(&mut outline);
     if outline.leaves.len() == all {
         build_parts(signal, body, &outline)
     } else {
         assemble_parts(signal, &outline)
     }
+}
+
+/// A stable sort preserves item order within each part.
+fn sort_by_bucket(outline: &mut RequestOutline<'_>) {
+    outline.leaves.sort_by_key(|leaf| leaf.bucket);
 }
 
 /// Splits a request into parts of at most `items_max` log records, data points or spans. A metric

@@ -47,6 +47,7 @@ use crate::{
         QueueKey, Signal, Tenant, dead_letters_of,
         shared_log::{SharedLogSlot, UnreadData},
     },
+    boxed,
     telemetry::MetricsRegistry,
 };
 
@@ -232,6 +233,7 @@ impl Ledger {
 
     /// Removes a queue unless it has pending data or a reader, and keeps its counts, so that the
     /// destination's counters do not reset. Returns whether the queue was removed.
+    #[boxed]
     pub async fn retire_queue(&self, name: &str) -> bool {
         let (Some(wal), Some((component, key))) = (self.shared.wal.get(), QueueKey::parse(name))
         else {

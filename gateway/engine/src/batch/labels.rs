@@ -97,7 +97,12 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Labels {
         let pairs = pairs
             .into_iter()
             .map(|(name, value)| (name.into(), value.into()));
-        let mut pairs: Vec<(String, String)> = pairs.collect();
+        Self::from_unsorted(pairs.collect())
+    }
+}
+
+impl Labels {
+    fn from_unsorted(mut pairs: Vec<(String, String)>) -> Self {
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
 
         pairs.dedup_by(|later, earlier| {

@@ -38,6 +38,7 @@ use self::{
 use super::{ClusterNode, HandlerGuard, OwnershipSnapshot};
 use crate::{
     batch::{Refusal, RequestMetadata, Tenant},
+    boxed,
     telemetry::MetricsRegistry,
 };
 
@@ -156,6 +157,7 @@ impl StateTransfer {
     }
 
     /// Exports and imports `state` until this future is dropped.
+    #[boxed]
     pub async fn run(&self, state: Arc<dyn KeyedState>) {
         let Some(transfer) = &self.0 else {
             return std::future::pending().await;

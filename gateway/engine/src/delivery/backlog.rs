@@ -179,6 +179,7 @@ impl InputBacklog {
 
     /// Opens the queues of earlier runs. If there are many, the empty ones are removed instead, so that
     /// tenants that are gone do not count against the limit.
+    #[boxed]
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
         let queues = self.ctx.services().wal().queues();
         let own = queues.iter().filter_map(|stats| {

@@ -43,12 +43,19 @@ struct NameInterner {
 impl StringMap {
     /// Creates a map. If a key is repeated, the last value wins.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
-        let mut pairs: Vec<(N, V)> = pairs.into_iter().collect();
+        let pairs: Vec<(N, V)> = pairs.into_iter().collect();
+        let borrowed = pairs
+            .iter()
+            .map(|(name, value)| (name.as_ref(), value.as_ref()));
+        Self::from_unsorted(borrowed.collect())
+    }
+
+    fn from_unsorted(mut pairs: Vec<(&str, &str)>) -> Self {
         pairs.reverse();
-        pairs.sort_by(|a, b| a.0.as_ref().cmp(b.0.as_ref()));
-        pairs.dedup_by(|later, earlier| later.0.as_ref() == earlier.0.as_ref());
-        let names = StringList::new(pairs.iter().map(|(name, _)| name.as_ref()));
-        let values = StringList::new(pairs.iter().map(|(_, value)| value.as_ref()));
+        pairs.sort_by_key(|(name, _)| *name);
+        pairs.dedup_by_key(|(name, _)| *name);
+        let names = StringList::new(pairs.iter().map(|(name, _)| *name));
+        let values = StringList::new(pairs.iter().map(|(_, value)| *value));
         Self(Arc::new(InternedMap {
             names: intern_keys(names),
             values,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use async_recursion::async_recursion as boxed;
 use sorting::CollectBTree;
 use tokio::time::Instant;
 
@@ -19,13 +20,14 @@ pub struct PostgresSession {
 
 impl PostgresSession {
     /// Connects and logs in.
+    #[boxed]
     pub async fn open(
         source: &DataSource,
         database: &str,
         deadline: Instant,
     ) -> Result<Self, ConnectError> {
         let source = source.database(database);
-        let connection = Box::pin(PostgresConnection::open(&source, deadline)).await?;
+        let connection = PostgresConnection::open(&source, deadline).await?;
         Ok(Self {
             connection,
             deadline,
@@ -38,6 +40,7 @@ impl PostgresSession {
     }
 
     /// Runs statements of which one returns rows.
+    #[boxed]
     pub async fn query(&mut self, sql: &str) -> Result<Vec<NamedRow>, QueryError> {
         let query = SqlQuery {
             sql: sql.to_owned(),

@@ -20,7 +20,7 @@ use kubernetes::{
     explain,
     labels::text,
     lifecycle::{comes_back, status},
-    requests::get_pod,
+    requests::{get_pod, open_log},
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use transport::backoff::{Backoff, Jitter};
@@ -224,7 +224,7 @@ impl ContainerTailer {
             ..LogParams::default()
         };
         let stream = match (
-            api.log_stream(name, &parameters).await,
+            open_log(&api, name, &parameters).await,
             instance_log.successor,
         ) {
             (Ok(stream), _) => stream,
@@ -243,7 +243,7 @@ impl ContainerTailer {
         self.pods.health.remove(&self.container.namespace);
         self.pending.clear();
         self.rest.log_stream = Some(LogStream {
-            stream: Box::pin(stream),
+            stream,
             lines: LineDecoder::default(),
             instance_log,
             opened: Instant::now(),

@@ -8,6 +8,7 @@ use kube::{
     api::{ListParams, WatchEvent, WatchParams},
     core::Request,
 };
+use kubernetes::requests::watch_json;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -123,11 +124,7 @@ impl ObjectCollection {
             ..WatchParams::default()
         };
         let request = Request::new(self.path.as_str()).watch(&parameters, version)?;
-        let events = timeout(
-            REQUEST_TIMEOUT,
-            self.client.request_events::<Value>(request),
-        )
-        .await??;
+        let events = timeout(REQUEST_TIMEOUT, watch_json(&self.client, request)).await??;
         Ok(events
             .map(to_change)
             .take_until(sleep(WATCH_TIMEOUT))

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use engine::graph::ComponentError;
 use http::Request;
 use kube::Client;
-use kubernetes::{ServerArguments, explain};
+use kubernetes::{ServerArguments, explain, requests::request_json};
 use serde_json::Value;
 use support::{ArgumentError, sharding::ClusteringBlock};
 
@@ -92,7 +92,7 @@ pub(crate) async fn connect(server: &ServerArguments) -> Result<Client, Componen
 }
 
 async fn send_request(client: &Client, request: Request<Vec<u8>>) -> Result<Value, ApiError> {
-    Ok(tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(client.request::<Value>(request))).await??)
+    Ok(tokio::time::timeout(REQUEST_TIMEOUT, request_json(client, request)).await??)
 }
 
 pub(crate) async fn get_object(client: &Client, path: &str) -> Result<Value, ApiError> {

@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use engine::graph::ComponentError;
 use http::Request;
 use kube::{Client, config::Kubeconfig};
-use kubernetes::{ApiServerConfig, explain, own_namespace};
+use kubernetes::{ApiServerConfig, explain, own_namespace, requests::request_json};
 use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
 
@@ -122,9 +122,7 @@ impl KubernetesBlock {
 
 async fn get_object(client: &Client, path: &str) -> Result<Value, kube::Error> {
     let request = Request::get(format!("/api/v1/{path}")).body(Vec::new());
-    client
-        .request(request.map_err(kube::Error::HttpError)?)
-        .await
+    request_json(client, request.map_err(kube::Error::HttpError)?).await
 }
 
 /// Returns null for an object that is missing or forbidden.
