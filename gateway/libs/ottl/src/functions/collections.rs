@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use sorting::ColdSort;
-
 use super::{
     FunctionInputs, OttlFunction, ParameterKind, converter, literal_text, optional, required,
 };
@@ -206,11 +204,10 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
     };
 
     if values.iter().all(is_number) {
-        values.cold_sort_by(order)
+        values.sort_by(order)
     } else {
-        values.cold_sort_by_cached_key(|value| {
-            value.stringify().map(Cow::into_owned).unwrap_or_default()
-        })
+        values
+            .sort_by_cached_key(|value| value.stringify().map(Cow::into_owned).unwrap_or_default())
     }
     if is_descending {
         values.reverse();

@@ -7,8 +7,6 @@ mod user_agent;
 
 use std::borrow::Cow;
 
-use sorting::ColdSort;
-
 pub use csv::split as csv_fields;
 
 use super::{
@@ -190,7 +188,7 @@ fn to_key_value(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let delimiter = inputs.text_or(1, "=")?;
     let pair = inputs.text_or(2, " ")?;
     if inputs.bool_or(3, false)? {
-        entries.cold_sort_by(|(one, _), (other, _)| one.cmp(other));
+        entries.sort_by(|(one, _), (other, _)| one.cmp(other));
     }
     let quoted = |text: &str| {
         let text = text.replace('"', "\\\"");

@@ -3,7 +3,6 @@
 use std::{borrow::Cow, cmp::Ordering, collections::HashSet};
 
 use ottl::EvalError;
-use sorting::ColdSort;
 
 use super::{
     ExpressionNode,
@@ -85,7 +84,7 @@ pub(super) static FUNCTIONS: &[BuiltinFunction] = &[
     }),
     function("median", (1, 64), |values| {
         let mut numbers = collect_numbers(values)?;
-        numbers.cold_sort_by(f64::total_cmp);
+        numbers.sort_by(f64::total_cmp);
         Ok(match numbers.len() {
             0 => 0.0,
             len => f64::midpoint(numbers[(len - 1) / 2], numbers[len / 2]),
@@ -195,7 +194,7 @@ fn sort_by_keys(
     // Comparing integers exactly and mixed numbers as floats would not be a total order.
     let has_floats = keys.iter().any(Value::is_f64);
     let mut pairs: Vec<_> = keys.iter().zip(values).collect();
-    pairs.cold_sort_by(|(one, _), (other, _)| {
+    pairs.sort_by(|(one, _), (other, _)| {
         let order = if has_floats {
             one.as_f64().partial_cmp(&other.as_f64())
         } else {

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ottl::EvalError;
-use sorting::ColdSort;
 
 use super::{
     CompileError,
@@ -254,7 +253,7 @@ fn go_string(value: &Value) -> String {
         }
         Value::Object(entries) => time::display(value).unwrap_or_else(|| {
             let mut keys: Vec<_> = entries.keys().collect();
-            keys.cold_sort();
+            keys.sort();
             let pairs = keys
                 .into_iter()
                 .map(|key| format!("{key}:{}", go_string(&entries[key])));

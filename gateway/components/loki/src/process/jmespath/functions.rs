@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 
 use gocompat::{go_json, go_text};
 use serde_json::{Map, Value as Json};
-use sorting::ColdSort;
 
 use super::{JmesPathNode, is_equal};
 
@@ -166,7 +165,7 @@ fn call_by(name: &str, items: &Json, by: &JmesPathNode) -> Option<Json> {
     }
 
     let mut indices: Vec<usize> = (0..items.len()).collect();
-    indices.cold_sort_by(|one, other| compare_values(&keys[*one], &keys[*other]));
+    indices.sort_by(|one, other| compare_values(&keys[*one], &keys[*other]));
     let same = |first: &usize, at: &usize| compare_values(&keys[*first], &keys[*at]).is_eq();
     let chosen = match name {
         "sort_by" => return Some(indices.iter().map(|at| items[*at].clone()).collect()),
@@ -224,7 +223,7 @@ fn call_one(name: &str, value: &Json) -> Option<Json> {
         "max" | "min" | "sort" => {
             let mut items = value.as_array()?.clone();
             check_sortable(&items)?;
-            items.cold_sort_by(compare_values);
+            items.sort_by(compare_values);
             match name {
                 "max" => items.pop().unwrap_or_default(),
                 "min" => items.into_iter().next().unwrap_or_default(),

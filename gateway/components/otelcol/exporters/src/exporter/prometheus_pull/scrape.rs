@@ -16,7 +16,6 @@ use http::{
 use http_body_util::Full;
 use prost::Message;
 use protos::prometheus::{NAME, exposition::Format, messages::client};
-use sorting::ColdSort;
 
 use super::{
     Arguments, message,
@@ -57,7 +56,7 @@ fn parse_preferences(headers: &HeaderMap, name: HeaderName) -> Vec<Vec<&str>> {
             .unwrap_or(1.0)
     };
     entries.retain(|entry| quality(entry) > 0.0);
-    entries.cold_sort_by(|a, b| quality(b).total_cmp(&quality(a)));
+    entries.sort_by(|a, b| quality(b).total_cmp(&quality(a)));
     entries
 }
 
@@ -183,7 +182,7 @@ fn escape_labels(labels: &mut Vec<client::LabelPair>) {
         label.name = escape_name(&label.name, "", "_");
     }
     labels.retain(|label| label.name != NAME);
-    labels.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    labels.sort_by(|a, b| a.name.cmp(&b.name));
     labels.dedup_by(|next, first| {
         let collides = next.name == first.name;
         if collides {

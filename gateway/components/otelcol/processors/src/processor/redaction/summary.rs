@@ -1,7 +1,6 @@
 //! The attributes that summarize a redaction.
 
 use protos::{AttributeValue, edit::AttributeList};
-use sorting::ColdSort;
 
 /// The level of detail of the summary.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +104,7 @@ impl RedactionReport {
                     let before = before.split(',').filter(|name| !name.is_empty());
                     names.extend(before.map(str::to_owned));
                 }
-                names.cold_sort();
+                names.sort_unstable();
                 list.set(attribute, names.join(",").as_str().into());
             }
             let before = match list.get(count_attribute).map(|it| it.view()) {

@@ -2,7 +2,6 @@
 
 use indexmap::IndexMap;
 use serde_json::Value as Json;
-use sorting::ColdSort;
 
 /// The JSON pointer and the name of each field. A name that ends in `_` is the prefix for the
 /// members of an object.
@@ -151,7 +150,7 @@ impl LineFields {
 
     fn set_members(&mut self, prefix: &str, object: &Json, format: fn(&Json) -> String) {
         let mut members: Vec<_> = object.as_object().into_iter().flatten().collect();
-        members.cold_sort_by_key(|member| member.0);
+        members.sort_by_key(|member| member.0);
         for (key, value) in members {
             self.set(&format!("{prefix}{key}"), format(value));
         }
