@@ -169,7 +169,10 @@ impl BackendAddresses {
             peers.rotate_left(turn);
         }
         let now = Instant::now();
-        peers.cold_sort_by_key(|peer| peer.skipped_until.lock().is_some_and(|until| until > now));
+        // Other requests change the keys, and a sort may panic if that happens while it runs.
+        peers.cold_sort_by_cached_key(|peer| {
+            peer.skipped_until.lock().is_some_and(|until| until > now)
+        });
 
         let mut failure = None;
         for peer in &peers {
