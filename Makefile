@@ -40,7 +40,7 @@ SUITES := aggregation azure-gcp bench bench-aggregation bench-collector \
   kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
   sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
 
-SUITES += databases kafka-recovery upstream-exporters
+SUITES += databases kafka-recovery kafka-release upstream-exporters
 
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
@@ -147,6 +147,11 @@ upstream-exporters: tested
 kafka: tested
 	gateway/tests/kafka/run $(TESTED)
 
+# Only the optimised binary always has the bundled OpenSSL.
+.PHONY: kafka-release
+kafka-release: build
+	gateway/tests/kafka/run $(CORTEN)
+
 .PHONY: kafka-scenarios
 kafka-scenarios: tested
 	gateway/tests/kafka/run $(TESTED) scenarios
@@ -199,7 +204,7 @@ package: $(if $(IS_NAMED),,build)
 package-test: $(if $(IS_NAMED),,build)
 	program=$(PACKAGED); gateway/tests/packages/run "$$program"
 
-.PHONY: databases kafka-recovery
+.PHONY: databases kafka-recovery kafka-release
 databases: tested
 	PYTHONPATH=gateway/tests PATH=$$PATH:/usr/sbin python3 -B gateway/tests/exporters_compare/observability.py $(TESTED)
 
