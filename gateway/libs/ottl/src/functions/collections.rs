@@ -186,8 +186,10 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
     }
 
     let is_number = |value: &Value<'_>| matches!(value, Value::Int(_) | Value::Double(_));
+    // Comparing integers exactly and mixed numbers as doubles would not be a total order.
+    let has_doubles = values.iter().any(|value| matches!(value, Value::Double(_)));
     let order = |one: &Value<'_>, other: &Value<'_>| -> Ordering {
-        if let (Value::Int(one), Value::Int(other)) = (one, other) {
+        if !has_doubles && let (Value::Int(one), Value::Int(other)) = (one, other) {
             return one.cmp(other);
         }
         let number = |value| {
@@ -213,4 +215,26 @@ fn sort_values(mut values: Vec<Value<'_>>, is_descending: bool) -> Vec<Value<'_>
         values.reverse();
     }
     values
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// This and the next integer convert to the same double.
+    const LARGE: i64 = 1 << 60;
+
+    #[test]
+    fn sort_compares_integers_exactly_unless_the_list_has_a_double() {
+        let mut values = vec![Value::Int(LARGE + 1), Value::Int(LARGE)];
+        let sorted = sort_values(values.clone(), false);
+        assert!(matches!(sorted[..], [Value::Int(LARGE), _]));
+
+        values.push(Value::Double(0.5));
+        let sorted = sort_values(values, false);
+        assert!(matches!(
+            sorted[..],
+            [Value::Double(_), _, Value::Int(LARGE)]
+        ));
+    }
 }
