@@ -45,12 +45,12 @@ SUITES += databases kafka-recovery kafka-release upstream-exporters
 .PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
 
 # The demo and the quickstart need no Kafka or database client, and no profiler.
-DEMO_FEATURES := $(if $(filter dev,$(PROFILE)),--no-default-features)
+DEMO_FLAGS := $(if $(filter dev,$(PROFILE)),--no-default-features --config .cargo/demo.toml)
 
 # Incremental compilation slows down a first build.
 demo: export CARGO_INCREMENTAL ?= 0
 demo: tools
-	$(CARGO) build --locked --profile $(PROFILE) --package corten $(DEMO_FEATURES)
+	$(CARGO) build --locked --profile $(PROFILE) --package corten $(DEMO_FLAGS)
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
 
 test: tools
