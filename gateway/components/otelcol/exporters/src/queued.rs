@@ -15,7 +15,7 @@ use otelcol_shared::{
 use protos::Signal;
 use tokio_util::sync::CancellationToken;
 
-use crate::tenant::TenantTagger;
+use crate::tenant::{TaggingDestination, TenantTagger};
 
 /// The settings that every exporter has.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -104,10 +104,12 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
         };
         let backend: Arc<dyn Destination> = match blocks.tenant_attribute.as_str() {
             "" => Arc::new(backend),
-            attribute => Arc::new(TenantTagger {
-                backend: Box::new(backend) as Box<dyn Destination>,
-                attribute: attribute.to_owned(),
-                budget: ctx.services().memory().clone(),
+            attribute => Arc::new(TaggingDestination {
+                tagger: TenantTagger {
+                    attribute: attribute.to_owned(),
+                    budget: ctx.services().memory().clone(),
+                },
+                backend: Box::new(backend),
             }),
         };
         Ok(Self {

@@ -66,15 +66,13 @@ fn strip_parent<'a>(field: &'a str, parent: &str) -> Option<&'a str> {
     field.strip_prefix(parent)?.strip_prefix('.')
 }
 
-/// Sets a resource attribute to the tenant. It runs after the queue, so it also applies to data that
-/// was moved from another exporter.
-pub(crate) struct TenantTagger<B> {
-    pub(crate) backend: B,
+/// Sets a resource attribute to the tenant.
+pub(crate) struct TenantTagger {
     pub(crate) attribute: String,
     pub(crate) budget: MemoryBudget,
 }
 
-impl<B> TenantTagger<B> {
+impl TenantTagger {
     /// Edits the request, and returns the charge for its new body.
     pub(crate) fn tag(
         &self,
@@ -114,10 +112,17 @@ impl<B> TenantTagger<B> {
     }
 }
 
-impl Destination for TenantTagger<Box<dyn Destination>> {
+/// Tags each request before it is sent. It runs after the queue, so it also applies to data that was
+/// moved from another exporter.
+pub(crate) struct TaggingDestination {
+    pub(crate) tagger: TenantTagger,
+    pub(crate) backend: Box<dyn Destination>,
+}
+
+impl Destination for TaggingDestination {
     fn send(&self, mut request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
-            match self.tag(&mut request) {
+            match self.tagger.tag(&mut request) {
                 Ok(_memory) => self.backend.send(request).await,
                 Err(verdict) => verdict,
             }

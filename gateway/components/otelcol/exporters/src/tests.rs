@@ -183,7 +183,6 @@ fn elasticsearch_modes_name_their_fields() {
 #[test]
 fn tenant_attribute_replaces_the_clients_value() {
     let tagger = crate::tenant::TenantTagger {
-        backend: (),
         attribute: "data_stream.namespace".to_owned(),
         budget: MemoryBudget::new(BUDGET_BYTES),
     };
@@ -202,7 +201,6 @@ fn tenant_attribute_replaces_the_clients_value() {
 #[test]
 fn nested_attribute_cannot_replace_the_tenant() {
     let tagger = crate::tenant::TenantTagger {
-        backend: (),
         attribute: "org.id".to_owned(),
         budget: MemoryBudget::new(BUDGET_BYTES),
     };
