@@ -30,7 +30,9 @@ async fn play_at(rate: f64, fault: FaultScenario, count: u64, duration: Duration
     let mut options = fault.options(program().into());
     let seed = std::env::var("CORTEN_FAULTS_SEED").ok();
     options.seed = seed.map_or(SEED, |seed| seed.parse().unwrap());
-    (options.count, options.duration, options.rate) = (count, duration, rate);
+    options.count = count;
+    options.duration = duration;
+    options.rate = rate;
     options.checks_timing = false;
     let mut progress = Vec::new();
     let outcome = faults::run(fault, &options, &mut progress).await.unwrap();

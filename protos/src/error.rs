@@ -165,7 +165,9 @@ fn field_path(root: MessageName, body: &[u8], target: usize) -> String {
         else {
             break;
         };
-        (message, window, at) = (inner, &window[..end], start);
+        message = inner;
+        window = &window[..end];
+        at = start;
     }
     names.join(".")
 }

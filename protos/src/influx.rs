@@ -563,7 +563,8 @@ impl MetricsBuilder {
             && line.fields.len() == 2
         {
             let distribution = self.distribution(name, line, context, time);
-            (distribution.count, distribution.sum) = (Some(count), Some(sum));
+            distribution.count = Some(count);
+            distribution.sum = Some(sum);
             return Ok(true);
         }
 

@@ -39,7 +39,8 @@ impl StateCharge {
 
     /// Starts a request. If it `may_exceed` the limit, all of its charges succeed.
     pub fn begin_request(&mut self, may_exceed: bool) {
-        (self.may_exceed, self.is_over_limit) = (may_exceed, false);
+        self.may_exceed = may_exceed;
+        self.is_over_limit = false;
     }
 
     /// Whether the current request has needed more memory than was available.

@@ -326,7 +326,10 @@ impl<'s> RegexTranslator<'s> {
                     }
                     is_bare = false;
                 }
-                '-' if !is_off => (is_off, is_bare) = (true, true),
+                '-' if !is_off => {
+                    is_off = true;
+                    is_bare = true;
+                }
                 end @ (':' | ')') if !is_bare => {
                     let minus = if off.is_empty() { "" } else { "-" };
                     match end {
@@ -452,7 +455,8 @@ fn short_class(text: &str) -> Result<Option<(String, &str)>, PatternError> {
                 let Some((inner, after)) = rest.split_once('}') else {
                     return syntax_error("invalid character class range", text);
                 };
-                (name, rest) = (inner.to_owned(), after);
+                name = inner.to_owned();
+                rest = after;
             }
 
             let (name, is_negated) = match name.strip_prefix('^') {

@@ -320,7 +320,8 @@ impl TopicReader {
             read.retain(|(id, _)| from.contains_key(id));
             self.store(read, |id| ReadPass::CatchUp(from[id])).await;
             if turn_start.elapsed() >= CATCH_UP_TURN {
-                (oldest, turn_start) = (!oldest, Instant::now());
+                oldest = !oldest;
+                turn_start = Instant::now();
             }
         }
         Ok(())

@@ -25,7 +25,8 @@ pub(super) fn limit_state(
     let mut read_at = Instant::now();
     move |resident| {
         if read_at.elapsed() >= REFRESH_INTERVAL {
-            (limit, read_at) = (read().or(limit), Instant::now());
+            limit = read().or(limit);
+            read_at = Instant::now();
         }
         if let (None, Some(limit)) = (fixed, limit) {
             budget.follow_process(resident, limit);

@@ -391,7 +391,8 @@ fn append_curve(path: &mut String, route: &[(f64, f64)]) {
         } else {
             write!(path, "C{middle} {y} {middle} {to_y} {to_x} {to_y}")
         };
-        (x, y) = (to_x, to_y);
+        x = to_x;
+        y = to_y;
     }
 }
 

@@ -168,7 +168,9 @@ async fn fill_queue(
     loaded?;
 
     let sent = gauge.sent();
-    (results.filled, results.bytes, results.items) = (start.elapsed(), sent.bytes, sent.acked);
+    results.filled = start.elapsed();
+    results.bytes = sent.bytes;
+    results.items = sent.acked;
     test_bed.check_alive()
 }
 

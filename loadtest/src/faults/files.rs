@@ -70,7 +70,8 @@ impl WalFileWatcher {
         let new_files = data.difference(&self.data).count();
         let before = if log { Some(0) } else { self.flushed };
         self.flushed = before.map(|files| files + new_files);
-        (self.logs, self.data) = (logs, data);
+        self.logs = logs;
+        self.data = data;
         let newest = list_files(&self.segments).max();
         let segment = newest > self.newest;
         self.newest = self.newest.take().max(newest);

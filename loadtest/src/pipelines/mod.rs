@@ -151,7 +151,8 @@ async fn wait_for_items(sink: &CountingSink, expected: u64, idle: Duration) -> R
         }
         sleep(POLL_INTERVAL).await;
         if sink.items() != received {
-            (received, since) = (sink.items(), Instant::now());
+            received = sink.items();
+            since = Instant::now();
         }
     }
     Ok(())

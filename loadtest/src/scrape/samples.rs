@@ -83,7 +83,8 @@ impl SeriesStorage {
             for sample in &series.samples {
                 match sample.timestamp.cmp(time) {
                     Ordering::Greater => {
-                        (*time, *bits) = (sample.timestamp, sample.value.to_bits())
+                        *time = sample.timestamp;
+                        *bits = sample.value.to_bits();
                     }
                     Ordering::Equal if sample.value.to_bits() == *bits => continue,
                     Ordering::Less if self.accepts_late_samples => {}

@@ -87,7 +87,8 @@ pub async fn measure(
         sleep(POLL_INTERVAL).await;
         let now = sink.items();
         if now != seen {
-            (seen, since) = (now, Instant::now());
+            seen = now;
+            since = Instant::now();
         }
     }
 

@@ -210,7 +210,8 @@ mod tests {
         let mut at = &found.whole;
         let mut depth = 0;
         while let Some(call) = at.calls.first() {
-            (at, depth) = (call, depth + 1);
+            at = call;
+            depth = depth + 1;
         }
         assert_eq!(depth, DEPTH_MAX);
     }

@@ -116,7 +116,8 @@ impl StartTimes {
         };
         match existing {
             Some(known) => {
-                (known.seen, known.bytes) = (now, bytes);
+                known.seen = now;
+                known.bytes = bytes;
                 known.update(&total, time);
                 known.outcome(point, &total, time)
             }

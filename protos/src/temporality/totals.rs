@@ -374,7 +374,8 @@ impl SeriesTotal {
         if point.encoded.kind() != MetricKind::Sum || time <= self.sent {
             return None;
         }
-        (self.sent, self.seen) = (time, now);
+        self.sent = time;
+        self.seen = now;
         Some(copy_without(&self.write(point, time), &[FLAGS]))
     }
 

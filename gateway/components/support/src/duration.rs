@@ -45,7 +45,8 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
         sum = part
             .and_then(|part| sum.checked_add(part))
             .ok_or_else(invalid)?;
-        (rest, units) = (tail, &units[unit_index + 1..]);
+        rest = tail;
+        units = &units[unit_index + 1..];
     }
     Ok(Duration::from_millis(sum))
 }

@@ -106,7 +106,8 @@ impl StagedWrites {
         self.blocks_on_overflow |= other.blocks_on_overflow;
         self.rejected = self.rejected.max(other.rejected);
         if self.rejection.is_none() {
-            (self.rejection, self.is_over_limit) = (other.rejection, other.is_over_limit);
+            self.rejection = other.rejection;
+            self.is_over_limit = other.is_over_limit;
         }
         self.effects.merge(other.effects);
         self.roles.extend(other.roles);

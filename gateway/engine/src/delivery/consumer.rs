@@ -381,7 +381,8 @@ impl QueueConsumer {
             let has_advanced = std::mem::replace(&mut progress, health.progress()) != progress;
             let is_paused = self.is_paused(&self.ctx.services().ledger().paused_queues());
             if has_advanced || is_paused || self.queue.pending_records() == 0 {
-                (since, is_stalled) = (Instant::now(), false);
+                since = Instant::now();
+                is_stalled = false;
                 self.pauses.end(&self.ctx, key);
             } else if !is_stalled && since.elapsed() >= STALL_TIMEOUT {
                 is_stalled = true;

@@ -62,7 +62,8 @@ impl AcceptedBatch {
                 Ok(part) => {
                     total.rejected += part.rejected;
                     if total.message.is_none() || part.is_over_limit {
-                        (total.message, total.is_over_limit) = (part.message, part.is_over_limit);
+                        total.message = part.message;
+                        total.is_over_limit = part.is_over_limit;
                     }
                 }
                 Err(refusal) if refusal.is_retryable() => return Err(refusal),

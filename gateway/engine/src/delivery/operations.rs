@@ -281,7 +281,9 @@ impl QueueAdmin {
                 None => None,
             };
 
-            (source.stats.records, source.stats.items, source.stats.bytes) = (0, 0, 0);
+            source.stats.records = 0;
+            source.stats.items = 0;
+            source.stats.bytes = 0;
             for queue in self.oldest_first(source) {
                 let _guard = self.services.queues().lock_of(queue.name()).preempt().await;
                 self.consume_with_unread(&queue, operation, target.as_ref(), source)
@@ -455,7 +457,10 @@ fn limit_to_oldest(
     limit: u64,
 ) -> Result<QueueContents, wal::Error> {
     let QueueContents { stats, end, .. } = &mut contents;
-    (stats.records, stats.items, stats.bytes, *end) = (0, 0, 0, wal::Position::default());
+    stats.records = 0;
+    stats.items = 0;
+    stats.bytes = 0;
+    *end = wal::Position::default();
     for queue in queues {
         let mut next = Some(wal::Position::default());
         while let Some(from) = next.filter(|_| stats.records < limit) {

@@ -102,7 +102,9 @@ impl<K: Clone + Eq + std::hash::Hash> FillForecast<K> {
             let growth = (amount - seen.amounts[unit]) / between.as_secs_f64();
             seen.growth[unit] += weight * (growth - seen.growth[unit]);
         }
-        (seen.at, seen.amounts, seen.is_known) = (now, amounts, true);
+        seen.at = now;
+        seen.amounts = amounts;
+        seen.is_known = true;
         seen.growth
     }
 

@@ -54,7 +54,8 @@ impl TenantRegistry {
             let reports = cluster.peer_demands().await;
             let peers = DemandReport::sum(&reports);
             if owners.borrow_and_update().has_changed() {
-                (moving, ring_changed) = (previous, Instant::now());
+                moving = previous;
+                ring_changed = Instant::now();
             } else if ring_changed.elapsed() > SERIES_MOVE_TIME {
                 moving = DemandReport::default();
             }

@@ -53,7 +53,8 @@ impl LineDecoder {
                 }
             };
             let found = self.line(end, end == next);
-            (self.start, self.searched) = (next, next);
+            self.start = next;
+            self.searched = next;
             if found.is_some() {
                 return found;
             }
@@ -64,7 +65,8 @@ impl LineDecoder {
     pub fn rest(&mut self) -> Option<TimestampedLine> {
         let end = self.buffer.len();
         let found = self.line(end, false);
-        (self.start, self.searched) = (end, end);
+        self.start = end;
+        self.searched = end;
         found
     }
 

@@ -77,7 +77,8 @@ impl<'a> TraceState<'a> {
     }
 
     fn parse_member(&mut self, text: &'a str) -> Option<()> {
-        (self.threshold, self.randomness) = (None, None);
+        self.threshold = None;
+        self.randomness = None;
         self.fields.clear();
         if text.len() > MEMBER_MAX {
             return None;

@@ -424,7 +424,8 @@ async fn uses_the_configured_partitioner() {
         .unwrap();
     assert_eq!(cluster.ends().await, [1, 2]);
     let producer = cluster.producer(|options| {
-        (options.partitioner, options.acks) = (Partitioner::RoundRobin, RequiredAcks::Leader)
+        options.partitioner = Partitioner::RoundRobin;
+        options.acks = RequiredAcks::Leader;
     });
     wait_until(async || {
         producer

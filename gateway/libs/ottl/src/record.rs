@@ -156,7 +156,8 @@ impl<'a> EncodedRecord<'a> {
         self.parts.clear();
         self.attributes = None;
         self.children = None;
-        (self.is_apart, self.is_changed) = (false, false);
+        self.is_apart = false;
+        self.is_changed = false;
     }
 
     /// Marks the record as changed.
@@ -768,7 +769,9 @@ impl FieldLocation {
     /// Records the locations of an attribute's key and value.
     #[inline]
     fn name(&mut self, key: &[u8], (key_at, value_at): (ByteRange, ByteRange)) {
-        (self.mark, self.key, self.value) = (fingerprint_key(key), key_at, value_at);
+        self.mark = fingerprint_key(key);
+        self.key = key_at;
+        self.value = value_at;
     }
 
     /// Indexes the key and value of an attribute whose content ends at `end`.

@@ -204,7 +204,8 @@ impl LineSplitter {
         if is_known && end > self.offset + TAIL_BYTES as u64 {
             self.offset = end;
             self.buffer = vec![0; TAIL_BYTES];
-            (self.start, self.scanned) = (TAIL_BYTES, TAIL_BYTES);
+            self.start = TAIL_BYTES;
+            self.scanned = TAIL_BYTES;
         }
     }
 

@@ -166,7 +166,8 @@ fn add_component(sum: &mut PipelineNode, component: PipelineNode) {
     // Members discover the same targets, and shard them only when they scrape.
     sum.targets = sum.targets.max(component.targets);
     if component.state > sum.state {
-        (sum.state, sum.message) = (component.state, component.message);
+        sum.state = component.state;
+        sum.message = component.message;
     }
 }
 

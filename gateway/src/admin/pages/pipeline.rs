@@ -108,10 +108,8 @@ pub(in crate::admin) async fn node_pipeline(app: &App, module: &str) -> Option<V
         for inner in inside_of(&views, view) {
             let (inner_state, inner_message) = condition(inner);
             if inner_state > state {
-                (state, message) = (
-                    inner_state,
-                    format!("{}: {inner_message}", inner.local_id()),
-                );
+                state = inner_state;
+                message = format!("{}: {inner_message}", inner.local_id());
             }
         }
         PipelineNode {

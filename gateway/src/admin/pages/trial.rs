@@ -147,7 +147,9 @@ pub(super) async fn run(request: PageRequest, Path(id): Path<String>, form: Byte
         Err(error) => trial.failure = format!("The trial did not run: {error}."),
     }
 
-    (trial.block, trial.input, trial.tenant) = (after, input, tenant);
+    trial.block = after;
+    trial.input = input;
+    trial.tenant = tenant;
     request.respond(trial.render(&request.frame))
 }
 

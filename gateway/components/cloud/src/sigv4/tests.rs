@@ -222,7 +222,8 @@ async fn check_sources(server: String) {
         (
             &own,
             sigv4_block(|block| {
-                (block.access_key, block.secret_key) = ("OWN".into(), Some("s".into()))
+                block.access_key = "OWN".into();
+                block.secret_key = Some("s".into());
             }),
             "OWN",
         ),

@@ -85,7 +85,8 @@ impl PendingBlocks {
     /// are flushed in this round.
     pub(super) fn begin(&mut self, lines: Range<usize>, [arrived, known]: [Instant; 2]) {
         let tracked = &mut self.tracked;
-        (tracked.arrived, tracked.known) = (Some(arrived), Some(known));
+        tracked.arrived = Some(arrived);
+        tracked.known = Some(known);
         tracked.first = lines.start;
         tracked.round.clear();
         tracked.round.resize(lines.len(), false);
@@ -164,7 +165,8 @@ impl StageBlocksView<'_> {
         match self.stage.blocks.get_mut(&line.labels) {
             Some(block) => {
                 self.tracked.bytes = self.tracked.bytes.saturating_sub(block.head_bytes);
-                (block.head, block.head_bytes) = (head, head_bytes);
+                block.head = head;
+                block.head_bytes = head_bytes;
             }
             None => {
                 let block = PendingBlock {

@@ -110,7 +110,8 @@ pub(super) fn write_chunks(loki: &LokiPayload) -> impl Iterator<Item = (Bytes, u
             let labels = stream.labels.iter().map(StoredPair::from_pair).collect();
             record.streams.push(StoredStream { labels, entries });
             if first == stream.entries.len() {
-                (rest, first) = (&rest[1..], 0);
+                rest = &rest[1..];
+                first = 0;
             }
         }
         (lines > 0).then(|| (Bytes::from(record.encode_to_vec()), lines))

@@ -320,7 +320,8 @@ impl LuhnRedactor {
                 let next_offset = start + at + character.len_utf8();
                 if character.is_ascii_digit() {
                     digits.push(character);
-                    (end, scanned) = (next_offset, next_offset);
+                    end = next_offset;
+                    scanned = next_offset;
                 } else if self.delimiters.contains(character) {
                     scanned = next_offset;
                 } else {

@@ -33,7 +33,8 @@ impl TakeoverTracker {
 
     /// Records a stall, during which other members may have owned all series.
     pub(super) fn record_stall(&mut self, ended: SystemTime) {
-        (self.released, self.has_stalled) = (unix_nanoseconds(ended), true);
+        self.released = unix_nanoseconds(ended);
+        self.has_stalled = true;
     }
 
     /// Records a handover to `owners`, and returns the last takeover.

@@ -243,7 +243,8 @@ impl RequestProgress {
         let start = order.arrange(&sub.range, |item, _| late.contains(&item));
         if start > sub.range.start && start < sub.range.end {
             let mut late = sub.clone();
-            (late.range.start, late.is_late) = (start, true);
+            late.range.start = start;
+            late.is_late = true;
             sub.range.end = start;
             self.put_back(late);
         }
@@ -315,7 +316,8 @@ impl RequestProgress {
             self.resolved += sub.items();
             self.rejected += rejected;
             while self.rejected > DENSITY_SAMPLE {
-                (self.resolved, self.rejected) = (self.resolved.div_ceil(2), self.rejected / 2);
+                self.resolved = self.resolved.div_ceil(2);
+                self.rejected = self.rejected / 2;
             }
         }
     }
@@ -370,9 +372,12 @@ impl RequestProgress {
             .iter_mut()
             .filter(|sub| !sub.state.is_verifying())
         {
-            (sub.rejection, sub.has_rejected, sub.sibling_end) = (None, false, None);
+            sub.rejection = None;
+            sub.has_rejected = false;
+            sub.sibling_end = None;
         }
-        (self.resolved, self.rejected) = (0, 0);
+        self.resolved = 0;
+        self.rejected = 0;
     }
 
     /// Drops everything that is pending.

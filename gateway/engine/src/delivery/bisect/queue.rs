@@ -205,7 +205,8 @@ impl WaitBudget {
         } else {
             (self.left + elapsed / WAIT_SHARE).min(WAIT_MAX)
         };
-        (self.updated, self.is_waiting) = (now, is_waiting);
+        self.updated = now;
+        self.is_waiting = is_waiting;
         is_waiting.then(|| now + self.left)
     }
 }

@@ -88,7 +88,8 @@ impl BackendHealth {
     pub(super) fn record_accepted(&self, had_failed: bool) {
         let mut state = self.0.lock();
         state.accepted += 1;
-        (state.failures, state.rejected_items) = (0, 0);
+        state.failures = 0;
+        state.rejected_items = 0;
         state.rejected_records.clear();
         state.last_error = None;
         if had_failed {

@@ -35,7 +35,8 @@ pub(super) fn apply_outcomes(
     let remaining = numbers(&outcomes.remaining);
     let end = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| !remaining.contains(&item));
     let delivered = sub.range.end - end;
-    (sub.range.end, sub.has_rejected) = (end, false);
+    sub.range.end = end;
+    sub.has_rejected = false;
     progress.order = Some(order);
     progress.reached_backend |= delivered > 0;
     delivered

@@ -23,7 +23,8 @@ impl LogTimeRanges {
                     .or_insert((u64::MAX, 0));
                 let records = resource.scopes().flat_map(|scope| scope.entries());
                 for time in records.map(LogRecord::new).filter_map(record_timestamp) {
-                    (*oldest, *newest) = (time.min(*oldest), time.max(*newest));
+                    *oldest = time.min(*oldest);
+                    *newest = time.max(*newest);
                 }
             }
         }

@@ -133,7 +133,8 @@ impl OutgoingRequest {
 
         let format = sender.payload_format;
         let Some(order) = progress.order.as_ref().filter(|_| format.is_ordered()) else {
-            (self.keys, self.suspect_keys) = (request.keys(), None);
+            self.keys = request.keys();
+            self.suspect_keys = None;
             return;
         };
         let keys = |suspects| {
@@ -142,7 +143,8 @@ impl OutgoingRequest {
                 .flat_map(|range| order.origins(range));
             OrderKeys::known(format, origins.map(|origin| format.order_key(origin)))
         };
-        (self.keys, self.suspect_keys) = (keys(false), format.has_series().then(|| keys(true)));
+        self.keys = keys(false);
+        self.suspect_keys = format.has_series().then(|| keys(true));
     }
 }
 

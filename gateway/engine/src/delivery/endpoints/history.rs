@@ -79,7 +79,8 @@ impl EndpointHistory {
             if let Some(key) = counter.name().strip_prefix(&default_prefix)
                 && value > history.default_value
             {
-                (history.default_key, history.default_value) = (Some(key.to_owned()), value);
+                history.default_key = Some(key.to_owned());
+                history.default_value = value;
             }
             match parse_counter_name(counter.name()).filter(|(.., name)| is_ours(name)) {
                 Some((LIST, fingerprint, name)) => {

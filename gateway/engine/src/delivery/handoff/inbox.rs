@@ -231,7 +231,8 @@ impl HandoffInbox {
         let totals = queues.reduce(|mut totals, stats| {
             totals.add(&stats);
             if evicts(&stats) {
-                (totals.name, totals.limits) = (stats.name, stats.limits);
+                totals.name = stats.name;
+                totals.limits = stats.limits;
             }
             totals
         });

@@ -151,10 +151,12 @@ impl Cgroup<'_> {
             stat = StatFields(cpu_stat);
             let seconds = |name| stat.get(name).map(|microseconds| microseconds / 1e6);
             samples.part(USAGE, USAGE_HELP, total(), seconds("usage_usec"));
-            (user, system) = (seconds("user_usec"), seconds("system_usec"));
+            user = seconds("user_usec");
+            system = seconds("system_usec");
             let limit = self.text("cpu", "cpu.max").unwrap_or_default();
             let (of, each) = limit.split_once(' ').unwrap_or((&limit, ""));
-            (quota, period) = (parse_number(of), parse_number(each));
+            quota = parse_number(of);
+            period = parse_number(each);
             // The inverse of how runtimes convert shares to a weight.
             shares = self
                 .number("cpu", "cpu.weight")
@@ -175,7 +177,8 @@ impl Cgroup<'_> {
             }
             let ticks = self.fields("cpuacct", "cpuacct.stat");
             let seconds = |name| ticks.get(name).map(|ticks| ticks / 100.0);
-            (user, system) = (seconds("user"), seconds("system"));
+            user = seconds("user");
+            system = seconds("system");
             quota = self
                 .number("cpu", "cpu.cfs_quota_us")
                 .filter(|quota| *quota > 0.0);

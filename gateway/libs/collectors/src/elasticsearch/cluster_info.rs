@@ -34,7 +34,10 @@ impl ClusterInfo {
         self.requested_at = Some(Instant::now());
         self.is_up = response.is_some();
         match response {
-            Some(response) => (self.response, self.succeeded) = (Some(response), now),
+            Some(response) => {
+                self.response = Some(response);
+                self.succeeded = now;
+            }
             None => self.failed = now,
         }
     }

@@ -237,7 +237,8 @@ pub(super) fn find_tables(statement: &str, dialect: SqlDialect) -> BTreeSet<Tabl
             if !is_common && (is_filled || !is_called) {
                 tables.insert(name);
             }
-            (is_next, at) = (false, end);
+            is_next = false;
+            at = end;
             continue;
         }
         is_next = here.is_list && part.is(",");

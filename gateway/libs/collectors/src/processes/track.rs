@@ -281,7 +281,8 @@ impl TrackedProcess {
         let mut known = HashMap::new();
         if stat.threads > 1 {
             // The process's own file has only the main thread's context switches.
-            (counts.voluntary_switches, counts.other_switches) = (0, 0);
+            counts.voluntary_switches = 0;
+            counts.other_switches = 0;
             for (thread, usage) in read_threads(&directory)? {
                 counts.voluntary_switches += usage.counts.voluntary_switches;
                 counts.other_switches += usage.counts.other_switches;

@@ -52,8 +52,8 @@ impl<'a> ChunkKeys<'a> {
                 let unit = [("%S", 1), ("%M", 60), ("%H", 3600)]
                     .into_iter()
                     .find(|it| format.contains(it.0));
-                (chunk.period, chunk.zone) =
-                    (unit.map_or(DAY, |it| it.1), time::section_zone(output));
+                chunk.period = unit.map_or(DAY, |it| it.1);
+                chunk.zone = time::section_zone(output);
             }
         }
 

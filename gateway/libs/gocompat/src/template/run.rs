@@ -226,7 +226,8 @@ impl TemplateExecutor<'_> {
         let variables = std::mem::take(&mut self.variables);
         let root = self.root.replace(value.clone());
         self.nodes(nodes, Some(&value))?;
-        (self.variables, self.root) = (variables, root);
+        self.variables = variables;
+        self.root = root;
         self.templates -= 1;
         Ok(())
     }

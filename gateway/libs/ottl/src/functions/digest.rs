@@ -202,7 +202,8 @@ fn murmur3_128(bytes: &[u8]) -> [u64; 2] {
     };
     one = one.wrapping_add(other);
     other = other.wrapping_add(one);
-    (one, other) = (finish(one), finish(other));
+    one = finish(one);
+    other = finish(other);
     one = one.wrapping_add(other);
     [one, other.wrapping_add(one)]
 }

@@ -176,8 +176,10 @@ impl<'t> SyslogMessage<'t> {
         }
 
         self.version = version.parse().ok();
-        (self.hostname, self.app_name) = (hostname, app_name);
-        (self.proc_id, self.msg_id) = (proc_id, msg_id);
+        self.hostname = hostname;
+        self.app_name = app_name;
+        self.proc_id = proc_id;
+        self.msg_id = msg_id;
         // Some firewalls put their own syntax in the brackets.
         let length = data_length(rest);
         self.is_known = length.is_some();
@@ -205,7 +207,9 @@ impl<'t> SyslogMessage<'t> {
             if let Some((tag, proc_id, text)) =
                 split_tag(text).filter(|(_, proc_id, _)| !proc_id.is_empty())
             {
-                (self.app_name, self.proc_id, self.text) = (tag, proc_id, text);
+                self.app_name = tag;
+                self.proc_id = proc_id;
+                self.text = text;
             }
             return;
         };
@@ -286,12 +290,15 @@ impl<'t> SyslogMessage<'t> {
         if cisco.hostname
             && let Some((name, after)) = rest.split_once(':').filter(|(part, _)| is_name(part))
         {
-            (hostname, rest) = (name, after.trim_start_matches(' '));
+            hostname = name;
+            rest = after.trim_start_matches(' ');
         }
 
         let rest = rest.strip_prefix(['*', '.']).unwrap_or(rest);
         time::read(rest)?;
-        (self.msg_counter, self.sequence, self.hostname) = (counter, sequence, hostname);
+        self.msg_counter = counter;
+        self.sequence = sequence;
+        self.hostname = hostname;
         Some(rest)
     }
 
@@ -308,7 +315,9 @@ impl<'t> SyslogMessage<'t> {
         }
         self.text = rest;
         if let Some((tag, proc_id, text)) = split_tag(rest) {
-            (self.app_name, self.proc_id, self.text) = (tag, proc_id, text);
+            self.app_name = tag;
+            self.proc_id = proc_id;
+            self.text = text;
         }
     }
 

@@ -236,7 +236,8 @@ impl S3LogStore {
         let mut low = 0;
         let mut free = 0;
         while self.find_object(self.url(key, free)?).await?.is_some() {
-            (low, free) = (free + 1, 2 * free + 1);
+            low = free + 1;
+            free = 2 * free + 1;
             if free > INDEX_MAX {
                 return Err(unready_verdict(
                     "the server reports that every object exists; check endpoint",

@@ -302,7 +302,10 @@ impl RecordStore for SplunkStore {
                     )
                     .await
                 {
-                    Ok(processed) => (rest, has_progress) = (&rest[processed..], true),
+                    Ok(processed) => {
+                        rest = &rest[processed..];
+                        has_progress = true;
+                    }
                     Err(verdict) => failure = Some(verdict),
                 }
             }

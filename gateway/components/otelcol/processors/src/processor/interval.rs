@@ -359,7 +359,8 @@ impl IntervalWorker {
             }
         }
 
-        (self.latest, self.bytes) = (LatestPoints::default(), 0);
+        self.latest = LatestPoints::default();
+        self.bytes = 0;
         self.charge.set(0);
         for (position, superseded) in self.records.drain(..) {
             let dropped = [(SUPERSEDED, superseded)];

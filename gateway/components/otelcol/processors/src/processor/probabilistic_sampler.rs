@@ -342,8 +342,8 @@ impl ProbabilisticSampler {
                 message.remove();
             }
             (Ok(Some(state_before)), Some(state)) => {
-                (state.threshold, state.randomness) =
-                    (state_before.threshold, state_before.randomness);
+                state.threshold = state_before.threshold;
+                state.randomness = state_before.randomness;
                 let text = state.text();
                 if text != span.trace_state() {
                     message.set_text(TRACE_STATE, text);

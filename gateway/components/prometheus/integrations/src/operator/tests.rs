@@ -80,12 +80,14 @@ fn parse_rules<'a>(lines: impl IntoIterator<Item = &'a str>) -> RelabelRules {
             ("drop ", RelabelAction::Drop),
         ] {
             if let Some(rest) = sources.strip_prefix(word) {
-                (sources, settings.action) = (rest, action);
+                sources = rest;
+                settings.action = action;
             }
         }
         if let Some((names, regex)) = sources.split_once(" ~ ") {
             let (regex, text) = regex.split_once(" = ").unwrap_or((regex, "$1"));
-            (sources, settings.regex) = (names, regex.to_owned());
+            sources = names;
+            settings.regex = regex.to_owned();
             settings.replacement = text.to_owned();
         }
 

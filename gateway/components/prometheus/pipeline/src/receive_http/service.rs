@@ -173,7 +173,8 @@ impl RemoteWriteService {
                     left.series
                 )
             });
-            (accepted.written, accepted.body) = (left.written, Some(left.body));
+            accepted.written = left.written;
+            accepted.body = Some(left.body);
         }
 
         let mut written = accepted.written;

@@ -94,7 +94,8 @@ impl SeriesCache {
     pub(super) fn rewind(&mut self) {
         self.wake();
         self.last = None;
-        (self.is_known, self.has_looked_up) = (!self.entries.is_empty(), false);
+        self.is_known = !self.entries.is_empty();
+        self.has_looked_up = false;
     }
 
     /// The memory in use during a scrape, with the index and spare capacity of the entries.
@@ -186,7 +187,8 @@ impl SeriesCache {
         if let Some(last) = last {
             self.entries[last as usize].next = NONE;
         }
-        (self.last, self.first) = (last, first);
+        self.last = last;
+        self.first = first;
         Ok(slot)
     }
 
@@ -311,8 +313,10 @@ impl SeriesCache {
         let text = std::mem::take(&mut self.text);
         let entries = std::mem::take(&mut self.entries);
         self.index.clear();
-        (self.packed, self.packed_text) = (Vec::new(), 0);
-        (self.last, self.first) = (None, None);
+        self.packed = Vec::new();
+        self.packed_text = 0;
+        self.last = None;
+        self.first = None;
         self.text
             .reserve_exact(text.len() / entries.len() * (entries.len() - gone));
         self.entries.reserve_exact(entries.len() - gone);

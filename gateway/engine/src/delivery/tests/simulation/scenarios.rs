@@ -195,7 +195,8 @@ fn drain_cancels_backoff_and_batch_wait() {
             let backend = Arc::new(ModelBackend::new(BackendProtocol::Loki, MIMIR, 0));
             backend.state().outage = is_down.then_some(FailureMode::ConnectionRefused);
             let mut settings = settings();
-            (settings.retry.initial, settings.retry.max) = (60 * MINUTE, 60 * MINUTE);
+            settings.retry.initial = 60 * MINUTE;
+            settings.retry.max = 60 * MINUTE;
             settings.queue.as_mut().unwrap().merging = Some(MergeSettings {
                 items: 100,
                 items_max: 0,

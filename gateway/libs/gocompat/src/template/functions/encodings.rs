@@ -202,7 +202,8 @@ fn url_parse(args: Args<'_>) -> CallResult {
     if let Some(rest) = rest.strip_prefix("//") {
         (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     } else if !scheme.is_empty() && !rest.starts_with('/') {
-        (path, opaque) = ("", rest);
+        path = "";
+        opaque = rest;
     }
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     let name = match host

@@ -34,7 +34,8 @@ impl QueueProgress {
             .is_some_and(|before| before < abandoned);
         let has_delivered = std::mem::replace(&mut self.delivered, delivered) < delivered;
         if has_delivered {
-            (self.waiting_since, self.failed_at) = (None, None);
+            self.waiting_since = None;
+            self.failed_at = None;
         }
         self.waiting_since = (pending > 0).then_some(self.waiting_since.unwrap_or(now));
         let is_stalled = has_dropped && !has_delivered

@@ -445,7 +445,9 @@ mod tests {
         ]);
         AggregationType::Sum.apply(&mut merged);
         let mut counts = vec![0; 129];
-        (counts[0], counts[64], counts[128]) = (1, 7, 2);
+        counts[0] = 1;
+        counts[64] = 7;
+        counts[128] = 2;
         assert_eq!(merged, metric(vec![point(6, -64, counts)]));
     }
 }

@@ -232,7 +232,8 @@ impl BeatsListener {
                 while events > 0 && batch.records.len() < BATCH_BYTES {
                     let (number, length) = frames.event().await.map_err(to_refusal)?;
                     self.read_event(frames, number, length, &mut batch).await?;
-                    (sequence, events) = (number, events - 1);
+                    sequence = number;
+                    events = events - 1;
                 }
                 if events == 0 {
                     frames.end_window().await.map_err(to_refusal)?;

@@ -74,7 +74,8 @@ impl SeriesTotal {
             } else {
                 self.total = point;
             }
-            (self.end, self.changed_at) = (end, now);
+            self.end = end;
+            self.changed_at = now;
             // Backends reject a new value at a timestamp that was already exposed.
             self.timestamp = end.max(self.timestamp + 1);
         }

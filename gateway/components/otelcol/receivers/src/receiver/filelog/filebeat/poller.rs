@@ -88,7 +88,8 @@ impl MetadataPoller {
             if let Ok(fields) = engine::task::run_blocking(read).await {
                 (self.node.agent, self.node.host) = fields;
             }
-            (self.cached, self.pods) = (Some(Instant::now()), None);
+            self.cached = Some(Instant::now());
+            self.pods = None;
         }
 
         // The default Filebeat configuration has processors for both providers on every host.

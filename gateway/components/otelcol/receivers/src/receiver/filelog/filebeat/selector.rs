@@ -148,7 +148,8 @@ impl FileSelector {
                 _ => autodiscover.default_enabled,
             };
             if !(is_enabled && condition.matches(&container.selectors)) {
-                (file.hints, file.labels) = (None, None);
+                file.hints = None;
+                file.labels = None;
                 return;
             }
         }
