@@ -125,7 +125,7 @@ impl RocksStore {
         recovery_mode: RecoveryMode,
     ) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
-        let families = families(options, &memory.cache);
+        let families = describe_families(options, &memory.cache);
         let id = WalId::load(path);
         let database = tag_files(tuning::database_options(&memory, recovery_mode), id)?;
         let db = DB::open_cf_descriptors(&database, path, families)?;
@@ -144,7 +144,7 @@ impl RocksStore {
     /// Opens a store read-only.
     pub(crate) fn open_to_read(path: &Path, options: &Options) -> Result<Self, StoreError> {
         let memory = StoreMemory::new(options);
-        let families = families(options, &memory.cache);
+        let families = describe_families(options, &memory.cache);
         let mut database = tuning::database_options(&memory, RecoveryMode::Tolerant);
         database.create_if_missing(false);
         database.create_missing_column_families(false);
@@ -647,7 +647,7 @@ impl Drop for RocksStore {
     }
 }
 
-fn families(options: &Options, cache: &Cache) -> [ColumnFamilyDescriptor; 3] {
+fn describe_families(options: &Options, cache: &Cache) -> [ColumnFamilyDescriptor; 3] {
     [
         ColumnFamilyDescriptor::new("default", tuning::metadata_options(options, cache)),
         ColumnFamilyDescriptor::new(RECORDS, tuning::record_options(options, cache)),

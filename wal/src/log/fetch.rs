@@ -178,7 +178,7 @@ pub(crate) fn merge(
 
     // Read the buffer before creating the iterators, so that a record which a checkpoint moves in
     // between is seen twice rather than missed.
-    let mut buffered = buffered(store, range);
+    let mut buffered = read_buffered(store, range);
     let mut scans = Vec::new();
     for stream in &range.streams {
         for mut scan in store.scan(*stream, range.from, range.to, readahead_bytes) {
@@ -251,7 +251,7 @@ fn is_chunk_full(range: &ReadRange, records: usize, bytes: usize) -> bool {
 
 /// The write buffer's records in the range, in order. Each stream contributes up to one chunk, plus
 /// one record that marks where it continues.
-fn buffered(store: &RocksStore, range: &ReadRange) -> VecDeque<StoredRecord> {
+fn read_buffered(store: &RocksStore, range: &ReadRange) -> VecDeque<StoredRecord> {
     let mut buffered_records = Vec::new();
     for stream in &range.streams {
         let buffer = store.buffer();

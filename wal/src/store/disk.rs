@@ -24,7 +24,7 @@ impl Options {
     /// default reserve would leave no space.
     #[must_use]
     pub fn on_its_disk(self) -> Self {
-        match size(&self.path) {
+        match read_disk_size(&self.path) {
             Some(size) => self.on_disk_of(size),
             None => self,
         }
@@ -72,7 +72,7 @@ impl DiskSpace {
             .is_none_or(|refreshed_at| refreshed_at.elapsed() >= REFRESH_INTERVAL)
         {
             self.refreshed_at = Some(Instant::now());
-            self.free = free(&self.path).unwrap_or(u64::MAX);
+            self.free = read_free_bytes(&self.path).unwrap_or(u64::MAX);
         }
         self.free < self.reserve
     }
@@ -100,11 +100,11 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Free bytes above the reserve, if known.
 pub(crate) fn usable_bytes(options: &Options) -> Option<u64> {
-    free(&options.path).map(|free| free.saturating_sub(options.free_bytes_min()))
+    read_free_bytes(&options.path).map(|free| free.saturating_sub(options.free_bytes_min()))
 }
 
 /// Free bytes on the file system of `path`, if known.
-pub(crate) fn free(path: &Path) -> Option<u64> {
+pub(crate) fn read_free_bytes(path: &Path) -> Option<u64> {
     match rustix::fs::statvfs(path) {
         Ok(stat) => Some(stat.f_bavail.saturating_mul(stat.f_frsize)),
         Err(error) => {
@@ -115,7 +115,7 @@ pub(crate) fn free(path: &Path) -> Option<u64> {
 }
 
 /// The size of the file system of `path`, if known. The path need not exist yet.
-fn size(path: &Path) -> Option<u64> {
+fn read_disk_size(path: &Path) -> Option<u64> {
     let mut directories = path.ancestors().chain([Path::new(".")]);
     let stat = directories.find_map(|directory| rustix::fs::statvfs(directory).ok())?;
     Some(stat.f_blocks.saturating_mul(stat.f_frsize)).filter(|size| *size > 0)
@@ -136,6 +136,6 @@ mod tests {
             let found = (options.disk_reserve_bytes, options.memtable_bytes);
             assert_eq!(found, (reserve, memtable), "{size}");
         }
-        assert!(size("not/there/yet".as_ref()).is_some());
+        assert!(read_disk_size("not/there/yet".as_ref()).is_some());
     }
 }

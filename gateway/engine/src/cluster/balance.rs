@@ -27,7 +27,7 @@ pub(super) async fn run(
     let mut stable_windows = 0;
     loop {
         windows.tick().await;
-        cluster.set_work(&workload.turn(window)).await;
+        cluster.set_work(&workload.rotate_window(window)).await;
         stable_windows += 1;
         if owners.has_changed().unwrap_or_default() {
             owners.mark_unchanged();

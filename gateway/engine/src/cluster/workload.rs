@@ -24,8 +24,8 @@ pub struct LoadMeter {
 /// included.
 #[derive(Debug, Default)]
 struct LoadWindows {
-    present: LoadWindow,
-    last: LoadWindow,
+    current: LoadWindow,
+    previous: LoadWindow,
 }
 
 #[derive(Debug, Default)]
@@ -48,13 +48,13 @@ impl Workload {
 
     /// Records bytes processed on this node.
     pub fn add(&self, bytes: u64) {
-        self.with(|windows| windows.present.bytes += bytes);
+        self.with(|windows| windows.current.bytes += bytes);
     }
 
     /// Records the cost of keys received on this node, wherever they are processed.
-    pub fn weigh(&self, keys: impl IntoIterator<Item = (RingKey, u64)>) {
+    pub fn record_costs(&self, keys: impl IntoIterator<Item = (RingKey, u64)>) {
         self.with(|windows| {
-            let counted = &mut windows.present.keys;
+            let counted = &mut windows.current.keys;
             for (key, bytes) in keys {
                 if counted.len() < KEYS_MAX || counted.contains_key(&key) {
                     *counted.entry(key).or_default() += bytes;
@@ -64,25 +64,28 @@ impl Workload {
     }
 
     /// Returns the load over the last two windows, each of length `window`, and starts a new one.
-    pub(super) fn turn(&self, window: Duration) -> ShardWorkload {
+    pub(super) fn rotate_window(&self, window: Duration) -> ShardWorkload {
         let mut work = ShardWorkload::default();
         self.with(|windows| {
-            let LoadWindows { present, last } = windows;
+            let LoadWindows { current, previous } = windows;
             let seconds = (2 * window).as_secs_f64();
             let rate = |bytes: u64| (bytes as f64 / seconds) as u64;
-            let bytes = present.bytes + last.bytes;
-            let mut keys = std::mem::take(&mut last.keys);
-            for (key, bytes) in &present.keys {
+            let bytes = current.bytes + previous.bytes;
+
+            let mut keys = std::mem::take(&mut previous.keys);
+            for (key, bytes) in &current.keys {
                 *keys.entry(*key).or_default() += bytes;
             }
-            let heavy = keys.into_iter();
-            let mut heavy: Vec<_> = heavy
+
+            let mut heavy: Vec<_> = keys
+                .into_iter()
                 .filter(|(_, cost)| cost * HEAVY_PART > bytes)
                 .map(|(key, cost)| (key, rate(cost)))
                 .collect();
             heavy.cold_sort_by_key(|(key, rate)| (Reverse(*rate), *key));
             heavy.truncate(HEAVY_MAX);
-            *last = std::mem::take(present);
+
+            *previous = std::mem::take(current);
             work = ShardWorkload {
                 rate: rate(bytes),
                 heavy,
@@ -102,7 +105,7 @@ impl LoadMeter {
     /// Records processed bytes.
     pub fn add(&self, bytes: u64) {
         self.workload.add(bytes);
-        self.workload.weigh([(self.key, bytes)]);
+        self.workload.record_costs([(self.key, bytes)]);
     }
 }
 
@@ -117,25 +120,25 @@ mod tests {
         let workload = Workload::counting();
         (0..100).for_each(|number| workload.load_meter(key(number)).add(200));
         workload.load_meter(key(7)).add(2000);
-        let work = workload.turn(WINDOW);
+        let work = workload.rotate_window(WINDOW);
         assert_eq!((work.rate, work.heavy), (1100, vec![(key(7), 110)]));
         // The key becomes light, and a key processed elsewhere is still weighed.
         (0..100).for_each(|number| workload.load_meter(key(number)).add(200));
-        workload.weigh([(key(3), 4000)]);
-        assert_eq!(workload.turn(WINDOW).heavy.len(), 2);
-        let work = workload.turn(WINDOW);
+        workload.record_costs([(key(3), 4000)]);
+        assert_eq!(workload.rotate_window(WINDOW).heavy.len(), 2);
+        let work = workload.rotate_window(WINDOW);
         assert_eq!((work.rate, work.heavy), (1000, vec![(key(3), 210)]));
-        assert_eq!(workload.turn(WINDOW), ShardWorkload::default());
-        let nobodys = Workload::default();
-        nobodys.load_meter(key(1)).add(5);
-        assert_eq!(nobodys.turn(WINDOW), ShardWorkload::default());
+        assert_eq!(workload.rotate_window(WINDOW), ShardWorkload::default());
+        let disabled = Workload::default();
+        disabled.load_meter(key(1)).add(5);
+        assert_eq!(disabled.rotate_window(WINDOW), ShardWorkload::default());
     }
 
     #[test]
     fn tracked_keys_are_bounded() {
         let workload = Workload::counting();
         let keys = (0..=KEYS_MAX as u64).map(|number| (RingKey::from_hash(number), 1));
-        workload.weigh(keys);
-        workload.with(|windows| assert_eq!(windows.present.keys.len(), KEYS_MAX));
+        workload.record_costs(keys);
+        workload.with(|windows| assert_eq!(windows.current.keys.len(), KEYS_MAX));
     }
 }

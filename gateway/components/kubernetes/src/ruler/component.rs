@@ -169,7 +169,7 @@ impl SyncWorker {
             let access = ApiServerConfig::usual();
             // Two writers would revert each other's changes.
             let elsewhere = "another cluster node is syncing the rules";
-            LocalShard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+            LocalShard::run_on_one_node(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
         })
     }
 

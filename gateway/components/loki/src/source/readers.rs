@@ -386,7 +386,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         let Some((key, _)) = self.targets.get(&number) else {
             return;
         };
-        if self.shard.other(*key).is_none() {
+        if self.shard.other_owner(*key).is_none() {
             self.state
                 .reusable
                 .lock()
@@ -415,7 +415,7 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             let text: Vec<u8> = numbers.into_iter().flat_map(u64::to_be_bytes).collect();
             Some(peer_request(&id, Signal::Logs, number, &text))
         };
-        let left = self.shard.leave(*key, position_message);
+        let left = self.shard.hand_off(*key, position_message);
         self.leaving.spawn(async move { (number, left.await) });
     }
 

@@ -56,15 +56,19 @@ impl DetectionSettings<'_> {
         host_env: &HostEnvironment,
         until: Instant,
     ) -> Result<DetectedAttributes, String> {
-        let fails = self.fail_on_missing_metadata || self.blocks.fails(detector);
+        let is_required = self.fail_on_missing_metadata || self.blocks.requires_metadata(detector);
         let mut last = DetectionError::Missing(format!("timed out after {:?}", self.timeout));
         let mut backoff = Backoff::new(RETRY_AFTER, Duration::MAX);
 
         let detection = timeout_at(until, async {
             loop {
-                match self.blocks.detect_once(detector, host_env, fails).await {
+                match self
+                    .blocks
+                    .detect_once(detector, host_env, is_required)
+                    .await
+                {
                     Ok(attributes) => return attributes,
-                    Err(DetectionError::Missing(why)) if !fails => {
+                    Err(DetectionError::Missing(why)) if !is_required => {
                         tracing::debug!(
                             detector = detector.as_str(),
                             "metadata is not available: {why}"
@@ -79,7 +83,9 @@ impl DetectionSettings<'_> {
 
         match (detection.await, last) {
             (Ok(attributes), _) => Ok(attributes),
-            (Err(_), DetectionError::Missing(_)) if !fails => Ok(DetectedAttributes::default()),
+            (Err(_), DetectionError::Missing(_)) if !is_required => {
+                Ok(DetectedAttributes::default())
+            }
             (Err(_), error) => Err(error.why()),
         }
     }
@@ -87,7 +93,7 @@ impl DetectionSettings<'_> {
 
 impl DetectorBlocks {
     /// Whether the detector's own block sets `fail_on_missing_metadata`.
-    fn fails(&self, detector: ResourceDetector) -> bool {
+    fn requires_metadata(&self, detector: ResourceDetector) -> bool {
         match detector {
             ResourceDetector::AlibabaEcs => self.alibaba_ecs.fail_on_missing_metadata,
             ResourceDetector::Ec2 => self.ec2.fail_on_missing_metadata,
@@ -104,9 +110,9 @@ impl DetectorBlocks {
         &self,
         detector: ResourceDetector,
         host_env: &HostEnvironment,
-        fails: bool,
+        is_required: bool,
     ) -> Result<DetectedAttributes, DetectionError> {
-        let compile = |error: ArgumentError| DetectionError::Failed(error.to_string());
+        let to_detection_error = |error: ArgumentError| DetectionError::Failed(error.to_string());
 
         Ok(match detector {
             ResourceDetector::Akamai => clouds::akamai(host_env)
@@ -120,7 +126,8 @@ impl DetectorBlocks {
                 attributes.only(&self.alibaba_ecs.resource_attributes)
             }
             ResourceDetector::Azure => {
-                let tags = compile_patterns("tags", &self.azure.tags).map_err(compile)?;
+                let tags =
+                    compile_patterns("tags", &self.azure.tags).map_err(to_detection_error)?;
                 clouds::azure(host_env, &tags)
                     .await?
                     .only(&self.azure.resource_attributes)
@@ -138,7 +145,7 @@ impl DetectorBlocks {
                 .only(&self.docker.resource_attributes),
             ResourceDetector::Dynatrace => local::dynatrace(host_env)?,
             ResourceDetector::Ec2 => {
-                let tags = compile_patterns("tags", &self.ec2.tags).map_err(compile)?;
+                let tags = compile_patterns("tags", &self.ec2.tags).map_err(to_detection_error)?;
                 let retry = RetryPolicy {
                     attempts: self.ec2.max_attempts,
                     backoff_max: self.ec2.max_backoff,
@@ -158,7 +165,7 @@ impl DetectorBlocks {
             }
             ResourceDetector::Env => local::env(host_env)?,
             ResourceDetector::Gcp => {
-                let attributes = gcp::gcp(host_env, fails).await?;
+                let attributes = gcp::gcp(host_env, is_required).await?;
                 gcp::rename_attributes(attributes.only(&self.gcp.resource_attributes))
             }
             ResourceDetector::Heroku => {
@@ -185,7 +192,8 @@ impl DetectorBlocks {
                 aws::lambda(host_env)?.only(&self.lambda.resource_attributes)
             }
             ResourceDetector::Nova => {
-                let labels = compile_patterns("labels", &self.nova.labels).map_err(compile)?;
+                let labels =
+                    compile_patterns("labels", &self.nova.labels).map_err(to_detection_error)?;
                 clouds::nova(host_env, &labels)
                     .await?
                     .only(&self.nova.resource_attributes)

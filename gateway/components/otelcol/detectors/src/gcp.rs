@@ -38,7 +38,7 @@ pub(super) fn rename_attributes(mut found: DetectedAttributes) -> DetectedAttrib
 
 pub(super) async fn gcp(
     host_env: &HostEnvironment,
-    fails: bool,
+    is_required: bool,
 ) -> Result<DetectedAttributes, DetectionError> {
     let host = host_env
         .variable("GCE_METADATA_HOST")
@@ -51,7 +51,7 @@ pub(super) async fn gcp(
     };
     machine.detect().await?;
     match machine.missing.first() {
-        Some(why) if fails => Err(DetectionError::Missing(why.clone())),
+        Some(why) if is_required => Err(DetectionError::Missing(why.clone())),
         _ => Ok(machine.attributes),
     }
 }

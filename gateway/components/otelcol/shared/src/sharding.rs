@@ -110,7 +110,7 @@ impl ShardFormat for ShardingKeys {
             // Profiles stay together, because each shard would repeat much of the dictionary.
             let first = protos::resources(&body).next().map(Resource::bytes);
             let position = ShardingKey::Resource.ring_key(first.unwrap_or_default());
-            workload.weigh(vec![(position, body.len() as u64)]);
+            workload.record_costs(vec![(position, body.len() as u64)]);
             let owner = ring.owner_index(position).unwrap_or_default();
             return Ok(vec![(owner, payload.clone())]);
         };
@@ -131,7 +131,7 @@ impl ShardFormat for ShardingKeys {
         };
 
         let parts = protos::split_mapped(signal, &body, key.grain(), hash_of, owner);
-        workload.weigh(costs);
+        workload.record_costs(costs);
         let shards = parts.into_iter().map(|part| {
             let otlp = OtlpPayload::shard(signal, part.items, part.body);
             (part.bucket as usize, Payload::Otlp(otlp))

@@ -168,13 +168,13 @@ pub async fn follow<W: Scraper>(
     clustering: Option<&ClusteringBlock>,
     stop: CancellationToken,
 ) {
-    let share = LocalShard::new(ctx, clustering);
+    let shard = LocalShard::new(ctx, clustering);
     let mut loops = ScrapeLoops {
         ctx: ctx.clone(),
-        seed: xxh64(&share.seed(), 0),
+        seed: xxh64(&shard.seed(), 0),
         common,
-        workload: share.workload(),
-        share,
+        workload: shard.workload(),
+        shard,
         lease: OwnershipLease::default(),
         statuses,
         pool,
@@ -194,7 +194,7 @@ pub async fn follow<W: Scraper>(
         let gone = tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            () = loops.share.changed() => loops.reconcile().await,
+            () = loops.shard.changed() => loops.reconcile().await,
             Ok(()) = plans.changed() => {
                 let plan = plans.borrow_and_update().clone();
                 loops.apply_plan(plan).await
@@ -211,7 +211,7 @@ pub async fn follow<W: Scraper>(
         }
     }
     while loops.leaving.join_next().await.is_some() {}
-    loops.share.release_claim().await;
+    loops.shard.release_claim().await;
 }
 
 /// The scrape loops of the targets that this node owns.
@@ -219,7 +219,7 @@ struct ScrapeLoops<W: Scraper> {
     ctx: ComponentContext,
     common: Arc<W>,
     workload: Workload,
-    share: LocalShard,
+    shard: LocalShard,
     /// The lease on the ownership by which the loops were started.
     lease: OwnershipLease,
     statuses: Arc<TargetStatuses>,
@@ -279,14 +279,14 @@ impl<W: Scraper> ScrapeLoops<W> {
     /// needed.
     async fn reconcile(&mut self) -> Vec<W::Memory> {
         let keys: Vec<RingKey> = self.wanted.values().map(|wanted| wanted.key).collect();
-        let (owned, lease) = self.share.take_with_lease(&keys).await;
+        let (owned, lease) = self.shard.acquire_with_lease(&keys).await;
         let previous = std::mem::replace(&mut self.lease, lease);
         for (wanted, is_owned) in self.wanted.values_mut().zip(owned) {
             wanted.is_owned = is_owned || wanted.target.is_host_local();
         }
 
         let others = self.wanted.iter().filter(|(_, wanted)| !wanted.is_owned);
-        let others = others.filter_map(|(hash, it)| Some((*hash, self.share.other(it.key)?)));
+        let others = others.filter_map(|(hash, it)| Some((*hash, self.shard.other_owner(it.key)?)));
         let others: HashMap<u64, String> = others.collect();
         {
             let mut candidates = self.pool.catch_up_candidates.lock();
@@ -354,9 +354,10 @@ impl<W: Scraper> ScrapeLoops<W> {
         };
         self.running.insert(hash, running);
 
-        let agreed = self.share.agreed();
+        let keys_released = self.shard.keys_released();
         self.tasks.spawn(async move {
-            let result = catch_panic(scrape_loop.follow(memory, agreed, &stop, &released)).await;
+            let result =
+                catch_panic(scrape_loop.follow(memory, keys_released, &stop, &released)).await;
             (
                 hash,
                 result.unwrap_or_else(|error| scrape_loop.recover_from_panic(&error)),
@@ -394,8 +395,8 @@ impl<W: Scraper> ScrapeLoops<W> {
             return Some((hash, memory));
         };
         let work = wanted.work.clone();
-        let legacy = async move { work.hand_off(hash, memory).await };
-        let left = self.share.leave(wanted.key, legacy);
+        let series_state = async move { work.hand_off(hash, memory).await };
+        let left = self.shard.hand_off(wanted.key, series_state);
         let id = self.ctx.id().clone();
         self.leaving.spawn(async move {
             if left.await == HandoffOutcome::Lost {
@@ -427,11 +428,11 @@ struct ScrapeLoop<W: Scraper> {
 impl<W: Scraper> ScrapeLoop<W> {
     /// Scrapes until stopped or until the target is released. On release, a scrape in progress
     /// completes first, because no other node repeats it. The first scrape is delayed until
-    /// `agreed`, so that its samples are newer than those of the previous owner.
+    /// `keys_released`, so that its samples are newer than those of the previous owner.
     async fn follow(
         &self,
         mut memory: W::Memory,
-        agreed: impl Future<Output = ()>,
+        keys_released: impl Future<Output = ()>,
         stop: &CancellationToken,
         released: &CancellationToken,
     ) -> W::Memory {
@@ -441,7 +442,7 @@ impl<W: Scraper> ScrapeLoop<W> {
         let mut timer = interval_at(Instant::now() + offset, interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut was_up = true;
-        let mut agreed = Some(Box::pin(agreed));
+        let mut keys_released = Some(Box::pin(keys_released));
         let mut has_moved_here = self.pool.catch_up_candidates.lock().contains(&self.hash);
         let mut catch_up = CatchUp::plan(interval, offset).filter(|_| has_moved_here);
 
@@ -450,8 +451,8 @@ impl<W: Scraper> ScrapeLoop<W> {
                 if catch_up.is_none() {
                     timer.tick().await;
                 }
-                if let Some(agreed) = agreed.take() {
-                    agreed.await;
+                if let Some(keys_released) = keys_released.take() {
+                    keys_released.await;
                 }
                 if let Some(catch_up) = &catch_up {
                     catch_up.wait_for_turn().await;

@@ -54,37 +54,45 @@ pub enum HandoffOutcome {
 
 impl LocalShard {
     pub fn new(ctx: &ComponentContext, clustering: Option<&ClusteringBlock>) -> Self {
-        let tier = ctx.services().cluster();
+        let cluster = ctx.services().cluster();
         let component = ctx.id().clone();
         let is_clustered = clustering.is_some_and(|clustering| clustering.enabled);
         Self {
             component,
-            clustered: is_clustered.then(|| (tier.clone(), tier.owners())),
+            clustered: is_clustered.then(|| (cluster.clone(), cluster.owners())),
         }
     }
 
     /// Records the cost of items, so that heavy ones can be pinned to less loaded nodes.
     pub fn workload(&self) -> Workload {
-        let tier = self.clustered.as_ref().map(|(tier, _)| tier);
-        tier.map_or_else(Workload::default, |tier| tier.workload().clone())
+        let cluster = self.clustered.as_ref().map(|(cluster, _)| cluster);
+        cluster.map_or_else(Workload::default, |cluster| cluster.workload().clone())
     }
 
     /// Hands an item's state off to its new owner.
-    pub fn leave<L>(&self, key: RingKey, state: L) -> impl Future<Output = HandoffOutcome> + use<L>
+    pub fn hand_off<L>(
+        &self,
+        key: RingKey,
+        state: L,
+    ) -> impl Future<Output = HandoffOutcome> + use<L>
     where
         L: Future<Output = Option<PeerRequest>>,
     {
-        let tier = self.clustered.as_ref().map(|(tier, _)| tier.clone());
-        let successor = tier.zip(self.other(key));
+        let cluster = self.clustered.as_ref().map(|(cluster, _)| cluster.clone());
+        let successor = cluster.zip(self.other_owner(key));
         async move {
-            let Some((tier, successor)) = successor else {
+            let Some((cluster, successor)) = successor else {
                 return HandoffOutcome::Nothing;
             };
             let Some(peer_request) = state.await else {
                 return HandoffOutcome::Nothing;
             };
             let offer = async {
-                while tier.send(&successor, peer_request.clone()).await.is_err() {
+                while cluster
+                    .send(&successor, peer_request.clone())
+                    .await
+                    .is_err()
+                {
                     sleep(HANDOFF_RETRY_INTERVAL).await;
                 }
             };
@@ -99,7 +107,9 @@ impl LocalShard {
     /// of a cluster, so a target keeps its schedule when it moves.
     pub fn seed(&self) -> Vec<u8> {
         match &self.clustered {
-            Some((tier, _)) if tier.is_clustered() => tier.cluster_name().as_bytes().to_vec(),
+            Some((cluster, _)) if cluster.is_clustered() => {
+                cluster.cluster_name().as_bytes().to_vec()
+            }
             _ => hostname::get().unwrap_or_default().into_encoded_bytes(),
         }
     }
@@ -111,7 +121,7 @@ impl LocalShard {
     }
 
     /// The owner of an item, unless it is this node.
-    pub fn other(&self, key: RingKey) -> Option<String> {
+    pub fn other_owner(&self, key: RingKey) -> Option<String> {
         let (_, owners) = self.clustered.as_ref()?;
         let owners = owners.borrow();
         let (me, ring) = owners.shared()?;
@@ -122,23 +132,23 @@ impl LocalShard {
 
     /// Whether another node owns the item and runs this component.
     pub fn is_active_elsewhere(&self, key: RingKey) -> bool {
-        let other = self.other(key);
+        let other = self.other_owner(key);
         let works = |other: String| {
-            let (tier, _) = self.clustered.as_ref()?;
-            Some(tier.works_on(&other, &self.component))
+            let (cluster, _) = self.clustered.as_ref()?;
+            Some(cluster.works_on(&other, &self.component))
         };
         other.and_then(works).unwrap_or_default()
     }
 
     /// Returns for each key whether this node owns it, and publishes the claim to the cluster.
     pub async fn acquire(&mut self, keys: &[RingKey]) -> Vec<bool> {
-        self.take_with_lease(keys).await.0
+        self.acquire_with_lease(keys).await.0
     }
 
     /// Like [`LocalShard::acquire`]. Keys that move to another node are not worked on there until the lease
-    /// is dropped, if that node waits for [`LocalShard::agreed`].
-    pub async fn take_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, OwnershipLease) {
-        let Some((tier, owners)) = &mut self.clustered else {
+    /// is dropped, if that node waits for [`LocalShard::keys_released`].
+    pub async fn acquire_with_lease(&mut self, keys: &[RingKey]) -> (Vec<bool>, OwnershipLease) {
+        let Some((cluster, owners)) = &mut self.clustered else {
             return (vec![true; keys.len()], OwnershipLease::default());
         };
         let (owners, lease) = {
@@ -149,17 +159,17 @@ impl LocalShard {
         let mine = keys.iter().zip(&owned).filter(|(_, is_mine)| **is_mine);
         let mine = KeyChecksum::from_keys(mine.map(|(key, _)| *key));
         let all = KeyChecksum::from_keys(keys.iter().copied());
-        tier.claim(&self.component, mine, all).await;
+        cluster.claim(&self.component, mine, all).await;
         (owned, lease)
     }
 
     /// Completes when the previous owners of this node's keys have released them, or after a few
     /// seconds.
-    pub fn agreed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let tier = self.clustered.as_ref().map(|(tier, _)| tier.clone());
+    pub fn keys_released(&self) -> impl Future<Output = ()> + Send + use<> {
+        let cluster = self.clustered.as_ref().map(|(cluster, _)| cluster.clone());
         async move {
-            if let Some(tier) = tier {
-                tier.agreed_owners().await;
+            if let Some(cluster) = cluster {
+                cluster.agreed_owners().await;
             }
         }
     }
@@ -180,7 +190,7 @@ impl LocalShard {
     /// # Errors
     ///
     /// If `work` fails.
-    pub async fn alone<W>(
+    pub async fn run_on_one_node<W>(
         ctx: &ComponentContext,
         elsewhere: &str,
         stop: &CancellationToken,
@@ -189,30 +199,30 @@ impl LocalShard {
     where
         W: Future<Output = Result<(), ComponentError>>,
     {
-        let mut share = Self::new(ctx, Some(&ClusteringBlock { enabled: true }));
+        let mut shard = Self::new(ctx, Some(&ClusteringBlock { enabled: true }));
         let key = RingKey::from_identity(ctx.id().as_bytes());
         let result = loop {
-            if !share.acquire(&[key]).await.contains(&true) {
+            if !shard.acquire(&[key]).await.contains(&true) {
                 ctx.report(Health::healthy(elsewhere));
                 tokio::select! {
                     () = stop.cancelled() => break Ok(()),
-                    () = share.changed() => continue,
+                    () = shard.changed() => continue,
                 }
             }
             tokio::select! {
                 () = stop.cancelled() => break Ok(()),
-                () = share.changed() => {}
+                () = shard.changed() => {}
                 ended = work() => break ended,
             }
         };
-        share.release_claim().await;
+        shard.release_claim().await;
         result
     }
 
     /// Withdraws this node's claim on the component's items.
     pub async fn release_claim(&self) {
-        if let Some((tier, _)) = &self.clustered {
-            tier.withdraw(&self.component).await;
+        if let Some((cluster, _)) = &self.clustered {
+            cluster.withdraw(&self.component).await;
         }
     }
 }

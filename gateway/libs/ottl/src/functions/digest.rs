@@ -136,8 +136,12 @@ fn find_charset(name: &str) -> Option<&'static encoding_rs::Encoding> {
 fn decode_bytes(bytes: &[u8], encoding: &str) -> Result<String, EvalError> {
     if let Some(engine) = find_base64(encoding) {
         // Go ignores line breaks in base64.
-        let broken = |byte: &u8| matches!(byte, b'\r' | b'\n');
-        let bytes: Vec<u8> = bytes.iter().copied().filter(|byte| !broken(byte)).collect();
+        let is_line_break = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        let bytes: Vec<u8> = bytes
+            .iter()
+            .copied()
+            .filter(|byte| !is_line_break(byte))
+            .collect();
         let bytes = engine.decode(bytes);
         let bytes = bytes.map_err(|error| EvalError::new(format!("could not decode: {error}")))?;
         return Ok(String::from_utf8_lossy(&bytes).into_owned());

@@ -93,7 +93,7 @@ impl ShardFormat for StreamShards {
             let owner = ring.owner_index(key).unwrap_or_default();
             shards.entry(owner).or_default().push(stream.clone());
         }
-        workload.weigh(costs);
+        workload.record_costs(costs);
         let shard = |(owner, streams)| (owner, Payload::Loki(LokiPayload::new(streams)));
         Ok(shards.into_iter().map(shard).collect())
     }

@@ -34,9 +34,10 @@ impl Ownership {
     ) -> Result<(), ComponentError> {
         let result = match self {
             Self::EveryNode => stop.run_until_cancelled(work()).await,
-            Self::RingOwner => {
-                Some(LocalShard::alone(ctx, "another node runs this receiver", stop, work).await)
-            }
+            Self::RingOwner => Some(
+                LocalShard::run_on_one_node(ctx, "another node runs this receiver", stop, work)
+                    .await,
+            ),
             Self::LeaseHolder(server, election) => {
                 stop.run_until_cancelled(Box::pin(run_as_leader(ctx, server, election, work)))
                     .await

@@ -286,7 +286,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         let shard = LocalShard::new(ctx, clustering);
         let refused = self.jobs.refusals(&reports).filter(|refusal| {
             let key = RingKey::from_identity(refusal.resource_path().as_bytes());
-            shard.other(key).is_none()
+            shard.other_owner(key).is_none()
         });
         self.refusals.replace_all(refused.collect());
 

@@ -215,7 +215,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let access = ApiServerConfig::usual();
         let elsewhere = "another cluster node is syncing the configuration";
-        LocalShard::alone(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
+        LocalShard::run_on_one_node(&self.ctx, elsewhere, &stop, || self.follow(&access)).await
     }
 }
 
