@@ -243,8 +243,8 @@ mod tests {
             assert!(batches > 100 || pause.is_none(), "{batches}");
             now += pause.unwrap_or_default();
             pace.spend(now, each);
-            now = now + each;
-            batches = batches + 1;
+            now += each;
+            batches += 1;
         }
         assert!((1100..=1102).contains(&batches), "{batches}");
         assert_eq!(pace.pause(now + Duration::from_secs(1)), None);

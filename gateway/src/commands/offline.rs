@@ -340,8 +340,8 @@ fn format_size(bytes: u64) -> String {
     let mut amount = bytes as f64;
     let mut unit = 0;
     while amount >= 1024.0 && unit + 1 < units.len() {
-        amount = amount / 1024.0;
-        unit = unit + 1;
+        amount /= 1024.0;
+        unit += 1;
     }
     match unit {
         0 => format!("{bytes} B"),

@@ -85,8 +85,8 @@ async fn run_stalls(
             harness.wait(PAUSE).await?;
         }
         let (elapsed, meanwhile) = long_stall(harness).await?;
-        stalls = stalls + 1;
-        stalled = stalled + elapsed;
+        stalls += 1;
+        stalled += elapsed;
         longest = longest.max(elapsed);
         outcome.require(meanwhile == 0, || {
             format!("{meanwhile} items were acknowledged while nothing could be written")

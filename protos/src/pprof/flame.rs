@@ -211,7 +211,7 @@ mod tests {
         let mut depth = 0;
         while let Some(call) = at.calls.first() {
             at = call;
-            depth = depth + 1;
+            depth += 1;
         }
         assert_eq!(depth, DEPTH_MAX);
     }

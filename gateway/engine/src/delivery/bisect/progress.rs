@@ -317,7 +317,7 @@ impl RequestProgress {
             self.rejected += rejected;
             while self.rejected > DENSITY_SAMPLE {
                 self.resolved = self.resolved.div_ceil(2);
-                self.rejected = self.rejected / 2;
+                self.rejected /= 2;
             }
         }
     }

@@ -233,7 +233,7 @@ impl BeatsListener {
                     let (number, length) = frames.event().await.map_err(to_refusal)?;
                     self.read_event(frames, number, length, &mut batch).await?;
                     sequence = number;
-                    events = events - 1;
+                    events -= 1;
                 }
                 if events == 0 {
                     frames.end_window().await.map_err(to_refusal)?;
