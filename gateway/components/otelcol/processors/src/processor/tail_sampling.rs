@@ -272,9 +272,10 @@ impl graph::Component for Component {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         self.common.weights.store(0, Ordering::Relaxed);
-        let door = self.common.sharing.clone().map(Arc::new);
-        let tier = self.ctx.services().cluster();
-        let _open = door.map(|door| tier.register_handler(self.ctx.id(), door));
+        let peer_handler = self.common.sharing.clone().map(Arc::new);
+        let cluster = self.ctx.services().cluster();
+        let _registration =
+            peer_handler.map(|peer_handler| cluster.register_handler(self.ctx.id(), peer_handler));
         let work = |key, queue, stop| {
             let common = self.common.clone();
             async move {

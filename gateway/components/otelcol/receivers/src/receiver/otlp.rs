@@ -110,8 +110,8 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
         let sharing = self.sharing(&self.outputs()).map(Arc::new);
-        let tier = self.ctx.services().cluster();
-        let _open = sharing.map(|sharing| tier.register_handler(self.ctx.id(), sharing));
+        let cluster = self.ctx.services().cluster();
+        let _registration = sharing.map(|sharing| cluster.register_handler(self.ctx.id(), sharing));
         let grpc = open_listener(listeners, self.grpc()?).await?;
         let http = open_listener(listeners, self.http()?).await?;
         let cors = match &self.arguments.http {
