@@ -14,6 +14,8 @@ mod vrl;
 
 use std::collections::BTreeSet;
 
+use gocompat::glob::matches_wildcards;
+
 use crate::{
     Exists,
     body::{BlockBody, GeneratedBlock, block_label},
@@ -145,7 +147,7 @@ impl<'a> VectorTopology<'a> {
             let inputs = entry.value.get("inputs");
             for input in inputs.map(YamlNode::elements).unwrap_or_default() {
                 let text = input.text().unwrap_or_default();
-                if self.origins(text).is_empty() {
+                if self.origins(entry, text).is_empty() {
                     let message = format!(
                         "`{}` has an input that is not defined in this file",
                         entry.key
@@ -238,18 +240,17 @@ impl<'a> VectorTopology<'a> {
         }
     }
 
-    /// Resolves an input, which is a name, a name with an output, or a wildcard.
-    fn origins(&self, input: &'a str) -> Vec<ComponentOutput<'a>> {
+    /// Resolves an input of `consumer`, which is a name, a name with an output, or a wildcard.
+    fn origins(&self, consumer: &MapEntry, input: &'a str) -> Vec<ComponentOutput<'a>> {
         let all_components = || self.sources.iter().chain(self.transforms);
-        if let Some((prefix, suffix)) = input.split_once('*') {
-            let fits = |entry: &&MapEntry| {
-                entry.key.len() + 1 >= input.len()
-                    && entry.key.starts_with(prefix)
-                    && entry.key.ends_with(suffix)
-            };
-            let default_output = |entry| ComponentOutput { entry, output: "" };
-            return all_components().filter(fits).map(default_output).collect();
+        if input.contains(['*', '?']) {
+            // In Vector, a wildcard never matches the component that lists it.
+            return all_components()
+                .filter(|entry| entry.key != consumer.key && matches_wildcards(input, &entry.key))
+                .map(|entry| ComponentOutput { entry, output: "" })
+                .collect();
         }
+
         let (name, output) = if all_components().any(|entry| entry.key == input) {
             (input, "")
         } else {
@@ -269,7 +270,9 @@ impl<'a> VectorTopology<'a> {
         for _ in 0..=self.transforms.len() {
             let inputs = entry.value.get("inputs").map(YamlNode::elements);
             let first = inputs.and_then(|inputs| inputs.first()?.text());
-            let origins = first.map(|input| self.origins(input)).unwrap_or_default();
+            let origins = first
+                .map(|input| self.origins(entry, input))
+                .unwrap_or_default();
             let Some(origin) = origins.first() else {
                 break;
             };
@@ -301,7 +304,7 @@ impl<'a> VectorTopology<'a> {
             next += 1;
             let inputs = part.value.get("inputs").map(YamlNode::elements);
             let inputs = inputs.unwrap_or_default().iter().filter_map(YamlNode::text);
-            for origin in inputs.flat_map(|input| self.origins(input)) {
+            for origin in inputs.flat_map(|input| self.origins(part, input)) {
                 let entry = origin.entry;
                 if self.sources.iter().any(|source| source.key == entry.key) {
                     kinds.insert(entry.value.text_of("type"));
@@ -330,7 +333,7 @@ impl<'a> VectorTopology<'a> {
     fn exposes_own_metrics(&self, sink: &'a MapEntry) -> bool {
         let inputs = sink.value.get("inputs").map(YamlNode::elements);
         let inputs = inputs.unwrap_or_default().iter().filter_map(YamlNode::text);
-        let mut origins = inputs.flat_map(|input| self.origins(input));
+        let mut origins = inputs.flat_map(|input| self.origins(sink, input));
         origins.all(|origin| origin.entry.value.text_of("type") == "internal_metrics")
     }
 
@@ -359,7 +362,7 @@ impl<'a> VectorTopology<'a> {
     fn takes(&self, entry: &'a MapEntry, name: &str, output: &str) -> bool {
         let inputs = entry.value.get("inputs").map(YamlNode::elements);
         inputs.unwrap_or_default().iter().any(|input| {
-            let origins = self.origins(input.text().unwrap_or_default());
+            let origins = self.origins(entry, input.text().unwrap_or_default());
             origins.iter().any(|origin| {
                 let matches_any_output = origin.output.is_empty() || output.is_empty();
                 origin.entry.key == name && (matches_any_output || origin.output == output)

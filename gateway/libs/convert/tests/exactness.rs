@@ -149,6 +149,26 @@ fn vector_variables_may_be_unquoted_in_flow_collections() {
     );
 }
 
+#[test]
+fn vector_wildcards_match_other_components_only() {
+    let convert_with_input = |input: &str| {
+        let source = format!(
+            "sources:\n  app_logs_in: {{type: file, include: [a.log]}}\n\
+             transforms:\n  app_logs_step: {{inputs: ['{input}'], type: remap, source: '.env = \"a\"'}}\n\
+             sinks:\n  out: {{type: loki, inputs: [app_logs_step], endpoint: 'http://loki', {TEXT_SINK}}}\n"
+        );
+        let conversion = convert(Format::Vector, &source, &[], |_| true);
+        conversion.accepted(false).map(|text| text.to_owned())
+    };
+
+    let expected = convert_with_input("app_logs_in");
+    assert!(expected.is_some());
+    for wildcard in ["*", "app_*", "*_in", "*_logs_*", "app_logs_i?"] {
+        assert_eq!(convert_with_input(wildcard), expected, "{wildcard}");
+    }
+    assert_eq!(convert_with_input("*_step"), None);
+}
+
 fn fluent_bit(input: &str, filter: &str, output: &str) -> String {
     let filter = if filter.is_empty() {
         String::new()
