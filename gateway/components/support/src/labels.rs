@@ -312,6 +312,7 @@ mod tests {
             (r#"{a="b",a="c"}"#, "duplicate label"),
             (r#"{a="\q"}"#, "invalid escape"),
             (r#"{a="\x4"}"#, "digits"),
+            (r#"{a="\x+4"}"#, "digits"),
             (r#"{a="b"} x"#, "unexpected text"),
             (r#"{1="b"}"#, "label name"),
             ("{a=1}", "quoted value"),

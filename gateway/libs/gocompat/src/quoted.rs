@@ -77,9 +77,12 @@ fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, QuoteError> {
                 '0'..='7' => (0, 3, 8),
                 _ => return Err(QuoteError::UnknownEscape(letter)),
             };
-            let number = text.get(start..start + digits);
-            let number = number.and_then(|digits| u32::from_str_radix(digits, radix).ok());
-            let number = number.ok_or(QuoteError::ShortEscape)?;
+            let number = text
+                .get(start..start + digits)
+                // `from_str_radix` accepts a sign.
+                .filter(|digits| !digits.starts_with('+'))
+                .and_then(|digits| u32::from_str_radix(digits, radix).ok())
+                .ok_or(QuoteError::ShortEscape)?;
             if matches!(letter, 'u' | 'U') {
                 let character = char::from_u32(number).ok_or(QuoteError::InvalidCodePoint)?;
                 out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
