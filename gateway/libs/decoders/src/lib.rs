@@ -10,6 +10,7 @@ pub mod heroku;
 pub mod http2;
 pub mod icmp;
 pub mod kafka;
+pub mod loki_labels;
 pub mod lumberjack;
 pub mod memcached;
 pub mod nginx;
