@@ -13,8 +13,6 @@ pub(super) enum MongoError {
     NoServers,
     #[error("unsupported server version: MongoDB 3.6 or later is required")]
     UnsupportedVersion,
-    #[error("invalid message length {0}; check that the address is a MongoDB server")]
-    MessageLength(u32),
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error("timed out after {LIMIT:?}")]

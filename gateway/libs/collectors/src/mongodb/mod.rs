@@ -15,6 +15,7 @@ mod samples;
 mod shards;
 #[cfg(test)]
 mod tests;
+pub mod wire;
 
 pub use address::{AddressError, ConnectionString, TlsOptions};
 
