@@ -2,16 +2,26 @@
 //!
 //! Each function panics on a violation, and returns the number of items that it decoded.
 
-use std::convert::Infallible;
+use std::{collections::HashSet, convert::Infallible};
 
 use bytes::Bytes;
-use engine::net::{body::PacedBodyReader, grpc};
+use engine::{
+    delivery::{DeliveryVerdict, PayloadFormat, RejectionRules, classify, split_by_reason},
+    net::{body::PacedBodyReader, grpc},
+};
 use futures::{FutureExt, stream};
-use http::{HeaderMap, HeaderValue, Response};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame};
 use http_body_util::StreamBody;
+use protos::{
+    Signal, loki,
+    prometheus::{LabelSet, SeriesWriter},
+};
 
 const LIMIT: u64 = 64;
+
+/// The Unix timestamps of the items in a rejected request.
+const ITEM_SECONDS: [i64; 3] = [1, 2, 3];
 
 /// The lines of the input are the values of these headers, followed by the body.
 const HEADERS: [&str; 4] = [
@@ -76,4 +86,55 @@ fn build_body(
         .map(|chunk| Frame::data(Bytes::copy_from_slice(chunk)));
     let frames = data.chain([Frame::trailers(trailers)]);
     StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>)))
+}
+
+/// No message makes a failed request count as delivered, and a message names each item of a request at
+/// most once. Returns the number of items that it names.
+pub fn check_backend_errors(input: &[u8]) -> u64 {
+    let message = String::from_utf8_lossy(input);
+    for signal in [Signal::Logs, Signal::Metrics, Signal::Traces] {
+        for status in [StatusCode::BAD_REQUEST, StatusCode::INTERNAL_SERVER_ERROR] {
+            let verdict = classify::http(signal, status, &HeaderMap::new(), input);
+            assert!(!matches!(verdict, DeliveryVerdict::Delivered));
+        }
+
+        let causes = split_by_reason(signal, &message);
+        let reasons: HashSet<_> = causes.iter().map(|(reason, _)| reason).collect();
+        assert!(!causes.is_empty() && reasons.len() == causes.len());
+    }
+
+    let mut named_items = 0;
+    for (format, body) in [
+        (PayloadFormat::Loki, build_loki_request()),
+        (PayloadFormat::Prometheus, build_write_request()),
+    ] {
+        let items = RejectionRules::read(format, &message).matching_items(format, &body);
+        assert!(items.is_sorted_by(|first, second| first < second));
+        assert!(items.iter().all(|item| *item < ITEM_SECONDS.len() as u64));
+        named_items += items.len() as u64;
+    }
+    named_items
+}
+
+fn build_loki_request() -> Bytes {
+    let mut writer = loki::Writer::default();
+    for second in ITEM_SECONDS {
+        writer.entry(second * 1_000_000_000, "a line", std::iter::empty());
+    }
+    writer.end_stream(r#"{job="a"}"#);
+    writer.finish().0.into()
+}
+
+fn build_write_request() -> Bytes {
+    let mut labels = LabelSet::new();
+    labels.push("__name__", "up");
+    labels.push("job", "a");
+    let mut encoded = Vec::new();
+    labels.encode(&mut encoded).expect("the labels are valid");
+
+    let mut writer = SeriesWriter::new();
+    for second in ITEM_SECONDS {
+        writer.sample(&encoded, 1.0, second * 1000, None);
+    }
+    writer.take().0.into()
 }

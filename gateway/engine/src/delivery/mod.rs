@@ -37,6 +37,7 @@ mod tests;
 mod uplink;
 
 pub use backlog::{InputBacklog, batch_of, body_of, record_of};
+pub use bisect::error_parser::{RejectionRules, split_by_reason};
 pub use dead_letter::{
     DeadLetter,
     scan::DeadLetterScan,
@@ -58,7 +59,7 @@ pub use operations::{
 };
 pub use partitioning::{first_sample_time, partition_record};
 pub use pauses::BlockedQueues;
-pub use payload_format::PayloadFamily;
+pub use payload_format::{PayloadFamily, PayloadFormat};
 pub use record::{RecordError, describe};
 pub use router::{ShardFormat, ShardRouter};
 pub use sender::QueueSender;

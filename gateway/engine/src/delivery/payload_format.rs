@@ -32,7 +32,7 @@ pub enum PayloadFamily {
 
 /// The format of a queue's payloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PayloadFormat {
+pub enum PayloadFormat {
     /// Encoded OTLP requests of a signal.
     Otlp(Signal),
     /// Encoded OTLP profiles requests.

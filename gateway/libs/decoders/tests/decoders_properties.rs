@@ -106,3 +106,13 @@ fn mutated_pyroscope_query_input_is_decoded_or_rejected() {
 fn mutated_tracestate_input_is_decoded_or_rejected() {
     mutation::check_mutated_seeds("tracestate", properties::check_tracestate);
 }
+
+#[test]
+fn mutated_loki_labels_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("loki_labels", properties::check_loki_labels);
+}
+
+#[test]
+fn mutated_logfmt_input_is_decoded_or_rejected() {
+    mutation::check_mutated_seeds("logfmt", properties::check_logfmt);
+}

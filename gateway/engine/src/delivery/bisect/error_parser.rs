@@ -10,7 +10,7 @@ use crate::delivery::{classify::rejections::look_up, payload_format::PayloadForm
 
 /// The conditions that an error message states about the rejected items.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct RejectionRules<'w> {
+pub struct RejectionRules<'w> {
     rules: Vec<RejectionRule<'w>>,
 }
 
@@ -40,7 +40,7 @@ enum RejectionRule<'w> {
 
 impl<'w> RejectionRules<'w> {
     /// Parses an error message.
-    pub(crate) fn read(payload_format: PayloadFormat, message: &'w str) -> Self {
+    pub fn read(payload_format: PayloadFormat, message: &'w str) -> Self {
         let mut rules = Vec::new();
         match payload_format.signal() {
             Signal::Traces => {
@@ -79,7 +79,7 @@ impl<'w> RejectionRules<'w> {
     }
 
     /// The numbers of the items in a request that match a rule.
-    pub(crate) fn matching_items(&self, payload_format: PayloadFormat, body: &Bytes) -> Vec<u64> {
+    pub fn matching_items(&self, payload_format: PayloadFormat, body: &Bytes) -> Vec<u64> {
         let any = |is_match: &dyn Fn(&RejectionRule<'w>) -> bool| self.rules.iter().any(is_match);
         let mut items = Vec::new();
         let mut item = 0;
@@ -163,10 +163,7 @@ impl<'w> RejectionRules<'w> {
 const LIKE: &str = " errors like: ";
 
 /// Splits an error message by cause, and returns the reason and the text of each.
-pub(crate) fn split_by_reason(
-    signal: Signal,
-    message: &str,
-) -> Vec<(Option<&'static str>, String)> {
+pub fn split_by_reason(signal: Signal, message: &str) -> Vec<(Option<&'static str>, String)> {
     let Some((_, mut rest)) = message.split_once(LIKE) else {
         return vec![(look_up(signal, message).reason, message.to_owned())];
     };

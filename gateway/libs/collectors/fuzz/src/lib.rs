@@ -1,9 +1,15 @@
-//! Properties that hold for every input. The fuzz target and the property test share them.
+//! Properties that hold for every input. The fuzz targets and the property tests share them.
 
 use std::sync::LazyLock;
 
-use collectors::{apache, redis, squid};
+use collectors::{apache, mongodb::wire, redis, squid};
+use futures::FutureExt;
+use mongodb::bson::RawDocument;
 use protos::prometheus::exposition::{Entry, Exposition, Format, Options, Parser};
+
+/// An empty header, followed by the document `{done: true}`.
+const COMPLETED_LOGIN: &[u8] =
+    b"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x0c\0\0\0\x08done\0\x01\0";
 
 /// Any status page of Apache, Redis or Squid results in a valid exposition. Returns the number of
 /// samples that an empty page does not have.
@@ -32,4 +38,45 @@ fn count_samples(input: &[u8]) -> u64 {
         samples += u64::from(matches!(entry, Entry::Sample(_)));
     }
     samples
+}
+
+/// Editing a MongoDB response changes no field but `maxWireVersion` and `done`. Returns the number of
+/// edited responses.
+pub fn check_mongodb(mut input: &[u8]) -> u64 {
+    let mut edited_responses = 0;
+    while let Ok(Some(original)) = wire::read_message(&mut input)
+        .now_or_never()
+        .expect("all input has arrived")
+    {
+        let mut edited = original.clone();
+        wire::raise_wire_version(&mut edited);
+        if wire::needs_empty_exchange(&edited) {
+            wire::copy_login_result(COMPLETED_LOGIN, &mut edited);
+            assert!(!wire::needs_empty_exchange(&edited));
+        }
+
+        assert_eq!(edited[..wire::BODY_OFFSET], original[..wire::BODY_OFFSET]);
+        assert_eq!(list_other_fields(&edited), list_other_fields(&original));
+        edited_responses += u64::from(edited != original);
+    }
+    edited_responses
+}
+
+/// Returns the name and the bytes of each top-level field that the relay must not edit.
+fn list_other_fields(message: &[u8]) -> Vec<(&str, &[u8])> {
+    let Ok(body) = RawDocument::from_bytes(&message[wire::BODY_OFFSET..]) else {
+        return Vec::new();
+    };
+
+    let mut rest = &body.as_bytes()[size_of::<i32>()..];
+    let mut fields = Vec::new();
+    for element in body.iter_elements().map_while(Result::ok) {
+        let name = element.key().as_str();
+        let (bytes, after) = rest.split_at(name.len() + 2 + element.size());
+        if !matches!(name, "maxWireVersion" | "done") {
+            fields.push((name, bytes));
+        }
+        rest = after;
+    }
+    fields
 }

@@ -16,10 +16,12 @@ use decoders::{
         self,
         relay::{PendingRequests, relay_requests, relay_responses},
     },
-    lumberjack, memcached, nginx, ntp, pod_logs, pyroscope_query, resp, snmp, statsd, tds,
+    loki_labels, lumberjack, memcached, nginx, ntp, pod_logs, pyroscope_query, resp, snmp, statsd,
+    tds,
     tracestate::{self, TraceState, threshold::RejectionThreshold},
     zookeeper,
 };
+use gocompat::logfmt;
 use hickory_resolver::proto::{rr::Record, serialize::binary::BinDecodable};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, BufReader, ReadBuf},
@@ -670,4 +672,38 @@ fn list_vendor_members(state: &str) -> Vec<&str> {
     members
         .filter(|member| !member.is_empty() && !member.starts_with("ot="))
         .collect()
+}
+
+/// Accepted labels have no empty value, and are the same after they are quoted and parsed again.
+pub fn check_loki_labels(input: &[u8]) -> u64 {
+    let Ok(labels) = loki_labels::parse_labels(&String::from_utf8_lossy(input)) else {
+        return 0;
+    };
+
+    let mut text = String::from("{");
+    for (name, value) in &labels {
+        assert!(!value.is_empty());
+        loki_labels::quote(&mut text, name);
+        text.push('=');
+        loki_labels::quote(&mut text, value);
+        text.push(',');
+    }
+    text.push('}');
+
+    assert_eq!(loki_labels::parse_labels(&text).as_ref(), Ok(&labels));
+    labels.len() as u64
+}
+
+/// No key is empty, and a pair that follows a valid line does not change the pairs of that line.
+pub fn check_logfmt(input: &[u8]) -> u64 {
+    let line = String::from_utf8_lossy(input);
+    let Some(mut pairs) = logfmt::pairs(&line) else {
+        return 0;
+    };
+    assert!(pairs.iter().all(|(key, _)| !key.is_empty()));
+    let count = pairs.len() as u64;
+
+    pairs.push(("last".to_owned(), "1".to_owned()));
+    assert_eq!(logfmt::pairs(&format!("{line} last=1")), Some(pairs));
+    count
 }
