@@ -279,7 +279,11 @@ fn unescape_string(text: &str, quote: char) -> Option<String> {
             }
         };
 
-        let code = u32::from_str_radix(rest.get(start..start + count)?, base).ok()?;
+        // `from_str_radix` accepts a sign.
+        let digits = rest
+            .get(start..start + count)
+            .filter(|digits| !digits.starts_with('+'))?;
+        let code = u32::from_str_radix(digits, base).ok()?;
         rest = &rest[start + count..];
         match escaped {
             'u' | 'U' => {
@@ -290,4 +294,15 @@ fn unescape_string(text: &str, quote: char) -> Option<String> {
         }
     }
     String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numeric_escape_has_no_sign() {
+        assert_eq!(unescape_string(r"\x41", '"').as_deref(), Some("A"));
+        assert_eq!(unescape_string(r"\x+4", '"'), None);
+    }
 }

@@ -131,6 +131,7 @@ fn percent_decode(text: &str, is_query: bool) -> Result<String, EntryError> {
             b'%' => {
                 let digits = behind
                     .get(..2)
+                    .filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))
                     .and_then(|digits| str::from_utf8(digits).ok());
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 rest = behind.get(2..).unwrap_or_default();
@@ -175,6 +176,7 @@ mod tests {
                 Some(json!({"path": "/x", "query": {"c": ["3"]}})),
             ),
             ("?a=%zz", None),
+            ("?a=%+1", None),
             ("/100%", None),
             ("/ä (1)", Some(json!({"path": "/%C3%A4%20%281%29"}))),
             ("*", Some(json!({"path": "*"}))),
