@@ -216,6 +216,23 @@ def life(machine: Machine, manager: Dpkg | Rpm, old: Path, new: Path) -> None:
     assert kept, "the configuration went with the package"
 
 
+def install_tarball(machine: Machine, archive: Path) -> None:
+    """Runs the commands at the top of the unit file, and checks that the service then forwards data."""
+    with tarfile.open(archive) as files:
+        extract_root(files, machine.root / "unpacked")
+    directory = next((machine.root / "unpacked").iterdir())
+    assert (directory / "THIRD-PARTY-NOTICES").exists()
+
+    unit = (directory / "examples/systemd/corten.service").read_text()
+    commands = unit.split("\n\n")[0].replace("# sudo", "sudo").replace("sudo ", "")
+    editor = "sudoedit() { echo CORTEN_LOGS_ENDPOINT=http://127.0.0.1:4000 >>$1; }"
+    machine.run("bash", "-ec", f"{editor}\ncd /unpacked/{directory.name}\n{commands}")
+
+    until("the gateway is ready", lambda: page("/-/ready"))
+    send(0, 10, "tarball")
+    arrive(10, "tarball")
+
+
 def watch() -> None:
     """Checks that metrics measured inside the unit match the host."""
     shown = page("/api/v0/component/prometheus.exporter.unix.machine/metrics") or ""
@@ -319,6 +336,9 @@ def main() -> None:
                     said = manager(machine).install(new)
                     assert "systemctl enable --now corten" in said, said
                     purge(machine)
+    with Machine(root, folder / "tarball") as machine, timed("tarball"):
+        archives = (folder / "packages").glob("*.tar.gz")
+        install_tarball(machine, next(archive for archive in archives if "-debug" not in archive.name))
     with timed("image"):
         image(next((folder / "packages").glob("*-image.tar")), folder / "image")
 
