@@ -15,6 +15,9 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 CARGO_TARGET_DIR ?= $(CURDIR)/target
+ifneq ($(word 2,$(CARGO_TARGET_DIR)),)
+$(error the path "$(CARGO_TARGET_DIR)" contains a space; move the checkout, or set CARGO_TARGET_DIR to a path without one)
+endif
 export CARGO_TARGET_DIR
 CARGO := .ci/cargo
 TOOLCHAIN := $(shell .ci/toolchain)
