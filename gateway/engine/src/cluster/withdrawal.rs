@@ -24,6 +24,7 @@ use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
 };
+use transport::backoff::Backoff;
 
 pub(super) use self::condition::{MemberCondition, evicted_members, is_withdrawn};
 use self::{
@@ -74,7 +75,8 @@ struct MonitorState {
     faulty_since: Option<Instant>,
     /// The reason for the withdrawal, and when it ends unless the fault is seen again.
     withdrawal: Option<(String, Instant)>,
-    return_delay: Duration,
+    /// The number of withdrawals since the node was last healthy for a long time.
+    recent_withdrawals: u32,
     last_withdrawn: Option<Instant>,
 }
 
@@ -105,17 +107,17 @@ impl MonitorState {
             let recurs = self
                 .last_withdrawn
                 .is_some_and(|time| now - time < 2 * RETURN_DELAY_MAX);
-            self.return_delay = if recurs {
-                (2 * self.return_delay).min(RETURN_DELAY_MAX)
+            self.recent_withdrawals = if recurs {
+                self.recent_withdrawals + 1
             } else {
-                RETURN_DELAY_MIN
+                1
             };
         }
+
+        let return_delay =
+            Backoff::new(RETURN_DELAY_MIN, RETURN_DELAY_MAX).base_delay(self.recent_withdrawals);
         self.last_withdrawn = Some(now);
-        self.withdrawal = Some((
-            fault.to_string(),
-            now + self.return_delay.max(RETURN_DELAY_MIN),
-        ));
+        self.withdrawal = Some((fault.to_string(), now + return_delay));
     }
 }
 

@@ -25,7 +25,7 @@ use tokio::{
     net::lookup_host,
     time::{Instant, timeout},
 };
-use transport::failures::FailureCounter;
+use transport::{backoff::Backoff, failures::FailureCounter};
 
 use super::{
     client::{HEADER_BYTES_MAX, NoResponseError},
@@ -280,13 +280,13 @@ impl BackendAddresses {
             .max_header_list_size(HEADER_BYTES_MAX)
             .max_send_buf_size(self.send_buffer_bytes);
         if let Some(pings) = self.pings {
-            let factor = 1
-                << self
-                    .ping_backoffs
-                    .load(Ordering::Relaxed)
-                    .min(PING_BACKOFFS_MAX);
+            let doublings = self
+                .ping_backoffs
+                .load(Ordering::Relaxed)
+                .min(PING_BACKOFFS_MAX);
+            let interval = Backoff::new(pings.interval, Duration::MAX).base_delay(doublings + 1);
             http2
-                .keep_alive_interval(pings.interval.saturating_mul(factor))
+                .keep_alive_interval(interval)
                 .keep_alive_timeout(pings.timeout)
                 .keep_alive_while_idle(pings.while_idle);
         }
