@@ -1,6 +1,7 @@
 //! Property tests of the decoders of network input.
 
-#![cfg(all(test, feature = "mongodb"))]
+#![cfg(test)]
+#![cfg(feature = "mongodb")]
 
 #[path = "../../../../protos/tests/decoders/mutation.rs"]
 mod mutation;
