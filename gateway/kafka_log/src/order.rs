@@ -75,12 +75,15 @@ impl MessageTime {
     }
 
     pub(crate) fn waits_for(self, front: Self, lead: i64) -> bool {
-        let series_have_moved =
-            self.partitions != front.partitions && self.partitions.min(front.partitions) > 0;
         front.written < self.written
             && (front == Self::default()
                 || self.sampled - front.sampled > lead
-                || series_have_moved)
+                || self.has_other_layout(front.partitions))
+    }
+
+    /// Whether its series were in other partitions when the topic had this many.
+    pub(crate) fn has_other_layout(self, partition_count: u32) -> bool {
+        self.partitions != partition_count && self.partitions.min(partition_count) > 0
     }
 }
 

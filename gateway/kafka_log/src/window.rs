@@ -212,6 +212,7 @@ impl QueueWindow {
                         .max((record.payload.len() + record.attributes.len()) as u64),
                     items: record.items,
                     sampled: message.time.sampled,
+                    partition_count: message.time.partitions,
                     read_at,
                     end: None,
                     position: None,

@@ -6,6 +6,7 @@ Arguments after the first two select tests by name.
 import random
 import re
 import sys
+import time
 
 from queue_bed import FAILED, REJECTED, SERIES, THROTTLED, QueueBed, running_bed
 from tier import running_tier, until
@@ -165,16 +166,36 @@ def out_of_order_backend_waits_for_no_node(bed: QueueBed) -> None:
     until("the first node delivers everything", lambda: bed.metric("corten_queue_items", 0) == 0)
 
 
-def added_partitions_keep_the_order(bed: QueueBed) -> None:
+def add_partitions_during_a_backlog(bed: QueueBed) -> None:
     prepare_samples(bed, "partitions = 2")
     bed.send_samples(range(10))
     topic = re.findall(r"topic=(\S+remote_write\S+)", bed.tier.log(bed.process(0)))[0]
     options = [f"--bootstrap-server={bed.tier.brokers[0]}", f"--topic={topic}", "--partitions=5"]
     bed.tier.tool("org.apache.kafka.tools.TopicCommand", "--alter", *options)
+
+
+def added_partitions_keep_the_order(bed: QueueBed) -> None:
+    add_partitions_during_a_backlog(bed)
     bed.start(1)
     bed.send_samples(range(10, 20), node=1)
     bed.until_queued(20 * SERIES)
     bed.backend.is_down = False
+    bed.expect_samples(20)
+
+
+def rebalance_after_added_partitions_keeps_the_order(bed: QueueBed) -> None:
+    add_partitions_during_a_backlog(bed)
+    until("the node reads the new partitions", lambda: "partitions=5" in bed.tier.log(bed.process(0)))
+    bed.send_samples(range(10, 20))
+    bed.until_queued(20 * SERIES)
+
+    bed.backend.blocked_nodes = {"1"}
+    bed.start(1)
+    until("the second node has samples", lambda: "will retry" in bed.tier.log(bed.process(1)))
+    bed.backend.is_down = False
+    # The first node must not use this time, which exceeds its backoff, to send newer samples.
+    time.sleep(8)
+    bed.backend.blocked_nodes = set()
     bed.expect_samples(20)
 
 
@@ -286,6 +307,7 @@ REPLICATION_TESTS = (
     fast_node_waits_for_a_slow_one,
     out_of_order_backend_waits_for_no_node,
     added_partitions_keep_the_order,
+    rebalance_after_added_partitions_keeps_the_order,
     returning_node_adds_no_duplicates,
     parked_data_survives_the_disk,
     dead_letters_survive_the_disk,

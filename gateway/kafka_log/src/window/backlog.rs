@@ -1,7 +1,7 @@
 //! The messages that are not copied yet: their size, their order, and fences on them.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashSet, VecDeque},
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
@@ -62,11 +62,15 @@ impl WindowState {
         };
 
         // Other nodes rely on this bound, because copies are sent without a further check.
-        let oldest_copy = self
-            .queues
-            .get(&queue)
-            .and_then(|queued| queued.messages.front());
+        let copies = self.queues.get(&queue).map(|queued| &queued.messages);
+        let oldest_copy = copies.and_then(VecDeque::front);
         if oldest_copy.is_some_and(|copy| time.sampled - copy.sampled > lead) {
+            return false;
+        }
+
+        // A rebalance can move the earlier copies of a series to another node, and leave this one.
+        let newest_copy = copies.and_then(VecDeque::back);
+        if newest_copy.is_some_and(|copy| time.has_other_layout(copy.partition_count)) {
             return false;
         }
 
@@ -240,5 +244,46 @@ impl QueueWindow {
             queue,
             ends,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::{order::LEAD_MAX, window::QueuedMessage};
+
+    #[test]
+    fn message_is_not_copied_behind_one_of_another_partition_count() {
+        let queue = QueueHash(1);
+        let admits = |state: &WindowState, partitions| {
+            let time = MessageTime {
+                written: 2,
+                sampled: 1,
+                partitions,
+            };
+            state.admits(queue, 1, 0, Some(time), LEAD_MAX)
+        };
+        let mut state = WindowState::default();
+        assert!(admits(&state, 5));
+
+        state.queues.entry(queue).or_default().push(QueuedMessage {
+            partition: 0,
+            offset: 0,
+            tag: 0,
+            bytes: 1,
+            items: 1,
+            sampled: 1,
+            partition_count: 2,
+            read_at: Instant::now(),
+            end: None,
+            position: None,
+        });
+
+        assert!(!admits(&state, 5));
+        assert!(admits(&state, 2));
+        // Earlier versions do not record the count.
+        assert!(admits(&state, 0));
     }
 }

@@ -28,6 +28,8 @@ pub(super) struct QueuedMessage {
     pub(super) items: u64,
     /// The newest sample time that the backend has once it has this message.
     pub(super) sampled: i64,
+    /// See [`Envelope::partitions`](crate::envelope::Envelope::partitions).
+    pub(super) partition_count: u32,
     pub(super) read_at: Instant,
     /// The record precedes this position in its queue. It is `None` until the record is in the WAL.
     pub(super) end: Option<wal::Position>,
