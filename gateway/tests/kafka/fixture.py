@@ -99,6 +99,8 @@ class Fixture:
     def delete(self) -> None:
         finish(self.admin.delete_topics([self.name]))
         until("the topic is deleted", lambda: self.metadata().error)
+        # A broker updates its metadata first, and accepts records for the old topic until it has closed the log.
+        until("the log is deleted", lambda: not any(self.tier.directory.glob(f"kafka*/{self.name}-0")))
 
     def metadata(self, topic: str = "") -> kafka.TopicMetadata:
         return self.admin.list_topics(topic or self.name, TIMEOUT).topics[topic or self.name]
