@@ -44,7 +44,7 @@ pub fn unquote_prefix(input: &str) -> Result<Option<(String, usize)>, QuoteError
                     .map_err(QuoteError::NotUtf8);
             }
             '\\' if quote != '`' => {
-                let skipped = escape(&input[at + 1..], &mut out)?;
+                let skipped = decode_escape(&input[at + 1..], &mut out)?;
                 for _ in 0..skipped {
                     characters.next();
                 }
@@ -55,8 +55,18 @@ pub fn unquote_prefix(input: &str) -> Result<Option<(String, usize)>, QuoteError
     Err(QuoteError::UnclosedQuote)
 }
 
+/// Decodes the escape sequence after a backslash like Go's `strconv.UnquoteChar`, for which only the
+/// enclosing `quote` can be escaped. Appends its bytes to `out` and returns its length, or `None` if
+/// it is invalid.
+pub fn unquote_escape(text: &str, quote: char, out: &mut Vec<u8>) -> Option<usize> {
+    if text.starts_with(['"', '\'']) && !text.starts_with(quote) {
+        return None;
+    }
+    decode_escape(text, out).ok()
+}
+
 /// Decodes one escape sequence into `out` and returns its length in characters.
-fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, QuoteError> {
+fn decode_escape(text: &str, out: &mut Vec<u8>) -> Result<usize, QuoteError> {
     let Some(letter) = text.chars().next() else {
         return Err(QuoteError::UnclosedQuote);
     };
@@ -94,4 +104,32 @@ fn escape(text: &str, out: &mut Vec<u8>) -> Result<usize, QuoteError> {
     };
     out.push(simple);
     Ok(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_are_decoded_as_in_go() {
+        let cases: [(&str, char, Option<&[u8]>); 11] = [
+            ("n", '"', Some(b"\n")),
+            ("xff", '"', Some(b"\xff")),
+            ("101", '"', Some(b"A")),
+            ("u00e9", '"', Some("é".as_bytes())),
+            ("'", '\'', Some(b"'")),
+            ("'", '"', None),
+            ("\"", '\'', None),
+            ("x+4", '"', None),
+            ("400", '"', None),
+            ("ud800", '"', None),
+            ("", '"', None),
+        ];
+        for (text, quote, expected) in cases {
+            let mut bytes = Vec::new();
+            let length = unquote_escape(text, quote, &mut bytes);
+            assert_eq!(length, expected.map(|_| text.len()), "{text}");
+            assert_eq!(bytes, expected.unwrap_or_default(), "{text}");
+        }
+    }
 }

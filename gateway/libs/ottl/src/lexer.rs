@@ -3,6 +3,7 @@
 use std::fmt;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
+use gocompat::quoted::unquote_escape;
 
 use crate::CompileError;
 
@@ -154,14 +155,14 @@ fn scan_string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), Com
                 ));
             }
             '\\' => {
-                let (escaped, taken) = decode_escape(&rest[index + 1..]).ok_or_else(|| {
-                    CompileError::new(
-                        at + index,
-                        "unknown escape sequence; write a backslash as \\\\",
-                    )
-                })?;
-                bytes.extend_from_slice(&escaped);
-                for _ in 0..taken {
+                let length =
+                    unquote_escape(&rest[index + 1..], '"', &mut bytes).ok_or_else(|| {
+                        CompileError::new(
+                            at + index,
+                            "unknown escape sequence; write a backslash as \\\\",
+                        )
+                    })?;
+                for _ in 0..length {
                     characters.next();
                 }
             }
@@ -169,36 +170,6 @@ fn scan_string(rest: &str, at: usize) -> Result<(TokenKind<'static>, usize), Com
         }
     }
     Err(CompileError::new(at, "unterminated string"))
-}
-
-/// Decodes the escape sequence after a backslash. Returns its bytes and its length in characters.
-fn decode_escape(rest: &str) -> Option<(Vec<u8>, usize)> {
-    let code = |from: usize, digits: usize, radix: u32| {
-        let digits = rest.get(from..from + digits)?;
-        let is_number = digits.chars().all(|digit| digit.is_digit(radix));
-        is_number.then(|| u32::from_str_radix(digits, radix).ok())?
-    };
-    let unicode = |digits: usize| {
-        let character = char::from_u32(code(1, digits, 16)?)?;
-        Some((character.to_string().into_bytes(), digits + 1))
-    };
-    let byte = match rest.chars().next()? {
-        'a' => 7,
-        'b' => 8,
-        'f' => 12,
-        'n' => b'\n',
-        'r' => b'\r',
-        't' => b'\t',
-        'v' => 11,
-        '\\' => b'\\',
-        '"' => b'"',
-        'x' => return Some((vec![code(1, 2, 16)? as u8], 3)),
-        'u' => return unicode(4),
-        'U' => return unicode(8),
-        '0'..='7' => return Some((vec![u8::try_from(code(0, 3, 8)?).ok()?], 3)),
-        _ => return None,
-    };
-    Some((vec![byte], 1))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Transformer operators, each of which makes one change to an entry.
 
+use gocompat::quoted::unquote_escape;
 use ottl::Compile;
 
 use crate::{
@@ -253,45 +254,7 @@ fn unescape_string(text: &str, quote: char) -> Option<String> {
             continue;
         }
 
-        let escaped = rest.chars().next()?;
-        // The offset, number and radix of the escape's digits.
-        let (start, count, base) = match escaped {
-            'x' => (1, 2, 16),
-            'u' => (1, 4, 16),
-            'U' => (1, 8, 16),
-            '0'..='7' => (0, 3, 8),
-            _ => {
-                bytes.push(match escaped {
-                    'a' => 0x07,
-                    'b' => 0x08,
-                    't' => b'\t',
-                    'n' => b'\n',
-                    'v' => 0x0b,
-                    'f' => 0x0c,
-                    'r' => b'\r',
-                    '\\' => b'\\',
-                    '"' if quote == '"' => b'"',
-                    '\'' if quote == '\'' => b'\'',
-                    _ => return None,
-                });
-                rest = &rest[1..];
-                continue;
-            }
-        };
-
-        // `from_str_radix` accepts a sign.
-        let digits = rest
-            .get(start..start + count)
-            .filter(|digits| !digits.starts_with('+'))?;
-        let code = u32::from_str_radix(digits, base).ok()?;
-        rest = &rest[start + count..];
-        match escaped {
-            'u' | 'U' => {
-                let character = char::from_u32(code)?;
-                bytes.extend_from_slice(character.encode_utf8(&mut encoded).as_bytes());
-            }
-            _ => bytes.push(u8::try_from(code).ok()?),
-        }
+        rest = &rest[unquote_escape(rest, quote, &mut bytes)?..];
     }
     String::from_utf8(bytes).ok()
 }
