@@ -250,6 +250,12 @@ mod tests {
     }
 
     #[test]
+    fn numeric_escape_has_no_sign() {
+        assert_eq!(evaluate_path(r"$['\u006dax']"), evaluate_path("$.max"));
+        assert!(evaluate_path(r"$['\u+06dax']").is_err());
+    }
+
+    #[test]
     fn paths_select_expected_values() {
         let table = [
             ("$.store.color", r#""red""#),

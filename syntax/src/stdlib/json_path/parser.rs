@@ -199,6 +199,8 @@ impl JsonPathParser<'_> {
                 let digits = self
                     .path
                     .get(self.at..self.at + length)
+                    // `from_str_radix` accepts a sign.
+                    .filter(|digits| !digits.starts_with('+'))
                     .ok_or_else(|| self.syntax_error())?;
                 let code = u32::from_str_radix(digits, 16).map_err(|_| self.syntax_error())?;
                 self.at += length;

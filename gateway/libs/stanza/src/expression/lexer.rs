@@ -119,7 +119,9 @@ fn scan_string(source: &str, quote: char) -> Result<(Token, usize), CompileError
                 let mut code = |digits: usize| {
                     let digits: String = characters.by_ref().take(digits).map(|(_, l)| l).collect();
                     let code = u32::from_str_radix(&digits, 16).ok();
-                    code.and_then(char::from_u32)
+                    // `from_str_radix` accepts a sign.
+                    code.filter(|_| !digits.starts_with('+'))
+                        .and_then(char::from_u32)
                         .ok_or(CompileError::CharacterCode(digits))
                 };
                 text.push(match escaped {
@@ -144,4 +146,18 @@ fn scan_string(source: &str, quote: char) -> Result<(Token, usize), CompileError
         }
     }
     Err(CompileError::UnclosedString(source.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numeric_escape_has_no_sign() {
+        let valid = scan_string(r"'\u0041'", '\'');
+        assert!(matches!(valid, Ok((Token::Text(text), _)) if text == "A"));
+
+        let signed = scan_string(r"'\u+041'", '\'');
+        assert!(matches!(signed, Err(CompileError::CharacterCode(_))));
+    }
 }
