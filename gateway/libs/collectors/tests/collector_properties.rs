@@ -1,7 +1,6 @@
 //! Property tests of the decoders of network input.
 
 #![cfg(test)]
-#![cfg(feature = "mongodb")]
 
 #[path = "../../../../protos/tests/decoders/mutation.rs"]
 mod mutation;
