@@ -11,10 +11,9 @@ mod sinks;
 mod sources;
 mod transforms;
 mod vrl;
+mod wildcards;
 
 use std::collections::BTreeSet;
-
-use gocompat::glob::matches_wildcards;
 
 use crate::{
     Exists,
@@ -243,15 +242,14 @@ impl<'a> VectorTopology<'a> {
     /// Resolves an input of `consumer`, which is a name, a name with an output, or a wildcard.
     fn origins(&self, consumer: &MapEntry, input: &'a str) -> Vec<ComponentOutput<'a>> {
         let all_components = || self.sources.iter().chain(self.transforms);
-        if input.contains(['*', '?']) {
+        let is_name = all_components().any(|entry| entry.key == input);
+        if input.contains(['*', '?']) || input.contains('[') && !is_name {
             // In Vector, a wildcard never matches the component that lists it.
-            return all_components()
-                .filter(|entry| entry.key != consumer.key && matches_wildcards(input, &entry.key))
-                .map(|entry| ComponentOutput { entry, output: "" })
-                .collect();
+            let others = all_components().filter(|entry| entry.key != consumer.key);
+            return wildcards::find_outputs(input, others);
         }
 
-        let (name, output) = if all_components().any(|entry| entry.key == input) {
+        let (name, output) = if is_name {
             (input, "")
         } else {
             input.rsplit_once('.').unwrap_or((input, ""))

@@ -169,6 +169,32 @@ fn vector_wildcards_match_other_components_only() {
     assert_eq!(convert_with_input("*_step"), None);
 }
 
+#[test]
+fn vector_wildcards_match_named_outputs() {
+    let convert_with_inputs = |inputs: &str, reroute_unmatched: bool| {
+        let source = format!(
+            "sources:\n  app_errors: {{type: file, include: [a.log]}}\n  web: {{type: file, include: [b.log]}}\n\
+             transforms:\n  split: {{inputs: [web], type: route, reroute_unmatched: {reroute_unmatched}, \
+             route: {{web_errors: '.file == \"a\"', web_info: '.file == \"b\"'}}}}\n\
+             sinks:\n  out: {{type: loki, inputs: [{inputs}], endpoint: 'http://loki', {TEXT_SINK}}}\n"
+        );
+        let conversion = convert(Format::Vector, &source, &[], |_| true);
+        conversion.accepted(false).map(|text| text.to_owned())
+    };
+
+    for (wildcard, names) in [
+        ("'*_errors'", "app_errors, split.web_errors"),
+        ("'split.*'", "split.web_errors, split.web_info"),
+        ("'split.web_[!e]nfo'", "split.web_info"),
+    ] {
+        let expected = convert_with_inputs(names, false);
+        assert!(expected.is_some(), "{names}");
+        assert_eq!(convert_with_inputs(wildcard, false), expected, "{wildcard}");
+    }
+    // This includes `_unmatched`, which cannot be converted.
+    assert_eq!(convert_with_inputs("'split.*'", true), None);
+}
+
 fn fluent_bit(input: &str, filter: &str, output: &str) -> String {
     let filter = if filter.is_empty() {
         String::new()

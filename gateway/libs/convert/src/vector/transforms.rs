@@ -98,7 +98,7 @@ fn text_of_condition(condition: &YamlNode) -> &str {
 }
 
 /// Returns a route transform's outputs with their conditions.
-fn list_routes(transform: &MapEntry) -> Vec<(&str, &YamlNode)> {
+pub(super) fn list_routes(transform: &MapEntry) -> Vec<(&str, &YamlNode)> {
     let named = transform
         .value
         .get("route")
