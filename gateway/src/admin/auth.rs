@@ -46,7 +46,7 @@ const OPEN_ROUTES: [(Method, &str); 11] = [
 /// Decides which requests reach the routes.
 #[derive(Debug)]
 pub(super) struct AccessPolicy {
-    pub(super) gate: AdminAuth,
+    pub(super) auth: AdminAuth,
     /// The listen address. The client's address is not used, because a sidecar proxy makes every
     /// client look local.
     pub(super) listen: SocketAddr,
@@ -58,9 +58,9 @@ impl AccessPolicy {
     pub(super) async fn check(&self, request: Request, next: Next) -> Response {
         let path = request.uri().path();
         let headers = request.headers();
-        match self.gate.check(path, headers) {
+        match self.auth.check(path, headers) {
             AuthDecision::Pass
-                if self.needs_login(request.method(), path) && !self.gate.is_logged_in(headers) =>
+                if self.needs_login(request.method(), path) && !self.auth.is_logged_in(headers) =>
             {
                 let reason = "this request changes state, and the admin server is reachable from other hosts: \
                               log in as the user in http { auth { basic { ... } } }, or listen on a loopback \
@@ -134,7 +134,7 @@ mod tests {
         authorization: &str,
     ) -> u16 {
         let policy = Arc::new(AccessPolicy {
-            gate: auth.clone(),
+            auth: auth.clone(),
             listen: listen.parse().unwrap(),
             prefix: "/ui".to_owned(),
         });

@@ -80,7 +80,7 @@ pub fn router(app: Arc<App>, options: AdminOptions<'_>) -> Router {
         get(refuse_get).post(reload_config)
     };
     let access = Arc::new(auth::AccessPolicy {
-        gate: app.services().admin_auth().clone(),
+        auth: app.services().admin_auth().clone(),
         listen,
         prefix: prefix.to_owned(),
     });

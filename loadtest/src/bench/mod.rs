@@ -198,8 +198,8 @@ async fn measure_system(
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .as_nanos() as u32;
-    let mut tier = ClusterLauncher::default();
-    let mut prepare = |wiring: &SutAddresses| system.prepare(&mut tier, wiring, load.encoding);
+    let mut launcher = ClusterLauncher::default();
+    let mut prepare = |wiring: &SutAddresses| system.prepare(&mut launcher, wiring, load.encoding);
     let mut test_bed = TestBed::set(run, destinations, CheckLevel::Skim, &mut prepare).await?;
 
     for number in 1..system.nodes {

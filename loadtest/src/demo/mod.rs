@@ -101,9 +101,9 @@ pub async fn run(
     progress: &mut (dyn Write + Send),
 ) -> Result<TestReport, Error> {
     let destinations = [OtlpProtocol::Grpc, OtlpProtocol::Http];
-    let mut tier = ClusterLauncher::default();
+    let mut launcher = ClusterLauncher::default();
     let mut prepare = |wiring: &SutAddresses| {
-        tier.prepare(&options.gateway, wiring, &config::render_config(wiring, 0))
+        launcher.prepare(&options.gateway, wiring, &config::render_config(wiring, 0))
     };
     let mut test_bed = TestBed::set(
         options.seed as u32,

@@ -219,7 +219,7 @@ mod tests {
 
     use super::*;
 
-    fn asks_as(user: &str) -> HeaderMap {
+    fn basic_auth_headers(user: &str) -> HeaderMap {
         let value = format!("Basic {}", BASE64_STANDARD.encode(user));
         let value = HeaderValue::from_str(&value).unwrap();
         HeaderMap::from_iter([(AUTHORIZATION, value)])
@@ -237,24 +237,27 @@ mod tests {
 
     #[test]
     fn only_probes_pass_before_the_first_configuration() {
-        let gate = AdminAuth::default();
-        let nobody = HeaderMap::new();
-        assert_eq!(gate.check("/-/ready", &nobody), AuthDecision::Pass);
-        assert_eq!(gate.check("/-/healthy", &nobody), AuthDecision::Pass);
-        assert_eq!(gate.check("/metrics", &nobody), AuthDecision::NotConfigured);
+        let auth = AdminAuth::default();
+        let anonymous = HeaderMap::new();
+        assert_eq!(auth.check("/-/ready", &anonymous), AuthDecision::Pass);
+        assert_eq!(auth.check("/-/healthy", &anonymous), AuthDecision::Pass);
         assert_eq!(
-            gate.check("/-/reload", &nobody),
+            auth.check("/metrics", &anonymous),
             AuthDecision::NotConfigured
         );
-        gate.configured();
-        assert_eq!(gate.check("/metrics", &nobody), AuthDecision::Pass);
+        assert_eq!(
+            auth.check("/-/reload", &anonymous),
+            AuthDecision::NotConfigured
+        );
+        auth.configured();
+        assert_eq!(auth.check("/metrics", &anonymous), AuthDecision::Pass);
     }
 
     #[test]
     fn filter_selects_the_protected_paths() {
-        let gate = AdminAuth::default();
-        gate.configured();
-        let hold = gate.hold();
+        let auth = AdminAuth::default();
+        auth.configured();
+        let hold = auth.hold();
         let cases: [(&[&str], bool, &str, bool); 8] = [
             (&["/metrics"], true, "/metrics", true),
             (&["/metrics"], true, "/-/ready", false),
@@ -278,51 +281,54 @@ mod tests {
             } else {
                 AuthDecision::Pass
             };
-            let found = gate.check(path, &HeaderMap::new());
+            let found = auth.check(path, &HeaderMap::new());
             assert_eq!(found, expected, "{paths:?} {covers} {path}");
-            assert_eq!(gate.check(path, &asks_as("ann:secret")), AuthDecision::Pass);
+            assert_eq!(
+                auth.check(path, &basic_auth_headers("ann:secret")),
+                AuthDecision::Pass
+            );
         }
     }
 
     #[test]
     fn invalid_credentials_are_refused() {
-        let gate = AdminAuth::default();
-        gate.configured();
-        let hold = gate.hold();
+        let auth = AdminAuth::default();
+        auth.configured();
+        let hold = auth.hold();
         hold.apply(None, lock(&[], false));
         for user in ["ann:wrong", "bob:secret", "ann", "", ":", "ann:secret:more"] {
-            let found = gate.check("/metrics", &asks_as(user));
+            let found = auth.check("/metrics", &basic_auth_headers(user));
             assert_eq!(found, AuthDecision::Unauthenticated, "{user:?}");
         }
         let mut bearer = HeaderMap::new();
         bearer.insert(AUTHORIZATION, HeaderValue::from_static("Bearer ann:secret"));
         assert_eq!(
-            gate.check("/metrics", &bearer),
+            auth.check("/metrics", &bearer),
             AuthDecision::Unauthenticated
         );
     }
 
     #[test]
     fn authentication_stays_enforced_during_reloads() {
-        let gate = AdminAuth::default();
-        gate.configured();
+        let auth = AdminAuth::default();
+        auth.configured();
         let is_locked =
-            || gate.check("/metrics", &HeaderMap::new()) == AuthDecision::Unauthenticated;
-        let first = gate.hold();
+            || auth.check("/metrics", &HeaderMap::new()) == AuthDecision::Unauthenticated;
+        let first = auth.hold();
         first.apply(None, lock(&[], false));
         // A configuration that failed to load.
-        drop(gate.hold());
+        drop(auth.hold());
         assert!(is_locked());
-        let second = gate.hold();
+        let second = auth.hold();
         drop(first);
         assert!(is_locked());
         second.apply(None, lock(&["/metrics"], true));
         assert!(is_locked());
         drop(second);
         assert!(!is_locked());
-        let last = gate.hold();
+        let last = auth.hold();
         last.apply(None, lock(&[], false));
-        gate.seal();
+        auth.seal();
         drop(last);
         assert!(is_locked());
     }
