@@ -13,6 +13,10 @@ use test_support::{
     pyroscope::{Pyroscope, ReceivedProfile},
 };
 
+/// The CPU time of 20 samples at the default rate. Each component has its own timer, so one can miss
+/// a thread that the other has sampled only a few times.
+const SAMPLED_NANOSECONDS_MIN: i64 = 20 * 1_000_000_000 / 19;
+
 /// Keeps a CPU busy until `stop` is set.
 #[inline(never)]
 fn hum(stop: &AtomicBool) {
@@ -58,14 +62,17 @@ async fn process_samples_arrive_with_target_labels() {
     if is_forbidden {
         test_skip::skip("perf events are not permitted");
     } else {
-        let is_present = |pyroscope: &Pyroscope| {
-            let came = pyroscope.stream("", &labels);
-            came.iter().any(|arrived| match arrived {
-                ReceivedProfile::Pushed(profile) => profile.names("pyroscope::ebpf::hum"),
-                ReceivedProfile::Ingested(..) => false,
-            })
+        let has_enough_samples = |pyroscope: &Pyroscope| {
+            let profiles = pyroscope.stream("", &labels);
+            let nanoseconds = profiles.iter().flat_map(|received| match received {
+                ReceivedProfile::Pushed(profile) if profile.names("pyroscope::ebpf::hum") => {
+                    profile.values()
+                }
+                _ => Vec::new(),
+            });
+            nanoseconds.sum::<i64>() >= SAMPLED_NANOSECONDS_MIN
         };
-        pyroscope.until(is_present).await;
+        pyroscope.until(has_enough_samples).await;
         assert_eq!(pyroscope.names().len(), 1, "{:?}", pyroscope.names());
         let counted = "pyroscope_ebpf_active_targets{component_id=\"pyroscope.ebpf.all\"} 1";
         assert!(gateway.wait_for_text("/metrics", counted).await);
