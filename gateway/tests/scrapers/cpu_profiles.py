@@ -31,5 +31,9 @@ if __name__ == "__main__":
         for role in ("first", "second", "third"):
             start(["env", f"ROLE={role}", sys.executable, "-c", WORKLOAD])
             expect("a new process is sampled", lambda role=role: gateway.value("samples", role))
+
+        # Each gateway has its own timer, so one can miss a process that the other has sampled only a few times.
+        gateway.points.clear()
+        expect("20 more samples arrive", lambda: sum(count for _, labels, count in gateway.points if "kept" in labels.values()) >= 20)
         hourly.process.terminate()
         expect("stopping forwards the current interval", lambda: hourly.value("samples", "kept"))
