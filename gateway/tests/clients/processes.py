@@ -44,7 +44,8 @@ class ProcessTest(unittest.TestCase):
             socket.create_connection(("127.0.0.1", port)).close()
             return True
 
-        self.wait_until(listens)
+        # OpenSearch needs minutes to start on a busy host.
+        self.wait_until(listens, f"a listener on port {port}", seconds=300)
         return process
 
     def corten(self, config: str, *extra_flags: str, **variables: str) -> str:
@@ -55,9 +56,9 @@ class ProcessTest(unittest.TestCase):
         self.start(port, os.environ["CORTEN"], "run", f"{port}.alloy", *flags, *extra_flags, **variables)
         return f"http://127.0.0.1:{port}"
 
-    def wait_until(self, condition: Callable[[], object], what: str = "a condition") -> None:
+    def wait_until(self, condition: Callable[[], object], what: str = "a condition", seconds: int = 90) -> None:
         """Polls a condition. A connection error counts as false."""
-        deadline, last_error = time.monotonic() + 90, None
+        deadline, last_error = time.monotonic() + seconds, None
         while time.monotonic() < deadline:
             try:
                 if condition():
