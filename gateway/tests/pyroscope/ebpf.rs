@@ -79,7 +79,9 @@ async fn process_samples_arrive_with_target_labels() {
 
         // Stopping forwards the incomplete interval.
         gateway.end().await;
-        assert_eq!(pyroscope.names().len(), 2, "{:?}", pyroscope.names());
+        let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
+        assert!(!log.contains("panicked"), "{log}");
+        assert_eq!(pyroscope.names().len(), 2, "{log}");
     }
     stop.store(true, Ordering::Relaxed);
     working.join().unwrap();

@@ -182,7 +182,8 @@ impl SampleAggregator {
             .collect();
         for (depth, address) in in_process.into_iter().enumerate() {
             // A return address points past the call, which may be its function's last instruction.
-            let address = address - u64::from(depth > 0);
+            // Without frame pointers, the kernel's chain holds arbitrary values, including zero.
+            let address = address.saturating_sub(u64::from(depth > 0));
             let location = self.locate(sample.pid, address);
             if location == CodeLocation::Unknown && depth > 0 {
                 break;
@@ -205,7 +206,7 @@ impl SampleAggregator {
                 match mapping.map(|mapping| (mapping, &mapping.code)) {
                     Some((_, MappingSource::Generated)) => Some(unwind::CodeRegion::Other),
                     Some((mapping, MappingSource::Binary(number))) => {
-                        let offset = address - mapping.start + mapping.offset;
+                        let offset = mapping.file_offset(address);
                         let inside = binaries.address(*number, offset);
                         let unwinder = binaries.unwinder(*number);
                         Some(unwinder.map_or(unwind::CodeRegion::Other, |unwinder| {
@@ -267,7 +268,7 @@ impl SampleAggregator {
         };
         match mapping.code {
             MappingSource::Binary(number) => {
-                let offset = address - mapping.start + mapping.offset;
+                let offset = mapping.file_offset(address);
                 let inside = self.binaries.address(number, offset);
                 self.binaries
                     .pin_for_symbolization(number, inside, pid, mapping);
@@ -402,6 +403,11 @@ impl ProcessState {
 }
 
 impl MemoryMapping {
+    /// Returns the file offset of an address in this mapping.
+    fn file_offset(&self, address: u64) -> u64 {
+        self.offset.saturating_add(address - self.start)
+    }
+
     /// Whether both map the same range of the same file.
     fn is_same(&self, other: &Self) -> bool {
         let extent = |mapping: &Self| (mapping.start, mapping.end, mapping.offset);
@@ -438,4 +444,31 @@ impl LocationTable {
 fn find_mapping(mappings: &[MemoryMapping], address: u64) -> Option<&MemoryMapping> {
     let at = mappings.partition_point(|mapping| mapping.end <= address);
     mappings.get(at).filter(|mapping| mapping.start <= address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_return_address_ends_the_stack() {
+        let code_address = find_mapping as *const () as u64;
+        for return_address in [0, 1, u64::MAX] {
+            let sample = PerfSample {
+                pid: std::process::id(),
+                tid: 0,
+                kernel: Vec::new(),
+                chain: vec![code_address, return_address, code_address],
+                registers: None,
+                stack: &[],
+            };
+            let mut aggregator = SampleAggregator::new(false);
+            aggregator.add(PerfRecord::Sample(sample), |_, _| true);
+
+            let snapshot = aggregator.take();
+            let stack = &snapshot.profiles[0].stacks[0];
+            assert_eq!(stack.samples, 1);
+            assert_eq!(stack.frames.len(), 1, "{return_address}");
+        }
+    }
 }

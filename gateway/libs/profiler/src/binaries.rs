@@ -150,7 +150,7 @@ impl BinaryCache {
             .iter()
             .find(|segment| offset >= segment.offset && offset - segment.offset < segment.bytes);
         match segment {
-            Some(segment) => offset - segment.offset + segment.address,
+            Some(segment) => segment.address.saturating_add(offset - segment.offset),
             None => offset,
         }
     }
@@ -274,7 +274,8 @@ impl CachedBinary {
             missing = self.without_name(missing);
         }
         for address in missing {
-            self.functions.insert(address, (address + 1, None));
+            self.functions
+                .insert(address, (address.saturating_add(1), None));
         }
     }
 

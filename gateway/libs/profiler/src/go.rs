@@ -91,7 +91,8 @@ fn find_in(
         4 => u32_at(&bytes, at).map(u64::from),
         _ => u64_at(&bytes, at),
     };
-    let start = |index: usize| number(index * entry).map_or(u64::MAX, |at| at + head.base);
+    let start =
+        |index: usize| number(index * entry).map_or(u64::MAX, |at| at.saturating_add(head.base));
     let mut functions: Vec<FunctionSymbol> = Vec::new();
     for address in addresses {
         let mut first = 0;
@@ -114,13 +115,14 @@ fn find_in(
             continue;
         }
 
-        let description = head.functions + number(index * entry + head.width).unwrap_or_default();
-        let name = source.read(description + head.width as u64, 4)?;
+        let offset = number(index * entry + head.width).unwrap_or_default();
+        let description = head.functions.saturating_add(offset);
+        let name = source.read(description.saturating_add(head.width as u64), 4)?;
         let name = u32_at(&name, 0).unwrap_or_default();
         functions.push(FunctionSymbol {
             start: begin,
             end,
-            name: source.text(head.names + u64::from(name))?,
+            name: source.text(head.names.saturating_add(name.into()))?,
         });
     }
     Ok(functions)

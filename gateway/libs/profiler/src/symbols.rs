@@ -111,7 +111,7 @@ fn look_up(
         };
         // Functions written in assembly may have no size.
         let end = match function.bytes {
-            0 => address + 1,
+            0 => address.saturating_add(1),
             bytes => function.start.saturating_add(bytes),
         };
         if *address < end && functions.last().is_none_or(|last| last.end <= *address) {
@@ -120,7 +120,7 @@ fn look_up(
                     .start
                     .max(functions.last().map_or(0, |last| last.end)),
                 end,
-                name: source.text(names + u64::from(function.name))?,
+                name: source.text(names.saturating_add(function.name.into()))?,
             });
         }
     }

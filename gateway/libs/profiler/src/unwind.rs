@@ -79,7 +79,9 @@ impl UnwindState {
             };
             frames.push(address);
             let (unwinder, inside) = match code {
-                CodeRegion::Binary(unwinder, inside) => (unwinder, inside + u64::from(is_call)),
+                CodeRegion::Binary(unwinder, inside) => {
+                    (unwinder, inside.saturating_add(is_call.into()))
+                }
                 CodeRegion::Other => (&self.plain, address),
             };
             let frame_address = if is_call {
