@@ -187,14 +187,9 @@ fn find(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// Derives a component's name from its file path. A `mod.rs` is named after its directory.
+/// Derives a component's name from its file path.
 fn name(root: &Path, file: &Path) -> String {
     let path = file.strip_prefix(root).unwrap_or(file).with_extension("");
-    let path = if path.file_name().is_some_and(|name| name == "mod") {
-        path.parent().unwrap_or(&path).to_owned()
-    } else {
-        path
-    };
     let steps = path.iter().map(|step| step.to_string_lossy());
     steps.collect::<Vec<_>>().join(".")
 }

@@ -59,9 +59,6 @@ mod tests {
 
     use super::*;
 
-    /// Shared modules that are not components.
-    const SHARED: &[&str] = &["lib", "mod"];
-
     /// Component directories and their name prefixes.
     const FOLDERS: [(&str, &str); 10] = [
         ("components/config/src", ""),
@@ -143,9 +140,7 @@ mod tests {
             let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
             if path.is_dir() {
                 walk(&path, &format!("{prefix}{stem}."), files);
-            } else if path.extension().is_some_and(|kind| kind == "rs")
-                && !SHARED.contains(&stem.as_str())
-            {
+            } else if path.extension().is_some_and(|kind| kind == "rs") && stem != "lib" {
                 let source = fs::read_to_string(&path).unwrap();
                 if BEGINNINGS
                     .iter()

@@ -302,11 +302,12 @@ fn index_directory(directory: &Path, files: &mut Vec<(PathBuf, SourceIndex)>) {
 /// Returns the path, without an extension, below which a declaration in `file` can be used.
 fn visibility_scope(file: &Path, is_private: bool) -> PathBuf {
     let source = file.ancestors().find(|it| it.ends_with("src")).unwrap();
-    match (is_private, file.ends_with("mod.rs")) {
-        (true, true) => file.parent().unwrap().to_owned(),
-        (true, false) => file.with_extension(""),
-        _ if SHARED.iter().any(|shared| source.ends_with(shared)) => PathBuf::new(),
-        _ => source.to_owned(),
+    if is_private {
+        file.with_extension("")
+    } else if SHARED.iter().any(|shared| source.ends_with(shared)) {
+        PathBuf::new()
+    } else {
+        source.to_owned()
     }
 }
 

@@ -90,7 +90,7 @@ impl SnmpConfig {
     /// # Errors
     /// If the embedded file is invalid, which a test rules out.
     pub fn built_in(compile: Compile) -> Result<Self, ConfigError> {
-        Self::parse(include_str!("modules.yml"), compile)
+        Self::parse(include_str!("snmp/modules.yml"), compile)
     }
 }
 

@@ -58,8 +58,7 @@ impl CrateSource {
                     let file = directory.with_extension("rs");
                     let items = match &child.content {
                         Some((_, items)) => items.clone(),
-                        None if file.exists() => parse_items(&file),
-                        None => parse_items(&directory.join("mod.rs")),
+                        None => parse_items(&file),
                     };
                     self.load_module(&directory, [&path[..], &[name]].concat(), items);
                 }

@@ -23,7 +23,7 @@ pub mod mssql;
 pub mod mysql;
 #[cfg(feature = "oracledb")]
 pub mod oracledb;
-#[path = "self.rs"]
+#[path = "exporter/self.rs"]
 pub mod own;
 #[cfg(feature = "postgres")]
 pub mod postgres;
