@@ -1,8 +1,6 @@
 //! Generates the reference: a page per component from its argument structs, and a command-line page
 //! from the clap definition.
 
-use sorting::ColdSort;
-
 mod command_line;
 mod index;
 mod markdown;
@@ -31,6 +29,6 @@ pub fn pages() -> Vec<(String, String)> {
         .collect();
     pages.push(("README.md".to_owned(), index::page()));
     pages.push(("cli.md".to_owned(), command_line::page()));
-    pages.cold_sort();
+    pages.sort();
     pages
 }

@@ -2,8 +2,6 @@
 
 use std::sync::LazyLock;
 
-use sorting::ColdSort;
-
 use crate::{
     alloy,
     batch::{Batch, Payload},
@@ -19,7 +17,7 @@ pub static REGISTRY: LazyLock<ComponentRegistry> = LazyLock::new(|| ComponentReg
 /// All components, sorted by name.
 pub static TABLE: LazyLock<Vec<Definition>> = LazyLock::new(|| {
     let mut all = families().concat();
-    all.cold_sort_by_key(|row| row.name);
+    all.sort_by_key(|row| row.name);
     all
 });
 

@@ -12,7 +12,6 @@ mod window;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use tokio::{sync::broadcast::error::RecvError, time::timeout};
 
 pub use aggregation::{AggregationProposal, FamilySavings, LabelSavings};
@@ -74,7 +73,7 @@ impl UsageSample {
             .values_mut()
             .map(|sum| (sum.savings.retain_worthwhile(), sum))
             .collect();
-        ranked.cold_sort_by_key(|(saving, _)| std::cmp::Reverse(*saving));
+        ranked.sort_by_key(|(saving, _)| std::cmp::Reverse(*saving));
         for (_, sum) in ranked.into_iter().skip(SAVINGS_MAX) {
             sum.savings = LabelSavings::default();
         }

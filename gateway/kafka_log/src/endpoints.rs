@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use engine::{batch::component_of, services::SharedEndpoint};
 use kafka::{ErrorCode, KafkaError, PartitionId, producer::ProducerMessage};
 use prost::Message;
-use sorting::CollectBTree;
 
 use crate::{KafkaLog, compacted::CompactedPartition};
 
@@ -76,7 +75,7 @@ pub(crate) async fn resolve_topics(
         .topics
         .keys()
         .filter(|topic| settings.is_endpoint_topic(topic, component) && !is_configured(topic));
-    let existing = existing.map(ToString::to_string).collect_btree();
+    let existing = existing.map(ToString::to_string).collect();
     let wanted = automatic.iter().map(|&index| RecordedEndpoint {
         name: endpoints[index].name.clone(),
         is_named: endpoints[index].is_named,
@@ -175,7 +174,7 @@ fn assign_topics(
     let taken: BTreeSet<_> = old
         .iter()
         .map(|(_, endpoint)| endpoint.topic.clone())
-        .collect_btree();
+        .collect();
     let mut new: Vec<_> = (0..current.len()).collect();
 
     for (needs_name, needs_target) in [(true, true), (false, true), (true, false)] {

@@ -7,7 +7,6 @@ use std::{
 };
 
 use kafka::{KafkaError, PartitionEnd, PartitionId};
-use sorting::CollectBTree;
 use tokio::time::{Instant, sleep};
 
 use crate::{KafkaLog, metrics};
@@ -24,7 +23,7 @@ pub(crate) async fn report_periodically(log: &KafkaLog) {
             continue;
         };
         metadata.topics.retain(|name, _| log.settings.owns(name));
-        let current: BTreeSet<_> = metadata.topics.keys().cloned().collect_btree();
+        let current: BTreeSet<_> = metadata.topics.keys().cloned().collect();
         for deleted in exposed.difference(&current) {
             for gauge in &gauges {
                 gauge.remove(&metrics::topic_labels(&log.ctx, deleted));

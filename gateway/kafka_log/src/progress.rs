@@ -9,7 +9,6 @@ use std::{
 };
 
 use kafka::{ClusterClient, KafkaError, PartitionEnd, PartitionId, consumer::OffsetReader};
-use sorting::CollectBTree;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -145,7 +144,7 @@ impl ProgressPoller<'_> {
             let offsets = cursor.deferred.values().copied().chain([cursor.head]);
             wanted.insert(
                 id.clone(),
-                offsets.filter(|offset| *offset < ends[&id]).collect_btree(),
+                offsets.filter(|offset| *offset < ends[&id]).collect(),
             );
             cursors.push((id.number, cursor));
         }
@@ -183,7 +182,7 @@ impl ProgressPoller<'_> {
             let from: BTreeMap<_, _> = wanted
                 .iter()
                 .filter_map(|(id, offsets)| Some((id.clone(), *offsets.first()?)))
-                .collect_btree();
+                .collect();
             if from.is_empty() {
                 break;
             }

@@ -16,7 +16,6 @@ use kafka::{
         OffsetReader, RecordHandler, TopicSubscription,
     },
 };
-use sorting::CollectBTree;
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout},
@@ -463,10 +462,7 @@ impl TopicReader {
     ) -> Result<(), wal::Error> {
         let mut pending = copies::find_pending(queue, queue.first_pending()).await?;
         pending.retain(|(_, origin)| tags.contains(&origin.tag));
-        let positions = pending
-            .into_iter()
-            .map(|(position, _)| position)
-            .collect_btree();
+        let positions = pending.into_iter().map(|(position, _)| position).collect();
         copies::remove_records(self.log.ctx.services(), queue, positions).await
     }
 

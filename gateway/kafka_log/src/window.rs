@@ -17,7 +17,6 @@ use kafka::{
     consumer::{DeliveryWindow, OffsetCommit},
 };
 use parking_lot::{Mutex, MutexGuard};
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use self::{
@@ -133,7 +132,7 @@ impl QueueWindow {
         let state = self.state.lock();
         PartitionAssignment {
             generation: state.order.generation,
-            partitions: state.partitions.keys().map(|id| id.number).collect_btree(),
+            partitions: state.partitions.keys().map(|id| id.number).collect(),
         }
     }
 
@@ -314,7 +313,7 @@ impl QueueWindow {
             let offset = if oldest { ready.min() } else { ready.max() };
             Some((id.clone(), offset?))
         })
-        .collect_btree()
+        .collect()
     }
 
     /// Forgets partitions, and returns the tags of their undelivered records by queue.
@@ -475,6 +474,6 @@ impl DeliveryWindow for QueueWindow {
             .partitions
             .iter()
             .map(|(id, assigned)| (id.clone(), assigned.checkpoint.clone()))
-            .collect_btree()
+            .collect()
     }
 }

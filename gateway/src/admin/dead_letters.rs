@@ -13,7 +13,6 @@ use axum::{
 use futures::{Stream, StreamExt, stream};
 use serde::Deserialize;
 use serde_json::json;
-use sorting::CollectBTree;
 
 use crate::{
     app::App,
@@ -55,10 +54,7 @@ impl DeadLetterQuery {
             component: self.component.clone(),
             signal: signal.map_err(|_| SelectionError::UnknownSignal)?,
             tenant: self.tenant.clone(),
-            ids: ids
-                .filter(|id| !id.is_empty())
-                .map(str::to_owned)
-                .collect_btree(),
+            ids: ids.filter(|id| !id.is_empty()).map(str::to_owned).collect(),
         })
     }
 

@@ -11,7 +11,6 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use sorting::CollectBTree;
 
 use super::{findings, tenants::UsagePage};
 use crate::{
@@ -141,7 +140,7 @@ pub(super) async fn query_selected<T: DeserializeOwned>(
     response
         .map(|response| (peer.name.clone(), response))
         .into_iter()
-        .collect_btree()
+        .collect()
 }
 
 /// Queries one other member, and returns its response as JSON.

@@ -12,7 +12,6 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sorting::CollectBTree;
 use ui::{DestinationAccount, HealthProblem, OverviewPage, PageSelection, QueueRow, SignalFlow};
 
 use super::pages;
@@ -137,7 +136,7 @@ fn signal_json(flow: &SignalFlow, accounts: &[DestinationAccount]) -> Value {
 }
 
 fn destination_json(account: &DestinationAccount) -> Value {
-    let reasons = |parts: &[(String, u64)]| parts.iter().cloned().collect_btree::<BTreeMap<_, _>>();
+    let reasons = |parts: &[(String, u64)]| parts.iter().cloned().collect::<BTreeMap<_, _>>();
     json!({
         "destination": account.destination,
         "signal": account.signal,

@@ -8,7 +8,6 @@ use std::{
 
 use ring::Key;
 use serde_json::Value;
-use sorting::ColdSort;
 
 use super::{
     CommandError,
@@ -350,7 +349,7 @@ fn advertised_address(
         .map(if_addrs::Interface::ip)
         .collect();
     // Prefer IPv4, as Alloy does.
-    addresses.cold_sort_by_key(IpAddr::is_ipv6);
+    addresses.sort_by_key(IpAddr::is_ipv6);
 
     let ip = addresses.first().ok_or_else(|| {
         format!(

@@ -9,7 +9,6 @@ use std::{
 };
 
 use ::convert::Format;
-use sorting::CollectBTree;
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
 use super::{CommandError, sources::read_file};
@@ -51,7 +50,7 @@ pub(super) fn read_environment() -> BTreeMap<String, String> {
                 value.to_string_lossy().into(),
             )
         })
-        .collect_btree()
+        .collect()
 }
 
 fn split_scheme(location: &Path) -> Option<(&str, &str)> {

@@ -10,7 +10,6 @@ use std::{
 
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::Value;
-use sorting::{ColdSort, CollectBTree};
 use support::blocks::http_client::{HttpClient, HttpClientArguments};
 
 use super::{
@@ -255,7 +254,7 @@ fn parse_counts(response: &Value) -> Option<Counts> {
 
 /// Formats labels as a selector.
 fn format_selector<'a>(labels: impl Iterator<Item = (&'a str, &'a Value)>) -> String {
-    let labels: BTreeMap<&str, &Value> = labels.collect_btree();
+    let labels: BTreeMap<&str, &Value> = labels.collect();
     let labels: Vec<String> = labels
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
@@ -271,7 +270,7 @@ fn report_differences(
     tolerance: f64,
     text: &mut String,
 ) -> bool {
-    let groups: BTreeSet<&String> = one.keys().chain(other.keys()).collect_btree();
+    let groups: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
     let count_in = |counts: &Counts, group: &String| counts.get(group).copied().unwrap_or_default();
     let rows = groups
         .iter()
@@ -279,7 +278,7 @@ fn report_differences(
     let differs =
         |(_, one, other): &(_, f64, f64)| (one - other).abs() * 100.0 > tolerance * one.max(*other);
     let mut different: Vec<(&String, f64, f64)> = rows.filter(differs).collect();
-    different.cold_sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
+    different.sort_by(|(_, a, b), (_, c, d)| (c - d).abs().total_cmp(&(a - b).abs()));
 
     // An empty float sum is -0.
     let total = |counts: &Counts| counts.values().sum::<f64>() + 0.0;

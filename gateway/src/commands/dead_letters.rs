@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use sorting::CollectBTree;
-
 use super::{fail, write_out};
 use crate::{
     cli::{DeadLetterFilter, DeadLettersCommand},
@@ -34,7 +32,7 @@ async fn run_command(command: &DeadLettersCommand) -> Result<(), super::CommandE
         component: options.component.clone(),
         signal: options.signal,
         tenant: options.tenant.clone(),
-        ids: options.ids.iter().cloned().collect_btree(),
+        ids: options.ids.iter().cloned().collect(),
     };
 
     let changes = matches!(

@@ -4,7 +4,6 @@
 use std::{cell::RefCell, collections::BTreeSet, env, path::Path};
 
 use ::convert::{ConversionResult, Diagnostic, DiagnosticLevel, Format};
-use sorting::CollectBTree;
 
 use super::convert::{is_implemented, read_matching};
 use crate::cli::{ConfigOptions, StabilityLevel};
@@ -52,7 +51,7 @@ fn report_unset_variables(source: &str, conversion: &mut ConversionResult) {
         .filter(|(start, _)| !converted[..*start].ends_with("coalesce("))
         .filter_map(|(start, _)| converted[start + CALL.len()..].split('"').next())
         .filter(|name| source.contains(&format!("${{{name}}}")) && env::var_os(name).is_none())
-        .collect_btree();
+        .collect();
 
     conversion
         .diagnostics

@@ -16,7 +16,6 @@ use std::{
 
 use ::convert::Format;
 use clap::ValueEnum;
-use sorting::ColdSort;
 use syntax::SourceFile;
 
 use self::identity::ComponentIdentity;
@@ -209,7 +208,7 @@ fn replace_all(file: &SourceFile, replacements: &[(String, String)]) -> SourceFi
         let matches = file.text().match_indices(old.as_str());
         edits.extend(matches.map(|(start, _)| (start, start + old.len(), new)));
     }
-    edits.cold_sort();
+    edits.sort();
     edits.dedup_by_key(|(start, ..)| *start);
 
     let mut text = file.text().to_owned();
@@ -235,7 +234,7 @@ fn assign_labels(
             );
         }
     }
-    pairs.cold_sort();
+    pairs.sort();
 
     let mut unpaired: Vec<_> = previous.iter().map(Some).collect();
     for (_, new, old) in pairs {

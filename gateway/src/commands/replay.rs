@@ -14,7 +14,6 @@ use std::{
 
 use jiff::Timestamp;
 use protos::prometheus::messages::v1::{Label, TimeSeries};
-use sorting::ColdSort;
 
 use self::{
     endpoint::{RemoteWriteEndpoint, SampleCounts},
@@ -225,7 +224,7 @@ fn merge_duplicates(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
         let labels = series.labels.iter();
         labels.map(|label| (&*label.name, &*label.value))
     }
-    series.cold_sort_by(|one, other| labels(one).cmp(labels(other)));
+    series.sort_by(|one, other| labels(one).cmp(labels(other)));
     series.dedup_by(|next, previous| {
         let is_same = next.labels == previous.labels;
         if is_same {

@@ -13,7 +13,6 @@ use ::convert::{
     ValueProviders,
 };
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use syntax::SourceFile;
 
 use super::{CommandError, collector_sources};
@@ -253,7 +252,7 @@ impl ConfigSources {
                 format!("more than {FILES_MAX} *.alloy files in directory {directory}").into(),
             );
         }
-        files.cold_sort();
+        files.sort();
         files.iter().map(|file| read_file(file)).collect()
     }
 

@@ -1,6 +1,5 @@
 //! Completions for the web UI's block editor, which has no LSP document or session.
 
-use sorting::ColdSort;
 use syntax::SourceFile;
 
 use super::{
@@ -76,7 +75,7 @@ pub fn candidates(before: &str, after: &str, siblings: Vec<String>) -> Completio
         .into_iter()
         .filter_map(|suggestion| Some((rank(&suggestion)?, suggestion)));
     let mut ranked: Vec<(bool, Suggestion)> = ranked.collect();
-    ranked.cold_sort_by_key(|(is_inside, _)| *is_inside);
+    ranked.sort_by_key(|(is_inside, _)| *is_inside);
 
     let all = ranked.into_iter().take(CANDIDATES_MAX);
     CompletionCandidates {

@@ -9,7 +9,6 @@ use std::{
 
 use lsp_types::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use sorting::ColdSort;
 use syntax::{FILE_BYTES_MAX, SourceFile};
 
 use crate::error::CommandError;
@@ -123,7 +122,7 @@ fn list_siblings(file: &Path) -> Vec<PathBuf> {
             .is_some_and(|extension| extension == "alloy")
     };
     let mut found: Vec<_> = entries.map(|entry| entry.path()).filter(alloy).collect();
-    found.cold_sort();
+    found.sort();
     found.truncate(FILES_MAX);
     found
 }

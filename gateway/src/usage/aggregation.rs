@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protos::prometheus::{NAME, SeriesView};
 use serde::{Deserialize, Serialize};
-use sorting::{ColdSort, CollectBTree};
 use syntax::pattern::quote;
 
 use super::{DistinctCount, breakdown::series_id, rule::string_literal};
@@ -165,7 +164,7 @@ impl FamilySavings {
             .clone()
             .filter_map(|(name, _)| name.strip_suffix("_bucket").or(name.strip_suffix("_sum")));
         let mut savings = Self {
-            classic_histograms: stems.map(str::to_owned).collect_btree(),
+            classic_histograms: stems.map(str::to_owned).collect(),
             ..Self::default()
         };
 
@@ -205,7 +204,7 @@ impl FamilySavings {
 
     fn propose(&self, mut removals: Vec<(&str, &LabelRemoval)>) -> Option<AggregationProposal> {
         removals.retain(|(_, removal)| removal.saving() > 0);
-        removals.cold_sort_by_key(|(_, removal)| std::cmp::Reverse(removal.saving()));
+        removals.sort_by_key(|(_, removal)| std::cmp::Reverse(removal.saving()));
         removals.truncate(RULES_MAX);
 
         let rules: Vec<_> = removals

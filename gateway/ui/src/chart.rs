@@ -3,7 +3,6 @@
 use std::{fmt::Write, time::Duration};
 
 use maud::{Markup, html};
-use sorting::ColdSort;
 
 use crate::units;
 
@@ -65,7 +64,7 @@ impl TimeSeries {
             .filter(|at| counter[*at] > counter[at - 1])
             .collect();
         let mut gaps: Vec<usize> = bursts.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        gaps.cold_sort();
+        gaps.sort();
         // The upper quartile, so that a burst that straddles two readings does not shorten the gap.
         let gap = gaps.get(gaps.len() * 3 / 4).copied().unwrap_or(1);
         min.div_ceil(gap).max(2) * gap

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
-use sorting::ColdSort;
 
 use crate::{
     batch::{CallNode, ProfileView},
@@ -141,7 +140,7 @@ fn top_functions(whole: &CallNode) -> String {
         open.extend(&call.calls);
     }
     let mut own: Vec<(&str, u64)> = own.into_iter().filter(|(_, value)| *value > 0).collect();
-    own.cold_sort_by(|(one, a), (other, b)| b.cmp(a).then(one.cmp(other)));
+    own.sort_by(|(one, a), (other, b)| b.cmp(a).then(one.cmp(other)));
     let share = |value: u64| value as f64 / whole.value.max(1) as f64 * 100.0;
     let named = own.iter().take(NAMED);
     let named = named.map(|(name, value)| format!("{name} {:.0} %", share(*value)));

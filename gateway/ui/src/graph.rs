@@ -3,8 +3,6 @@
 //! Each connected subgraph is laid out separately, below the previous one. An edge that spans
 //! several columns gets a slot in each, so that it avoids the nodes between.
 
-use sorting::ColdSort;
-
 /// Node size and spacing.
 pub(crate) const WIDTH: f64 = 204.0;
 pub(crate) const HEIGHT: f64 = 42.0;
@@ -160,11 +158,11 @@ impl Neighbours {
                 }
             }
             if !group.is_empty() {
-                group.cold_sort();
+                group.sort();
                 groups.push(group);
             }
         }
-        groups.cold_sort_by_key(|group| std::cmp::Reverse(group.len()));
+        groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
         groups
     }
 }
@@ -207,7 +205,7 @@ fn arrange_group(
                 .iter()
                 .map(|slot| (*slot, target_y(*slot)))
                 .collect();
-            targets.cold_sort_by(|one, other| one.1.total_cmp(&other.1));
+            targets.sort_by(|one, other| one.1.total_cmp(&other.1));
             columns[number] = targets.iter().map(|(slot, _)| *slot).collect();
             let targets: Vec<f64> = targets.into_iter().map(|(_, target)| target).collect();
             spread_column(slots, &columns[number], Some(&targets));

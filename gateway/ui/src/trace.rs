@@ -3,7 +3,6 @@
 use std::collections::{HashMap, HashSet};
 
 use maud::{Markup, html};
-use sorting::ColdSort;
 
 use crate::{batch::SpanView, chart::tenths, units, value::labels};
 
@@ -79,7 +78,7 @@ fn render_waterfall(id: &str, spans: &[&SpanView]) -> Markup {
 /// parent, and the first span of a cycle, become roots.
 fn order_spans<'a>(spans: &[&'a SpanView]) -> Vec<(usize, &'a SpanView)> {
     let mut sorted = spans.to_vec();
-    sorted.cold_sort_by_key(|span| span.start);
+    sorted.sort_by_key(|span| span.start);
     let ids: HashSet<&str> = sorted.iter().map(|span| &*span.id).collect();
     let mut inside: HashMap<&str, Vec<usize>> = HashMap::new();
     for (at, span) in sorted.iter().enumerate().rev() {

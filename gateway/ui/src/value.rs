@@ -2,7 +2,6 @@
 //! tables.
 
 use maud::{Markup, html};
-use sorting::ColdSort;
 
 use crate::{frame::name, units};
 
@@ -268,7 +267,7 @@ fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
     let rows = rows.filter(|row| matches_terms(row, &terms));
     let mut rows: Vec<&Vec<DisplayStatement>> = rows.collect();
     // Rows with errors come first.
-    rows.cold_sort_by_key(|row| !row.iter().any(is_fault));
+    rows.sort_by_key(|row| !row.iter().any(is_fault));
 
     let mut columns: Vec<&str> = Vec::new();
     for statement in rows.iter().copied().flatten() {
@@ -279,7 +278,7 @@ fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
         }
     }
     let rank = |column: &&str| FIRST.iter().position(|name| name == column);
-    columns.cold_sort_by_key(|column| rank(column).unwrap_or(FIRST.len()));
+    columns.sort_by_key(|column| rank(column).unwrap_or(FIRST.len()));
 
     let cell = |row: &[DisplayStatement], column: &str| {
         let found = row.iter().find_map(|statement| match statement {

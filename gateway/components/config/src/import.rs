@@ -9,7 +9,6 @@ use std::{fs, io::Read, path::Path};
 
 use engine::graph::{ComponentContext, ComponentError, Health, ModuleContent};
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use syntax::SourceFile;
 
 /// Maximum number of files read from a directory. The engine enforces and reports the limit across
@@ -84,7 +83,7 @@ fn read_sources(
             break;
         }
     }
-    files.cold_sort();
+    files.sort();
     let read = |file: &std::path::PathBuf| read_file(file, shown(file));
     files.iter().map(read).collect()
 }

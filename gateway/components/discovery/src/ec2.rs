@@ -24,7 +24,6 @@ use engine::{
 };
 use parking_lot::Mutex;
 use serde_json::Value;
-use sorting::CollectBTree;
 use support::ArgumentError;
 
 use super::{
@@ -174,7 +173,7 @@ impl Ec2Discovery {
                 let zones = as_list(&response["availabilityZoneInfo"]).iter();
                 let zones =
                     zones.map(|zone| (to_text(&zone["zoneName"]), to_text(&zone["zoneId"])));
-                let zones: Arc<Zones> = Arc::new(zones.collect_btree());
+                let zones: Arc<Zones> = Arc::new(zones.collect());
                 *self.zones.lock() = Some(zones.clone());
                 zones
             }

@@ -25,7 +25,6 @@ use engine::{
 };
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use sorting::CollectBTree;
 use support::{
     ArgumentError,
     component_metrics::counter,
@@ -211,7 +210,7 @@ impl FileDiscovery {
     /// Reports all targets now and after every change.
     pub async fn follow(self: &Arc<Self>, event_sink: &impl TargetSink) -> Infallible {
         let interval = self.arguments.refresh_interval;
-        let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect_btree();
+        let folders: BTreeSet<&Path> = self.patterns.iter().map(|one| &*one.folder).collect();
         let watch = |directory: &Path| {
             PathWatcher::new(&self.id, directory, ChangeDetector::FileSystem, interval)
         };

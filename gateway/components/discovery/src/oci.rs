@@ -29,7 +29,6 @@ use engine::{
 };
 use futures::future::try_join_all;
 use serde_json::Value;
-use sorting::ColdSort;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -197,7 +196,7 @@ impl OciDiscovery {
 fn instance_target(instance: &Value, vnic: &Value, tenancy: &str, port: u16) -> Option<Target> {
     // Their order changes between responses.
     let mut ipv6 = to_strings(&vnic["ipv6Addresses"]);
-    ipv6.cold_sort();
+    ipv6.sort();
     let host =
         first_text([&vnic["privateIp"], &vnic["publicIp"]]).or(ipv6.first().map(String::as_str))?;
     let mut labels = PrefixedLabels::new("__meta_oci_");

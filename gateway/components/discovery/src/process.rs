@@ -19,7 +19,6 @@ use std::{
 
 use engine::{discovery::Target, graph::ComponentError};
 use regex::Regex;
-use sorting::CollectBTree;
 use support::ArgumentError;
 
 use super::source::{PollingDiscovery, TargetSource};
@@ -200,7 +199,7 @@ fn parse_users(text: &str) -> BTreeMap<u32, String> {
         let name = fields.next()?.to_owned();
         Some((fields.nth(1)?.parse().ok()?, name))
     };
-    text.lines().filter_map(user).collect_btree()
+    text.lines().filter_map(user).collect()
 }
 
 /// Returns a target's container ID.
@@ -228,7 +227,7 @@ fn join_by_container(processes: Vec<Target>, others: &[Target]) -> Vec<Target> {
             None => process,
         }
     };
-    let mut all: BTreeSet<Target> = processes.into_iter().map(joined).collect_btree();
+    let mut all: BTreeSet<Target> = processes.into_iter().map(joined).collect();
     all.extend(others.iter().cloned());
     all.into_iter().collect()
 }

@@ -14,7 +14,6 @@ use engine::{
     graph::{ComponentError, ErrorContext},
 };
 use serde_json::Value;
-use sorting::CollectBTree;
 use support::ArgumentError;
 use tokio::sync::Mutex;
 
@@ -153,7 +152,7 @@ impl<F: MemberFormat> ZooKeeperDiscovery<F> {
             .paths
             .iter()
             .map(|path| format!("/{}", path.trim_matches('/')))
-            .collect_btree();
+            .collect();
         let mut pending: Vec<String> = seen.iter().cloned().collect();
         for path in &pending {
             session.watch_creation(path).await?;

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 
 use engine::boxed;
 use parking_lot::Mutex;
-use sorting::ColdSort;
 
 /// A component's positions, each consisting of `N` numbers.
 pub struct PositionStore<const N: usize> {
@@ -146,7 +145,7 @@ impl<const N: usize> PositionStore<N> {
             true
         });
         if gone.len() > count {
-            gone.cold_sort_by(|one, other| other.cmp(one));
+            gone.sort_by(|one, other| other.cmp(one));
             let oldest = gone[count];
             self.retain(|key, numbers| is_present(key) || numbers[0] > oldest);
         }

@@ -7,7 +7,6 @@ use std::{
 
 use parking_lot::Mutex;
 use ring::{Member, View};
-use sorting::CollectBTree;
 
 use super::{MinimumSize, admission::ClusterAdmission};
 
@@ -61,14 +60,14 @@ impl MembershipEvents {
         view.missing()
             .iter()
             .filter_map(|name| Some((name.clone(), *backlogs.get(name)?)))
-            .collect_btree()
+            .collect()
     }
 }
 
 fn by_name(view: &View) -> BTreeMap<&str, &Member> {
     view.members()
         .map(|member| (&*member.name, member))
-        .collect_btree()
+        .collect()
 }
 
 /// Logs the differences between two views.

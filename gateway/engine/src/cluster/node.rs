@@ -9,7 +9,6 @@ use ring::{
     Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, KeyChecksum, LEAVE_NOTICE, Load,
     Member, Ring, RingKey, State, View,
 };
-use sorting::CollectBTree;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -558,7 +557,7 @@ impl NodeState {
                 seconds,
             )
         });
-        named.collect_btree()
+        named.collect()
     }
 
     /// The number of targets that the clustered components know of.

@@ -4,7 +4,6 @@ use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use ring::{HEAVY_MAX, HEAVY_PART, RingKey, ShardWorkload};
-use sorting::ColdSort;
 
 /// Maximum keys tracked per window. Frequent keys are likely to be among the first.
 const KEYS_MAX: usize = 10_000;
@@ -82,7 +81,7 @@ impl Workload {
                 .filter(|(_, cost)| cost * HEAVY_PART > bytes)
                 .map(|(key, cost)| (key, rate(cost)))
                 .collect();
-            heavy.cold_sort_by_key(|(key, rate)| (Reverse(*rate), *key));
+            heavy.sort_by_key(|(key, rate)| (Reverse(*rate), *key));
             heavy.truncate(HEAVY_MAX);
 
             *previous = std::mem::take(current);

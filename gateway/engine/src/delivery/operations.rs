@@ -6,7 +6,6 @@ mod unread;
 
 use std::{sync::Arc, time::Duration};
 
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::record::{self, RecordError};
@@ -192,7 +191,7 @@ impl QueueAdmin {
         });
 
         let mut list: Vec<_> = selected.collect();
-        list.cold_sort_by_cached_key(|queue| {
+        list.sort_by_cached_key(|queue| {
             queue
                 .key
                 .queue_name(&queue.destination, QueueLocation::First)
@@ -419,7 +418,7 @@ impl QueueAdmin {
         let mut queues: Vec<_> = names
             .filter_map(|name| self.services.wal().find_queue(&name))
             .collect();
-        queues.cold_sort_by_cached_key(|queue| {
+        queues.sort_by_cached_key(|queue| {
             (
                 std::cmp::Reverse(QueueLocation::from_queue_name(queue.name()).depth()),
                 queue.oldest(),

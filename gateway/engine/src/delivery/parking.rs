@@ -21,7 +21,6 @@ use std::{
 
 use parking_lot::Mutex;
 use protos::Signal;
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{payload_format::PayloadFormat, record};
@@ -160,7 +159,7 @@ impl ParkedQueues {
             .iter()
             .filter(|(level, _)| is_below(**level, below))
             .collect();
-        deeper.cold_sort_by_key(|(level, _)| QueueLocation::Parked(**level).depth());
+        deeper.sort_by_key(|(level, _)| QueueLocation::Parked(**level).depth());
 
         for (level, parked) in deeper {
             let first_pending = parked.queue.first_pending();

@@ -2,7 +2,6 @@
 //! the exports change only when the targets do.
 
 use parking_lot::Mutex;
-use sorting::ColdSort;
 
 use super::Target;
 
@@ -20,7 +19,7 @@ impl DiscoveredTargets {
 
     /// Stores newly discovered targets, in any order, and returns whether they have changed.
     pub fn update(&self, mut targets: Vec<Target>) -> bool {
-        targets.cold_sort();
+        targets.sort();
         targets.dedup();
         let mut last = self.targets.lock();
         let has_changed = *last != targets;

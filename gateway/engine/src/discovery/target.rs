@@ -3,7 +3,6 @@
 use std::{any::Any, collections::BTreeMap, fmt};
 
 use protos::prometheus::LabelSet;
-use sorting::CollectBTree;
 use syntax::{CapsuleValue, FromValue, Object, ToValue, Value, ValueError};
 
 use super::StringMap;
@@ -122,7 +121,7 @@ impl FromValue for LabelValue {
                 format!("[{}]", values.join(" "))
             }
             Value::Object(object) => {
-                let sorted: BTreeMap<_, _> = object.iter().collect_btree();
+                let sorted: BTreeMap<_, _> = object.iter().collect();
                 let field = |(name, value)| Ok(format!("{name}:{}", inner(value)?));
                 let fields = sorted.into_iter().map(field);
                 format!("map[{}]", fields.collect::<Result<Vec<_>, _>>()?.join(" "))

@@ -13,7 +13,6 @@ use std::{
 };
 
 use parking_lot::{Mutex, MutexGuard};
-use sorting::CollectBTree;
 use tokio::sync::watch;
 
 use super::Ledger;
@@ -189,7 +188,7 @@ fn write_paused(file: &Path, paused: &PausedQueues) -> io::Result<()> {
     }
     let text = |since: &SystemTime| humantime::format_rfc3339_seconds(*since).to_string();
     let written = paused.0.iter().map(|(name, since)| (name, text(since)));
-    let written = written.collect_btree::<BTreeMap<_, _>>();
+    let written = written.collect::<BTreeMap<_, _>>();
     let new = file.with_extension("json.new");
     let mut out = File::create(&new)?;
     out.write_all(&serde_json::to_vec_pretty(&written)?)?;

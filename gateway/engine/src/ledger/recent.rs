@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{Ledger, LedgerAccount};
@@ -101,7 +100,7 @@ impl CounterWindow {
                 ));
             }
         }
-        recent.cold_sort_by_key(|(_, items)| std::cmp::Reverse(*items));
+        recent.sort_by_key(|(_, items)| std::cmp::Reverse(*items));
         recent
     }
 }

@@ -20,7 +20,6 @@ use http::Uri;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use tokio::{
     net::lookup_host,
     time::{Instant, timeout},
@@ -170,9 +169,7 @@ impl BackendAddresses {
         }
         let now = Instant::now();
         // Other requests change the keys, and a sort may panic if that happens while it runs.
-        peers.cold_sort_by_cached_key(|peer| {
-            peer.skipped_until.lock().is_some_and(|until| until > now)
-        });
+        peers.sort_by_cached_key(|peer| peer.skipped_until.lock().is_some_and(|until| until > now));
 
         let mut failure = None;
         for peer in &peers {

@@ -4,7 +4,6 @@
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use serde_json::{Map, Value as Json};
-use sorting::ColdSort;
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
 /// The placeholder, the same as for arguments of type secret.
@@ -132,7 +131,7 @@ pub fn source(text: &str, secrets: &[&str]) -> String {
         hidden.extend(ranges.map(|secret| (shift_range(secret, span.start), HIDDEN.to_owned())));
     }
 
-    hidden.cold_sort_by_key(|(span, _)| span.start);
+    hidden.sort_by_key(|(span, _)| span.start);
     let mut redacted = text.to_owned();
     for (span, replacement) in hidden.into_iter().rev() {
         redacted.replace_range(span, &replacement);

@@ -5,7 +5,6 @@
 
 use std::{collections::HashMap, fmt::Display};
 
-use sorting::ColdSort;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::batch::Tenant;
@@ -57,7 +56,7 @@ impl DemandReport {
     pub(super) fn encode(self, members: usize) -> String {
         let matters = |(_, fraction): &(u64, f64)| fraction * members as f64 >= NEGLIGIBLE;
         let mut entries: Vec<_> = self.0.into_iter().filter(matters).collect();
-        entries.cold_sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
+        entries.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
         entries.truncate((CLUSTER_ENTRIES / members).clamp(REPORT_ENTRIES.0, REPORT_ENTRIES.1));
         let entries = entries.iter();
         let entries = entries.map(|(key, fraction)| format!("{key:x}:{fraction:.6}"));

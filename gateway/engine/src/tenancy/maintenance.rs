@@ -7,7 +7,6 @@ use std::{
 };
 
 use serde::Serializer as _;
-use sorting::ColdSort;
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
@@ -102,7 +101,7 @@ impl TenantRegistry {
         let saved: BTreeMap<String, TenantUsage> = state_file::load(&storage.join(USAGE_FILE));
         let mut saved = Vec::from_iter(saved);
         // The first tenants get their own label in metrics.
-        saved.cold_sort_by_key(|(_, usage)| Reverse(usage.bytes()));
+        saved.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
         for (name, usage) in saved {
             let counters = TenantUsage {
                 active_series: 0,
@@ -161,7 +160,7 @@ impl TenantRegistry {
             return;
         }
         // The smallest go first, so that a flood of invented names does not displace real tenants.
-        states.cold_sort_by_cached_key(|(tenant, state)| {
+        states.sort_by_cached_key(|(tenant, state)| {
             let state = state.lock();
             let is_pinned = state.has_metric_label || tenant.as_str() == OTHER;
             Reverse((is_pinned, state.usage.bytes()))

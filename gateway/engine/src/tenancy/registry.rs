@@ -10,7 +10,6 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use parking_lot::{Mutex, RwLock};
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use super::{
@@ -269,7 +268,7 @@ impl TenantRegistry {
     pub fn usage(&self) -> BTreeMap<String, TenantUsage> {
         let states = self.states().into_iter();
         let usage = states.map(|(tenant, state)| (tenant.to_string(), state.lock().snapshot()));
-        let mut usage: BTreeMap<_, _> = usage.collect_btree();
+        let mut usage: BTreeMap<_, _> = usage.collect();
         for (name, inherited) in &self.0.inherited.lock().tenants {
             usage.entry(name.clone()).or_default().merge(inherited);
         }

@@ -12,7 +12,6 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use sorting::CollectBTree;
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
@@ -138,7 +137,7 @@ impl TenantRegistry {
             .map(|(name, usage)| (name, keep_counters(usage)))
             .filter(|(_, usage)| *usage != TenantUsage::default())
             .take(TRANSFER_TENANTS)
-            .collect_btree();
+            .collect();
         (!tenants.is_empty()).then(|| UsageTransfer {
             id: rand::random(),
             tenants,

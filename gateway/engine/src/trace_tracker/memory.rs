@@ -7,7 +7,6 @@ use std::{
 };
 
 use protos::Span;
-use sorting::ColdSort;
 
 use super::{BatchEvent, BatchOutcome, TraceId, trace_id};
 use crate::batch::{Batch, Payload};
@@ -154,7 +153,7 @@ impl TraceIndex {
     pub(super) fn observations(&self, id: &TraceId) -> Vec<SpanObservation> {
         let steps = self.young.get(id).or_else(|| self.old.get(id));
         let mut steps = steps.cloned().unwrap_or_default();
-        steps.cold_sort_by_key(|step| step.first);
+        steps.sort_by_key(|step| step.first);
         let observation = |step: TraceStep| SpanObservation {
             component: self.components[step.component as usize].clone(),
             at: UNIX_EPOCH + Duration::from_secs(step.at.into()),

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashMap};
 
 use engine::batch::{QueueKey, QueueLocation, component_of};
-use sorting::CollectBTree;
 
 use super::TopicReader;
 use crate::{
@@ -94,7 +93,7 @@ impl LeftoverCopies {
                         || stalled.contains(&origin.partition))
                     && queue.is_pending(*position)
             });
-            let positions: BTreeSet<_> = unowned.map(|(_, (position, _))| position).collect_btree();
+            let positions: BTreeSet<_> = unowned.map(|(_, (position, _))| position).collect();
             if !positions.is_empty() {
                 copies::remove_records(services, &queue, positions).await?;
             }

@@ -8,7 +8,6 @@ use std::{
 
 use engine::services::{BacklogFence, UnreadData};
 use kafka::PartitionId;
-use sorting::CollectBTree;
 
 use super::{AssignedPartition, PartitionBatch, QueueWindow, WindowState};
 use crate::{
@@ -217,7 +216,7 @@ impl QueueWindow {
             .partitions
             .iter()
             .filter_map(|(id, assigned)| Some((id.clone(), assigned.first_uncounted()?)))
-            .collect_btree()
+            .collect()
     }
 
     /// Counts a batch that was read at one of the [`Self::uncounted_offsets`].
@@ -236,7 +235,7 @@ impl QueueWindow {
             .partitions
             .iter()
             .map(|(id, assigned)| (id.number, assigned.cursor.head));
-        let ends = Arc::new(heads.collect_btree());
+        let ends = Arc::new(heads.collect());
         state.fences.retain(|_, ends| ends.strong_count() > 0);
         state.fences.insert(queue, Arc::downgrade(&ends));
         Arc::new(WindowFence {

@@ -22,7 +22,6 @@ use std::{
 use protos::prometheus::{MetricKind, exposition::Exposition};
 use regex::Regex;
 use serde_json::{Value, json};
-use sorting::ColdSort;
 
 use crate::{log_once::LogOnce, page::ExpositionWriter, web::run_concurrently};
 use aws::{AwsError, RegionClient, RequestCounts};
@@ -242,7 +241,7 @@ impl CloudWatch {
         labels.extend(pairs(&series.dimensions, "dimension"));
         labels.extend(pairs(&series.tags, "tag"));
         labels.extend_from_slice(common);
-        labels.cold_sort();
+        labels.sort();
 
         let name = names::build_metric_name(series.namespace, &metric.name, series.statistic);
         if !seen.insert((name.clone(), labels.clone())) {
@@ -526,7 +525,7 @@ async fn fetch_statistics<'a>(
 
     let mut points = client.statistics(request).await?;
     let time = |point: &Value| parse_timestamp(&point["Timestamp"]).unwrap_or_default();
-    points.cold_sort_by(|a, b| time(b).total_cmp(&time(a)));
+    points.sort_by(|a, b| time(b).total_cmp(&time(a)));
 
     let mut series = build_series(
         metric,

@@ -21,7 +21,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use self::{
@@ -369,7 +368,7 @@ fn read_device_names(paths: &HostPaths) -> BTreeMap<String, String> {
         let name = fields.next()?;
         Some((format!("{major}:{minor}"), format!("/dev/{name}")))
     });
-    lines.collect_btree()
+    lines.collect()
 }
 
 /// Reads a field of `/proc/meminfo`, in bytes.
@@ -406,7 +405,7 @@ fn write_machine_metrics(paths: &HostPaths, page: &mut ExpositionWriter) {
 
     let distinct = |key: &str| -> usize {
         let lines = cpuinfo.lines().filter(|line| line.starts_with(key));
-        lines.collect_btree::<BTreeSet<_>>().len()
+        lines.collect::<BTreeSet<_>>().len()
     };
     let sockets = distinct("physical id").max(1);
     page.gauge(

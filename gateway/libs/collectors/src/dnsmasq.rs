@@ -8,7 +8,6 @@ use hickory_resolver::proto::{
     rr::{DNSClass, Name, RData, RecordType},
 };
 use protos::prometheus::exposition::Exposition;
-use sorting::ColdSort;
 use tokio::{
     net::{UdpSocket, lookup_host},
     time::timeout,
@@ -121,7 +120,7 @@ impl DnsmasqCollector {
     async fn connect_any(&self) -> Result<UdpSocket, String> {
         let failed = |error: std::io::Error| format!("query failed: {error}");
         let mut addresses: Vec<_> = lookup_host(&self.address).await.map_err(failed)?.collect();
-        addresses.cold_sort_by_key(SocketAddr::is_ipv6);
+        addresses.sort_by_key(SocketAddr::is_ipv6);
         let mut last_error = "the host name has no address".to_owned();
         for address in addresses {
             let local: SocketAddr = if address.is_ipv4() {

@@ -6,8 +6,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use sorting::ColdSort;
-
 /// Initial buffer size. Most kernel files are smaller, and none reports its length.
 const TEXT_BYTES: usize = 8192;
 
@@ -114,7 +112,7 @@ pub(crate) fn list_subdirectories(path: &Path) -> io::Result<Vec<SysfsDirectory>
             directories.push(SysfsDirectory::new(path));
         }
     }
-    directories.cold_sort_by(|a, b| a.name.cmp(&b.name));
+    directories.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(directories)
 }
 

@@ -6,7 +6,6 @@ use std::{
 };
 
 use gocompat::glob::GlobDialect;
-use sorting::ColdSort;
 
 /// Returns the existing paths that match `pattern`, sorted. A malformed pattern matches nothing.
 pub fn expand(pattern: &str) -> Vec<PathBuf> {
@@ -30,7 +29,7 @@ pub fn expand(pattern: &str) -> Vec<PathBuf> {
         paths = paths.iter().flat_map(matching).collect();
     }
     paths.retain(|path| path.symlink_metadata().is_ok());
-    paths.cold_sort();
+    paths.sort();
     paths
 }
 

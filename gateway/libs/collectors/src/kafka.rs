@@ -15,7 +15,6 @@ use ::kafka::{
 use futures::{StreamExt, future::join_all, stream};
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
-use sorting::{ColdSort, CollectBTree};
 use tokio::time::Instant;
 
 use crate::{log_once::LogOnce, page::ExpositionWriter};
@@ -316,7 +315,7 @@ impl MetricGroup<'_> {
             .keys()
             .filter(|partition| ends.latest.contains_key(*partition))
             .map(|partition| &partition.topic)
-            .collect_btree();
+            .collect();
         for topic in topics {
             let mut offset_sum = 0;
             let mut lag_sum = 0;
@@ -328,7 +327,7 @@ impl MetricGroup<'_> {
                         || group.reads.is_empty()
                         || group.reads.contains(*partition))
             });
-            partitions.cold_sort();
+            partitions.sort();
             for partition in partitions {
                 let number = partition.number.to_string();
                 let labels = [name, ("topic", &**topic), ("partition", &number)];

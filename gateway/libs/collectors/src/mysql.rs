@@ -18,7 +18,6 @@ use std::{
 };
 
 use protos::prometheus::exposition::Exposition;
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 pub(crate) use self::connection::{LoginSettings, MARIADB, MysqlConnection};
@@ -86,7 +85,7 @@ impl Default for MysqlOptions {
     fn default() -> Self {
         Self {
             source: DataSource::default(),
-            collectors: default_collectors().collect_btree(),
+            collectors: default_collectors().collect(),
             lock_wait_timeout: Some(2),
             log_slow_filter: false,
             process_seconds: 0,
@@ -260,7 +259,7 @@ pub fn collectors() -> impl Iterator<Item = &'static str> {
     let all: BTreeSet<&str> = tables
         .chain(statements)
         .filter(|name| *name != PRIVILEGES)
-        .collect_btree();
+        .collect();
     all.into_iter()
 }
 

@@ -29,7 +29,6 @@ use futures::{StreamExt, future::join_all, stream};
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use sha2::{Digest, Sha256};
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 pub(crate) use self::connection::PostgresConnection;
@@ -394,9 +393,8 @@ impl PostgresCollector {
             .collectors
             .iter()
             .filter(|name| !name.is_empty());
-        let mut collectors: BTreeMap<&str, (bool, Duration)> = chosen
-            .map(|name| (*name, (true, Duration::ZERO)))
-            .collect_btree();
+        let mut collectors: BTreeMap<&str, (bool, Duration)> =
+            chosen.map(|name| (*name, (true, Duration::ZERO))).collect();
         for executed in results {
             let QueryPurpose::Collector(table) = &executed.part else {
                 continue;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use http::StatusCode;
 use protos::prometheus::{MetricKind, exposition::Exposition};
-use sorting::CollectBTree;
 
 use crate::{
     log_once::LogOnce,
@@ -167,7 +166,7 @@ fn write_counters(report: &str, page: &mut ExpositionWriter) {
     let lines = report.lines().filter_map(|line| line.split_once('='));
     let values: BTreeMap<&str, f64> = lines
         .filter_map(|(name, value)| Some((name.trim(), first_number(value)?)))
-        .collect_btree();
+        .collect();
     for row in COUNTERS.lines() {
         let mut words = row.splitn(3, ' ');
         let (Some(name), Some(end), Some(help)) = (words.next(), words.next(), words.next()) else {

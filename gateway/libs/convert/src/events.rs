@@ -2,8 +2,6 @@
 //! downstream becomes a label named after its path, and each sink keeps only the labels that it
 //! configures.
 
-use sorting::ColdSort;
-
 use crate::{
     body::{BlockBody, GeneratedBlock, block_label, list, quote},
     table::sorted_object,
@@ -210,7 +208,7 @@ pub(crate) fn with_pod_labels<'a>(
     let mut helpers: Vec<String> = read.into_iter().map(|path| extracted_name(path)).collect();
     helpers.extend(["filename", "stream"].map(ToOwned::to_owned));
     helpers.retain(|helper| found.iter().chain(&fixed).all(|(label, _)| label != helper));
-    helpers.cold_sort();
+    helpers.sort();
     helpers.dedup();
     add_values_stage("stage.labels", found, stages);
     add_values_stage("stage.static_labels", fixed, stages);

@@ -54,7 +54,6 @@ use std::{
 
 use body::BlockBody;
 use report::ConversionReport;
-use sorting::ColdSort;
 use syntax::SourceFile;
 use yaml::{NodeContent, YamlNode};
 
@@ -280,7 +279,7 @@ fn finish_with_origins(
     locate: body::LocateLine<'_>,
 ) -> ConversionResult {
     let mut ids: Vec<_> = body.ids().collect();
-    ids.cold_sort();
+    ids.sort();
     for pair in ids.windows(2).filter(|pair| pair[0] == pair[1]) {
         let message = format!(
             "two components would have the ID `{}`; rename one of them in the source file",

@@ -34,8 +34,6 @@ mod transport;
 
 use std::cell::RefCell;
 
-use sorting::ColdSort;
-
 use self::{feature_gates::FeatureGates, providers::ValueProviders};
 use crate::{
     Exists,
@@ -325,7 +323,7 @@ fn read_pipelines(
             .position(|known| *known == signal)
             .unwrap_or(SIGNALS.len())
     };
-    pipelines.cold_sort_by(|a, b| {
+    pipelines.sort_by(|a, b| {
         (&a.group, signal_rank(&a.signal)).cmp(&(&b.group, signal_rank(&b.signal)))
     });
 

@@ -7,8 +7,6 @@ mod collector_types;
 
 use std::collections::HashMap;
 
-use sorting::ColdSort;
-
 use crate::{
     Exists,
     body::{self, BlockBody, quote},
@@ -617,7 +615,7 @@ fn convert_size(text: &str) -> Option<String> {
 
 /// Formats an object with sorted keys.
 pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
-    fields.cold_sort();
+    fields.sort();
     body::object(&fields)
 }
 

@@ -4,7 +4,6 @@ use ::toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
-use sorting::ColdSort;
 
 use crate::yaml::{MapEntry, NodeContent, SyntaxError, YamlNode};
 
@@ -69,7 +68,7 @@ impl LineIndex<'_> {
     /// Converts a table, keeping the keys in source order.
     fn table(&self, table: &DeTable<'_>, line: usize) -> YamlNode {
         let mut entries: Vec<_> = table.iter().collect();
-        entries.cold_sort_by_key(|(key, _)| key.span().start);
+        entries.sort_by_key(|(key, _)| key.span().start);
         let entries = entries.into_iter().map(|(key, value)| MapEntry {
             key: key.get_ref().to_string(),
             line: self.at(key.span().start),

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
-use sorting::CollectBTree;
 
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, context::CallbackContext, detached::DetachedDrop,
@@ -69,6 +68,6 @@ impl TopicAdmin {
             .flat_map(|topic| topic.entries);
         Ok(entries
             .filter_map(|entry| Some((entry.name, entry.value?)))
-            .collect_btree())
+            .collect())
     }
 }

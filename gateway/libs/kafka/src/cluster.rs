@@ -15,7 +15,6 @@ use rdkafka::{
     error::KafkaResult,
     metadata::Metadata,
 };
-use sorting::{ColdSort, CollectBTree};
 
 use crate::{
     ClusterSettings, ErrorCode, KafkaError, PartitionEnd, PartitionId,
@@ -183,7 +182,7 @@ impl ClusterClient {
                     .iter()
                     .filter_map(|member| decode_assignment(member.assignment()?))
                     .flatten()
-                    .collect_btree(),
+                    .collect(),
             });
             Ok(groups.collect())
         });
@@ -303,13 +302,13 @@ impl ClusterMetadata {
                     in_sync: partition.isr().to_vec(),
                 });
             let mut partitions: Vec<_> = partitions.collect();
-            partitions.cold_sort_by_key(|partition| partition.number);
+            partitions.sort_by_key(|partition| partition.number);
             (topic.name().into(), partitions)
         });
 
         Self {
-            brokers: brokers.collect_btree(),
-            topics: topics.collect_btree(),
+            brokers: brokers.collect(),
+            topics: topics.collect(),
         }
     }
 

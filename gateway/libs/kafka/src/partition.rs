@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use rdkafka::{Offset, TopicPartitionList, topic_partition_list::TopicPartitionListElem};
-use sorting::CollectBTree;
 
 /// A partition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,5 +60,5 @@ pub(crate) fn list_offsets(list: &TopicPartitionList) -> BTreeMap<PartitionId, i
             }
             _ => None,
         })
-        .collect_btree()
+        .collect()
 }

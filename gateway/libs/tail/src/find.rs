@@ -8,7 +8,6 @@ use std::{
 };
 
 use encoding_rs::Encoding;
-use sorting::ColdSort;
 
 use crate::{
     ArchiveFormat, FileStat, FileSystem, ReadPosition, TailNotice, TailStart, Tailer,
@@ -467,7 +466,7 @@ impl<D: FileSystem> Tailer<D> {
             let is_free = self.known.reader(older.stat.id).is_none();
             is_free && times.contains(&older.stat.modified)
         });
-        older.cold_sort_by_key(RotatedFile::order);
+        older.sort_by_key(RotatedFile::order);
         let read = Some((*position, *position));
         let mut found = older
             .iter()
@@ -637,7 +636,7 @@ impl<D: FileSystem> Tailer<D> {
             let id = older.stat.id;
             older.order() > after && id != current && self.known.reader(id).is_none()
         });
-        older.cold_sort_by_key(RotatedFile::order);
+        older.sort_by_key(RotatedFile::order);
         let mut found = older
             .iter()
             .filter_map(|older| self.unread(older, read, now));

@@ -8,7 +8,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use sorting::ColdSort;
 
 use crate::ReadPosition;
 
@@ -195,7 +194,7 @@ impl RegistryState {
         if self.texts_count > 2 * LEFT_MAX {
             let all = self.texts.values().flatten();
             let mut times: Vec<u64> = all.map(|position| position.time).collect();
-            times.cold_sort_by(|one, other| other.cmp(one));
+            times.sort_by(|one, other| other.cmp(one));
             let oldest = times[LEFT_MAX];
             self.texts.retain(|_, positions| {
                 positions.retain(|position| position.time > oldest);
@@ -227,7 +226,7 @@ impl RegistryState {
         let left = self.files.values().filter(|file| file.reader.is_none());
         let mut times: Vec<u64> = left.filter_map(|file| Some(file.position?.time)).collect();
         if times.len() > LEFT_MAX {
-            times.cold_sort_by(|one, other| other.cmp(one));
+            times.sort_by(|one, other| other.cmp(one));
             let oldest = times[LEFT_MAX];
             let is_young =
                 |file: &TrackedFile| file.position.is_some_and(|position| position.time > oldest);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sorting::{ColdSort, CollectBTree};
 use ui::{
     DestinationAccount, DisplayState, HealthProblem, OverviewPage, PageSelection, PipelineNode,
     QueueRow, SignalFlow, TimeSeries,
@@ -51,7 +50,7 @@ pub(super) fn sum_nodes(
         }));
     total
         .pipeline_problems
-        .cold_sort_by_key(|problem| std::cmp::Reverse(problem.state));
+        .sort_by_key(|problem| std::cmp::Reverse(problem.state));
     total.selection = selection;
     total
 }
@@ -122,13 +121,10 @@ fn add_account(sum: &mut DestinationAccount, account: DestinationAccount) {
     sum.accepted += account.accepted;
     sum.delivered += account.delivered;
     sum.queued += account.queued;
-    add_reasons(
-        &mut sum.dropped,
-        &account.dropped.into_iter().collect_btree(),
-    );
+    add_reasons(&mut sum.dropped, &account.dropped.into_iter().collect());
     add_reasons(
         &mut sum.dead_lettered,
-        &account.dead_lettered.into_iter().collect_btree(),
+        &account.dead_lettered.into_iter().collect(),
     );
 }
 

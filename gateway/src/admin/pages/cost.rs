@@ -4,7 +4,6 @@ use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
 
 use axum::{extract::Query, response::Response};
 use serde::{Deserialize, Serialize};
-use sorting::{ColdSort, CollectBTree};
 use ui::{AggregationRules, CostEntry, CostOrder, CostPage, CostTable, PageSelection};
 
 use super::PageRequest;
@@ -99,7 +98,7 @@ pub(in crate::admin) fn node_cost(app: &App, seconds: u64, order: CostOrder) -> 
     let lengths = tables
         .iter()
         .map(|(kind, rows)| (*kind, rows.len()))
-        .collect_btree();
+        .collect();
     let rows = tables.into_iter().flat_map(|(kind, rows)| {
         sort_rows(rows, order)
             .take(REPORTED)
@@ -140,7 +139,7 @@ fn sort_rows(
     order: CostOrder,
 ) -> impl Iterator<Item = (RowKey, GroupTotals)> {
     let mut rows: Vec<_> = rows.into_iter().collect();
-    rows.cold_sort_by(|(_, a), (_, b)| {
+    rows.sort_by(|(_, a), (_, b)| {
         let first = match order {
             CostOrder::Cardinality => b.values.estimate().cmp(&a.values.estimate()),
             CostOrder::Items => b.items.total_cmp(&a.items),

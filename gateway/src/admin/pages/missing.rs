@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
 use serde::Deserialize;
-use sorting::ColdSort;
 use support::files::Glob;
 use syntax::{FromValue, Object, Value};
 use ui::{
@@ -68,9 +67,9 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
 
         // Problems come first.
         page.scraped
-            .cold_sort_by_key(|target| std::cmp::Reverse(target.state));
+            .sort_by_key(|target| std::cmp::Reverse(target.state));
         page.relabelled
-            .cold_sort_by_key(|explanation| explanation.output.is_some());
+            .sort_by_key(|explanation| explanation.output.is_some());
         page.is_cut = [
             page.found.len(),
             page.relabelled.len(),

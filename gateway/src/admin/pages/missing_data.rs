@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sorting::{ColdSort, CollectBTree};
 use ui::{DisplayStatement, DisplayValue, RecentData, RelabelExplanation, RelabelStep};
 
 use super::value::display_statements;
@@ -25,7 +24,7 @@ pub(super) fn find_recent(app: &App, matches: impl Fn(&str, &str) -> bool) -> Ve
         })
     });
     let mut found: Vec<RecentData> = found.collect();
-    found.cold_sort_by(|one, other| {
+    found.sort_by(|one, other| {
         other
             .items
             .cmp(&one.items)
@@ -58,7 +57,7 @@ pub(super) fn recent_labels(app: &App, query: &str) -> Vec<RecentData> {
             UsageDimension::Metric => label == protos::prometheus::NAME && &*key.name == value,
             _ => false,
         });
-        let signals: BTreeSet<_> = found.map(|(key, _)| key.signal.as_str()).collect_btree();
+        let signals: BTreeSet<_> = found.map(|(key, _)| key.signal.as_str()).collect();
         (!signals.is_empty()).then(|| RecentData {
             label: (label.to_owned(), value.to_owned()),
             signal: Vec::from_iter(signals).join(", "),
@@ -100,7 +99,7 @@ pub(super) async fn explain_drops(app: &App, query: &str) -> Vec<RelabelExplanat
             term.split_once('=')
                 .unwrap_or((protos::prometheus::NAME, term))
         })
-        .collect_btree();
+        .collect();
 
     let mut explanations = Vec::new();
     for view in app.components().await {

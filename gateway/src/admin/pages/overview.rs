@@ -7,7 +7,6 @@ use std::{
 };
 
 use axum::{extract::Query, response::Response};
-use sorting::ColdSort;
 
 use ui::{
     DestinationAccount, DiskCapacity, DisplayState, HealthProblem, OverviewPage, PageSelection,
@@ -226,7 +225,7 @@ fn pipeline_problems(
     }
 
     pipeline_problems.extend(paused_destinations(app, accounts));
-    pipeline_problems.cold_sort_by_key(|problem| std::cmp::Reverse(problem.state));
+    pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
     pipeline_problems
 }
 

@@ -9,7 +9,6 @@ use axum::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use sorting::ColdSort;
 use ui::{CompletedAction, DeadLetterRow, PageSelection, QueueRow, QueuesPage, RetryableFailure};
 
 use super::{PageRequest, cluster_totals::sum_queues};
@@ -124,7 +123,7 @@ pub(in crate::admin) async fn cluster_queues(
 
 /// Sorts by name only, so that the buttons do not move between refreshes.
 fn sort_queues(queues: &mut [QueueRow]) {
-    queues.cold_sort_by(|one, other| {
+    queues.sort_by(|one, other| {
         (&one.destination, &one.signal, &one.tenant).cmp(&(
             &other.destination,
             &other.signal,

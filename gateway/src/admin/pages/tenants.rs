@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 
 use axum::{extract::Query, response::Response};
 use serde::Deserialize;
-use sorting::ColdSort;
 use ui::{LimitValue, TenantRow, TenantsPage};
 
 use super::PageRequest;
@@ -28,7 +27,7 @@ pub(super) async fn page(request: PageRequest, Query(filter): Query<TenantFilter
     let wanted = filter.name.trim().to_lowercase();
     let mut tenants: Vec<_> = usage.tenants.into_iter().collect();
     tenants.retain(|(name, _)| name.to_lowercase().contains(&wanted));
-    tenants.cold_sort_by_key(|(_, usage)| Reverse(usage.bytes()));
+    tenants.sort_by_key(|(_, usage)| Reverse(usage.bytes()));
     let more = tenants.len().saturating_sub(ROWS_MAX);
 
     let registry = request.app.services().tenants();

@@ -9,7 +9,6 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use sorting::CollectBTree;
 use syntax::{SourceFile, Value, ast::Statement};
 use tokio::{
     sync::broadcast::error::RecvError,
@@ -79,8 +78,7 @@ pub(super) async fn run(request: PageRequest, Path(id): Path<String>, form: Byte
         return request.missing("No component with this ID supports trying a change.");
     };
 
-    let mut fields: BTreeMap<String, String> =
-        form_urlencoded::parse(&form).into_owned().collect_btree();
+    let mut fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
     // Browsers submit forms with CRLF line endings.
     let mut field = |name: &str| {
         fields
@@ -159,8 +157,7 @@ pub(super) async fn complete(
     Path(id): Path<String>,
     form: Bytes,
 ) -> Response {
-    let fields: BTreeMap<String, String> =
-        form_urlencoded::parse(&form).into_owned().collect_btree();
+    let fields: BTreeMap<String, String> = form_urlencoded::parse(&form).into_owned().collect();
     let field = |name: &str| fields.get(name).map(String::as_str).unwrap_or_default();
     let siblings = request.app.graph_of(&id).sibling_blocks(&id).await;
     let siblings = siblings.into_iter().map(|block| block.text).collect();

@@ -8,7 +8,6 @@ use protos::prometheus::{
     Version,
     messages::v1::{TimeSeries, WriteRequest},
 };
-use sorting::ColdSort;
 use support::blocks::http_client::{HttpClient, HttpClientArguments};
 use tokio::sync::Semaphore;
 use transport::backoff::Backoff;
@@ -290,7 +289,7 @@ fn split_off_later(series: &mut TimeSeries) -> Option<TimeSeries> {
     let numbers = series.samples.iter().map(|sample| sample.timestamp);
     let histograms = series.histograms.iter().map(|sample| sample.timestamp);
     let mut times: Vec<i64> = numbers.chain(histograms).collect();
-    times.cold_sort();
+    times.sort();
     times.dedup();
     let middle = *times.get(times.len() / 2).filter(|_| times.len() > 1)?;
     let is_later = |time: i64| time >= middle;

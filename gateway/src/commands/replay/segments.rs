@@ -5,8 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use sorting::ColdSort;
-
 use crate::error::CommandError;
 
 const PAGE_BYTES: usize = 32 << 10;
@@ -64,7 +62,7 @@ fn numbered_entries(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)
         let number = name.and_then(|name| name.strip_prefix(prefix)?.parse().ok());
         found.extend(number.map(|number| (number, path)));
     }
-    found.cold_sort();
+    found.sort();
     Ok(found)
 }
 

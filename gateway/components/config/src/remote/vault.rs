@@ -36,7 +36,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use lease::Lease;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
-use sorting::CollectBTree;
 use support::{
     ArgumentError,
     blocks::{
@@ -307,7 +306,7 @@ impl Component {
                 None
             }
         };
-        Ok(data.iter().filter_map(text).collect_btree())
+        Ok(data.iter().filter_map(text).collect())
     }
 
     /// Sends a request to a path under `/v1`, retrying transient failures.

@@ -4,7 +4,6 @@ use engine::{
     batch::{Signal, Tenant},
     tenancy::{NamePatterns, RateKey, RateLimit, RateUnit, TenantLimits},
 };
-use sorting::CollectBTree;
 use support::ArgumentError;
 use syntax::ByteSize;
 
@@ -105,7 +104,7 @@ impl LimitsBlock {
         ];
         let is_set = |(_, rate): &(RateKey, RateLimit)| *rate != RateLimit::default();
         TenantLimits {
-            rates: rates.into_iter().flatten().filter(is_set).collect_btree(),
+            rates: rates.into_iter().flatten().filter(is_set).collect(),
             queue_bytes: self.queue_bytes.map(ByteSize::bytes),
             weight: self.weight,
             active_series: self.active_series,

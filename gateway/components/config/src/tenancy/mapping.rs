@@ -12,7 +12,6 @@ use engine::{
     tenancy::{NamePatterns, Principal},
 };
 use regex::Regex;
-use sorting::ColdSort;
 use syntax::Value;
 
 /// A token can list hundreds of groups, so messages show only the first ones.
@@ -115,7 +114,7 @@ impl TenantMapping {
         let name = names[..names.len().min(NAMES_SHOWN_MAX)].join(", ");
 
         let mut tenants: Vec<Tenant> = names.iter().flat_map(|name| self.map_name(name)).collect();
-        tenants.cold_sort();
+        tenants.sort();
         tenants.dedup();
 
         if tenants.is_empty() && !is_delegate {

@@ -10,7 +10,6 @@ use engine::{
 };
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value};
-use sorting::{ColdSort, CollectBTree};
 use syntax::{ByteSize, OptionalSecret};
 
 use super::limits::{LimitsBlock, RatesBlock};
@@ -118,7 +117,7 @@ impl OverridesBlock {
             }
         }
 
-        patterns.cold_sort_by_key(|(pattern, _)| pattern.len());
+        patterns.sort_by_key(|(pattern, _)| pattern.len());
         for (pattern, limits) in patterns {
             table.overrides.push((NamePatterns(vec![pattern]), limits));
         }
@@ -246,7 +245,7 @@ impl TenantSettings {
         };
         Ok(TenantLimits {
             rates: [(key, RateLimit { per_second, burst })].into(),
-            backend_rates: per_second.map(|_| key).into_iter().collect_btree(),
+            backend_rates: per_second.map(|_| key).into_iter().collect(),
             accept_ha_samples: self.boolean("accept_ha_samples")?,
             ha_cluster_label: self.label("ha_cluster_label")?,
             ha_replica_label: self.label("ha_replica_label")?,
@@ -267,7 +266,7 @@ impl TenantSettings {
         };
         Ok(TenantLimits {
             rates: [(key, rate)].into(),
-            backend_rates: rate.per_second.map(|_| key).into_iter().collect_btree(),
+            backend_rates: rate.per_second.map(|_| key).into_iter().collect(),
             active_streams: self.count("max_global_streams_per_user")?,
             ..TenantLimits::default()
         })

@@ -10,7 +10,6 @@ use engine::{
     tenancy::{NamePatterns, Principal},
 };
 use sha2::{Digest, Sha256};
-use sorting::CollectBTree;
 use syntax::{OptionalSecret, Value};
 
 use super::mapping::{parse_tenant, parse_tenants};
@@ -81,7 +80,7 @@ impl TokenTable {
             Ok(entries) => entries
                 .into_iter()
                 .map(|(hash, name)| (hash, vec![name]))
-                .collect_btree(),
+                .collect(),
             Err(_) => serde_saphyr::from_str(line).map_err(|_| "is not HASH: TENANT")?,
         };
 

@@ -5,7 +5,6 @@ use std::collections::{BTreeSet, HashMap};
 use engine::{discovery::Target, graph::ComponentError};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
-use sorting::CollectBTree;
 
 use super::{Arguments, AwsService, AwsSession, labels::set_tags};
 use crate::json::{PrefixedLabels, as_list, to_text};
@@ -136,7 +135,7 @@ async fn cluster_targets(
 }
 
 fn distinct_ids(resources: &[Value], id: fn(&Value) -> Option<&str>) -> Vec<String> {
-    let ids: BTreeSet<&str> = resources.iter().filter_map(id).collect_btree();
+    let ids: BTreeSet<&str> = resources.iter().filter_map(id).collect();
     ids.into_iter().map(str::to_owned).collect()
 }
 

@@ -4,7 +4,6 @@ use std::{collections::HashMap, net::IpAddr};
 
 use bollard::models::{ContainerSummary, EndpointSettings, Network, PortSummaryTypeEnum};
 use engine::discovery::{Target, join_host_port, sanitize};
-use sorting::ColdSort;
 
 use super::Arguments;
 
@@ -112,7 +111,7 @@ fn networks_of<'a>(
         }
     }
     let mut networks = own_networks(owner);
-    networks.cold_sort_by_key(|(name, _)| *name);
+    networks.sort_by_key(|(name, _)| *name);
     if arguments.match_first_network {
         networks.truncate(1);
     }

@@ -17,7 +17,6 @@ use kubernetes::{
     },
 };
 use prometheus_client::metrics::counter::Counter;
-use sorting::ColdSort;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{Arguments, ClusterObjects, DiscoveryRole, role::PodTargetCache};
@@ -135,7 +134,7 @@ impl KubernetesDiscovery {
         if namespaces.iter().any(String::is_empty) {
             namespaces.clear();
         }
-        namespaces.cold_sort();
+        namespaces.sort();
         namespaces.dedup();
 
         let connection = &ApiServerConnection::to(&self.access).await?;

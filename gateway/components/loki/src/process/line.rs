@@ -4,7 +4,6 @@ use std::{borrow::Cow, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use engine::batch::{Labels, LokiEntry, LokiStream};
 use indexmap::IndexMap;
-use sorting::CollectBTree;
 
 use super::sets::LabelSets;
 
@@ -137,7 +136,7 @@ impl PipelineLine {
         for (name, value) in changes.by_ref().take(MEMOIZED_CHANGES_MAX) {
             self.labels = self.sets.change(&self.labels, name, value.as_deref());
         }
-        let rest: BTreeMap<_, _> = changes.collect_btree();
+        let rest: BTreeMap<_, _> = changes.collect();
         if !rest.is_empty() {
             let labels = self.labels.iter().filter_map(|(name, value)| {
                 Some((name, rest.get(name).map_or(Some(value), Option::as_deref)?))

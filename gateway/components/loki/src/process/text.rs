@@ -9,7 +9,6 @@ use engine::graph::ComponentError;
 use gocompat::{go_json, go_text::cut};
 use prometheus_client::metrics::counter::Counter;
 use regex::Regex;
-use sorting::CollectBTree;
 use support::ArgumentError;
 use syntax::ByteSize;
 
@@ -73,7 +72,7 @@ impl LineStage for PackStage {
                 let value = value.or_else(|| line.labels.get(name).map(str::to_owned));
                 Some((name.as_str(), value?))
             })
-            .collect_btree();
+            .collect();
         let mut text = String::from("{");
         for (name, value) in &packed {
             text.push_str(&go_json::text(name));
@@ -84,7 +83,7 @@ impl LineStage for PackStage {
         text.push_str("\"_entry\":");
         text.push_str(&go_json::text(&line.entry.line));
         text.push('}');
-        let names: BTreeSet<String> = packed.keys().map(|name| (*name).to_owned()).collect_btree();
+        let names: BTreeSet<String> = packed.keys().map(|name| (*name).to_owned()).collect();
         line.entry.line = text;
         line.retain_labels(|name| !names.contains(name));
         if self.ingest_timestamp {

@@ -3,7 +3,6 @@
 use std::{cell::OnceCell, collections::HashSet};
 
 use regex::{Regex, RegexSet, RegexSetBuilder};
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{
@@ -145,7 +144,7 @@ fn rank_findings(findings: Vec<SecretFinding>) -> Vec<SecretFinding> {
     let ranked = findings.iter();
     let ranked = ranked.filter(|finding| !(is_general(finding) && is_better(finding)));
     let mut ranked: Vec<SecretFinding> = ranked.cloned().collect();
-    ranked.cold_sort_by_key(|finding| std::cmp::Reverse(finding.secret.len()));
+    ranked.sort_by_key(|finding| std::cmp::Reverse(finding.secret.len()));
     ranked
 }
 

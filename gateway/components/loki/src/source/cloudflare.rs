@@ -38,7 +38,6 @@ use http::{HeaderMap, HeaderValue, StatusCode, Uri, header::AUTHORIZATION};
 use http_body_util::BodyExt;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use serde::Deserialize;
-use sorting::ColdSort;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -182,7 +181,7 @@ impl Arguments {
             .flat_map(|(_, fields)| fields.split_whitespace());
         let more = self.additional_fields.iter().map(String::as_str);
         let mut fields: Vec<&str> = fields.chain(more).collect();
-        fields.cold_sort();
+        fields.sort();
         fields.dedup();
         Ok(fields.join(","))
     }
@@ -315,7 +314,7 @@ impl ZonePoller<'_> {
             .into_iter()
             .map(|(from, until)| self.fetch_range(from, until));
         let mut lines: Vec<_> = try_join_all(parts).await?.into_iter().flatten().collect();
-        lines.cold_sort_by_key(|entry| entry.timestamp_nanoseconds);
+        lines.sort_by_key(|entry| entry.timestamp_nanoseconds);
         Ok(lines)
     }
 
@@ -389,7 +388,7 @@ impl ZonePoller<'_> {
                 return Err(format!("a log entry is larger than {LINE_BYTES_MAX} bytes").into());
             }
             if bytes > bytes_max {
-                entries.cold_sort_by_key(|entry| entry.timestamp_nanoseconds);
+                entries.sort_by_key(|entry| entry.timestamp_nanoseconds);
                 self.forward(std::mem::take(&mut entries), Vec::new()).await;
                 bytes = 0;
             }

@@ -38,7 +38,6 @@ use engine::{
 };
 use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
-use sorting::CollectBTree;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -115,7 +114,7 @@ impl Arguments {
     /// Maps each container ID to its first target.
     fn containers(&self) -> BTreeMap<&str, &Target> {
         let mut containers = BTreeMap::new();
-        for target in self.targets.iter().collect_btree::<BTreeSet<_>>() {
+        for target in self.targets.iter().collect::<BTreeSet<_>>() {
             let id = target.get(CONTAINER_ID).unwrap_or_default();
             // The ID becomes part of a URL path.
             if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
@@ -226,10 +225,7 @@ impl Component {
 impl SharedState {
     /// Evicts the oldest positions of removed containers beyond [`REMOVED_MAX`].
     fn forget(&self, containers: &[ContainerTailer<'_>]) {
-        let keys: BTreeSet<u64> = containers
-            .iter()
-            .flat_map(ContainerTailer::keys)
-            .collect_btree();
+        let keys: BTreeSet<u64> = containers.iter().flat_map(ContainerTailer::keys).collect();
         // Each container has one position per stream.
         self.positions
             .retain_latest(2 * REMOVED_MAX, |key| keys.contains(&key));

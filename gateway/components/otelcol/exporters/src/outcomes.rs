@@ -6,7 +6,6 @@ use engine::{
     batch::{Refusal, RefusalKind},
     delivery::{DeliveryVerdict, ItemOutcomes, RejectedItems, RetryCause},
 };
-use sorting::ColdSort;
 
 /// Further rejections reuse the last message of their reason. Backends quote the document in each
 /// message, and each group costs a pass over the request.
@@ -53,7 +52,7 @@ impl AttemptOutcomes {
 
     /// The verdict for a request of this many items.
     pub(crate) fn into_verdict(mut self, items: u64) -> DeliveryVerdict {
-        self.remaining.cold_sort();
+        self.remaining.sort();
         self.remaining.dedup();
 
         // An item can have several records, but only one outcome. Its dead letter has all of them.

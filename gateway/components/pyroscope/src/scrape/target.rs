@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use engine::{discovery::Target, graph::ComponentError};
-use sorting::CollectBTree;
 use support::scrape::target::{
     ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, partition_resolved,
     target_address,
@@ -44,7 +43,7 @@ fn resolve_target(
     let mut all: BTreeMap<&str, &str> = target
         .iter()
         .filter(|(_, value)| !value.is_empty())
-        .collect_btree();
+        .collect();
     let prefix = &arguments.profiling_config.path_prefix;
     for (name, value) in [
         ("__scheme__", scheme),
@@ -90,7 +89,7 @@ fn resolve_target(
     let url = build_url(scheme, &address, &path)?;
 
     let public = all.iter().filter(|(name, _)| !name.starts_with("__"));
-    let labels = owned_labels(public.map(|(name, value)| (*name, *value)).collect_btree());
+    let labels = owned_labels(public.map(|(name, value)| (*name, *value)).collect());
     Ok(ResolvedTarget {
         job: None,
         url,

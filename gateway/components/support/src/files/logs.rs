@@ -16,7 +16,6 @@ use engine::{
     boxed,
     graph::{ComponentError, ErrorContext},
 };
-use sorting::{ColdSort, CollectBTree};
 use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
 use tokio::{
     task::JoinSet,
@@ -148,7 +147,7 @@ impl<S: TailSource> TailedFiles<S> {
                 limit = LOGS_MAX,
                 "too many files; skipping those above the limit"
             );
-            wanted = wanted.into_iter().take(LOGS_MAX).collect_btree();
+            wanted = wanted.into_iter().take(LOGS_MAX).collect();
         }
         wanted
     }
@@ -200,7 +199,7 @@ impl<S: TailSource> TailedFiles<S> {
             return Ok(());
         }
         // Tailers with a saved position claim their files first.
-        files.cold_sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
+        files.sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
 
         let source = self.source.clone();
         let open = move || {

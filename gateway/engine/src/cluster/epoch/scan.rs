@@ -5,8 +5,6 @@ use std::{
     time::Duration,
 };
 
-use sorting::ColdSort;
-
 use super::{QueueHead, QueueScopes, unix_milliseconds};
 use crate::batch::QueueLocation;
 
@@ -102,7 +100,7 @@ impl BacklogScanner {
             let mut names: Vec<String> = names
                 .filter(|name| QueueLocation::from_queue_name(name).is_parked() == is_parked)
                 .collect();
-            names.cold_sort_by_key(|name| QueueLocation::from_queue_name(name).depth());
+            names.sort_by_key(|name| QueueLocation::from_queue_name(name).depth());
 
             for name in names {
                 let Some((scopes, queue)) =
@@ -143,7 +141,7 @@ impl BacklogScanner {
             .any(|(_, location, _)| location.is_inherited());
         queues
             .retain(|(.., head)| has_inherited || open_epoch.is_none_or(|open| head.epoch < open));
-        queues.cold_sort_by_key(|(.., head)| *head);
+        queues.sort_by_key(|(.., head)| *head);
         BacklogScan { open_epoch, queues }
     }
 }

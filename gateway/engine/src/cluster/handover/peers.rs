@@ -6,7 +6,6 @@ use std::{
 };
 
 use ring::{Ring, View};
-use sorting::{ColdSort, CollectBTree};
 use tokio::time::Instant;
 
 use super::report::HandoverReport;
@@ -60,7 +59,7 @@ impl PeerReports {
         let members = restored
             .iter()
             .map(|name| (name.clone(), KnownMember::default()))
-            .collect_btree();
+            .collect();
         Self {
             order_timeout,
             members,
@@ -136,7 +135,7 @@ impl PeerReports {
             }
             Some((OrderStamp::writer_id(name), *last_epoch))
         });
-        returned.take(AWAITED_MAX).collect_btree()
+        returned.take(AWAITED_MAX).collect()
     }
 
     /// Whether each member that has reconnected knows that it has to wait for this node.
@@ -214,7 +213,7 @@ impl PeerReports {
             heads.extend(unseen.map(|(_, epoch)| QueueHead::open_epoch(*epoch)));
         }
 
-        heads.cold_sort();
+        heads.sort();
         heads.dedup();
         heads
     }
@@ -230,7 +229,7 @@ impl PeerReports {
                 known.heads().iter().min()?.epoch,
             ))
         });
-        epochs.take(AWAITED_MAX).collect_btree()
+        epochs.take(AWAITED_MAX).collect()
     }
 
     /// The members that may have undelivered samples.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ring::{State, View};
 use serde::{Deserialize, Serialize};
-use sorting::CollectBTree;
 
 /// A member of a version that publishes no condition counts as healthy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -101,7 +100,7 @@ pub(in crate::cluster) fn evicted_members(view: &View) -> Vec<&str> {
                     MemberCondition::read(view, &member.name),
                 )
             })
-            .collect_btree(),
+            .collect(),
     );
     let is_evicted = |name: &&str| {
         let count = |list: fn(&MemberCondition) -> &[String]| {
@@ -143,7 +142,7 @@ impl<'a> ClusterConditions<'a> {
                     MemberCondition::read(view, &member.name),
                 )
             })
-            .collect_btree();
+            .collect();
         conditions.insert(view.me(), own);
         Self(conditions)
     }

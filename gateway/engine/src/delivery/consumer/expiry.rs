@@ -12,7 +12,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::merged_request::MergedRequest;
@@ -134,7 +133,7 @@ pub(super) fn apply_cutoff(
         *oldest = sample.time.min(*oldest);
     }
     let mut times: Vec<i64> = oldest_by_origin.values().copied().collect();
-    times.cold_sort();
+    times.sort();
     times.dedup();
 
     let median = times.get(times.len() / 2);

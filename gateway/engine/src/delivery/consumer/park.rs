@@ -5,8 +5,6 @@ use std::{
     ops::Range,
 };
 
-use sorting::ColdSort;
-
 use super::{
     QueueConsumer,
     merged_request::{MergedRequest, items_within},
@@ -188,7 +186,7 @@ impl QueueConsumer {
                 parked.delay(*level, delay);
             }
 
-            items.cold_sort();
+            items.sort();
             for (record, span) in request.spans() {
                 let items = items_within(items, &span);
                 if !items.is_empty() {

@@ -7,7 +7,6 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use sorting::ColdSort;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -380,7 +379,7 @@ impl QueueConsumer {
         }
         let mut letters = Vec::new();
         for ((_, reason, message), mut lost) in groups {
-            lost.cold_sort();
+            lost.sort();
             for ((record, span), (position, _)) in request.spans().zip(&request.entries) {
                 let items = items_within(&lost, &span);
                 let Some(first) = items.first() else { continue };
@@ -401,7 +400,7 @@ impl QueueConsumer {
         }
 
         // A replay sends them in this order, in which each series must be ascending.
-        letters.cold_sort_by_key(|letter| (letter.origin, letter.first));
+        letters.sort_by_key(|letter| (letter.origin, letter.first));
         Ok(letters)
     }
 }

@@ -6,8 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sorting::ColdSort;
-
 use super::{
     DeadLetter,
     scan::{DeadLetterScan, read_newest},
@@ -186,7 +184,7 @@ impl DeadLetters {
         }
 
         let lists = by_destination.into_iter().map(|(component, mut letters)| {
-            letters.cold_sort_by_key(|letter| letter.refused_at);
+            letters.sort_by_key(|letter| letter.refused_at);
             DeadLetterStats { component, letters }
         });
         Ok(lists.collect())

@@ -5,7 +5,6 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use sorting::ColdSort;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -115,7 +114,7 @@ impl LetterSweep<'_> {
             match self.action {
                 DeadLetterAction::Remove => self.acknowledge_letters(queue, &selected, REMOVED),
                 DeadLetterAction::Replay(wake) => {
-                    selected.cold_sort_by_key(|(_, letter)| {
+                    selected.sort_by_key(|(_, letter)| {
                         (
                             letter.key.signal.as_str(),
                             letter.accepted_at,

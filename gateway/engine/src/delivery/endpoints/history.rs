@@ -14,7 +14,6 @@ use std::{
     sync::Arc,
 };
 
-use sorting::ColdSort;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::batch::QueueKey;
@@ -98,7 +97,7 @@ impl EndpointHistory {
 
         if let Some(generation) = history.last_listed.values().copied().max() {
             listed.retain(|(value, _)| value >> POSITION_BITS == generation);
-            listed.cold_sort_by_key(|(value, _)| *value);
+            listed.sort_by_key(|(value, _)| *value);
             history.list = Some(listed.into_iter().map(|(_, listed)| listed).collect());
             history.generation = generation;
         }

@@ -12,7 +12,6 @@ use std::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use sorting::ColdSort;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -136,7 +135,7 @@ impl<'a> HandoffSource<'a> {
             Some((destination, stats))
         });
         let mut queues: Vec<_> = queues.collect();
-        queues.cold_sort_by_cached_key(|(destination, stats)| {
+        queues.sort_by_cached_key(|(destination, stats)| {
             (
                 destination.clone(),
                 Reverse(QueueLocation::from_queue_name(&stats.name).depth()),
@@ -201,7 +200,7 @@ impl<'a> HandoffSource<'a> {
         let first_name =
             QueueKey::parse(name).map(|(_, key)| key.queue_name(destination, QueueLocation::First));
         let seed = xxh3_64_with_seed(first_name.as_deref().unwrap_or(name).as_bytes(), identity);
-        nodes.cold_sort_by_key(|node| xxh3_64_with_seed(node.as_bytes(), seed));
+        nodes.sort_by_key(|node| xxh3_64_with_seed(node.as_bytes(), seed));
 
         let mut last_error = TransferError::NoNode;
         for node in nodes {

@@ -5,7 +5,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use sorting::{ColdSort, CollectBTree};
 use tokio::time::Instant;
 use transport::backoff::Backoff;
 
@@ -35,13 +34,13 @@ impl StallTracker {
     /// Records the heads that precede the next record, and returns whether any is still awaited.
     pub(super) fn update(&mut self, mut heads: Vec<QueueHead>, timeout: Duration) -> bool {
         heads.retain(|head| !self.overtaken.contains(head));
-        heads.cold_sort();
+        heads.sort();
         heads.dedup();
 
         if !self.blockers.keys().eq(&heads) {
             let now = Instant::now();
             let with_time = |head| (head, self.blockers.get(&head).copied().unwrap_or(now));
-            self.blockers = heads.into_iter().map(with_time).collect_btree();
+            self.blockers = heads.into_iter().map(with_time).collect();
             if self
                 .changed_at
                 .replace(now)

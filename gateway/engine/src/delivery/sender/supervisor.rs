@@ -15,7 +15,6 @@ use std::{
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use tokio::{
     sync::Notify,
     task::{JoinError, JoinSet},
@@ -169,7 +168,7 @@ impl<'a> ConsumerSupervisor<'a> {
 
         let mut all: Vec<PairKey> = sender.queues.lock().keys().cloned().collect();
         // A fixed order makes simulations repeatable.
-        all.cold_sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
+        all.sort_by_cached_key(|(owner, key)| key.queue_name(owner, QueueLocation::First));
         self.start_consumers(all);
 
         loop {

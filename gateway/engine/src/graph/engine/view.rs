@@ -6,7 +6,6 @@ use std::{
     time::SystemTime,
 };
 
-use sorting::{ColdSort, CollectBTree};
 use syntax::{Capsule, Value};
 
 use super::Engine;
@@ -107,10 +106,7 @@ impl Engine {
             Some((node, kind))
         });
         let visible: Vec<(&GraphNode, NodeKind)> = visible.collect();
-        let ids: BTreeSet<&str> = visible
-            .iter()
-            .map(|(node, _)| &*node.planned.id)
-            .collect_btree();
+        let ids: BTreeSet<&str> = visible.iter().map(|(node, _)| &*node.planned.id).collect();
 
         let mut referrers: HashMap<&str, Vec<String>> = HashMap::new();
         let is_sibling =
@@ -125,7 +121,7 @@ impl Engine {
         }
 
         let mut edges = data_flow_edges(&visible);
-        let module_ids: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect_btree();
+        let module_ids: BTreeSet<&str> = ids.iter().map(|id| parent(id)).collect();
         let view = |(node, kind): &(&GraphNode, NodeKind)| NodeView {
             id: node.planned.id.clone(),
             kind: *kind,
@@ -159,7 +155,7 @@ impl Engine {
         };
 
         let mut views: Vec<NodeView> = visible.iter().map(view).collect();
-        views.cold_sort_by(|a, b| a.id.cmp(&b.id));
+        views.sort_by(|a, b| a.id.cmp(&b.id));
         views
     }
 }

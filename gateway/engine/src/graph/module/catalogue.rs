@@ -3,7 +3,6 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use sorting::ColdSort;
 use syntax::{Object, ast::BlockName};
 
 use super::{DeclareBlock, ModuleScope};
@@ -109,7 +108,7 @@ impl<'a> CustomComponentCatalogue<'a> {
             current = catalogue.outer;
         }
 
-        declared_names.cold_sort();
+        declared_names.sort();
         CatalogueLookup::Missing(declared_names)
     }
 }

@@ -14,7 +14,6 @@ use http::{
 };
 use http_body_util::Full;
 use hyper::body::{Body as _, Incoming};
-use sorting::ColdSort;
 use tokio::time::Instant;
 use transport::cookies::CookieJar;
 use url::Url;
@@ -361,7 +360,7 @@ impl HttpSettings {
         }
         let mut addresses = address::resolve_host(&bare_host(url)).await?;
         let prefers_ip4 = self.protocol().prefers_ip4;
-        addresses.cold_sort_by_key(|address| address.is_ipv4() != prefers_ip4);
+        addresses.sort_by_key(|address| address.is_ipv4() != prefers_ip4);
         Ok(addresses)
     }
 

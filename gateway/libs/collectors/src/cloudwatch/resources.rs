@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 
 use regex::Regex;
 use serde_json::{Value, json};
-use sorting::{ColdSort, CollectBTree};
 
 use super::{
     aws::{AwsError, RegionClient},
@@ -60,7 +59,7 @@ impl TaggedResources {
                 arn: text(&found["ResourceARN"]),
                 tags: tags
                     .map(|tag| (text(&tag["Key"]), text(&tag["Value"])))
-                    .collect_btree(),
+                    .collect(),
             }
         });
         let is_wanted = |resource: &TaggedResource| {
@@ -95,7 +94,7 @@ impl TaggedResources {
             }
         }
         by_dimensions.retain(|(_, known)| !known.is_empty());
-        by_dimensions.cold_sort_by_key(|(names, _)| std::cmp::Reverse(names.len()));
+        by_dimensions.sort_by_key(|(names, _)| std::cmp::Reverse(names.len()));
         Self { all, by_dimensions }
     }
 

@@ -1,7 +1,6 @@
 //! Node metrics, from `/_nodes/stats`.
 
 use serde_json::Value;
-use sorting::ColdSort;
 
 use super::rows::{parse_mappings, text_at, write_metrics};
 use crate::page::ExpositionWriter;
@@ -225,7 +224,7 @@ impl<'a> NodeRoles<'a> {
         if is_client && serves_http {
             roles.push("client");
         }
-        roles.cold_sort();
+        roles.sort();
         roles.dedup();
         Self(roles)
     }

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use mongodb::bson::{Bson, Document};
 use protos::prometheus::MetricKind;
-use sorting::ColdSort;
 
 use super::{fields::BsonExt, legacy, names};
 use crate::page::ExpositionWriter;
@@ -125,7 +124,7 @@ impl<'a, 'b> SampleWriter<'a, 'b> {
     }
 
     pub(super) fn write(&mut self, mut sample: FlattenedSample) {
-        sample.labels.cold_sort();
+        sample.labels.sort();
         let labels: Vec<(&str, &str)> = sample
             .labels
             .iter()

@@ -9,7 +9,6 @@ use std::{
 use protos::prometheus::MetricKind;
 use serde::Deserialize;
 use serde_json::Value;
-use sorting::ColdSort;
 use syntax::parse_duration;
 
 use crate::{
@@ -177,7 +176,7 @@ impl MetricQuery {
         let name_column = entry.fieldtoappend.to_lowercase();
         let mut labels: Vec<_> = entry.labels.iter().map(|one| one.to_lowercase()).collect();
         labels.retain(|label| *label != name_column);
-        labels.cold_sort();
+        labels.sort();
         labels.dedup();
 
         Ok(Self {
@@ -307,7 +306,7 @@ impl ValueColumn {
                     buckets.push((bound, column));
                 }
                 buckets.retain(|(bound, _)| bound.is_finite());
-                buckets.cold_sort_by(|one, other| one.0.total_cmp(&other.0));
+                buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
                 buckets.dedup_by_key(|(bound, _)| *bound);
                 MetricKind::Histogram
             }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use super::{connection::PostgresConnection, source::DataSource};
@@ -51,7 +50,7 @@ impl PostgresSession {
             let cells = result.columns.iter().zip(row);
             cells
                 .filter_map(|(column, value)| Some((column.clone(), value?)))
-                .collect_btree()
+                .collect()
         });
         Ok(rows.collect())
     }

@@ -10,7 +10,6 @@ use std::{
 };
 
 use percent_encoding::percent_decode_str;
-use sorting::CollectBTree;
 use tokio_postgres::{
     Config,
     config::{LoadBalanceHosts, SslMode, SslNegotiation, TargetSessionAttrs},
@@ -130,7 +129,7 @@ impl DataSource {
         let set = settings.iter().filter(|(_, value)| !value.is_empty());
         let settings = set
             .map(|&(name, value)| (name.to_owned(), value.to_owned()))
-            .collect_btree();
+            .collect();
         let source = Self {
             settings,
             is_isolated: false,

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use sorting::ColdSort;
-
 use crate::dial::{Dialer, Stream};
 
 use super::{
@@ -178,7 +176,7 @@ impl RedisClient {
             })
         });
         let mut masters: Vec<String> = masters.collect();
-        masters.cold_sort();
+        masters.sort();
         masters.dedup();
         Ok(masters)
     }

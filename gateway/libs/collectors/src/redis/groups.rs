@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{client::RedisClient, metrics::RedisMetrics, resp::RespError};
@@ -159,7 +158,7 @@ fn keep_largest(groups: Groups, max: usize) -> Vec<(String, (f64, f64))> {
     if groups.len() <= max {
         return groups;
     }
-    groups.cold_sort_by(|(_, a), (_, b)| b.1.total_cmp(&a.1).then(a.0.total_cmp(&b.0)));
+    groups.sort_by(|(_, a), (_, b)| b.1.total_cmp(&a.1).then(a.0.total_cmp(&b.0)));
     let others = groups.split_off(max).into_iter().map(|(_, sum)| sum);
     let others = others.fold((0.0, 0.0), |all, sum| (all.0 + sum.0, all.1 + sum.1));
     groups.push(("overflow".to_owned(), others));

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protos::prometheus::{MetricKind, exposition::Exposition};
-use sorting::{ColdSort, CollectBTree};
 
 use super::{metrics::RedisMetrics, names};
 
@@ -114,7 +113,7 @@ impl InfoReply {
                 Some((percent, *value))
             });
             let mut quantiles: Vec<(f64, f64)> = quantiles.collect();
-            quantiles.cold_sort_by(|a, b| a.0.total_cmp(&b.0));
+            quantiles.sort_by(|a, b| a.0.total_cmp(&b.0));
             metrics.summary(
                 "latency_percentiles_usec",
                 "Command latency, in microseconds.",
@@ -214,7 +213,7 @@ pub(super) fn write_field(name: &str, value: &str, with_system: bool, metrics: &
 fn parse_numbers(value: &str) -> BTreeMap<&str, f64> {
     let pairs = value.split(',').filter_map(|pair| pair.split_once('='));
     let numbers = pairs.filter_map(|(name, number)| Some((name, number.parse().ok()?)));
-    numbers.collect_btree()
+    numbers.collect()
 }
 
 /// Strips the prefix from a field about a master: `master_host`, or `master_1_host` if there are

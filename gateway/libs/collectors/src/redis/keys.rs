@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use percent_encoding::percent_decode_str;
-use sorting::CollectBTree;
 
 use super::{
     client::RedisClient,
@@ -151,7 +150,7 @@ pub(super) async fn expand_patterns(
         patterns.iter().partition(|key| key.is_pattern());
     let plain = plain.into_iter().chain(single);
     let named = plain.map(|key| (key.database, key.name.clone().into_bytes()));
-    let mut all: BTreeSet<_> = named.collect_btree();
+    let mut all: BTreeSet<_> = named.collect();
     for key in patterns {
         let mut names = BTreeSet::new();
         scan_keys(client, key, page, &mut KeyScan::Names(&mut names)).await?;

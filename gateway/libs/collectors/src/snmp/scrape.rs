@@ -9,7 +9,6 @@ use std::{
 
 use async_snmp::{EngineCache, Oid, VarBind};
 use decoders::snmp::ValueType;
-use sorting::CollectBTree;
 use tokio::time::{Instant, sleep};
 use tracing::{instrument::WithSubscriber, subscriber::NoSubscriber};
 
@@ -63,7 +62,7 @@ impl SnmpModule {
             objects: objects
                 .into_iter()
                 .map(|object| (object.oid, object.value))
-                .collect_btree(),
+                .collect(),
         })
     }
 
@@ -113,7 +112,7 @@ impl RowFilter {
             self.values.iter().any(|pattern| pattern.is_match(&text))
         });
         let rows = selected.filter_map(|object| object.oid.strip_prefix(&self.column));
-        rows.map(|row| row.arcs().to_vec()).collect_btree()
+        rows.map(|row| row.arcs().to_vec()).collect()
     }
 }
 

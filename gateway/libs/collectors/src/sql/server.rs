@@ -7,7 +7,6 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{ConnectError, QueryError, ResultSet};
@@ -114,7 +113,7 @@ impl<C: SqlConnection> DatabaseServer<C> {
         let mut connection = Ok(first);
 
         let slow = self.state(|state| std::mem::take(&mut state.slow));
-        planned_queries.cold_sort_by_key(|run_query| slow.contains(&run_query.name));
+        planned_queries.sort_by_key(|run_query| slow.contains(&run_query.name));
 
         let mut results = Vec::with_capacity(planned_queries.len());
         for PlannedQuery { part, name, query } in planned_queries {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use decoders::statsd::exporter::EventKind;
 use regex::{Captures, Regex, RegexBuilder};
-use sorting::ColdSort;
 use syntax::pattern::{expand, translate};
 
 use super::{
@@ -156,7 +155,7 @@ impl MetricMapper {
             };
             rules.push(((is_regex, vague), rule));
         }
-        rules.cold_sort_by(|(a, _), (b, _)| a.cmp(b));
+        rules.sort_by(|(a, _), (b, _)| a.cmp(b));
         Ok(Self {
             rules: rules.into_iter().map(|(_, rule)| rule).collect(),
             ttl: file.defaults.ttl,
@@ -247,7 +246,7 @@ impl MappingDefaults {
             let buckets = given.into_iter().find(|buckets| !buckets.is_empty());
             let mut buckets = buckets.unwrap_or_default().to_vec();
             buckets.retain(|bound| bound.is_finite());
-            buckets.cold_sort_by(f64::total_cmp);
+            buckets.sort_by(f64::total_cmp);
             buckets.dedup();
             return ObserverAggregation::Histogram(buckets);
         }

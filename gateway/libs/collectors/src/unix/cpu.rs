@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use sorting::ColdSort;
-
 use super::{CollectError, UnixCollector};
 use crate::{
     files::{SysfsDirectory, parse_number},
@@ -163,7 +161,7 @@ fn list_cpus(unix: &UnixCollector) -> Vec<(u32, SysfsDirectory)> {
             Some((directory.strip_name_prefix("cpu")?.parse().ok()?, directory))
         })
         .collect();
-    found.cold_sort_by_key(|(cpu, _)| *cpu);
+    found.sort_by_key(|(cpu, _)| *cpu);
     found
 }
 

@@ -6,7 +6,6 @@
 use std::{collections::BTreeMap, io, sync::LazyLock};
 
 use regex::Regex;
-use sorting::CollectBTree;
 
 use super::{
     CollectError, NameFilter, UnixCollector, block_on,
@@ -188,7 +187,7 @@ fn write_driver(page: &mut ExpositionWriter, device: &str, text: &str) {
     let fields: BTreeMap<&str, &str> = text
         .lines()
         .filter_map(|line| line.split_once(": "))
-        .collect_btree();
+        .collect();
     let mut labels = vec![("device", device)];
     labels.extend(DRIVER.map(|(key, label)| (label, fields.get(key).copied().unwrap_or_default())));
     page.info(

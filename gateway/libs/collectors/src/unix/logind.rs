@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sorting::CollectBTree;
 use zbus::OwnedObjectPath;
 
 use super::{CollectError, UnixCollector, block_on, dbus::BusClient};
@@ -47,7 +46,7 @@ async fn count_sessions(bus: &BusClient) -> Result<BTreeMap<String, Sessions>, C
         .into_iter()
         .map(|(name, _)| name)
         .chain([String::new()]);
-    let mut seats: BTreeMap<_, _> = names.map(|name| (name, Sessions::new())).collect_btree();
+    let mut seats: BTreeMap<_, _> = names.map(|name| (name, Sessions::new())).collect();
     let listed: Vec<ListedSession> = bus.call(MANAGER_PATH, MANAGER, "ListSessions").await?;
     for (_, _, _, seat, path) in listed {
         let path = path.as_str();

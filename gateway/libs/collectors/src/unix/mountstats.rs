@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sorting::CollectBTree;
-
 use super::{CollectError, UnixCollector};
 use crate::{
     files::count,
@@ -93,7 +91,7 @@ pub(super) fn collect_mountstats(
     let statistics = read("self/mountstats")?;
     let mounts = read("self/mountinfo")?;
 
-    let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect_btree();
+    let addresses: BTreeMap<_, _> = mounts.lines().filter_map(server_address).collect();
     let mut seen = BTreeSet::new();
 
     for block in statistics.split("\ndevice ") {

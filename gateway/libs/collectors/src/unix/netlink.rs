@@ -9,7 +9,6 @@ use rustix::{
         sockopt::{Timeout, set_socket_timeout},
     },
 };
-use sorting::CollectBTree;
 
 use crate::dial::LIMIT;
 
@@ -73,7 +72,7 @@ impl NetlinkSocket {
             .dump(RTM_GETLINK, IFINFOMSG_LEN)?
             .iter()
             .filter_map(link)
-            .collect_btree())
+            .collect())
     }
 
     fn send_request(&self, kind: u16, flags: u16, payload: &[u8]) -> io::Result<Messages> {

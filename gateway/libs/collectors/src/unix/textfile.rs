@@ -11,7 +11,6 @@ use protos::prometheus::{
     LabelSet, MetricKind, NAME,
     exposition::{Entry, Format, Options, Parser},
 };
-use sorting::ColdSort;
 
 use super::{CollectError, UnixCollector};
 use crate::{
@@ -88,7 +87,7 @@ fn list_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
                 .is_some_and(|extension| extension == "prom")
         })
         .collect();
-    files.cold_sort();
+    files.sort();
     Ok(files)
 }
 

@@ -1,7 +1,5 @@
 //! Converts Promtail pipeline stages.
 
-use sorting::ColdSort;
-
 use crate::{
     body::{BlockBody, quote},
     table::{
@@ -260,7 +258,7 @@ const METRIC: &[FieldMapping] = &[
 fn convert_metrics(converter: &mut Converter, metrics: &YamlNode) -> BlockBody {
     let mut body = BlockBody::default();
     let mut entries: Vec<_> = metrics.entries().iter().collect();
-    entries.cold_sort_by_key(|entry| &entry.key);
+    entries.sort_by_key(|entry| &entry.key);
     for entry in entries {
         let kind = entry.value.text_of("type").to_ascii_lowercase();
         if !matches!(kind.as_str(), "counter" | "gauge" | "histogram") {

@@ -13,7 +13,6 @@ use rdkafka::{
     Offset, TopicPartitionList,
     consumer::{CommitMode, Consumer},
 };
-use sorting::{ColdSort, CollectBTree};
 use tokio::{sync::mpsc::UnboundedSender, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -368,7 +367,7 @@ impl GroupMember {
                 }
             },
         };
-        topics.cold_sort();
+        topics.sort();
         topics.dedup();
 
         if topics.is_empty() {
@@ -530,7 +529,7 @@ impl GroupMember {
             }
             (Some(&commit) != progress.committed.as_ref()).then(|| (id.clone(), commit))
         });
-        changed.collect_btree()
+        changed.collect()
     }
 
     /// Commits the offsets that have changed. It blocks, because `rdkafka` does not report the result
@@ -773,7 +772,7 @@ fn select_without_offset(
         .iter()
         .filter(|(_, progress)| progress.next.is_none())
         .map(|(id, _)| id.clone())
-        .collect_btree()
+        .collect()
 }
 
 /// Blocks until the condition is true or the timeout has passed.

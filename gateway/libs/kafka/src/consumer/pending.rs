@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use rdkafka::{Offset, TopicPartitionList};
-use sorting::CollectBTree;
 use tokio::time::Instant;
 
 use super::{ConsumedRecord, FetchedRecords};
@@ -39,7 +38,7 @@ impl PendingBatch {
             .map(|(id, fetched)| (id.clone(), fetched.next));
         let all = records.iter().flat_map(|(_, fetched)| &fetched.records);
         let batch = Self {
-            ends: ends.collect_btree(),
+            ends: ends.collect(),
             bytes: all.map(ConsumedRecord::bytes).sum(),
             has_tenant,
             started: Instant::now(),
@@ -66,7 +65,7 @@ pub(super) fn split_by_tenants(
             .iter()
             .filter_map(|record| record.header(header))
             .cloned()
-            .collect_btree();
+            .collect();
         groups
             .entry(tenants)
             .or_default()

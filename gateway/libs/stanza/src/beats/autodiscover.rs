@@ -2,7 +2,6 @@
 
 use ottl::Compile;
 use serde_json::json;
-use sorting::ColdSort;
 
 use super::{Event, condition, fields};
 use crate::{Map, SettingError, Value};
@@ -124,7 +123,7 @@ fn set_json(operator: &mut Value, settings: Event) {
 /// Inserts the processors before the global ones: first the numbered ones, then the others.
 fn add_processors(operators: &mut [Value], processors: Event) -> Result<(), SettingError> {
     let mut added: Vec<_> = processors.into_iter().collect();
-    added.cold_sort_by_key(|(key, _)| key.parse().unwrap_or(usize::MAX));
+    added.sort_by_key(|(key, _)| key.parse().unwrap_or(usize::MAX));
     let added = added.into_iter().map(|(key, mut settings)| {
         numbered_maps_to_lists(&mut settings);
         match key.parse::<usize>() {

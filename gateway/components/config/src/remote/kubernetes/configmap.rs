@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use engine::graph::{self, ComponentContext, ComponentError};
 use k8s_openapi::api::core::v1::ConfigMap;
-use sorting::CollectBTree;
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +23,7 @@ impl HasData for ConfigMap {
     fn data(self) -> Data {
         let data = self.data.unwrap_or_default().into_iter();
         data.map(|(key, text)| (key, OptionalSecret::plain(text)))
-            .collect_btree()
+            .collect()
     }
 }
 

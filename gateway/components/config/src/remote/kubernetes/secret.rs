@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use engine::graph::{self, ComponentContext, ComponentError};
 use k8s_openapi::api::core::v1::Secret;
-use sorting::CollectBTree;
 use syntax::OptionalSecret;
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +24,7 @@ impl HasData for Secret {
         let data = self.data.unwrap_or_default().into_iter();
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         data.map(|(key, bytes)| (key, OptionalSecret::secret(text(bytes.0))))
-            .collect_btree()
+            .collect()
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use engine::graph::ComponentError;
 use http::Method;
 use serde_json::json;
-use sorting::CollectBTree;
 use syntax::Secret;
 
 use super::{Component, lease::Lease};
@@ -157,9 +156,8 @@ impl AuthMethod {
             }
             Self::Custom(custom) => {
                 let data = custom.data.iter();
-                let data: BTreeMap<_, _> = data
-                    .map(|(name, value)| (name, value.expose()))
-                    .collect_btree();
+                let data: BTreeMap<_, _> =
+                    data.map(|(name, value)| (name, value.expose())).collect();
                 (custom.path.clone(), json!(data))
             }
             Self::Kubernetes(account) => {

@@ -17,7 +17,6 @@ use kubernetes::{
     explain,
     requests::{list_events, watch_events},
 };
-use sorting::ColdSort;
 use tokio::time::{sleep, timeout};
 use transport::backoff::{Backoff, Jitter};
 
@@ -143,7 +142,7 @@ impl NamespaceEventWatch {
             let version = page.metadata.resource_version.unwrap_or_default();
             let is_new = |event: &Event| is_new(event, parse_version(&version), known);
             let mut new: Vec<Event> = page.items.into_iter().filter(is_new).collect();
-            new.cold_sort_by_key(version_of);
+            new.sort_by_key(version_of);
             last = new.iter().map(line::event_time).fold(last, u64::max);
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             // Pages are ordered by name, so the position is valid only after the last page.

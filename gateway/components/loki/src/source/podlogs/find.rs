@@ -11,7 +11,6 @@ use kubernetes::{
     watch::{Objects, join},
 };
 use protos::prometheus::LabelSet;
-use sorting::CollectBTree;
 use support::scrape::status::format_time;
 use syntax::{Object, Value};
 
@@ -59,7 +58,7 @@ impl ClusterSnapshot {
         let mut containers = Vec::new();
         let mut reports = Vec::new();
         // Sort by name.
-        let resources: BTreeMap<_, _> = self.pod_logs.iter().collect_btree();
+        let resources: BTreeMap<_, _> = self.pod_logs.iter().collect();
         for resource in resources.into_values() {
             let metadata = kube::Resource::meta(&**resource);
             if !self.selects(selector, namespace(metadata)) {
@@ -112,11 +111,11 @@ impl PodSelection<'_> {
     fn run(&self, containers: &mut Vec<DiscoveredContainer>, report: &mut ReconcileReport) {
         let mut set = LabelSet::new();
         let mut scratch = RelabelScratch::default();
-        let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect_btree();
+        let pods: BTreeMap<_, _> = self.snapshot.pods.iter().collect();
         for pod in pods.into_values() {
             let labels = pod.labels.iter();
             let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let is_wanted = self.wanted.pods.matches(&labels.collect_btree());
+            let is_wanted = self.wanted.pods.matches(&labels.collect());
             let pod_namespace = &*pod.namespace;
             if !is_wanted
                 || !self

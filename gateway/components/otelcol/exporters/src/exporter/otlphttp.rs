@@ -42,7 +42,6 @@ use otelcol_shared::{
     },
     storage::queue_import::QueueImporter,
 };
-use sorting::ColdSort;
 use support::blocks::user;
 use syntax::{ByteSize, OptionalSecret};
 use tokio_util::sync::CancellationToken;
@@ -536,7 +535,7 @@ impl HttpClientBlock {
             .iter()
             .map(|url| (url.scheme_str(), url.authority()))
             .collect();
-        hosts.cold_sort_by_key(|(scheme, host)| (*scheme, host.map(|host| host.as_str())));
+        hosts.sort_by_key(|(scheme, host)| (*scheme, host.map(|host| host.as_str())));
         hosts.dedup();
         let bound = |limit: u64| if limit == 0 { u64::MAX } else { limit };
         let share = (bound(self.max_idle_conns) / hosts.len() as u64).max(1);

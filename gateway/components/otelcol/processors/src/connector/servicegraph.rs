@@ -29,7 +29,6 @@ use connectors::{
 };
 use engine::graph::ComponentContext;
 use otelcol_shared::{DebugMetrics, OutputBlock};
-use sorting::ColdSort;
 use support::ArgumentError;
 
 use super::aggregation::{self, AggregationArguments};
@@ -146,7 +145,7 @@ impl AggregationArguments for Arguments {
 
     fn settings(&self, ctx: &ComponentContext) -> ServiceGraphSettings {
         let mut bounds = self.latency_histogram_buckets.clone();
-        bounds.cold_sort();
+        bounds.sort();
         bounds.dedup();
         ServiceGraphSettings {
             dimensions: self.dimensions.clone(),

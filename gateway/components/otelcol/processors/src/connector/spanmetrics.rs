@@ -36,7 +36,6 @@ use connectors::{
 use engine::graph::ComponentContext;
 use otelcol_shared::{DebugMetrics, OutputBlock};
 use protos::otlp::metrics::v1::AggregationTemporality;
-use sorting::ColdSort;
 use support::ArgumentError;
 
 use super::aggregation::{self, AggregationArguments};
@@ -216,7 +215,7 @@ impl HistogramBlock {
             _ if self.disable => return None,
             (Some(explicit), _) => {
                 let mut bounds = explicit.buckets.clone();
-                bounds.cold_sort();
+                bounds.sort();
                 bounds.dedup();
                 let unit = self.unit.build();
                 BucketLayout::Explicit(

@@ -43,7 +43,6 @@ use otelcol_shared::{
     s3::{ArchiveArguments, S3Archive},
 };
 use protos::Signal;
-use sorting::ColdSort;
 use support::{
     ArgumentError,
     positions::{PositionStore, TargetPosition},
@@ -280,7 +279,7 @@ fn skip_replayed(mut keys: Vec<String>, last: u64) -> (Vec<String>, u64) {
             .position(|key| xxh3_64_with_seed(key.as_bytes(), seed) == last)
     };
     let seed = if find_last(&keys, NAME_ORDER_SEED).is_some() {
-        keys.cold_sort();
+        keys.sort();
         NAME_ORDER_SEED
     } else {
         TIME_ORDER_SEED

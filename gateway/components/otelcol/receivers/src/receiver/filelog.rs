@@ -49,7 +49,6 @@ use otelcol_shared::{
 use owner::FileAttributes;
 use protos::Signal;
 use records::PendingRecords;
-use sorting::CollectBTree;
 use stanza::{AttributeTemplates as Attributes, ConfigError, OperatorPipeline, SplitConfig};
 use support::{
     ArgumentError, clock,
@@ -479,7 +478,7 @@ impl graph::Component for Component {
                     let found = found?.into_iter();
                     let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
                     let found = found.chain(rotated_away.iter().cloned());
-                    let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect_btree();
+                    let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
                     let found: Vec<String> = found.into_iter().collect();
                     let found = match &order {
                         Some(order) => order.choose(found),

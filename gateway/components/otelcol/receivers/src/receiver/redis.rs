@@ -25,7 +25,6 @@ use engine::{
 };
 use http::Uri;
 use otelcol_shared::blocks::ClientTlsBlock;
-use sorting::CollectBTree;
 use support::{ArgumentError, clock, sharding::ClusteringBlock};
 use syntax::Secret;
 use tokio::net::UnixStream;
@@ -152,7 +151,7 @@ fn record_info(info: &str, run: &mut ServerRun, resource: &mut ScrapedResource) 
     let fields: BTreeMap<&str, &str> = info
         .lines()
         .filter_map(|line| line.split_once(':'))
-        .collect_btree();
+        .collect();
     let text = |key: &str| fields.get(key).copied().unwrap_or("unknown");
     if let Ok(uptime) = text("uptime_in_seconds").parse::<u64>() {
         if run.id != text("run_id") || uptime < run.uptime {

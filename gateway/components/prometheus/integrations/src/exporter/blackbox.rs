@@ -46,7 +46,6 @@ use engine::{
 };
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
-use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
 
@@ -231,7 +230,7 @@ impl Arguments {
                 .iter()
                 .filter(|(name, _)| !matches!(*name, "name" | "address" | "__address__" | "module"))
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect_btree(),
+                .collect(),
         });
         probed.collect()
     }

@@ -45,7 +45,6 @@ use engine::{
 };
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
-use sorting::{ColdSort, CollectBTree};
 use support::{ArgumentError, blocks::http_client::HttpClient};
 use tokio::time::Instant;
 
@@ -187,7 +186,7 @@ impl Arguments {
         let enabled = named(&self.enabled_metrics);
         let disabled = named(&self.disabled_metrics);
         if !enabled.is_empty() {
-            return enabled.into_iter().collect_btree();
+            return enabled.into_iter().collect();
         }
         let disabled = if self.disabled_metrics.is_empty() {
             NOT_BY_DEFAULT.to_vec()
@@ -197,7 +196,7 @@ impl Arguments {
         KINDS
             .into_iter()
             .filter(|kind| !disabled.contains(kind))
-            .collect_btree()
+            .collect()
     }
 }
 
@@ -434,7 +433,7 @@ impl CadvisorSource {
         let mut labels: Vec<_> = wanted
             .map(|(name, value)| (label_name("container_label_", name), value.clone()))
             .collect();
-        labels.cold_sort();
+        labels.sort();
         // Two names can be equal after sanitizing.
         labels.dedup_by(|a, b| a.0 == b.0);
         labels

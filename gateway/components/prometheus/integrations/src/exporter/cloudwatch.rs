@@ -53,7 +53,6 @@ use engine::{
 use parking_lot::Mutex;
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
-use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning, response_memory};
 
 use super::MetricsSource;
@@ -434,10 +433,7 @@ impl MetricsSource for CloudWatchSource {
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let jobs = arguments.jobs()?;
-        let roles: BTreeSet<_> = jobs
-            .iter()
-            .flat_map(|job| job.roles.clone())
-            .collect_btree();
+        let roles: BTreeSet<_> = jobs.iter().flat_map(|job| job.roles.clone()).collect();
         let endpoints = client::AwsEndpoints {
             sts_region: arguments.sts_region,
             is_fips: !arguments.fips_disabled,

@@ -36,7 +36,6 @@ use parking_lot::Mutex;
 use project::MonitoredProject;
 use protos::prometheus::exposition::Exposition;
 use series::MetricsByType;
-use sorting::ColdSort;
 use support::{ArgumentError, clock, response_memory};
 
 use super::MetricsSource;
@@ -123,7 +122,7 @@ impl MetricsSource for GcpSource {
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let mut ids = arguments.project_ids.clone();
-        ids.cold_sort();
+        ids.sort();
         ids.dedup();
         Ok(Self {
             arguments,

@@ -37,7 +37,6 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
-use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
@@ -213,9 +212,9 @@ impl Arguments {
                 .collect()
         };
         let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
-            default_collectors().collect_btree()
+            default_collectors().collect()
         } else {
-            all(&self.set_collectors).into_iter().collect_btree()
+            all(&self.set_collectors).into_iter().collect()
         };
         for name in all(&self.disable_collectors) {
             chosen.remove(name);

@@ -47,7 +47,6 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
-use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
@@ -155,7 +154,7 @@ impl Arguments {
 
     fn collectors(&self) -> Result<BTreeSet<&'static str>, ArgumentError> {
         if self.enabled_collectors.is_empty() {
-            return Ok(default_collectors().collect_btree());
+            return Ok(default_collectors().collect());
         }
         let known = |name: &String| {
             collector(name).ok_or_else(|| {
@@ -232,7 +231,7 @@ impl Arguments {
 pub fn default_collector(source: DataSource, excluded_databases: &[String]) -> PostgresCollector {
     PostgresCollector::new(PostgresOptions {
         sources: vec![source],
-        collectors: default_collectors().collect_btree(),
+        collectors: default_collectors().collect(),
         defaults: true,
         settings: true,
         excluded_databases: excluded_databases.to_vec(),

@@ -57,7 +57,6 @@ use engine::{
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
-use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
 
@@ -257,7 +256,7 @@ impl Arguments {
                 auth: of("auth"),
                 labels: others
                     .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                    .collect_btree(),
+                    .collect(),
                 module: of("module"),
                 snmp_context: of("snmp_context"),
                 walk_params: of("walk_params"),

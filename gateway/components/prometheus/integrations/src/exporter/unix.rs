@@ -33,7 +33,6 @@ use engine::{
 };
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
-use sorting::CollectBTree;
 use support::{ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig};
 
 use super::{MetricsSource, dial::build_dialer};
@@ -664,7 +663,7 @@ impl Arguments {
     /// Applies `set_collectors`, `enable_collectors` and `disable_collectors` to the defaults.
     fn collectors(&self) -> Result<BTreeSet<&'static str>, ArgumentError> {
         let mut chosen: BTreeSet<&'static str> = if self.set_collectors.is_empty() {
-            default_collectors().collect_btree()
+            default_collectors().collect()
         } else {
             resolve_collectors("set_collectors", &self.set_collectors)?
         };

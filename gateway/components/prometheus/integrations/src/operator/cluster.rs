@@ -26,7 +26,6 @@ use kubernetes::{
         WatchStatus, WatchedObjects,
     },
 };
-use sorting::CollectBTree;
 use tokio::task::JoinSet;
 
 use super::job::ObjectSelector;
@@ -200,7 +199,7 @@ impl ClusterWatches {
                 [] => vec![EVERYWHERE],
                 names => names.iter().map(String::as_str).collect(),
             });
-            names.collect_btree()
+            names.collect()
         };
 
         self.pods

@@ -15,7 +15,6 @@ use kubernetes::{
 };
 use parking_lot::Mutex;
 use prometheus_pipeline::scrape::{JobContext, ReloadState, follow_plans};
-use sorting::CollectBTree;
 use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
     scrape::{schedule::Plan, status::TargetStatuses},
@@ -237,7 +236,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         let namespaces = &M::common(arguments).namespaces;
         let namespaces: BTreeSet<&str> = match namespaces.as_slice() {
             [] => [""].into(),
-            names => names.iter().map(String::as_str).collect_btree(),
+            names => names.iter().map(String::as_str).collect(),
         };
         self.resources.want(&self.watch_context, &namespaces);
         let resources = self.resources.objects();

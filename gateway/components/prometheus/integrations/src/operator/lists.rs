@@ -7,7 +7,6 @@ use discovery::{TargetSink, TargetSource, consul, dns, ec2, file, http, kubernet
 use engine::{batch::MemoryBudget, discovery::Target};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use sorting::ColdSort;
 use support::response_memory;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -138,7 +137,7 @@ impl DiscoverySink {
 
 impl TargetSink for DiscoverySink {
     fn update(&self, mut targets: Vec<Target>, problem: Option<String>) {
-        targets.cold_sort();
+        targets.sort();
         self.set(Some(targets), problem);
     }
 

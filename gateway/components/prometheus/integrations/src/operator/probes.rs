@@ -24,7 +24,6 @@ use engine::{graph::ComponentError, relabel::RuleSettings};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kubernetes::RelabelConfig;
 use serde::Deserialize;
-use sorting::CollectBTree;
 
 use super::{
     arguments::{Arguments, FixedRoleArguments},
@@ -138,7 +137,7 @@ impl ProbeSpec {
         }
         let params = self.params.iter();
         let params = params.map(|param| (param.name.clone(), param.values.clone()));
-        scrape.params = params.collect_btree();
+        scrape.params = params.collect();
         if !self.module.is_empty() {
             let module = vec![self.module.clone()];
             scrape.params.insert("module".to_owned(), module);

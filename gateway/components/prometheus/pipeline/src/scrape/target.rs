@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use engine::{discovery::Target, graph::ComponentError};
-use sorting::CollectBTree;
 use support::{
     duration,
     scrape::target::{
@@ -80,7 +79,7 @@ pub fn resolve_one(
     let mut labels: BTreeMap<&str, &str> = target
         .iter()
         .filter(|(name, value)| !name.starts_with("__") && !value.is_empty())
-        .collect_btree();
+        .collect();
     if let Some(job) = job {
         labels.entry("job").or_insert(job);
     }
@@ -91,7 +90,7 @@ pub fn resolve_one(
     let query = build_query(arguments.params.clone(), target);
     let url = build_url(scheme, address, &format!("{path}{query}"))?;
 
-    let mut discovered: BTreeMap<&str, &str> = target.iter().collect_btree();
+    let mut discovered: BTreeMap<&str, &str> = target.iter().collect();
     discovered.extend(labels.iter());
     discovered.insert("__scheme__", scheme);
     discovered.insert("__metrics_path__", path);

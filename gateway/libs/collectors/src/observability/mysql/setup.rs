@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use sorting::CollectBTree;
-
 use super::{
     super::{DatabaseCollector, EventSender, SqlRowReader},
     MetricState, Server, quote_string,
@@ -31,7 +29,7 @@ impl DatabaseCollector for SetupConsumers<'_> {
             let mut fields = SqlRowReader::new(row);
             (fields.text(), fields.flag())
         });
-        *self.seen.consumers.lock() = consumers.collect_btree();
+        *self.seen.consumers.lock() = consumers.collect();
         Ok(())
     }
 }

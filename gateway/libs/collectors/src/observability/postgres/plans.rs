@@ -6,7 +6,6 @@ use std::{
 };
 
 use serde_json::Value;
-use sorting::CollectBTree;
 
 use super::{
     super::{
@@ -86,7 +85,7 @@ impl<'o> ExplainPlanCollector<'o> {
             rows.rows.iter().map(|row| read_call_count(row)).collect();
         self.explained_calls
             .retain(|key, _| call_counts.contains_key(key));
-        let keys: BTreeSet<String> = call_counts.keys().map(throttle_key).collect_btree();
+        let keys: BTreeSet<String> = call_counts.keys().map(throttle_key).collect();
         self.throttle.keep(|key| keys.contains(key));
         for (key, calls) in call_counts {
             let explained_calls = self.explained_calls.entry(key.clone()).or_insert(Some(0));
@@ -103,7 +102,7 @@ impl<'o> ExplainPlanCollector<'o> {
     /// Fetches the texts of statements.
     async fn statement_queries(&self, keys: &[Key]) -> Result<BTreeMap<Key, String>, ObserveError> {
         let numbers = keys.iter().map(|(_, number)| number.as_str());
-        let numbers: BTreeSet<&str> = numbers.collect_btree();
+        let numbers: BTreeSet<&str> = numbers.collect();
         let query = format!(
             "SELECT d.datname, s.queryid, s.query FROM pg_stat_statements s JOIN pg_database d ON d.oid = s.dbid \
              WHERE s.queryid IN ({}) AND s.query IS NOT NULL",
@@ -115,7 +114,7 @@ impl<'o> ExplainPlanCollector<'o> {
             ((fields.text(), fields.text()), fields.text())
         });
         let texts = texts.filter(|(key, _)| keys.contains(key));
-        Ok(texts.collect_btree())
+        Ok(texts.collect())
     }
 
     /// Explains the statements of one database.

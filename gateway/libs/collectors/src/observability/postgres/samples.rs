@@ -6,8 +6,6 @@ use std::{
     time::Duration,
 };
 
-use sorting::ColdSort;
-
 use super::{
     super::{
         DatabaseCollector, EventSender, LogLine, SqlRowReader,
@@ -221,7 +219,7 @@ impl SessionRow {
             blockers: {
                 let all = fields.next().unwrap_or_default().split(' ');
                 let mut all: Vec<i64> = all.filter_map(|pid| pid.parse().ok()).collect();
-                all.cold_sort();
+                all.sort();
                 all.dedup();
                 all
             },

@@ -7,7 +7,6 @@ use std::{
 };
 
 use serde_json::Value;
-use sorting::CollectBTree;
 
 use super::{
     super::{
@@ -76,7 +75,7 @@ impl<'o> SchemaCollector<'o> {
             .rows
             .iter()
             .map(|row| read_table_name(&mut SqlRowReader::new(row)))
-            .collect_btree();
+            .collect();
         let detected = table_names.iter().map(|table_name| LogLine {
             op: "table_detection",
             time: None,

@@ -14,8 +14,6 @@
 //! | `~`, `...` | Optional whitespace; any text. |
 //! | `{{`, `}}`, `\t` | Literal braces; a tab. |
 
-use sorting::ColdSort;
-
 /// Kinds of values: the name in a template, the grok pattern, and the type suffix.
 const KINDS: [(&str, &str, &str); 11] = [
     ("", "NOTSPACE", ""),
@@ -76,7 +74,7 @@ pub(super) fn compile(source: &str) -> Vec<(String, String)> {
         if name.starts_with('$') {
             abbreviations.push((name, template));
             // Longest first, so that `$src` does not replace the start of `$src_user`.
-            abbreviations.cold_sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
+            abbreviations.sort_by_key(|(name, _)| std::cmp::Reverse(name.len()));
         } else if let Some(name) = name.strip_suffix(" (tab-separated)") {
             patterns.push((
                 name.to_owned(),

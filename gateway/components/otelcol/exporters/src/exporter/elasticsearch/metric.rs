@@ -11,7 +11,6 @@ use protos::{
     },
 };
 use serde_json::{Value as Json, json};
-use sorting::ColdSort;
 use xxhash_rust::xxh64::xxh64;
 
 use super::document;
@@ -123,7 +122,7 @@ impl MetricField {
             ));
         }
 
-        buckets.cold_sort_by(|a, b| a.0.total_cmp(&b.0));
+        buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         let (values, counts): (Vec<f64>, Vec<u64>) = buckets
             .chunk_by(|a, b| a.0 == b.0)
             .map(|equal| {

@@ -3,7 +3,6 @@
 use std::{fs, io, path::Path};
 
 use jiff::{SignedDuration, Timestamp, civil::DateTime, tz::TimeZone};
-use sorting::ColdSort;
 
 use super::writer::directory_of;
 
@@ -72,7 +71,7 @@ impl RotationBlock {
             let backup = entry?.path();
             backups.extend(time_of(&backup).map(|time| (time, backup)));
         }
-        backups.cold_sort();
+        backups.sort();
 
         // The name must be new and sort last, even if the clock has gone back.
         let time = backups.last().map_or(now, |(newest, _)| {

@@ -2,7 +2,6 @@
 
 use engine::{delivery::DeliveryVerdict, net::client::BackendResponse};
 use serde_json::Value as Json;
-use sorting::ColdSort;
 
 use super::line::push_name;
 use crate::{
@@ -86,7 +85,7 @@ impl LineRejection {
         let dropped = self.count_dropped().unwrap_or_default();
         let (mut suspects, mut others): (Vec<_>, Vec<_>) = if self.is_about_age() {
             let mut times: Vec<u64> = lines.iter().map(parse_time).collect();
-            times.cold_sort();
+            times.sort();
             let oldest_retained = times.get(dropped).copied().unwrap_or_default();
             lines
                 .into_iter()

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, net::Ipv6Addr, time::Duration};
 
 use engine::{discovery::join_host_port, graph::ComponentError};
 use kubernetes::ClusterService;
-use sorting::CollectBTree;
 use support::ArgumentError;
 use tokio::{
     net::lookup_host,
@@ -130,7 +129,7 @@ impl ResolverBlock {
                 dns: None,
                 kubernetes: None,
                 ..
-            } => Some(list.hostnames.iter().cloned().collect_btree()),
+            } => Some(list.hostnames.iter().cloned().collect()),
             _ => None,
         }
     }
@@ -202,7 +201,7 @@ impl DnsResolver {
         let port = &self.port;
         Ok(addresses
             .map(|address| join_host_port(&address.ip().to_string(), port))
-            .collect_btree())
+            .collect())
     }
 }
 
@@ -215,7 +214,7 @@ impl KubernetesResolver {
                 ports.iter().map(backend).collect()
             }
         };
-        hosts.iter().flat_map(of_host).collect_btree()
+        hosts.iter().flat_map(of_host).collect()
     }
 }
 

@@ -10,7 +10,6 @@ use protos::otlp::{
     },
 };
 use serde_json::{Value as Json, json};
-use sorting::CollectBTree;
 
 use crate::{
     item::ItemContext,
@@ -91,7 +90,7 @@ fn resource_fields(context: &ItemContext<'_>) -> JsonMap {
 
 /// Renames `a` to `a.value` if `a.b` exists, because a field cannot be both a value and an object.
 fn without_conflicts(attributes: &JsonMap) -> JsonMap {
-    let keys: BTreeSet<String> = attributes.keys().cloned().collect_btree();
+    let keys: BTreeSet<String> = attributes.keys().cloned().collect();
     let rename = |(key, value): (&String, &Json)| {
         if let Json::Object(members) = value {
             return (key.clone(), Json::Object(without_conflicts(members)));

@@ -9,7 +9,6 @@ use protos::{
         messages::{self, client},
     },
 };
-use sorting::ColdSort;
 
 use super::store::{FamilyType, SeriesPoint};
 
@@ -46,7 +45,7 @@ pub(super) fn encode_metric(
                     value: it.value,
                 })
                 .collect();
-            quantile.cold_sort_by(|a, b| a.quantile.total_cmp(&b.quantile));
+            quantile.sort_by(|a, b| a.quantile.total_cmp(&b.quantile));
             quantile.dedup_by_key(|it| it.quantile);
             metric.summary = Some(client::Summary {
                 sample_count: point.count,
@@ -74,7 +73,7 @@ fn convert_classic(encoded: &[u8]) -> Result<client::Histogram, DecodeError> {
     let point = otlp::HistogramDataPoint::decode(encoded)?;
     let counts = point.explicit_bounds.into_iter().zip(point.bucket_counts);
     let mut counts: Vec<_> = counts.filter(|(bound, _)| *bound < f64::INFINITY).collect();
-    counts.cold_sort_by(|a, b| a.0.total_cmp(&b.0));
+    counts.sort_by(|a, b| a.0.total_cmp(&b.0));
     let new = |upper_bound, cumulative_count| client::Bucket {
         upper_bound,
         cumulative_count,

@@ -10,7 +10,6 @@ use protos::{
     prometheus::{from_otlp::native_histogram, messages::client},
     resources,
 };
-use sorting::{ColdSort, CollectBTree};
 use support::ArgumentError;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
@@ -167,7 +166,7 @@ impl TranslationSettings {
             .filter(|point| Some(point.kind()) == kind)
             .collect();
         // Some clients send the newest point first.
-        points.cold_sort_by_cached_key(|point| point.time_unix_nano());
+        points.sort_by_cached_key(|point| point.time_unix_nano());
 
         for point in points {
             let delta = is_delta.then(|| xxh3_64_with_seed(point.bytes(), source));
@@ -266,7 +265,7 @@ impl TranslationSettings {
     ) -> Result<LabelMap, DropReason> {
         let by_key: BTreeMap<_, _> = attributes
             .map(|attribute| (attribute.key, attribute.value))
-            .collect_btree();
+            .collect();
         let mut labels = LabelMap::new();
         for (key, value) in by_key {
             let name = self

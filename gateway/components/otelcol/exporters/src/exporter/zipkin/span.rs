@@ -7,7 +7,6 @@ use protos::{
     write,
 };
 use serde_json::{Value as Json, json};
-use sorting::CollectBTree;
 
 use crate::{
     item::ItemContext,
@@ -198,7 +197,7 @@ fn span_tags(span: &Span, context: &ItemContext<'_>) -> Tags {
         .chain(&own);
     let mut tags: Tags = attributes
         .map(|(key, value)| (key.clone(), to_text(value).into_owned()))
-        .collect_btree();
+        .collect();
     // Zipkin shows a span as failed if it has this tag with any value.
     tags.remove("error");
 

@@ -7,7 +7,6 @@ use std::{
 
 use kubernetes::watch::join;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use sorting::CollectBTree;
 use tokio::sync::watch;
 
 use super::{
@@ -84,7 +83,7 @@ impl ObjectCache {
     /// Marks these kinds as waiting for their initial list.
     pub(super) fn expect(&self, kinds: impl Iterator<Item = ObjectKind>) {
         self.status.send_modify(|status| {
-            status.expected = kinds.collect_btree();
+            status.expected = kinds.collect();
             status.problem = None;
         });
     }

@@ -15,7 +15,6 @@ use protos::otlp::{
     metrics::v1::{Metric, metric::Data},
 };
 use regex::Regex;
-use sorting::CollectBTree;
 use support::ArgumentError;
 
 use super::operation::{
@@ -259,7 +258,7 @@ impl TransformRule {
                 .into_iter()
                 .flatten()
                 .map(|pair| pair.key.clone())
-                .collect_btree();
+                .collect();
             let shape = (
                 metric.data.as_ref().map(discriminant),
                 semantics,

@@ -7,7 +7,6 @@ use engine::relabel::search;
 use otelcol_shared::statements::{ErrorMode, join_errors, locate_errors, pattern};
 use ottl::{ConditionFilter, ContextLevel};
 use protos::Signal;
-use sorting::ColdSort;
 use support::{ArgumentError, rate_limited_log::RateLimitedLog};
 use syntax::decode::Invalid;
 
@@ -512,7 +511,7 @@ impl CompositeBlock {
     ) -> Result<policies::CompositeSampler, ComponentError> {
         let rank = |name: &String| self.policy_order.iter().position(|other| other == name);
         let mut ordered: Vec<&CompositePolicy> = self.policies.iter().collect();
-        ordered.cold_sort_by_key(|part| rank(&part.rule.name).unwrap_or(usize::MAX));
+        ordered.sort_by_key(|part| rank(&part.rule.name).unwrap_or(usize::MAX));
         let part = |part: &CompositePolicy| -> Result<AllocatedPolicy, ComponentError> {
             let policy = match part.rule.kind {
                 PolicyKind::And => part.rule.block(&part.and)?.build(conditions)?,

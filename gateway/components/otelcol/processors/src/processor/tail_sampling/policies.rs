@@ -8,7 +8,6 @@ mod thresholds;
 use std::{sync::LazyLock, time::Duration};
 
 use engine::trace_tracker::TraceId;
-use sorting::ColdSort;
 use tokio::time::Instant;
 
 use super::{conditions::ConditionBits, lead_span::LeadSpan};
@@ -296,7 +295,7 @@ impl SamplingPolicies {
         };
         let mut list: Vec<NamedPolicy> = policies.into_iter().map(named).collect();
         // The sort is stable, so the configured order is otherwise kept.
-        list.cold_sort_by_key(|named| !matches!(named.policy, SamplingPolicy::Drop(_)));
+        list.sort_by_key(|named| !matches!(named.policy, SamplingPolicy::Drop(_)));
         Self {
             list,
             first_match,

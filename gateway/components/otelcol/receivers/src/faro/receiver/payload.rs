@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error};
 use serde_json::{Value as Json, value::RawValue};
-use sorting::CollectBTree;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A request. Items are parsed one at a time to limit memory use.
@@ -286,7 +285,7 @@ impl OrderedPairs {
             .pairs
             .iter()
             .map(|(name, value)| (name, value))
-            .collect_btree();
+            .collect();
         serde_json::to_string(&sorted).unwrap_or_default()
     }
 }

@@ -10,7 +10,6 @@ use engine::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sorting::CollectBTree;
 use support::blocks::http_client::{self, HttpClient, HttpClientArguments};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -232,7 +231,7 @@ impl LogsClient {
                 .named
                 .iter()
                 .flat_map(|named| LogSelection::of_group(&named.group_name, &named.streams, false))
-                .collect_btree());
+                .collect());
         }
 
         let search = groups.autodiscover.clone().unwrap_or_default();
@@ -262,7 +261,7 @@ impl LogsClient {
         Ok(found
             .iter()
             .flat_map(|group| LogSelection::of_group(&group.log_group_name, &streams, true))
-            .collect_btree())
+            .collect())
     }
 
     pub(super) async fn events(

@@ -15,7 +15,6 @@ use otelcol_shared::{
 };
 use protos::{Budget, Signal};
 use serde::Deserialize;
-use sorting::ColdSort;
 use tokio::time::timeout;
 
 /// The maximum size of an object, compressed or not. An object is decoded as a whole.
@@ -103,7 +102,7 @@ pub(super) async fn list_keys(
             .map_err(|error| retryable(format!("invalid object listing: {error}")))?;
         objects.extend(page.contents);
         if !page.is_truncated {
-            objects.cold_sort_by_cached_key(ListedObject::replay_order);
+            objects.sort_by_cached_key(ListedObject::replay_order);
             return Ok(objects.into_iter().map(|object| object.key).collect());
         }
         if page.next_continuation_token.is_none() || page.next_continuation_token == token {

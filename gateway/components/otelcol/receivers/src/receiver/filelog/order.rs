@@ -6,7 +6,6 @@ use engine::relabel::search;
 use jiff::tz::TimeZone;
 use ottl::TimeFormat;
 use regex::Regex;
-use sorting::ColdSort;
 use support::ArgumentError;
 use syntax::pattern::group_name;
 
@@ -186,7 +185,7 @@ impl FileOrder {
         let mut chosen = Vec::new();
         for mut group in groups.into_values() {
             for (at, (_, ascending)) in self.sorts.iter().enumerate() {
-                group.cold_sort_by(|(one, _), (other, _)| {
+                group.sort_by(|(one, _), (other, _)| {
                     let order = one[at].partial_cmp(&other[at]).unwrap_or(Ordering::Equal);
                     if *ascending { order } else { order.reverse() }
                 });

@@ -8,7 +8,6 @@ use std::{
 
 use collectors::mounts::{MountInfo, PendingMounts, Size, StatError, mounts};
 use engine::{graph::ErrorContext, relabel::PatternError};
-use sorting::CollectBTree;
 
 use super::{
     ReadSubsystem,
@@ -102,7 +101,7 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
         let visible: BTreeMap<_, _> = all
             .into_iter()
             .map(|mount| (mount.point.clone(), mount))
-            .collect_btree();
+            .collect();
         let selected = visible.into_values().filter(|mount| {
             (includes_virtual || physical.contains(mount.kind.as_str()))
                 && devices.keeps(&mount.device)

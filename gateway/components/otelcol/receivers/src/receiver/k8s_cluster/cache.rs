@@ -10,7 +10,6 @@ use engine::graph::ComponentError;
 use futures::StreamExt;
 use http::StatusCode;
 use kube::{Client, runtime::watcher::DefaultBackoff};
-use sorting::CollectBTree;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -79,7 +78,7 @@ impl ClusterCache {
     ) -> Self {
         let mut kinds = Vec::new();
         let mut tasks = JoinSet::new();
-        let mut namespaces: BTreeSet<&str> = namespaces.iter().map(String::as_str).collect_btree();
+        let mut namespaces: BTreeSet<&str> = namespaces.iter().map(String::as_str).collect();
         let mut watched = NAMESPACED_KINDS.to_vec();
         if namespaces.is_empty() {
             namespaces.insert("");

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
-use sorting::CollectBTree;
 
 use crate::polling::{
     catalog::{MetricCatalog, MetricDefinition, MetricKind},
@@ -39,7 +38,7 @@ impl NodeMetrics {
                         name.clone(),
                     )
                 })
-                .collect_btree()
+                .collect()
         };
         Self {
             conditions: by_metric("condition", conditions),

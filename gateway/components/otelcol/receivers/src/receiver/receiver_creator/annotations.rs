@@ -8,7 +8,6 @@ use std::{
 use convert::AnnotatedReceiver;
 use kube::{ResourceExt, core::DynamicObject};
 use serde_json::Value;
-use sorting::CollectBTree;
 
 use super::Arguments;
 use crate::polling::{json::JsonFields, kubernetes::container_id};
@@ -126,7 +125,7 @@ impl AnnotatedContainer<'_> {
             .map(|(key, value)| (format!("pod.labels[\"{key}\"]"), value.clone()));
         labels
             .chain(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())))
-            .collect_btree()
+            .collect()
     }
 
     fn logs(&self) -> Option<ReceiverRequest> {

@@ -9,7 +9,6 @@ use convert::AnnotatedReceiver;
 use engine::graph::{ComponentError, ErrorContext};
 use kube::{ResourceExt, core::DynamicObject};
 use serde_json::{Value, json};
-use sorting::CollectBTree;
 use stanza::{ExpressionError, VariableExpression};
 use syntax::Secret;
 
@@ -248,7 +247,7 @@ fn default_attributes(endpoint: &Value) -> BTreeMap<String, String> {
     pointers
         .into_iter()
         .map(|(name, pointer)| (name.to_owned(), endpoint.text(pointer).to_owned()))
-        .collect_btree()
+        .collect()
 }
 
 fn compile_expression(source: &str) -> Result<VariableExpression, ExpressionError> {

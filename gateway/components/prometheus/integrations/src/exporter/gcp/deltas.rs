@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use sorting::CollectBTree;
-
 use super::series::{MetricsByType, PointValue, SeriesKey, SeriesPoints};
 
 /// The sample period of most metrics.
@@ -49,7 +47,7 @@ impl DeltaTotals {
                 let samples = totals
                     .iter_mut()
                     .map(|(key, series)| (key.clone(), series.sample(now)));
-                metric.series = samples.collect_btree();
+                metric.series = samples.collect();
             }
             !totals.is_empty()
         });

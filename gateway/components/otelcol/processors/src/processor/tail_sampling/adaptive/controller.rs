@@ -12,7 +12,6 @@ use std::sync::Arc;
 use hashbrown::DefaultHashBuilder;
 use indexmap::IndexMap;
 use protos::StateCharge;
-use sorting::ColdSort;
 
 use super::{
     policy::{AdaptivePolicy, SamplingKey},
@@ -301,7 +300,7 @@ impl BudgetController {
             .values()
             .map(|key| (key.label.as_str(), key.rate.per_second()))
             .collect();
-        rates.cold_sort_by(|left, right| right.1.total_cmp(&left.1));
+        rates.sort_by(|left, right| right.1.total_cmp(&left.1));
         rates
     }
 
@@ -356,7 +355,7 @@ fn find_level(mut rates: Vec<(f64, f64)>, mut target: f64) -> f64 {
         return 0.0;
     }
 
-    rates.cold_sort_by(|left, right| left.0.total_cmp(&right.0));
+    rates.sort_by(|left, right| left.0.total_cmp(&right.0));
     let mut remaining_weight: f64 = rates.iter().map(|(_, weight)| weight).sum();
     for (rate, weight) in rates {
         if rate * remaining_weight > target {

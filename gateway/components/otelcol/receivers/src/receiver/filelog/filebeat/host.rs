@@ -9,7 +9,6 @@ use std::{
 
 use otelcol_shared::host_env::{HostEnvironment, OsRelease};
 use serde_json::{Value, json};
-use sorting::CollectBTree;
 use uuid::{Builder, Uuid};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -109,7 +108,7 @@ fn ip_addresses() -> BTreeSet<IpAddr> {
         .map(|number| IpAddr::V6(Ipv6Addr::from(number)))
         .chain(interfaces.iter().map(if_addrs::Interface::ip))
         .filter(|address| !address.is_loopback())
-        .collect_btree()
+        .collect()
 }
 
 fn mac_addresses() -> BTreeSet<String> {
@@ -121,5 +120,5 @@ fn mac_addresses() -> BTreeSet<String> {
         .filter_map(|interface| fs::read_to_string(interface.path().join("address")).ok())
         .map(|address| address.trim().to_uppercase().replace(':', "-"))
         .filter(|address| !address.trim_matches(['0', '-']).is_empty())
-        .collect_btree()
+        .collect()
 }

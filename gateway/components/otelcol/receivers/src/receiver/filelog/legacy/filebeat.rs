@@ -7,7 +7,6 @@
 use std::{collections::HashMap, io, path::Path};
 
 use serde_json::{Deserializer, Value};
-use sorting::ColdSort;
 
 use super::{FileIdentity, LegacyPositions, rotated::FileKey};
 
@@ -67,9 +66,7 @@ fn read_array(path: &Path, positions: &mut LegacyPositions) -> io::Result<Vec<(S
         }
     };
     // Before 7.9, states have no key, and an upgrade can leave an outdated one for the same file.
-    states.cold_sort_by_cached_key(|state| {
-        state["timestamp"].as_str()?.parse::<jiff::Timestamp>().ok()
-    });
+    states.sort_by_cached_key(|state| state["timestamp"].as_str()?.parse::<jiff::Timestamp>().ok());
     let keyed = states.into_iter().map(|state| {
         let file = || format!("{} {}", state["FileStateOS"], state["meta"]["stream"]);
         (

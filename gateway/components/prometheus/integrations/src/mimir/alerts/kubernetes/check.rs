@@ -6,7 +6,6 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use engine::graph::{ComponentError, ErrorContext};
 use engine::relabel::{RelabelPattern, search};
 use serde_json::Value as Json;
-use sorting::CollectBTree;
 use url::Url;
 
 /// Required fields per receiver type: one of the listed fields, or the fallback in `global`. Each
@@ -93,7 +92,7 @@ pub(super) fn matcher(name: &str, pattern: Option<&String>) -> Result<(), Compon
 }
 
 pub(super) fn group_by(labels: &[String]) -> Result<(), ComponentError> {
-    let distinct: BTreeSet<&str> = labels.iter().map(String::as_str).collect_btree();
+    let distinct: BTreeSet<&str> = labels.iter().map(String::as_str).collect();
     if distinct.len() < labels.len() || (distinct.contains("...") && labels.len() > 1) {
         Err("groupBy must list each label once, or contain only \"...\"".into())
     } else {

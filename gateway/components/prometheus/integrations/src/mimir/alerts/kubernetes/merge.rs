@@ -15,7 +15,6 @@ use kubernetes::{
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value as Json};
-use sorting::CollectBTree;
 
 use super::{check, receivers};
 
@@ -228,7 +227,7 @@ pub(super) fn merge(
 
     let mut all = ConfigFragment::default();
     let global = common.get("global");
-    let resources: BTreeMap<_, _> = resources.iter().collect_btree();
+    let resources: BTreeMap<_, _> = resources.iter().collect();
     for (key, resource) in resources {
         let reader = ReferenceResolver::new(namespace(&resource.metadata), find);
         match convert_resource(resource, strategy, global, &reader) {
@@ -315,7 +314,7 @@ fn convert_resource(
         part.receivers.push(converted);
     }
     let intervals = spec.mute_time_intervals.iter();
-    let intervals: BTreeSet<&str> = intervals.map(|it| it.name.as_str()).collect_btree();
+    let intervals: BTreeSet<&str> = intervals.map(|it| it.name.as_str()).collect();
     if intervals.len() < spec.mute_time_intervals.len() || intervals.contains("") {
         return Err("each time interval must have a unique name".into());
     }
