@@ -62,8 +62,6 @@ pub struct Pins {
     owners: BTreeMap<RingKey, String>,
 }
 
-// === impl Pins ===
-
 impl Pins {
     pub(crate) const NONE: Self = Self {
         version: 0,

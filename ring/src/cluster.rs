@@ -89,8 +89,6 @@ struct ViewBuilder {
     missing: MissingMembers,
 }
 
-// === impl Cluster ===
-
 impl Cluster {
     /// Joins the cluster in the state [`State::Joining`]. Takes three seconds to check that the
     /// name is not in use.
@@ -363,8 +361,6 @@ fn initial_values(options: &Options) -> Vec<(String, String)> {
     let present = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
     values.into_iter().filter_map(present).collect()
 }
-
-// === impl Error ===
 
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

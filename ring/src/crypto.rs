@@ -110,8 +110,6 @@ struct DatagramHeader {
     parts: u8,
 }
 
-// === impl Encryptor ===
-
 impl Encryptor {
     /// Starts a new session.
     pub fn new() -> Self {
@@ -198,8 +196,6 @@ impl Default for Encryptor {
         Self::new()
     }
 }
-
-// === impl Decryptor ===
 
 impl Decryptor {
     /// Decrypts a datagram, and returns the message if this completes it. `clock` is the time since
@@ -354,8 +350,6 @@ fn decrypt_datagram(keys: &KeyRing, datagram: &[u8]) -> Option<(DatagramHeader, 
     };
     Some((header, bytes))
 }
-
-// === impl Rejected ===
 
 impl fmt::Display for DatagramRejection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -49,8 +49,6 @@ pub(crate) struct PreparedKey {
     pub(crate) cipher: XChaCha20Poly1305,
 }
 
-// === impl Key ===
-
 impl Key {
     /// Generates a random key.
     pub fn generate() -> Self {
@@ -89,8 +87,6 @@ impl fmt::Debug for Key {
         formatter.write_str("Key(secret)")
     }
 }
-
-// === impl KeyRing ===
 
 impl KeyRing {
     /// A key ring with one key.
@@ -141,8 +137,6 @@ impl fmt::Debug for KeyRing {
         write!(formatter, "KeyRing({} secret keys)", self.keys.len())
     }
 }
-
-// === impl KeyError ===
 
 impl fmt::Display for KeyError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -93,8 +93,6 @@ pub(crate) const PINS_BYTES_MAX: usize = 8192;
 /// Maximum size of a handover report.
 const HANDOVER_BYTES_MAX: usize = 4096;
 
-// === impl Member ===
-
 impl Member {
     /// Parses a member's gossiped state. Invalid values are treated as absent, because they may
     /// come from a newer version.
@@ -146,8 +144,6 @@ pub(crate) fn read_handover(node: &NodeState) -> Option<&str> {
     text.filter(|text| text.len() <= HANDOVER_BYTES_MAX)
 }
 
-// === impl Claim ===
-
 impl KeyChecksum {
     /// The checksum of these keys.
     pub fn from_keys(keys: impl IntoIterator<Item = RingKey>) -> Self {
@@ -197,8 +193,6 @@ fn read_hex(text: &str) -> Option<[u8; 32]> {
     bytes.try_into().ok()
 }
 
-// === impl State ===
-
 impl fmt::Display for State {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
@@ -221,8 +215,6 @@ impl FromStr for State {
         }
     }
 }
-
-// === impl Load ===
 
 impl fmt::Display for Load {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -71,8 +71,6 @@ struct VirtualNode {
 #[derive(Default)]
 struct IdentityHasher(u64);
 
-// === impl RingKey ===
-
 impl RingKey {
     /// Hashes the stable identity of an item.
     pub fn from_identity(identity: &[u8]) -> Self {
@@ -117,8 +115,6 @@ impl FromStr for RingKey {
         u64::from_str_radix(text, 16).map(Self).map_err(drop)
     }
 }
-
-// === impl Ring ===
 
 impl Ring {
     /// Builds the ring of these members. Duplicate names are ignored.

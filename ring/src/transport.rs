@@ -107,8 +107,6 @@ struct EncryptedSocket {
     introductions: (u32, Instant),
 }
 
-// === impl EncryptedUdp ===
-
 impl EncryptedUdp {
     /// Creates a transport that uses `keys`.
     pub fn new(keys: KeyRing) -> Self {
@@ -190,8 +188,6 @@ impl TransportState {
         self.keys.read()
     }
 }
-
-// === impl EncryptedSocket ===
 
 impl EncryptedSocket {
     /// Processes the datagram in the buffer, and returns the message that it completes, if any.

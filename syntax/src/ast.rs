@@ -233,8 +233,6 @@ pub struct Paren {
     pub span: Span,
 }
 
-// === impl Body ===
-
 impl Body {
     /// The blocks, in order.
     pub fn blocks(&self) -> impl Iterator<Item = &Block> {
@@ -257,8 +255,6 @@ impl Body {
     }
 }
 
-// === impl Statement ===
-
 impl Statement {
     /// Returns the source span.
     pub fn span(&self) -> Span {
@@ -269,16 +265,12 @@ impl Statement {
     }
 }
 
-// === impl Attribute ===
-
 impl Attribute {
     /// From the name to the end of the value.
     pub fn span(&self) -> Span {
         self.name.span.to(self.value.span())
     }
 }
-
-// === impl Block ===
 
 impl Block {
     /// Returns the span of the name and label, which is used for errors about the whole block.
@@ -298,8 +290,6 @@ impl Block {
     }
 }
 
-// === impl BlockName ===
-
 impl BlockName {
     /// Returns the parts joined by dots.
     pub fn dotted(&self) -> String {
@@ -313,8 +303,6 @@ impl BlockName {
         spans.reduce(Span::to).unwrap_or_default()
     }
 }
-
-// === impl Expr ===
 
 impl Expr {
     /// Returns the source span.

@@ -88,8 +88,6 @@ pub fn decode<T: Arguments>(block: &Block, evaluator: &Evaluator<'_>) -> (Option
     (arguments, decoder.finish())
 }
 
-// === impl Decoder ===
-
 impl<'a> Decoder<'a> {
     /// Creates a decoder that treats the block's label as an argument, or rejects it if the schema
     /// has none.

@@ -42,8 +42,6 @@ pub struct Diagnostics {
     list: Vec<Diagnostic>,
 }
 
-// === impl Severity ===
-
 impl fmt::Display for Severity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -52,8 +50,6 @@ impl fmt::Display for Severity {
         })
     }
 }
-
-// === impl Diagnostic ===
 
 impl Diagnostic {
     /// Renders like [`Diagnostics::render`], but shows `line` instead of the source line.
@@ -104,8 +100,6 @@ impl fmt::Display for Diagnostic {
         )
     }
 }
-
-// === impl Diagnostics ===
 
 impl Diagnostics {
     /// Adds a diagnostic.

@@ -55,8 +55,6 @@ struct EvaluationState<'a> {
 
 type Result<T> = std::result::Result<T, Diagnostic>;
 
-// === impl Scope ===
-
 impl Scope for EmptyScope {
     fn lookup(&self, _: &str) -> Option<Value> {
         None
@@ -72,8 +70,6 @@ impl Scope for Object {
         self.keys().map(str::to_owned).collect()
     }
 }
-
-// === impl Evaluator ===
 
 impl<'a> Evaluator<'a> {
     /// Creates an evaluator with the default limits.
@@ -110,8 +106,6 @@ impl<'a> Evaluator<'a> {
         .expr(expr)
     }
 }
-
-// === impl Evaluation ===
 
 impl EvaluationState<'_> {
     fn expr(&self, expr: &Expr) -> Result<Value> {

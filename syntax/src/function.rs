@@ -57,8 +57,6 @@ pub struct Arguments<'a> {
     budget: &'a Budget,
 }
 
-// === impl Limits ===
-
 impl Default for Limits {
     fn default() -> Self {
         Self {
@@ -67,8 +65,6 @@ impl Default for Limits {
         }
     }
 }
-
-// === impl Budget ===
 
 impl Budget {
     /// Creates a full budget.
@@ -117,8 +113,6 @@ impl Budget {
     }
 }
 
-// === impl FunctionError ===
-
 impl FunctionError {
     /// Creates an error about the whole call.
     pub fn new(message: impl Into<String>) -> Self {
@@ -142,8 +136,6 @@ impl From<String> for FunctionError {
         Self::new(message)
     }
 }
-
-// === impl Function ===
 
 impl Function {
     /// Creates a function with a fixed number of arguments.
@@ -212,8 +204,6 @@ impl fmt::Debug for Function {
         write!(f, "Function({})", self.name())
     }
 }
-
-// === impl Arguments ===
 
 impl Arguments<'_> {
     /// Returns the argument values.

@@ -26,8 +26,6 @@ pub fn expression_references(expr: &Expr) -> Vec<Reference> {
     found
 }
 
-// === impl Reference ===
-
 impl Reference {
     /// Returns the names joined by dots.
     pub fn dotted(&self) -> String {

@@ -57,8 +57,6 @@ pub enum FieldKind {
     Label,
 }
 
-// === impl Schema ===
-
 impl Schema {
     /// Looks up an attribute or block by name.
     pub fn field(&self, name: &str) -> Option<&Field> {
@@ -73,8 +71,6 @@ impl Schema {
             .any(|field| matches!(field.kind, FieldKind::Label))
     }
 }
-
-// === impl Field ===
 
 impl Field {
     /// Describes an attribute of type `T`. The default is in configuration syntax.

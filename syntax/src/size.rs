@@ -9,8 +9,6 @@ pub struct ByteSize(pub u64);
 
 const BINARY: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
-// === impl ByteSize ===
-
 impl ByteSize {
     /// The number of bytes.
     pub const fn bytes(self) -> u64 {

@@ -42,8 +42,6 @@ pub struct Span {
     pub end: u32,
 }
 
-// === impl SourceFile ===
-
 impl SourceFile {
     /// Creates a source file. The name is shown in messages.
     pub fn new(name: impl Into<String>, text: impl Into<String>) -> Self {
@@ -200,8 +198,6 @@ impl PartialEq for SourceFile {
         self.same(other) || (self.name() == other.name() && self.text() == other.text())
     }
 }
-
-// === impl Span ===
 
 impl Span {
     /// Creates a span.

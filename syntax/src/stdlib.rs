@@ -71,8 +71,6 @@ const DATA_NESTING_MAX: usize = 128;
 
 type Call = Result<Value, FunctionError>;
 
-// === impl System ===
-
 impl Environment for System {
     fn variable(&self, name: &str) -> Option<String> {
         // A name that contains `=` or NUL can make the lookup panic.
@@ -89,8 +87,6 @@ impl Environment for System {
     }
 }
 
-// === impl Elsewhere ===
-
 impl Environment for Elsewhere {
     fn variable(&self, name: &str) -> Option<String> {
         System.variable(name)
@@ -104,8 +100,6 @@ impl Environment for Elsewhere {
         Value::Unknown
     }
 }
-
-// === impl Library ===
 
 impl Library {
     /// Creates the library. `version` becomes `constants.version`.

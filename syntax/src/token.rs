@@ -84,8 +84,6 @@ pub enum TokenKind {
     Dot,
 }
 
-// === impl TokenKind ===
-
 impl TokenKind {
     /// Returns the token's text, if it is fixed.
     pub fn text(self) -> Option<&'static str> {

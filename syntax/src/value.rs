@@ -57,8 +57,6 @@ pub enum Value {
     Unknown,
 }
 
-// === impl Value ===
-
 impl Value {
     /// Creates an array.
     pub fn array(values: impl IntoIterator<Item = Self>) -> Self {

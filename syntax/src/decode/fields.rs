@@ -43,8 +43,6 @@ pub struct Invalid {
     others: Vec<Self>,
 }
 
-// === impl Invalid ===
-
 impl Invalid {
     /// Narrows the location to byte `offset` of one string in a list.
     #[must_use]
@@ -90,8 +88,6 @@ impl<F: Into<String>, M: Into<String>> From<(F, M)> for Invalid {
         }
     }
 }
-
-// === impl Fields ===
 
 impl<'f, 'a> Fields<'f, 'a> {
     /// Indexes the statements of a block and reports those that are not in the schema.

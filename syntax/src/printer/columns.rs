@@ -76,8 +76,6 @@ pub(super) fn align(text: &[u8]) -> Vec<u8> {
     out
 }
 
-// === impl Cell ===
-
 impl<'a> TableCell<'a> {
     fn new(text: &'a [u8], tab: bool) -> Self {
         let counts = |byte: &&u8| **byte != KEEP && **byte & 0xC0 != 0x80;
@@ -91,15 +89,11 @@ impl<'a> TableCell<'a> {
     }
 }
 
-// === impl Column ===
-
 impl TableColumn {
     fn width(&self) -> usize {
         if self.droppable { 0 } else { self.width }
     }
 }
-
-// === impl Section ===
 
 impl<'a> TableSection<'a> {
     fn push(&mut self, mut line: Vec<TableCell<'a>>) {

@@ -51,8 +51,6 @@ pub(super) struct LayoutWriter<'a> {
     after_number: bool,
 }
 
-// === impl Layout ===
-
 impl<'a> LayoutWriter<'a> {
     pub(super) fn new(source: &'a SourceFile, comments: &'a [CommentGroup]) -> Self {
         let start = SourcePosition { offset: 0, line: 1 };

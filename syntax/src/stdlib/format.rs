@@ -87,8 +87,6 @@ struct Sprintf<'a> {
     printer: FormatPrinter,
 }
 
-// === impl Argument ===
-
 impl Argument {
     fn new(value: &Value, secret: &mut bool) -> Self {
         match value {
@@ -143,8 +141,6 @@ impl Argument {
         }
     }
 }
-
-// === impl Sprintf ===
 
 impl<'a> Sprintf<'a> {
     fn new(format: &'a str, arguments: Vec<Argument>, bytes_max: usize) -> Self {

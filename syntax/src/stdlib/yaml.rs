@@ -240,8 +240,6 @@ fn too_deep(node: &YamlNode) -> String {
     ))
 }
 
-// === impl Decoded ===
-
 impl DecodedValue {
     fn new<'a>(value: Value, parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut nodes = 1usize;

@@ -29,8 +29,6 @@ pub struct Capsule {
     value: Arc<dyn CapsuleValue>,
 }
 
-// === impl Capsule ===
-
 impl Capsule {
     /// Creates a capsule.
     pub fn new(value: Arc<dyn CapsuleValue>) -> Self {

@@ -57,8 +57,6 @@ enum ValueErrorKind {
     Message(String),
 }
 
-// === impl ValueError ===
-
 impl ValueError {
     /// Creates an error. The message follows the expression's text, as in "should be number, got
     /// string".

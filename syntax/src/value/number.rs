@@ -21,8 +21,6 @@ pub(super) enum NumberPair {
     Float(f64, f64),
 }
 
-// === impl Number ===
-
 impl Number {
     /// Converts to `i64`. Fractions are truncated, and integer overflow wraps as in Go.
     pub fn to_i64(self) -> i64 {

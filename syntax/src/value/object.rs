@@ -12,8 +12,6 @@ pub struct Object {
     fields: Arc<IndexMap<String, Value>>,
 }
 
-// === impl Object ===
-
 impl Object {
     /// The value of a name.
     pub fn get(&self, name: &str) -> Option<&Value> {

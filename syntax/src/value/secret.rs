@@ -15,8 +15,6 @@ pub struct OptionalSecret {
     pub is_secret: bool,
 }
 
-// === impl Secret ===
-
 impl Secret {
     /// Wraps a string as a secret.
     pub fn new(text: impl Into<String>) -> Self {
@@ -46,8 +44,6 @@ impl From<String> for Secret {
         Self(text)
     }
 }
-
-// === impl OptionalSecret ===
 
 impl OptionalSecret {
     /// Creates a non-secret value.

@@ -21,8 +21,6 @@ pub(super) struct MembershipEvents {
     backlogs: Mutex<BTreeMap<String, u64>>,
 }
 
-// === impl Events ===
-
 impl MembershipEvents {
     pub(super) fn count(&self, before: &View, after: &View) {
         let add = |meter: &AtomicU64, number: usize| {

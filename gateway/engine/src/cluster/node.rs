@@ -120,8 +120,6 @@ pub(super) struct NodeState {
     previous: Mutex<Option<PreviousRing>>,
 }
 
-// === impl ClusterNode ===
-
 impl ClusterNode {
     /// A node without a cluster.
     pub fn alone() -> Self {
@@ -525,8 +523,6 @@ impl fmt::Debug for RunningNode {
         write!(formatter, "RunningNode({:?})", self.shared.cluster)
     }
 }
-
-// === impl Shared ===
 
 impl NodeState {
     pub(super) fn view(&self) -> Arc<View> {

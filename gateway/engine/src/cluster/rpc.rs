@@ -108,8 +108,6 @@ struct PendingRequest {
     reply: oneshot::Sender<Result<PeerAck, PeerError>>,
 }
 
-// === impl PeerClient ===
-
 impl PeerClient {
     pub(super) fn new(identity: Arc<NodeIdentity>, views: watch::Receiver<Arc<View>>) -> Self {
         Self {
@@ -197,8 +195,6 @@ impl PeerClient {
     }
 }
 
-// === impl PeerConnection ===
-
 impl PeerConnection {
     fn queue(&mut self, request: &PeerRequest) -> Arc<PeerChannel> {
         // Only when the table would grow, so that the cost per request is constant.
@@ -221,8 +217,6 @@ impl PeerConnection {
         queue.clone()
     }
 }
-
-// === impl PeerChannel ===
 
 impl PeerChannel {
     async fn compress_shard(&self, request: &mut PeerRequest) {
@@ -347,8 +341,6 @@ pub(super) struct PeerServer {
     pub(super) handlers: PeerHandlers,
     pub(super) memory: MemoryBudget,
 }
-
-// === impl PeerServer ===
 
 impl grpc_server::GrpcMethodService for PeerServer {
     async fn respond(&self, call: &mut grpc_server::IncomingCall) -> Response<GrpcResponseBody> {

@@ -39,8 +39,6 @@ pub(crate) struct GeneratedBlock {
     pub(crate) body: BlockBody,
 }
 
-// === impl Body ===
-
 impl BlockBody {
     /// Adds an argument whose value is an expression.
     pub(crate) fn set(&mut self, name: &str, value: impl Into<String>) {
@@ -190,8 +188,6 @@ impl BlockBody {
         }
     }
 }
-
-// === impl Block ===
 
 impl GeneratedBlock {
     /// Whether another block has the same name and label.

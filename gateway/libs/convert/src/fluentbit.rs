@@ -392,8 +392,6 @@ fn may_match_tag(pattern: &str, tag: &str) -> bool {
     }
 }
 
-// === impl Part ===
-
 impl FluentBitPlugin<'_> {
     /// Returns the tag of an input's records. A `*` stands for a part that is set at run time.
     fn tag(&self) -> String {
@@ -421,8 +419,6 @@ impl FluentBitPlugin<'_> {
             .filter_map(YamlNode::text)
     }
 }
-
-// === impl Pipeline ===
 
 impl FluentBitPipeline<'_> {
     /// Returns the receivers of the outputs that match a tag.

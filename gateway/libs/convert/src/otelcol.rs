@@ -436,8 +436,6 @@ fn suggest_alternative(id: &str) -> &'static str {
     )
 }
 
-// === impl Pipelines ===
-
 impl PipelineBuilder<'_> {
     fn group(
         &self,

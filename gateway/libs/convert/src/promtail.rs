@@ -194,8 +194,6 @@ struct JobConversion<'a> {
     rules: Option<String>,
 }
 
-// === impl Job ===
-
 impl JobConversion<'_> {
     fn convert(&mut self, converter: &mut Converter) {
         self.discover(converter);

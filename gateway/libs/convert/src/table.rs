@@ -172,8 +172,6 @@ pub(crate) const fn ignored(key: &'static str, why: &'static str) -> FieldMappin
     field(key, FieldKind::Ignored(why))
 }
 
-// === impl Field ===
-
 impl FieldMapping {
     pub(crate) const fn key(&self) -> &'static str {
         self.key
@@ -223,8 +221,6 @@ pub(crate) struct Converter {
     /// The text of each substituted list or map, by its line and serialised form.
     substituted_texts: HashMap<(usize, String), String>,
 }
-
-// === impl Converter ===
 
 impl Converter {
     pub(crate) fn new(variables: VariableSyntax, exists: Exists) -> Self {
@@ -618,8 +614,6 @@ pub(crate) fn sorted_object(mut fields: Vec<(String, String)>) -> String {
     fields.sort();
     body::object(&fields)
 }
-
-// === impl Kind ===
 
 impl FieldKind {
     fn describe(self) -> &'static str {

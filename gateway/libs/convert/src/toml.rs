@@ -39,8 +39,6 @@ pub(crate) fn is_toml(text: &str) -> bool {
 
 struct LineIndex<'a>(&'a str);
 
-// === impl Lines ===
-
 impl LineIndex<'_> {
     /// Returns the one-based line of a byte offset.
     fn at(&self, byte: usize) -> usize {

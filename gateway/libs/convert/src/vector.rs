@@ -137,8 +137,6 @@ fn template_fields(text: &str) -> impl Iterator<Item = String> {
     parts.filter_map(|(is_field, path)| is_field.then_some(path))
 }
 
-// === impl Vector ===
-
 impl<'a> VectorTopology<'a> {
     /// Reports inputs that do not exist.
     fn check(&self, converter: &mut Converter) {

@@ -42,8 +42,6 @@ pub(crate) struct PipelineWiring {
     pub(crate) sinks: Vec<GeneratedBlock>,
 }
 
-// === impl Form ===
-
 impl DataModel {
     fn is_otlp(self) -> bool {
         matches!(self, Self::Signal(_))
@@ -58,8 +56,6 @@ impl DataModel {
     }
 }
 
-// === impl Taker ===
-
 impl DataConsumer {
     /// Refers to a component's `receiver` or `input` export.
     pub(crate) fn new(form: DataModel, component: &str, label: &str) -> Self {
@@ -71,8 +67,6 @@ impl DataConsumer {
         }
     }
 }
-
-// === impl Pipes ===
 
 impl PipelineWiring {
     /// Returns the receiver expressions for these consumers, adding bridge components where needed.

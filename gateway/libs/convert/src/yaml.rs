@@ -235,8 +235,6 @@ struct YamlComposer<'a> {
     nodes: usize,
 }
 
-// === impl Composer ===
-
 impl<'a> YamlComposer<'a> {
     fn next(&mut self) -> Result<(Event<'a>, usize), SyntaxError> {
         match self.parser.next_event() {
@@ -368,8 +366,6 @@ fn merge_entries(from: YamlNode, entries: &mut Vec<MapEntry>) -> Result<(), Synt
     }
 }
 
-// === impl Node ===
-
 impl YamlNode {
     /// Creates an empty map.
     pub(crate) fn empty(line: usize) -> Self {
@@ -497,8 +493,6 @@ impl YamlNode {
         }
     }
 }
-
-// === impl Content ===
 
 impl Default for NodeContent {
     fn default() -> Self {

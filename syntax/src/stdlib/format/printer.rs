@@ -27,8 +27,6 @@ pub(super) struct FormatPrinter {
     room: usize,
 }
 
-// === impl Flags ===
-
 impl FormatFlags {
     /// For `%v`, `#` selects Go syntax, and `+` is ignored because there are no structs.
     pub(super) fn for_verb(&mut self, verb: char) {
@@ -38,8 +36,6 @@ impl FormatFlags {
         }
     }
 }
-
-// === impl Printer ===
 
 impl FormatPrinter {
     pub(super) fn new(room: usize) -> Self {

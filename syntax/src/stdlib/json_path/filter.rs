@@ -80,8 +80,6 @@ struct MatchCombination {
     total: usize,
 }
 
-// === impl Operator ===
-
 impl FilterOperator {
     /// Longer operators precede their prefixes.
     pub(super) const ALL: [(&'static str, Self); 18] = [
@@ -116,8 +114,6 @@ impl FilterOperator {
     }
 }
 
-// === impl Expression ===
-
 impl FilterExpression {
     pub(super) fn regex(pattern: &str) -> Result<Self, String> {
         compile_regex(pattern).map(Self::Regex).ok_or_else(|| {
@@ -148,8 +144,6 @@ fn compile_regex(pattern: &str) -> Option<Regex> {
         .ok()
 }
 
-// === impl Filter ===
-
 impl PathFilter {
     pub(super) fn new(condition: FilterExpression) -> Self {
         Self { condition }
@@ -179,8 +173,6 @@ impl PathFilter {
     }
 }
 
-// === impl Choice ===
-
 impl MatchCombination {
     fn among(&mut self, count: usize) -> usize {
         let index = self.left % count;
@@ -189,8 +181,6 @@ impl MatchCombination {
         index
     }
 }
-
-// === impl Outcome ===
 
 impl FilterValue<'_> {
     fn is_true(&self) -> bool {

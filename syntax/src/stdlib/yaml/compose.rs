@@ -78,8 +78,6 @@ pub(super) fn document(text: &str) -> Result<Option<YamlDocument>, String> {
     }))
 }
 
-// === impl Composer ===
-
 impl<'a> YamlComposer<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span), String> {
         match self.parser.next_event() {
@@ -203,8 +201,6 @@ fn check_depth(depth: usize, line: usize) -> Result<(), String> {
     }
 }
 
-// === impl Document ===
-
 impl YamlDocument {
     pub(super) fn node(&self, id: NodeId) -> &YamlNode {
         &self.nodes[id]
@@ -222,8 +218,6 @@ impl YamlDocument {
         &self.nodes[self.target_id(id)]
     }
 }
-
-// === impl Node ===
 
 impl YamlNode {
     /// Whether it is the key `<<`.
@@ -252,8 +246,6 @@ impl YamlNode {
         format!("cannot be decoded as YAML: line {}: {problem}", self.line)
     }
 }
-
-// === impl Scalar ===
 
 impl YamlScalar {
     pub(super) fn new(text: String, tag: Option<String>, plain: bool) -> Self {

@@ -266,8 +266,6 @@ fn name_policies(processor: &mut YamlNode) {
     processor.inherit(MapEntry { value, ..policies });
 }
 
-// === impl Collector ===
-
 impl CollectorConfig {
     fn list(&self, texts: &[String]) -> YamlNode {
         let line = self.line;

@@ -78,8 +78,6 @@ pub(super) fn convert(pipeline: &mut FluentBitPipeline<'_>, converter: &mut Conv
     }
 }
 
-// === impl Source ===
-
 impl<'a> TaggedInput<'a> {
     fn new(part: &FluentBitPlugin<'a>) -> Self {
         let tag = part.tag();

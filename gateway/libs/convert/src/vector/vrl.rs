@@ -275,8 +275,6 @@ struct VrlParser<'a> {
     at: usize,
 }
 
-// === impl Parser ===
-
 impl<'a> VrlParser<'a> {
     fn new(tokens: &'a [(VrlToken, usize)]) -> Self {
         Self { tokens, at: 0 }
@@ -436,8 +434,6 @@ impl<'a> VrlParser<'a> {
         Some(values)
     }
 }
-
-// === impl Expr ===
 
 impl VrlExpr {
     /// Strips type assertions and other wrappers that do not change the value.

@@ -182,8 +182,6 @@ fn check_status(head: &Parts) -> Result<(), String> {
     }
 }
 
-// === impl Sender ===
-
 impl BlockingSender {
     fn send(&self, mut request: Request<Full<Bytes>>) -> Result<HttpResponse, String> {
         if let Some(value) = &self.authorization {
@@ -233,8 +231,6 @@ fn header_lines(head: &Parts) -> Bytes {
     }
     lines.into()
 }
-
-// === impl Web ===
 
 impl Http for GitHttpTransport {
     type Headers = ResponseReader;

@@ -127,8 +127,6 @@ pub(super) struct AllocatedPolicy {
     pub(super) spans: u64,
 }
 
-// === impl Policy ===
-
 /// The Collector's default salt.
 const DEFAULT_SALT: &str = "default-hash-seed";
 

@@ -187,8 +187,6 @@ pub(super) struct TraceTable {
     scopes: u32,
 }
 
-// === impl Traces ===
-
 impl TraceTable {
     /// Creates a tracker with the recovered decisions.
     pub(super) fn new(
@@ -550,8 +548,6 @@ impl TraceTable {
         number.wrapping_sub(self.first) as usize
     }
 }
-
-// === impl Record ===
 
 impl PendingRecord {
     fn end(&mut self, spans: u32, end: SpanOutcome) {

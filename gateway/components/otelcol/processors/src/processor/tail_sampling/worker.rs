@@ -161,8 +161,6 @@ struct ForwardFailure {
 /// The destination index of spans without a destination.
 const NO_DESTINATION: u64 = u64::MAX;
 
-// === impl Worker ===
-
 impl SamplingWorker {
     /// Creates a worker and recovers its journal.
     ///
