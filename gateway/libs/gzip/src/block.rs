@@ -298,7 +298,7 @@ struct BitWriter<'a> {
 
 impl BitWriter<'_> {
     /// Writes up to 56 bits.
-    #[inline(always)]
+    #[inline]
     fn write(&mut self, value: u64, bits: u8) {
         self.pending |= value << self.pending_bits;
         self.pending_bits += bits;
