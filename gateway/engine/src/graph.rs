@@ -32,7 +32,7 @@ mod test_mode;
 pub use crate::error::{ComponentError, ErrorContext};
 pub use crate::panic::{catch_panic, restart_on_panic};
 pub use builder::structural;
-pub use component::{Component, ComponentContext, FetchExports, TargetsDown};
+pub use component::{Component, ComponentContext, FetchExports, NoExports, TargetsDown};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
     BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView, ReloadSummary,

@@ -11,7 +11,8 @@ use axum::{
 use corten::{
     batch::MemoryBudget,
     graph::{
-        Component, ComponentContext, ComponentError, Definition, Engine, HealthState, Stability,
+        Component, ComponentContext, ComponentError, Definition, Engine, HealthState, NoExports,
+        Stability,
     },
     services::Services,
     telemetry::LogHandle,
@@ -63,9 +64,6 @@ struct SinkArguments {
     targets: Vec<Target>,
 }
 
-#[derive(syntax::Exports, Clone, Debug)]
-struct NoExports {}
-
 impl Component for TargetSink {
     type Arguments = SinkArguments;
     type Exports = NoExports;
@@ -77,7 +75,7 @@ impl Component for TargetSink {
     }
 
     fn exports(&self) -> NoExports {
-        NoExports {}
+        NoExports
     }
 }
 

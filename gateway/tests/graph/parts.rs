@@ -11,7 +11,7 @@ use corten::{
     },
     graph::{
         Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
-        HealthState, ReloadSummary, Stability, standard_library,
+        HealthState, NoExports, ReloadSummary, Stability, standard_library,
     },
     services::Services,
     telemetry::LogHandle,
@@ -169,9 +169,6 @@ pub(crate) struct SourceArguments {
     note: String,
 }
 
-#[derive(syntax::Exports, Clone, Debug)]
-pub(crate) struct NoExports {}
-
 impl Component for TestSource {
     type Arguments = SourceArguments;
     type Exports = NoExports;
@@ -182,7 +179,7 @@ impl Component for TestSource {
     }
 
     fn exports(&self) -> NoExports {
-        NoExports {}
+        NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
@@ -217,7 +214,7 @@ impl Component for FileReader {
     }
 
     fn exports(&self) -> NoExports {
-        NoExports {}
+        NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
@@ -279,7 +276,7 @@ impl Component for ExperimentalComponent {
     }
 
     fn exports(&self) -> NoExports {
-        NoExports {}
+        NoExports
     }
 }
 

@@ -169,10 +169,6 @@ impl Arguments {
     }
 }
 
-/// This block has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// Makes Kafka the log of this process while it exists.
 pub struct Component {
     log: Arc<KafkaLog>,
@@ -180,7 +176,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let cluster = access(
@@ -223,8 +219,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn install(&self) {

@@ -180,10 +180,6 @@ struct ReloadState {
     overrides: last_valid::LastValidOverrides,
 }
 
-/// This block has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// Keeps its policy in force until it is replaced or dropped.
 #[derive(Debug)]
 pub struct Component {
@@ -197,7 +193,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (limits, overrides_error) = arguments.limit_table(&ctx)?;
@@ -243,8 +239,8 @@ impl graph::Component for Component {
         }
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn install(&self) {

@@ -73,10 +73,6 @@ pub struct SamplerBlock {
     jaeger_remote: Option<JaegerRemote>,
 }
 
-/// This block has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// Applies the tracing settings while it runs.
 #[derive(Debug)]
 pub struct Component {
@@ -88,7 +84,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let ports = arguments.write_to.iter().map(|handle| handle.0.clone());
@@ -103,8 +99,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -310,10 +310,6 @@ impl Arguments {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `pyroscope.ebpf` component.
 #[derive(Debug)]
 pub struct Component {
@@ -337,7 +333,7 @@ struct SamplingSession {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
@@ -347,8 +343,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {

@@ -61,10 +61,6 @@ pub struct Arguments {
     tenant: Option<TenantBlock>,
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `pyroscope.receive_http` component.
 #[derive(Debug)]
 pub struct Component {
@@ -74,7 +70,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load certificates here so that an invalid one fails the reload.
@@ -86,8 +82,8 @@ impl graph::Component for Component {
         TenantRole::of_receiver(arguments.tenant.is_some())
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -3,7 +3,7 @@
 use std::{future::Future, sync::Arc};
 
 use protos::StateCharge;
-use syntax::Object;
+use syntax::{Object, Schema, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -14,6 +14,24 @@ use crate::{
     batch::{Batch, Consumer, Tenant, WorkingMemory},
     services::Services,
 };
+
+/// The exports of a component that has none.
+#[derive(Clone, Copy, Debug)]
+pub struct NoExports;
+
+impl syntax::Exports for NoExports {
+    fn schema() -> &'static Schema {
+        static EMPTY: Schema = Schema {
+            doc: "This component has no exports.",
+            fields: Vec::new(),
+        };
+        &EMPTY
+    }
+
+    fn to_object(&self) -> Value {
+        Value::object([] as [(&str, Value); 0])
+    }
+}
 
 /// A type of component.
 ///

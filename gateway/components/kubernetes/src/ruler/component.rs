@@ -64,10 +64,6 @@ pub trait RulerBackend: Send + Sync + 'static {
     fn sync_interval(arguments: &Self::Arguments) -> Duration;
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// Syncs a cluster's `PrometheusRule` resources to a ruler.
 pub struct RulerSyncer<D: RulerBackend> {
     worker: SyncWorker,
@@ -115,7 +111,7 @@ struct WatchedRules {
 
 impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
     type Arguments = D::Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: D::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let common = D::common(&arguments);
@@ -150,8 +146,8 @@ impl<D: RulerBackend> graph::Component for RulerSyncer<D> {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {

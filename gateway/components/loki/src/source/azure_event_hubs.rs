@@ -226,10 +226,6 @@ impl Arguments {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `loki.source.azure_event_hubs` component.
 #[derive(Debug)]
 pub struct Component {
@@ -239,7 +235,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self { arguments, ctx })
@@ -249,8 +245,8 @@ impl graph::Component for Component {
         TenantRole::AssignsUnderPolicy
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -322,10 +322,6 @@ fn positive_or(number: usize, default: usize) -> usize {
     if number == 0 { default } else { number }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `loki.source.syslog` component.
 pub struct Component {
     arguments: Arguments,
@@ -369,7 +365,7 @@ impl SyslogMetrics {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that invalid ones fail the reload.
@@ -388,8 +384,8 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {

@@ -331,10 +331,6 @@ impl Arguments {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `prometheus.scrape` component.
 #[derive(Debug)]
 pub struct Component {
@@ -348,7 +344,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (targets, faults) = target::resolve_targets(&arguments, ctx.id());
@@ -361,8 +357,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {

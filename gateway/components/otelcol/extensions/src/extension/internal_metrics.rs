@@ -309,10 +309,6 @@ impl Arguments {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `otelcol.extension.internal_metrics` component.
 #[derive(Debug)]
 pub struct Component {
@@ -322,15 +318,15 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.server.load()?;
         Ok(Self { arguments, ctx })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -130,10 +130,6 @@ impl GrpcServerBlock {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `otelcol.extension.jaeger_remote_sampling` component.
 #[derive(Debug)]
 pub struct Component {
@@ -143,7 +139,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate certificates and auth handlers now, so that a bad reload is rejected.
@@ -159,8 +155,8 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

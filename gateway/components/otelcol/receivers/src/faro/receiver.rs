@@ -230,10 +230,6 @@ impl ServerBlock {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `faro.receiver` component.
 #[derive(Debug)]
 pub struct Component {
@@ -243,7 +239,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.server.http().address()?;
@@ -254,8 +250,8 @@ impl graph::Component for Component {
         TenantRole::of_receiver(arguments.server.include_metadata)
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

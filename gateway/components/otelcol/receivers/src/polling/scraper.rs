@@ -114,10 +114,6 @@ pub(crate) trait PodScraper: MetricsScraper {
     fn for_pod(arguments: Self::Arguments) -> Result<Self, ComponentError>;
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub(crate) struct Exports {}
-
 #[derive(Debug, thiserror::Error)]
 enum ScrapeError {
     #[error("scrape timed out after {0:?}")]
@@ -148,14 +144,14 @@ pub(crate) struct ScrapingReceiver<S> {
 
 impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
     type Arguments = S::Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(all: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Self::new(all, S::new, ctx)
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

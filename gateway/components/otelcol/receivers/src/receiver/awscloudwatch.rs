@@ -76,10 +76,6 @@ const UNUSED_CHECKPOINTS_MAX: usize = 1000;
 /// are still found, and a longer range makes each search slower.
 const IDLE_LOOKBACK: Duration = Duration::from_secs(3600);
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub(crate) struct Exports {}
-
 /// The `otelcol.receiver.awscloudwatch` component.
 pub(crate) struct Component {
     arguments: Arguments,
@@ -92,7 +88,7 @@ pub(crate) struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let logs = arguments.logs.clone().unwrap_or_default();
@@ -118,8 +114,8 @@ impl graph::Component for Component {
         TenantRole::AssignsUnderPolicy
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

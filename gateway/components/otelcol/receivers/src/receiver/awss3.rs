@@ -87,10 +87,6 @@ struct DownloaderBlock {
     endpoint_partition_id: String,
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub(crate) struct Exports {}
-
 /// The `otelcol.receiver.awss3` component.
 pub(crate) struct Component {
     archive: S3Archive,
@@ -111,7 +107,7 @@ fn parse_time(argument: &'static str, text: &str) -> Result<u64, ArgumentError> 
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let range = parse_time("start_time", &arguments.start_time)?
@@ -131,8 +127,8 @@ impl graph::Component for Component {
         TenantRole::AssignsUnderPolicy
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

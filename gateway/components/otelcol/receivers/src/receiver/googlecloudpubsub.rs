@@ -203,10 +203,6 @@ impl Arguments {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `otelcol.receiver.googlecloudpubsub` component.
 #[derive(Debug)]
 pub struct Component {
@@ -217,7 +213,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (project, name) = arguments.project_and_name()?;
@@ -247,8 +243,8 @@ impl graph::Component for Component {
         TenantRole::AssignsUnderPolicy
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -36,10 +36,6 @@ pub(super) fn check_address(arguments: &impl HttpReceiver) -> Result<(), Argumen
     address.map_err(|error| ArgumentError::new("endpoint", error))
 }
 
-/// The component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// Runs the HTTP server of a receiver.
 #[derive(Debug)]
 pub struct HttpComponent<A> {
@@ -49,7 +45,7 @@ pub struct HttpComponent<A> {
 
 impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     type Arguments = A;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: A, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
@@ -63,8 +59,8 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         TenantRole::of_receiver(arguments.settings().include_metadata)
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -186,10 +186,6 @@ impl ThriftCompact {
     }
 }
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `otelcol.receiver.jaeger` component.
 #[derive(Debug)]
 pub struct Component {
@@ -199,7 +195,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
@@ -230,8 +226,8 @@ impl graph::Component for Component {
         TenantRole::of_receiver(grpc || http)
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -24,7 +24,7 @@ use otelcol_shared::OutputBlock;
 use tokio_util::sync::CancellationToken;
 
 use super::k8sobjects;
-use crate::polling::{kubernetes::ClusterAccess, scraper::Exports};
+use crate::polling::kubernetes::ClusterAccess;
 
 /// Arguments of `otelcol.receiver.k8s_events`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -43,7 +43,7 @@ pub(crate) struct Component(Arc<k8sobjects::Component>);
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let watch = k8sobjects::Component::for_events(
@@ -55,8 +55,8 @@ impl graph::Component for Component {
         Ok(Self(Arc::new(watch)))
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

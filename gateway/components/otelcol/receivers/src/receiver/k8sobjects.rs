@@ -43,10 +43,7 @@ use self::{
     reader::{ObjectReader, ReaderContext},
     records::RecordFormat,
 };
-use crate::polling::{
-    kubernetes::{self, ClusterAccess, collection::ChangeType},
-    scraper::Exports,
-};
+use crate::polling::kubernetes::{self, ClusterAccess, collection::ChangeType};
 
 /// Arguments of `otelcol.receiver.k8sobjects`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -143,7 +140,7 @@ pub(crate) struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.access.client.access()?;
@@ -160,8 +157,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

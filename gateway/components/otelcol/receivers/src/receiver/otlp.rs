@@ -67,10 +67,6 @@ const METHODS: [(&str, Signal); 4] = [
     (protos::profiles::GRPC_PATH, Signal::Profiles),
 ];
 
-/// The component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `otelcol.receiver.otlp` component: a gRPC server, an HTTP server, or both.
 #[derive(Debug)]
 pub struct Component {
@@ -80,7 +76,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let component = Self { arguments, ctx };
@@ -103,8 +99,8 @@ impl graph::Component for Component {
         TenantRole::of_receiver(grpc || http || arguments.tenant.is_some())
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

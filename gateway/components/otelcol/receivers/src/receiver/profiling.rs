@@ -34,8 +34,6 @@ use support::{ArgumentError, clock, scrape::output::ScrapeOutput};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::polling::scraper::Exports;
-
 /// Maximum sleep of the sampling thread, which limits how long it outlives the component.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
@@ -88,7 +86,7 @@ pub(crate) struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let outputs = arguments
@@ -103,8 +101,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -49,7 +49,7 @@ use self::{
     children::PodReceivers,
     templates::{ReceiverTemplate, TemplateBlock},
 };
-use crate::polling::{kubernetes, scraper::Exports};
+use crate::polling::kubernetes;
 
 /// How often the health of the started receivers is summarised.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
@@ -91,7 +91,7 @@ pub(crate) struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.client.access()?;
@@ -109,8 +109,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -140,10 +140,6 @@ impl Arguments {
     }
 }
 
-/// The component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// The `otelcol.receiver.tcplog` component.
 pub struct Component {
     arguments: Arguments,
@@ -152,7 +148,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Load the certificates now, so that an invalid one fails the reload.
@@ -165,8 +161,8 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {

@@ -43,10 +43,6 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 /// The delay is this multiple of the duration of the last update.
 const PAUSE_FACTOR: u32 = 100;
 
-/// This component has no exports.
-#[derive(syntax::Exports, Clone, Debug)]
-pub struct Exports {}
-
 /// Scrapes the targets defined by resources of kind `M`.
 #[derive(Debug)]
 pub struct OperatorComponent<M: MonitorKind> {
@@ -59,7 +55,7 @@ pub struct OperatorComponent<M: MonitorKind> {
 
 impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
     type Arguments = M::Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: M::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let common = M::common(&arguments);
@@ -78,8 +74,8 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {

@@ -46,7 +46,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::jobs::AllocatedJobs;
 use super::{
-    component::Exports,
     lists::DiscoveryTasks,
     plan::{ScraperCache, is_same},
 };
@@ -123,7 +122,7 @@ pub struct Component {
 
 impl graph::Component for Component {
     type Arguments = Arguments;
-    type Exports = Exports;
+    type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let (jobs_url, client) = arguments.locate_jobs()?;
@@ -136,8 +135,8 @@ impl graph::Component for Component {
         })
     }
 
-    fn exports(&self) -> Exports {
-        Exports {}
+    fn exports(&self) -> graph::NoExports {
+        graph::NoExports
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
