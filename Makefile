@@ -74,102 +74,102 @@ e2e: $(if $(UNKNOWN_SUITES),,$(SUITE))
 	@$(if $(SUITE),:,printf '%s\n' $(sort $(SUITES)))
 
 sdk: tested
-	gateway/tests/sdk/run $(TESTED)
+	gateway/tests/e2e/sdk/run $(TESTED)
 
 prometheus: tested
-	gateway/tests/prometheus/run $(TESTED)
+	gateway/tests/e2e/prometheus/run $(TESTED)
 
 .PHONY: prometheus3
 PROMETHEUS3 = $(abspath $(CARGO_TARGET_DIR))/tools/prometheus3
 prometheus3: tested
-	go build -C gateway/tests/prometheus/server -o $(PROMETHEUS3) .
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/prometheus/prometheus3.py $(TESTED) $(PROMETHEUS3)
+	go build -C gateway/tests/e2e/prometheus/server -o $(PROMETHEUS3) .
+	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/prometheus/prometheus3.py $(TESTED) $(PROMETHEUS3)
 
 .PHONY: collector
 OTELCOL = $(abspath $(CARGO_TARGET_DIR))/tools/otelcol
 collector: tested
-	CGO_ENABLED=0 go build -C gateway/tests/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(OTELCOL) .
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/defaults.py $(TESTED) $(OTELCOL)
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/endpoints.py $(TESTED) $(OTELCOL)
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/collector/compare.py $(TESTED) $(OTELCOL)
+	CGO_ENABLED=0 go build -C gateway/tests/e2e/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(OTELCOL) .
+	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/collector/defaults.py $(TESTED) $(OTELCOL)
+	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/collector/endpoints.py $(TESTED) $(OTELCOL)
+	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/collector/compare.py $(TESTED) $(OTELCOL)
 
 tier-prometheus: tested
-	gateway/tests/prometheus/run $(TESTED) tier
+	gateway/tests/e2e/prometheus/run $(TESTED) tier
 
 .PHONY: counters
 counters: tested
-	gateway/tests/prometheus/run $(TESTED) counters
+	gateway/tests/e2e/prometheus/run $(TESTED) counters
 
 elastic: tested
-	gateway/tests/prometheus/run $(TESTED) elastic
+	gateway/tests/e2e/prometheus/run $(TESTED) elastic
 
 .PHONY: sick-node
 sick-node: tested
-	gateway/tests/prometheus/run $(TESTED) sick-node $(ARGS)
+	gateway/tests/e2e/prometheus/run $(TESTED) sick-node $(ARGS)
 
 .PHONY: handoff-faults
 handoff-faults: tested
-	gateway/tests/prometheus/run $(TESTED) handoff-faults
+	gateway/tests/e2e/prometheus/run $(TESTED) handoff-faults
 
 .PHONY: upgrade
 OLD_COMMITS := 681dae0 1abed3ef 60d7fa5b
 upgrade: tested
-	$(if $(OLD),,gateway/tests/upgrade/build $(CARGO_TARGET_DIR)/tools $(OLD_COMMITS))
-	PYTHONPATH=gateway/tests:gateway/tests/prometheus python3 -B gateway/tests/upgrade/roll.py $(TESTED) \
+	$(if $(OLD),,gateway/tests/e2e/upgrade/build $(CARGO_TARGET_DIR)/tools $(OLD_COMMITS))
+	PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 -B gateway/tests/e2e/upgrade/roll.py $(TESTED) \
 	  $(or $(OLD),$(OLD_COMMITS:%=$(CARGO_TARGET_DIR)/tools/corten-%))
-	PYTHONPATH=gateway/tests:gateway/tests/prometheus python3 -B gateway/tests/upgrade/order.py $(TESTED) \
+	PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 -B gateway/tests/e2e/upgrade/order.py $(TESTED) \
 	  $(or $(lastword $(OLD)),$(CARGO_TARGET_DIR)/tools/corten-$(lastword $(OLD_COMMITS)))
 
 syslog: tested
-	gateway/tests/syslog/run $(TESTED)
+	gateway/tests/e2e/syslog/run $(TESTED)
 
 .PHONY: azure-gcp
 azure-gcp: tested
-	gateway/tests/azure_gcp/run $(TESTED) $(ARGS)
+	gateway/tests/e2e/azure_gcp/run $(TESTED) $(ARGS)
 
 .PHONY: stores
 stores: tested
-	gateway/tests/stores/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
+	gateway/tests/e2e/stores/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
 
 .PHONY: discovery
 discovery: tested
-	gateway/tests/discovery/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
+	gateway/tests/e2e/discovery/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
 
 .PHONY: clients
 clients: tested
-	gateway/tests/clients/run $(TESTED) $(CARGO_TARGET_DIR)/tools
+	gateway/tests/e2e/clients/run $(TESTED) $(CARGO_TARGET_DIR)/tools
 
 exporters: tested
 	original=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools node_exporter github.com/prometheus/node_exporter@v1.10.2); \
-	gateway/tests/exporters_compare/run $(TESTED) $$original
+	gateway/tests/e2e/exporters_compare/run $(TESTED) $$original
 
 .PHONY: upstream-exporters
 upstream-exporters: tested
-	gateway/tests/exporters_compare/run-upstream $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
+	gateway/tests/e2e/exporters_compare/run-upstream $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
 
 kafka: tested
-	gateway/tests/kafka/run $(TESTED)
+	gateway/tests/e2e/kafka/run $(TESTED)
 
 # Only the optimised binary always has the bundled OpenSSL.
 .PHONY: kafka-release
 kafka-release: build
-	gateway/tests/kafka/run $(CORTEN)
+	gateway/tests/e2e/kafka/run $(CORTEN)
 
 .PHONY: kafka-scenarios
 kafka-scenarios: tested
-	gateway/tests/kafka/run $(TESTED) scenarios
+	gateway/tests/e2e/kafka/run $(TESTED) scenarios
 
 .PHONY: kafka-queues
 kafka-queues: tested
-	gateway/tests/kafka/run-log queues $(TESTED) $(ARGS)
+	gateway/tests/e2e/kafka/run-log queues $(TESTED) $(ARGS)
 
 .PHONY: kafka-upgrade
 kafka-upgrade: tested
-	$(if $(OLD),,gateway/tests/upgrade/build $(CARGO_TARGET_DIR)/tools 60d7fa5b)
-	gateway/tests/kafka/run-log upgrade $(TESTED) $(abspath $(or $(OLD),$(CARGO_TARGET_DIR)/tools/corten-60d7fa5b))
+	$(if $(OLD),,gateway/tests/e2e/upgrade/build $(CARGO_TARGET_DIR)/tools 60d7fa5b)
+	gateway/tests/e2e/kafka/run-log upgrade $(TESTED) $(abspath $(or $(OLD),$(CARGO_TARGET_DIR)/tools/corten-60d7fa5b))
 
 lost-node: tested
-	gateway/tests/kafka/run-log lost_node $(TESTED)
+	gateway/tests/e2e/kafka/run-log lost_node $(TESTED)
 
 .PHONY: kubernetes-tools
 KUBERNETES := $(abspath $(CARGO_TARGET_DIR))/tools/kubernetes
@@ -178,10 +178,10 @@ kubernetes-tools:
 	  etcd kubernetes-client kubernetes-helm kubernetes-server
 
 kubernetes: tested $(if $(CHART),,kubernetes-tools)
-	PATH=$(KUBERNETES)/bin:$$PATH gateway/tests/kubernetes/run $(TESTED) $(CHART)
+	PATH=$(KUBERNETES)/bin:$$PATH gateway/tests/e2e/kubernetes/run $(TESTED) $(CHART)
 
 ui: tested
-	gateway/tests/ui/run $(TESTED) $(PICTURES)
+	gateway/tests/e2e/ui/run $(TESTED) $(PICTURES)
 
 chart: tools kubernetes-tools
 	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart
@@ -191,12 +191,12 @@ SCRAPED := $(abspath $(CARGO_TARGET_DIR))/tools/scraped
 scrapers: tested
 	test -d $(SCRAPED) || micromamba create --quiet --yes --prefix $(SCRAPED) --channel conda-forge \
 	  etcd kubernetes-client kubernetes-server nginx redis-server
-	mvn -q -f gateway/tests/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(abspath $(SCRAPED))/kafka
-	KAFKA_JARS=$(abspath $(SCRAPED))/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/scrapers/run $(TESTED)
+	mvn -q -f gateway/tests/e2e/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(abspath $(SCRAPED))/kafka
+	KAFKA_JARS=$(abspath $(SCRAPED))/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/e2e/scrapers/run $(TESTED)
 
 .PHONY: chart-install
 chart-install: tested kubernetes-tools
-	PATH=$(KUBERNETES)/bin:$$PATH python3 -B gateway/tests/kubernetes/install_chart.py $(TESTED)
+	PATH=$(KUBERNETES)/bin:$$PATH python3 -B gateway/tests/e2e/kubernetes/install_chart.py $(TESTED)
 
 # Unless CORTEN is set, packages contain a binary that is built to run on older distributions.
 PACKAGED = $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
@@ -205,18 +205,18 @@ package: $(if $(IS_NAMED),,build)
 	program=$(PACKAGED); gateway/package/build "$$program" "$(CARGO_TARGET_DIR)/package"
 
 package-test: $(if $(IS_NAMED),,build)
-	program=$(PACKAGED); gateway/tests/packages/run "$$program"
+	program=$(PACKAGED); gateway/tests/e2e/packages/run "$$program"
 
 .PHONY: databases kafka-recovery kafka-release
 databases: tested
-	PYTHONPATH=gateway/tests PATH=$$PATH:/usr/sbin python3 -B gateway/tests/exporters_compare/observability.py $(TESTED)
+	PYTHONPATH=gateway/tests/e2e PATH=$$PATH:/usr/sbin python3 -B gateway/tests/e2e/exporters_compare/observability.py $(TESTED)
 
 kafka-recovery: tested
-	gateway/tests/kafka/run-log recovery $(TESTED) $(ARGS)
+	gateway/tests/e2e/kafka/run-log recovery $(TESTED) $(ARGS)
 
 compare: build
 	$(if $(PROGRAMS),,$(error PROGRAMS is the folder with alloy, cortex, loki, tempo and pyroscope))
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
+	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
 
 check: tools
 	.ci/toolchain --check
@@ -260,7 +260,7 @@ BENCH_TOOLS = $(abspath $(CARGO_TARGET_DIR))/tools/bench-collector
 bench-collector: build
 	python3 -m venv $(BENCH_TOOLS)
 	$(BENCH_TOOLS)/bin/pip install --quiet -r loadtest/collector/requirements.txt
-	CGO_ENABLED=0 go build -C gateway/tests/collector/server -buildvcs=false -gcflags=all=-dwarf=false -o $(BENCH_TOOLS)/otelcol .
+	CGO_ENABLED=0 go build -C gateway/tests/e2e/collector/server -buildvcs=false -gcflags=all=-dwarf=false -o $(BENCH_TOOLS)/otelcol .
 	$(BENCH_TOOLS)/bin/python -B loadtest/collector/compare.py $(CORTEN) $(BENCH_TOOLS)/otelcol $(ARGS)
 
 .PHONY: memory
@@ -276,37 +276,37 @@ tenant-faults: build
 
 .PHONY: edge
 edge: build
-	PYTHONPATH=gateway/tests python3 -B gateway/tests/edge/measure.py $(CORTEN) $(ARGS)
+	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/edge/measure.py $(CORTEN) $(ARGS)
 
 .PHONY: rebalance
 rebalance: build
 	python3 -m venv target/rebalance
-	target/rebalance/bin/pip install --quiet -r gateway/tests/sdk/python/requirements.txt
-	PYTHONPATH=gateway/tests target/rebalance/bin/python -B gateway/tests/edge/rebalance.py $(CORTEN)
+	target/rebalance/bin/pip install --quiet -r gateway/tests/e2e/sdk/python/requirements.txt
+	PYTHONPATH=gateway/tests/e2e target/rebalance/bin/python -B gateway/tests/e2e/edge/rebalance.py $(CORTEN)
 
 .PHONY: aggregation aggregation-tools bench-aggregation
 AGGREGATION_VENV := $(CARGO_TARGET_DIR)/tools/aggregation
 aggregation-tools:
 	python3 -m venv $(AGGREGATION_VENV)
-	$(AGGREGATION_VENV)/bin/pip install --quiet -r gateway/tests/aggregation/requirements.txt
+	$(AGGREGATION_VENV)/bin/pip install --quiet -r gateway/tests/e2e/aggregation/requirements.txt
 
 aggregation: tested aggregation-tools
-	PYTHONPATH=gateway/tests $(AGGREGATION_VENV)/bin/python -B gateway/tests/aggregation/check.py $(TESTED) $(ARGS)
+	PYTHONPATH=gateway/tests/e2e $(AGGREGATION_VENV)/bin/python -B gateway/tests/e2e/aggregation/check.py $(TESTED) $(ARGS)
 
 bench-aggregation: build aggregation-tools
-	PYTHONPATH=gateway/tests $(AGGREGATION_VENV)/bin/python -B gateway/tests/aggregation/benchmark.py $(CORTEN) $(ARGS)
+	PYTHONPATH=gateway/tests/e2e $(AGGREGATION_VENV)/bin/python -B gateway/tests/e2e/aggregation/benchmark.py $(CORTEN) $(ARGS)
 
 .PHONY: sampling
 SAMPLING_VENV := $(CARGO_TARGET_DIR)/tools/sampling
 sampling: tested
 	python3 -m venv $(SAMPLING_VENV)
-	$(SAMPLING_VENV)/bin/pip install --quiet -r gateway/tests/sdk/python/requirements.txt
-	$(SAMPLING_VENV)/bin/python -B gateway/tests/sampling/adaptive.py $(TESTED)
+	$(SAMPLING_VENV)/bin/pip install --quiet -r gateway/tests/e2e/sdk/python/requirements.txt
+	$(SAMPLING_VENV)/bin/python -B gateway/tests/e2e/sampling/adaptive.py $(TESTED)
 
 scaling: build
 	python3 -m venv target/scaling
 	target/scaling/bin/pip install --quiet confluent-kafka==2.16.2
-	PYTHONPATH=gateway/tests target/scaling/bin/python -B gateway/tests/scaling/measure.py $(CORTEN) $(ARGS)
+	PYTHONPATH=gateway/tests/e2e target/scaling/bin/python -B gateway/tests/e2e/scaling/measure.py $(CORTEN) $(ARGS)
 
 $(FAULTS): build
 	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)

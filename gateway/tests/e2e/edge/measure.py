@@ -16,7 +16,7 @@ from pathlib import Path
 import telemetry
 from link import PORT, REMOTE, ShapedLink
 
-EXAMPLE = Path(__file__).resolve().parents[3] / "examples/edge"
+EXAMPLE = Path(__file__).resolve().parents[4] / "examples/edge"
 EDGE, GATEWAY, OTLP, PUSH_OTLP = 12345, 12355, 4318, 4328
 EXPORTER = "otelcol.exporter.otlp.gateway"
 TENANTS = ["red", "blue"]

@@ -1,6 +1,6 @@
 """Compares cAdvisor with Corten on the same containers.
 
-Usage: PYTHONPATH=gateway/tests cadvisor.py CORTEN EXPORTER
+Usage: PYTHONPATH=gateway/tests/e2e cadvisor.py CORTEN EXPORTER
 
 The arguments are the paths of corten and cadvisor. The script starts a Docker engine, which requires root. Exits
 with 0 if all differences are known.

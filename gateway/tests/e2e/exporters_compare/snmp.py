@@ -19,7 +19,7 @@ from pathlib import Path
 from expositions import Exposition, differences, free_port, scrape, tell
 from program import corten, original, started
 
-BUILT_IN = Path(__file__).parents[2] / "libs/collectors/src/snmp/modules.yml"
+BUILT_IN = Path(__file__).parents[3] / "libs/collectors/src/snmp/modules.yml"
 
 # The modules that a local agent supports.
 MODULES = ("system", "if_mib", "hrSystem", "hrStorage", "hrDevice", "ucd_la_table", "ucd_memory", "ucd_system_stats", "special")

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-CHART = Path(__file__).resolve().parents[3] / "examples/kubernetes/corten"
+CHART = Path(__file__).resolve().parents[4] / "examples/kubernetes/corten"
 HOST = "192.0.2.1"
 PROCESSES = contextlib.ExitStack()
 BACKEND_DOWN = """

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from check import PATIENCE, free
 
-MIXIN = Path(__file__).resolve().parents[3] / "examples" / "mixin"
+MIXIN = Path(__file__).resolve().parents[4] / "examples" / "mixin"
 
 CONFIGURATION = """
 prometheus.exporter.self "default" { }

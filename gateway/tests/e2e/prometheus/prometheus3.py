@@ -17,7 +17,7 @@ from pathlib import Path
 from check import PATIENCE, Process, ask, free, send
 from wire import field, histogram, label, sample, snappy, varint
 
-RESPONSES = Path(__file__).resolve().parents[2] / "engine/src/delivery/classify/model/responses/prometheus.txt"
+RESPONSES = Path(__file__).resolve().parents[3] / "engine/src/delivery/classify/model/responses/prometheus.txt"
 MINUTE = 60_000
 DELTA = 1
 CUMULATIVE = 2

@@ -9,7 +9,7 @@ from engine import Engine
 from harness import Gateway, Json
 from install_chart import PROCESSES, expect, run, start
 
-CATALOGS = Path(__file__).resolve().parents[2] / "components/otelcol/receivers/catalog"
+CATALOGS = Path(__file__).resolve().parents[3] / "components/otelcol/receivers/catalog"
 AS_NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 PASSWORD = "it's a secret"
 NGINX = """daemon off; master_process off; user root; pid /run/nginx.pid; events {}

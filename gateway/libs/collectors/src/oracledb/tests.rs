@@ -1,4 +1,4 @@
-//! Tests of metrics files and rows. `gateway/tests/exporters_compare/oracledb.py` tests sessions
+//! Tests of metrics files and rows. `gateway/tests/e2e/exporters_compare/oracledb.py` tests sessions
 //! against a mock server.
 
 use std::fs;
