@@ -10,7 +10,7 @@
 # make help            prints this list
 #
 # demo, test and the tests against real software use the dev profile, which builds in half the time, unless
-# PROFILE=release is set. All targets build through .ci/cargo, which compiles RocksDB once for each profile.
+# PROFILE=release is set. The targets build through .ci/cargo, which caches a faster build of RocksDB.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -37,18 +37,23 @@ DURATION ?= 60s
 ARGS ?=
 
 FAULTS := kills power-cuts-gateway full-disk lost-disk slow-disk outage storm soak tier rolls
-SUITES := aggregation azure-gcp bench bench-aggregation bench-collector \
-  bench-pipelines chart chart-install clients collector compare counters discovery edge elastic exporters \
-  handoff-faults kafka kafka-queues kafka-scenarios kafka-upgrade \
-  kubernetes lost-node memory package-test prometheus prometheus3 rebalance scaling scrapers \
-  sampling sdk sick-node stores syslog tenant-faults tenants tier-prometheus ui upgrade $(FAULTS)
+# Every rule below the heading "Suites" is a suite.
+SUITES := $(FAULTS) $(shell sed -n '/^. Suites$$/,$$s/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 
-SUITES += databases kafka-recovery kafka-release upstream-exporters
+E2E := gateway/tests/e2e
+TOOLS := $(abspath $(CARGO_TARGET_DIR))/tools
+PYTHON := PYTHONPATH=$(E2E) python3 -B
+LOADTEST := $(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest
+KUBERNETES := $(TOOLS)/kubernetes
+OLD_COMMITS := 681dae0 1abed3ef 60d7fa5b
+# Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.
+PACKAGED := $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
 
-.PHONY: demo test sdk prometheus tier-prometheus elastic syslog exporters kafka lost-node kubernetes ui package package-test chart compare check docs bench scaling run build tested tools $(FAULTS)
+.PHONY: demo test check build run docs package help e2e advisories check-minimal fuzz list-faults plain-cargo properties \
+  tested tools aggregation-tools kubernetes-tools $(SUITES)
 
 # The demo and the quickstart need no Kafka or database client, and no profiler.
-DEMO_FLAGS := $(if $(filter dev,$(PROFILE)),--no-default-features --config .cargo/demo.toml)
+DEMO_FLAGS := $(if $(filter dev,$(PROFILE)),--no-default-features)
 
 # Incremental compilation slows down a first build.
 demo: export CARGO_INCREMENTAL ?= 0
@@ -59,7 +64,28 @@ demo: tools
 test: tools
 	$(CARGO) test $(WORKSPACE) --no-fail-fast
 
-.PHONY: help e2e
+check: tools
+	.ci/toolchain --check
+	.ci/features
+	.ci/required-crates
+	.ci/reachable
+	.ci/lint
+	cargo fmt --all --check
+	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(WORKSPACE) --no-deps
+
+build: tools
+	$(CARGO) build --workspace --locked --profile $(OPTIMISED)
+
+run: build
+	$(CORTEN) run $(ARGS)
+
+docs: tested
+	$(TESTED) docs --output docs/reference
+
+package: $(if $(IS_NAMED),,tools)
+	program=$(PACKAGED); gateway/package/build "$$program" "$(CARGO_TARGET_DIR)/package"
+
 help:
 	@sed -n 's/^# make /make /p' Makefile
 
@@ -73,162 +99,8 @@ e2e: $(if $(UNKNOWN_SUITES),,$(SUITE))
 	$(if $(UNKNOWN_SUITES),$(error unknown suite "$(UNKNOWN_SUITES)"; run `make e2e` to list the suites))
 	@$(if $(SUITE),:,printf '%s\n' $(sort $(SUITES)))
 
-sdk: tested
-	gateway/tests/e2e/sdk/run $(TESTED)
+# Steps of .ci/nightly
 
-prometheus: tested
-	gateway/tests/e2e/prometheus/run $(TESTED)
-
-.PHONY: prometheus3
-PROMETHEUS3 = $(abspath $(CARGO_TARGET_DIR))/tools/prometheus3
-prometheus3: tested
-	go build -C gateway/tests/e2e/prometheus/server -o $(PROMETHEUS3) .
-	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/prometheus/prometheus3.py $(TESTED) $(PROMETHEUS3)
-
-.PHONY: collector
-OTELCOL = $(abspath $(CARGO_TARGET_DIR))/tools/otelcol
-collector: tested
-	CGO_ENABLED=0 go build -C gateway/tests/e2e/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(OTELCOL) .
-	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/collector/defaults.py $(TESTED) $(OTELCOL)
-	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/collector/endpoints.py $(TESTED) $(OTELCOL)
-	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/collector/compare.py $(TESTED) $(OTELCOL)
-
-tier-prometheus: tested
-	gateway/tests/e2e/prometheus/run $(TESTED) tier
-
-.PHONY: counters
-counters: tested
-	gateway/tests/e2e/prometheus/run $(TESTED) counters
-
-elastic: tested
-	gateway/tests/e2e/prometheus/run $(TESTED) elastic
-
-.PHONY: sick-node
-sick-node: tested
-	gateway/tests/e2e/prometheus/run $(TESTED) sick-node $(ARGS)
-
-.PHONY: handoff-faults
-handoff-faults: tested
-	gateway/tests/e2e/prometheus/run $(TESTED) handoff-faults
-
-.PHONY: upgrade
-OLD_COMMITS := 681dae0 1abed3ef 60d7fa5b
-upgrade: tested
-	$(if $(OLD),,gateway/tests/e2e/upgrade/build $(CARGO_TARGET_DIR)/tools $(OLD_COMMITS))
-	PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 -B gateway/tests/e2e/upgrade/roll.py $(TESTED) \
-	  $(or $(OLD),$(OLD_COMMITS:%=$(CARGO_TARGET_DIR)/tools/corten-%))
-	PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 -B gateway/tests/e2e/upgrade/order.py $(TESTED) \
-	  $(or $(lastword $(OLD)),$(CARGO_TARGET_DIR)/tools/corten-$(lastword $(OLD_COMMITS)))
-
-syslog: tested
-	gateway/tests/e2e/syslog/run $(TESTED)
-
-.PHONY: azure-gcp
-azure-gcp: tested
-	gateway/tests/e2e/azure_gcp/run $(TESTED) $(ARGS)
-
-.PHONY: stores
-stores: tested
-	gateway/tests/e2e/stores/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
-
-.PHONY: discovery
-discovery: tested
-	gateway/tests/e2e/discovery/run $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
-
-.PHONY: clients
-clients: tested
-	gateway/tests/e2e/clients/run $(TESTED) $(CARGO_TARGET_DIR)/tools
-
-exporters: tested
-	original=$$(.ci/gotool $(CARGO_TARGET_DIR)/tools node_exporter github.com/prometheus/node_exporter@v1.10.2); \
-	gateway/tests/e2e/exporters_compare/run $(TESTED) $$original
-
-.PHONY: upstream-exporters
-upstream-exporters: tested
-	gateway/tests/e2e/exporters_compare/run-upstream $(TESTED) $(CARGO_TARGET_DIR)/tools $(ARGS)
-
-kafka: tested
-	gateway/tests/e2e/kafka/run $(TESTED)
-
-# Only the optimised binary always has the bundled OpenSSL.
-.PHONY: kafka-release
-kafka-release: build
-	gateway/tests/e2e/kafka/run $(CORTEN)
-
-.PHONY: kafka-scenarios
-kafka-scenarios: tested
-	gateway/tests/e2e/kafka/run $(TESTED) scenarios
-
-.PHONY: kafka-queues
-kafka-queues: tested
-	gateway/tests/e2e/kafka/run-log queues $(TESTED) $(ARGS)
-
-.PHONY: kafka-upgrade
-kafka-upgrade: tested
-	$(if $(OLD),,gateway/tests/e2e/upgrade/build $(CARGO_TARGET_DIR)/tools 60d7fa5b)
-	gateway/tests/e2e/kafka/run-log upgrade $(TESTED) $(abspath $(or $(OLD),$(CARGO_TARGET_DIR)/tools/corten-60d7fa5b))
-
-lost-node: tested
-	gateway/tests/e2e/kafka/run-log lost_node $(TESTED)
-
-.PHONY: kubernetes-tools
-KUBERNETES := $(abspath $(CARGO_TARGET_DIR))/tools/kubernetes
-kubernetes-tools:
-	test -d $(KUBERNETES) || micromamba create --quiet --yes --prefix $(KUBERNETES) --channel conda-forge \
-	  etcd kubernetes-client kubernetes-helm kubernetes-server
-
-kubernetes: tested $(if $(CHART),,kubernetes-tools)
-	PATH=$(KUBERNETES)/bin:$$PATH gateway/tests/e2e/kubernetes/run $(TESTED) $(CHART)
-
-ui: tested
-	gateway/tests/e2e/ui/run $(TESTED) $(PICTURES)
-
-chart: tools kubernetes-tools
-	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart
-
-.PHONY: scrapers
-SCRAPED := $(abspath $(CARGO_TARGET_DIR))/tools/scraped
-scrapers: tested
-	test -d $(SCRAPED) || micromamba create --quiet --yes --prefix $(SCRAPED) --channel conda-forge \
-	  etcd kubernetes-client kubernetes-server nginx redis-server
-	mvn -q -f gateway/tests/e2e/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(abspath $(SCRAPED))/kafka
-	KAFKA_JARS=$(abspath $(SCRAPED))/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin gateway/tests/e2e/scrapers/run $(TESTED)
-
-.PHONY: chart-install
-chart-install: tested kubernetes-tools
-	PATH=$(KUBERNETES)/bin:$$PATH python3 -B gateway/tests/e2e/kubernetes/install_chart.py $(TESTED)
-
-# Unless CORTEN is set, packages contain a binary that is built to run on older distributions.
-PACKAGED = $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
-
-package: $(if $(IS_NAMED),,build)
-	program=$(PACKAGED); gateway/package/build "$$program" "$(CARGO_TARGET_DIR)/package"
-
-package-test: $(if $(IS_NAMED),,build)
-	program=$(PACKAGED); gateway/tests/e2e/packages/run "$$program"
-
-.PHONY: databases kafka-recovery kafka-release
-databases: tested
-	PYTHONPATH=gateway/tests/e2e PATH=$$PATH:/usr/sbin python3 -B gateway/tests/e2e/exporters_compare/observability.py $(TESTED)
-
-kafka-recovery: tested
-	gateway/tests/e2e/kafka/run-log recovery $(TESTED) $(ARGS)
-
-compare: build
-	$(if $(PROGRAMS),,$(error PROGRAMS is the folder with alloy, cortex, loki, tempo and pyroscope))
-	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
-
-check: tools
-	.ci/toolchain --check
-	.ci/features
-	.ci/required-crates
-	.ci/reachable
-	.ci/lint
-	cargo fmt --all --check
-	$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(WORKSPACE) --no-deps
-
-.PHONY: advisories check-minimal fuzz list-faults properties
 advisories:
 	.ci/lint advisories
 
@@ -241,84 +113,134 @@ fuzz: tools
 list-faults:
 	@printf '%s\n' $(FAULTS)
 
+# Without .ci/cargo, RocksDB's crate compiles RocksDB itself. A separate directory keeps the other builds valid.
+plain-cargo: tools
+	cargo build --locked --target-dir $(CARGO_TARGET_DIR)/plain
+	cargo test --locked --target-dir $(CARGO_TARGET_DIR)/plain --no-fail-fast
+
 # Make prints the command, and with it the seed.
 properties: tools
 	PROPTEST_RNG_SEED=$(or $(SEED),$(shell date +%s)) $(CARGO) test $(WORKSPACE) --no-fail-fast
 
-docs: tested
-	$(TESTED) docs --output docs/reference
+# Prerequisites
 
-bench: build
-	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
-
-.PHONY: bench-pipelines
-bench-pipelines: build
-	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest pipelines --gateway $(CORTEN) $(ARGS)
-
-.PHONY: bench-collector
-BENCH_TOOLS = $(abspath $(CARGO_TARGET_DIR))/tools/bench-collector
-bench-collector: build
-	python3 -m venv $(BENCH_TOOLS)
-	$(BENCH_TOOLS)/bin/pip install --quiet -r loadtest/collector/requirements.txt
-	CGO_ENABLED=0 go build -C gateway/tests/e2e/collector/server -buildvcs=false -gcflags=all=-dwarf=false -o $(BENCH_TOOLS)/otelcol .
-	$(BENCH_TOOLS)/bin/python -B loadtest/collector/compare.py $(CORTEN) $(BENCH_TOOLS)/otelcol $(ARGS)
-
-.PHONY: memory
-memory: tools
-	CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --nocapture
-
-.PHONY: tenants tenant-faults
-tenants: build
-	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest tenants --gateway $(CORTEN) $(ARGS)
-
-tenant-faults: build
-	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest faults tenants --gateway $(CORTEN) $(ARGS)
-
-.PHONY: edge
-edge: build
-	PYTHONPATH=gateway/tests/e2e python3 -B gateway/tests/e2e/edge/measure.py $(CORTEN) $(ARGS)
-
-.PHONY: rebalance
-rebalance: build
-	python3 -m venv target/rebalance
-	target/rebalance/bin/pip install --quiet -r gateway/tests/e2e/sdk/python/requirements.txt
-	PYTHONPATH=gateway/tests/e2e target/rebalance/bin/python -B gateway/tests/e2e/edge/rebalance.py $(CORTEN)
-
-.PHONY: aggregation aggregation-tools bench-aggregation
-AGGREGATION_VENV := $(CARGO_TARGET_DIR)/tools/aggregation
-aggregation-tools:
-	python3 -m venv $(AGGREGATION_VENV)
-	$(AGGREGATION_VENV)/bin/pip install --quiet -r gateway/tests/e2e/aggregation/requirements.txt
-
-aggregation: tested aggregation-tools
-	PYTHONPATH=gateway/tests/e2e $(AGGREGATION_VENV)/bin/python -B gateway/tests/e2e/aggregation/check.py $(TESTED) $(ARGS)
-
-bench-aggregation: build aggregation-tools
-	PYTHONPATH=gateway/tests/e2e $(AGGREGATION_VENV)/bin/python -B gateway/tests/e2e/aggregation/benchmark.py $(CORTEN) $(ARGS)
-
-.PHONY: sampling
-SAMPLING_VENV := $(CARGO_TARGET_DIR)/tools/sampling
-sampling: tested
-	python3 -m venv $(SAMPLING_VENV)
-	$(SAMPLING_VENV)/bin/pip install --quiet -r gateway/tests/e2e/sdk/python/requirements.txt
-	$(SAMPLING_VENV)/bin/python -B gateway/tests/e2e/sampling/adaptive.py $(TESTED)
-
-scaling: build
-	python3 -m venv target/scaling
-	target/scaling/bin/pip install --quiet confluent-kafka==2.16.2
-	PYTHONPATH=gateway/tests/e2e target/scaling/bin/python -B gateway/tests/e2e/scaling/measure.py $(CORTEN) $(ARGS)
-
-$(FAULTS): build
-	$(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
-
-run: build
-	$(CORTEN) run $(ARGS)
-
-build: tools
-	$(CARGO) build --workspace --locked --profile $(OPTIMISED)
+tools:
+	@bash .ci/tools
 
 tested: tools
 	$(CARGO) build $(WORKSPACE)
 
-tools:
-	@bash .ci/tools
+aggregation-tools:
+	python3 -m venv $(TOOLS)/aggregation
+	$(TOOLS)/aggregation/bin/pip install --quiet -r $(E2E)/aggregation/requirements.txt
+
+kubernetes-tools:
+	test -d $(KUBERNETES) || micromamba create --quiet --yes --prefix $(KUBERNETES) --channel conda-forge \
+	  etcd kubernetes-client kubernetes-helm kubernetes-server
+
+# Suites
+
+# Name              Needs    Command
+azure-gcp:          tested ; $(E2E)/azure_gcp/run $(TESTED) $(ARGS)
+bench:              build  ; $(LOADTEST) $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
+bench-pipelines:    build  ; $(LOADTEST) pipelines --gateway $(CORTEN) $(ARGS)
+clients:            tested ; $(E2E)/clients/run $(TESTED) $(TOOLS)
+counters:           tested ; $(E2E)/prometheus/run $(TESTED) counters
+databases:          tested ; PATH=$$PATH:/usr/sbin $(PYTHON) $(E2E)/exporters_compare/observability.py $(TESTED)
+discovery:          tested ; $(E2E)/discovery/run $(TESTED) $(TOOLS) $(ARGS)
+edge:               build  ; $(PYTHON) $(E2E)/edge/measure.py $(CORTEN) $(ARGS)
+elastic:            tested ; $(E2E)/prometheus/run $(TESTED) elastic
+handoff-faults:     tested ; $(E2E)/prometheus/run $(TESTED) handoff-faults
+kafka:              tested ; $(E2E)/kafka/run $(TESTED)
+kafka-queues:       tested ; $(E2E)/kafka/run-log queues $(TESTED) $(ARGS)
+kafka-recovery:     tested ; $(E2E)/kafka/run-log recovery $(TESTED) $(ARGS)
+kafka-release:      build  ; $(E2E)/kafka/run $(CORTEN)
+kafka-scenarios:    tested ; $(E2E)/kafka/run $(TESTED) scenarios
+lost-node:          tested ; $(E2E)/kafka/run-log lost_node $(TESTED)
+memory:             tools  ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --nocapture
+prometheus:         tested ; $(E2E)/prometheus/run $(TESTED)
+sdk:                tested ; $(E2E)/sdk/run $(TESTED)
+sick-node:          tested ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)
+stores:             tested ; $(E2E)/stores/run $(TESTED) $(TOOLS) $(ARGS)
+syslog:             tested ; $(E2E)/syslog/run $(TESTED)
+tenant-faults:      build  ; $(LOADTEST) faults tenants --gateway $(CORTEN) $(ARGS)
+tenants:            build  ; $(LOADTEST) tenants --gateway $(CORTEN) $(ARGS)
+tier-prometheus:    tested ; $(E2E)/prometheus/run $(TESTED) tier
+ui:                 tested ; $(E2E)/ui/run $(TESTED) $(PICTURES)
+upstream-exporters: tested ; $(E2E)/exporters_compare/run-upstream $(TESTED) $(TOOLS) $(ARGS)
+$(FAULTS):          build  ; $(LOADTEST) faults $(@:-gateway=) --gateway $(CORTEN) $(ARGS)
+
+aggregation: tested aggregation-tools
+	PYTHONPATH=$(E2E) $(TOOLS)/aggregation/bin/python -B $(E2E)/aggregation/check.py $(TESTED) $(ARGS)
+
+bench-aggregation: build aggregation-tools
+	PYTHONPATH=$(E2E) $(TOOLS)/aggregation/bin/python -B $(E2E)/aggregation/benchmark.py $(CORTEN) $(ARGS)
+
+bench-collector: build
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	CGO_ENABLED=0 go build -C $(E2E)/collector/server -buildvcs=false -gcflags=all=-dwarf=false -o $(TOOLS)/$@/otelcol .
+	$(TOOLS)/$@/bin/python -B loadtest/collector/compare.py $(CORTEN) $(TOOLS)/$@/otelcol $(ARGS)
+
+chart: tools kubernetes-tools
+	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart
+
+chart-install: tested kubernetes-tools
+	PATH=$(KUBERNETES)/bin:$$PATH python3 -B $(E2E)/kubernetes/install_chart.py $(TESTED)
+
+collector: tested
+	CGO_ENABLED=0 go build -C $(E2E)/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(TOOLS)/otelcol .
+	$(PYTHON) $(E2E)/collector/defaults.py $(TESTED) $(TOOLS)/otelcol
+	$(PYTHON) $(E2E)/collector/endpoints.py $(TESTED) $(TOOLS)/otelcol
+	$(PYTHON) $(E2E)/collector/compare.py $(TESTED) $(TOOLS)/otelcol
+
+compare: build
+	$(if $(PROGRAMS),,$(error PROGRAMS is the folder with alloy, cortex, loki, tempo and pyroscope))
+	$(PYTHON) $(E2E)/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
+
+exporters: tested
+	original=$$(.ci/gotool $(TOOLS) node_exporter github.com/prometheus/node_exporter@v1.10.2); \
+	$(E2E)/exporters_compare/run $(TESTED) $$original
+
+kafka-upgrade: tested
+	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) 60d7fa5b)
+	$(E2E)/kafka/run-log upgrade $(TESTED) $(abspath $(or $(OLD),$(TOOLS)/corten-60d7fa5b))
+
+kubernetes: tested $(if $(CHART),,kubernetes-tools)
+	PATH=$(KUBERNETES)/bin:$$PATH $(E2E)/kubernetes/run $(TESTED) $(CHART)
+
+package-test: $(if $(IS_NAMED),,tools)
+	program=$(PACKAGED); $(E2E)/packages/run "$$program"
+
+prometheus3: tested
+	go build -C $(E2E)/prometheus/server -o $(TOOLS)/$@ .
+	$(PYTHON) $(E2E)/prometheus/prometheus3.py $(TESTED) $(TOOLS)/$@
+
+rebalance: build
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r $(E2E)/sdk/python/requirements.txt
+	PYTHONPATH=$(E2E) $(TOOLS)/$@/bin/python -B $(E2E)/edge/rebalance.py $(CORTEN)
+
+sampling: tested
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r $(E2E)/sdk/python/requirements.txt
+	$(TOOLS)/$@/bin/python -B $(E2E)/sampling/adaptive.py $(TESTED)
+
+scaling: build
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet confluent-kafka==2.16.2
+	PYTHONPATH=$(E2E) $(TOOLS)/$@/bin/python -B $(E2E)/scaling/measure.py $(CORTEN) $(ARGS)
+
+SCRAPED := $(TOOLS)/scraped
+scrapers: tested
+	test -d $(SCRAPED) || micromamba create --quiet --yes --prefix $(SCRAPED) --channel conda-forge \
+	  etcd kubernetes-client kubernetes-server nginx redis-server
+	mvn -q -f $(E2E)/kafka/pom.xml dependency:copy-dependencies -DoutputDirectory=$(SCRAPED)/kafka
+	KAFKA_JARS=$(SCRAPED)/kafka PATH=$$(pg_config --bindir):$$PATH:$(SCRAPED)/bin $(E2E)/scrapers/run $(TESTED)
+
+upgrade: tested
+	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(OLD_COMMITS))
+	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/roll.py $(TESTED) \
+	  $(or $(OLD),$(OLD_COMMITS:%=$(TOOLS)/corten-%))
+	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) \
+	  $(or $(lastword $(OLD)),$(TOOLS)/corten-$(lastword $(OLD_COMMITS)))

@@ -45,8 +45,10 @@ fn list_make_targets() -> BTreeSet<String> {
     let makefile = read_file(&Path::new(ROOT).join("Makefile"));
     let mut found = BTreeSet::new();
     for line in makefile.lines() {
-        if let Some(names) = line.strip_prefix(".PHONY:") {
-            found.extend(names.split_whitespace().map(String::from));
+        if let Some((name, _)) = line.split_once(':')
+            && !name.contains(char::is_whitespace)
+        {
+            found.insert(name.to_owned());
         }
         if let Some((_, names)) = line.split_once("FAULTS :=") {
             found.extend(names.split_whitespace().map(String::from));
