@@ -109,11 +109,13 @@ async fn cluster_converges_without_loss_after_node_and_network_faults() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn demo_loses_nothing_with_kills_and_an_outage() {
     let _serial = SERIAL.lock().await;
-    let mut options = loadtest::demo::DemoOptions::new(program().into());
+    let mut options = loadtest::cluster_outage::DemoOptions::new(program().into());
     options.duration = Duration::from_secs(10);
     options.rate = 1000.0;
     let mut progress = Vec::new();
-    let report = loadtest::demo::run(&options, &mut progress).await.unwrap();
+    let report = loadtest::cluster_outage::run(&options, &mut progress)
+        .await
+        .unwrap();
     let progress = String::from_utf8(progress).unwrap();
     assert!(report.passed(), "{progress}");
 }

@@ -20,7 +20,7 @@ pub fn demo(options: DemoOptions) -> ExitCode {
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
 
-    let mut demo = loadtest::demo::DemoOptions::new(gateway);
+    let mut demo = loadtest::cluster_outage::DemoOptions::new(gateway);
     demo.duration = options.duration;
     demo.keep = options.keep;
     if let Some(rate) = options.rate {
@@ -30,7 +30,7 @@ pub fn demo(options: DemoOptions) -> ExitCode {
         demo.seed = seed;
     }
 
-    match runtime.block_on(loadtest::demo::run(&demo, &mut std::io::stdout())) {
+    match runtime.block_on(loadtest::cluster_outage::run(&demo, &mut std::io::stdout())) {
         Ok(report) if report.passed() => ExitCode::SUCCESS,
         Ok(report) => fail(report.failures().join("\n")),
         Err(error) => fail(error),

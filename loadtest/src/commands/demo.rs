@@ -3,7 +3,7 @@
 use std::{io::stdout, path::PathBuf, time::Duration};
 
 use clap::Args;
-use loadtest::{Error, demo, units};
+use loadtest::{Error, cluster_outage as demo, units};
 
 #[derive(Args)]
 pub(crate) struct Arguments {

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     CheckLevel, Error,
     cluster::{self, cluster_status},
-    demo::config,
+    cluster_outage::config,
     error::ErrorContext,
     fetch,
     process::{ProcessCommand, ReadinessCheck},

@@ -13,7 +13,7 @@ use crate::{
     BodyEncoding, CheckLevel, Error, Signal,
     backend::BackendFault,
     client::OtlpProtocol,
-    demo::{
+    cluster_outage::{
         self,
         config::{self, GRPC_EXPORTER, HTTP_EXPORTER},
     },
@@ -363,7 +363,7 @@ fn write_config(path: &PathBuf, wiring: &SutAddresses, variant: u32) -> Result<(
 
 /// The traffic and final checks of every scenario.
 pub(super) fn build_scenario(options: &FaultOptions, in_flight: usize) -> Scenario {
-    let senders = demo::SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
+    let senders = cluster_outage::SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
         protocol,
         tenant: Some(tenant.into()),
         encoding,
