@@ -74,7 +74,7 @@ pub struct SpanView {
     pub id: String,
     /// The parent span's ID, or empty for a root span.
     pub parent: String,
-    /// The dead letter's ID.
+    /// The span name.
     pub name: String,
     /// The service name.
     pub service: String,

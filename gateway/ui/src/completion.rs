@@ -15,7 +15,7 @@ pub struct Completions {
 /// One completion.
 #[derive(Clone, Debug, Default)]
 pub struct Completion {
-    /// The dead letter's ID.
+    /// The name that the list shows.
     pub label: String,
     /// A short description, such as the type.
     pub detail: String,

@@ -31,7 +31,7 @@ pub struct TraceOwner {
 /// A member that has data of a tenant.
 #[derive(Clone, Debug, Default)]
 pub struct TenantDataNode {
-    /// The dead letter's ID.
+    /// The node name.
     pub node: String,
     /// Items accepted.
     pub taken: u64,

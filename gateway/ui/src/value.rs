@@ -27,7 +27,7 @@ pub enum DisplayStatement {
     Attribute(String, DisplayValue),
     /// `name "label" { ... }`
     Block {
-        /// The dead letter's ID.
+        /// The block name, such as `endpoint`.
         name: String,
         /// The label, which may be empty.
         label: String,

@@ -364,41 +364,41 @@ mod tests {
     use super::*;
 
     /// Encodes a fragment as RocksDB does.
-    fn written(kind: u8, number: Option<u32>, body: &[u8]) -> Vec<u8> {
+    fn encode_fragment(kind: u8, number: Option<u32>, body: &[u8]) -> Vec<u8> {
         let mut covered = vec![kind];
         covered.extend(number.into_iter().flat_map(u32::to_le_bytes));
         covered.extend_from_slice(body);
-        let mut parse_fragment = mask_checksum(crc32c::crc32c(&covered))
+        let mut fragment = mask_checksum(crc32c::crc32c(&covered))
             .to_le_bytes()
             .to_vec();
-        parse_fragment.extend_from_slice(&(body.len() as u16).to_le_bytes());
-        parse_fragment.extend_from_slice(&covered);
-        parse_fragment
+        fragment.extend_from_slice(&(body.len() as u16).to_le_bytes());
+        fragment.extend_from_slice(&covered);
+        fragment
     }
 
-    fn file_number(bytes: &[u8]) -> (Vec<(u64, Vec<u8>)>, Vec<LogFileError>) {
+    fn read_batches(bytes: &[u8]) -> (Vec<(u64, Vec<u8>)>, Vec<LogFileError>) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("000007.log");
         std::fs::write(&path, bytes).unwrap();
         let mut batches = Vec::new();
-        let file_number = read(&path, |offset, batch| {
+        let summary = read(&path, |offset, batch| {
             batches.push((offset, batch.to_vec()))
         })
         .unwrap();
-        assert_eq!(file_number.batches, batches.len() as u64);
-        (batches, file_number.errors)
+        assert_eq!(summary.batches, batches.len() as u64);
+        (batches, summary.errors)
     }
 
     #[test]
     fn reassembles_batches_from_fragments() {
-        let mut bytes = written(1, None, b"whole");
+        let mut bytes = encode_fragment(1, None, b"whole");
         let first = bytes.len() as u64;
         let long = vec![5; BLOCK - bytes.len() - HEADER];
-        bytes.extend(written(2, None, &long));
-        bytes.extend(written(3, None, b"middle"));
-        bytes.extend(written(4, None, b"last"));
-        let (batches, flaws) = file_number(&bytes);
-        assert_eq!(flaws, []);
+        bytes.extend(encode_fragment(2, None, &long));
+        bytes.extend(encode_fragment(3, None, b"middle"));
+        bytes.extend(encode_fragment(4, None, b"last"));
+        let (batches, errors) = read_batches(&bytes);
+        assert_eq!(errors, []);
         assert_eq!(batches[0], (0, b"whole".to_vec()));
         assert_eq!(
             batches[1],
@@ -406,7 +406,7 @@ mod tests {
         );
         bytes.resize(3 * BLOCK, 0);
         assert_eq!(
-            file_number(&bytes),
+            read_batches(&bytes),
             (batches, vec![]),
             "zeros are reserved space"
         );
@@ -416,10 +416,10 @@ mod tests {
     fn reading_resumes_after_corruption() {
         let mut bytes = Vec::new();
         for number in 0..4u8 {
-            bytes.extend(written(1, None, &vec![number; BLOCK - HEADER]));
+            bytes.extend(encode_fragment(1, None, &vec![number; BLOCK - HEADER]));
         }
         bytes[BLOCK + 100] ^= 1;
-        let (batches, flaws) = file_number(&bytes);
+        let (batches, errors) = read_batches(&bytes);
         let positions: Vec<u64> = batches
             .iter()
             .map(|(offset, _)| offset / BLOCK as u64)
@@ -430,29 +430,29 @@ mod tests {
             description: "a checksum does not match",
             precedes_valid_data: true,
         };
-        assert_eq!(flaws, [error]);
-        let (_, flaws) = file_number(&bytes[..bytes.len() - 1]);
-        assert_eq!(flaws.len(), 2);
-        assert!(!flaws[1].precedes_valid_data, "the torn end");
+        assert_eq!(errors, [error]);
+        let (_, errors) = read_batches(&bytes[..bytes.len() - 1]);
+        assert_eq!(errors.len(), 2);
+        assert!(!errors[1].precedes_valid_data, "the torn end");
     }
 
     #[test]
     fn recycled_file_ends_at_stale_content() {
-        let mut bytes = written(5, Some(7), b"new");
-        bytes.extend(written(5, Some(3), b"old"));
-        bytes.extend(written(5, Some(7), b"not reached"));
-        let (batches, flaws) = file_number(&bytes);
+        let mut bytes = encode_fragment(5, Some(7), b"new");
+        bytes.extend(encode_fragment(5, Some(3), b"old"));
+        bytes.extend(encode_fragment(5, Some(7), b"not reached"));
+        let (batches, errors) = read_batches(&bytes);
         assert_eq!(batches, [(0, b"new".to_vec())]);
-        assert_eq!(flaws, []);
+        assert_eq!(errors, []);
     }
 
     #[test]
     fn fragments_that_hang_rocksdb_are_found_and_invalidated() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("000007.log");
-        let mut bytes = written(1, None, b"first");
+        let mut bytes = encode_fragment(1, None, b"first");
         let second = bytes.len() as u64;
-        bytes.extend(written(1, None, b"second"));
+        bytes.extend(encode_fragment(1, None, b"second"));
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(
             find_false_recycled_headers(&path).unwrap(),
@@ -471,7 +471,11 @@ mod tests {
             assert_eq!(find_false_recycled_headers(&path).unwrap(), []);
             assert_eq!(read(&path, |_, _| {}).unwrap().errors.len(), 1);
         }
-        let is_recycled = [written(5, Some(7), b"a"), written(5, Some(7), b"b")].concat();
+        let is_recycled = [
+            encode_fragment(5, Some(7), b"a"),
+            encode_fragment(5, Some(7), b"b"),
+        ]
+        .concat();
         std::fs::write(&path, is_recycled).unwrap();
         assert_eq!(
             find_false_recycled_headers(&path).unwrap(),
@@ -489,7 +493,7 @@ mod tests {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 bytes.push((seed >> 56) as u8 % 12);
             }
-            file_number(&bytes);
+            read_batches(&bytes);
             parse_puts(&bytes);
         }
     }

@@ -81,8 +81,8 @@ impl PushIngest {
         tenant: &Tenant,
         body: Incoming,
     ) -> (PacedBodyReader<Incoming>, RequestReservation) {
-        let share = RequestReservation::for_tenant(self.memory.clone(), tenant);
-        (PacedBodyReader::new(body, self.read_timeout), share)
+        let reservation = RequestReservation::for_tenant(self.memory.clone(), tenant);
+        (PacedBodyReader::new(body, self.read_timeout), reservation)
     }
 
     /// Reads a body of at most `bytes_max` bytes.
@@ -95,9 +95,9 @@ impl PushIngest {
         body: Incoming,
         bytes_max: u64,
     ) -> Result<(Bytes, RequestReservation), Refusal> {
-        let (mut pace, mut share) = self.open(tenant, body);
-        let body = share.read_body(&mut pace, bytes_max).await?;
-        Ok((body, share))
+        let (mut pace, mut reservation) = self.open(tenant, body);
+        let body = reservation.read_body(&mut pace, bytes_max).await?;
+        Ok((body, reservation))
     }
 
     /// Like [`PushIngest::read`], and decompresses gzip bodies. `bytes_max` also limits the
@@ -112,23 +112,23 @@ impl PushIngest {
         body: Incoming,
         bytes_max: u64,
     ) -> Result<(Bytes, RequestReservation), Refusal> {
-        let (body, mut share) = self.read(tenant, body, bytes_max).await?;
+        let (body, mut reservation) = self.read(tenant, body, bytes_max).await?;
         let encoding = headers.get(CONTENT_ENCODING);
         let encoding = encoding.map_or(&b""[..], HeaderValue::as_bytes);
         if !encoding.eq_ignore_ascii_case(b"gzip") {
-            return Ok((body, share));
+            return Ok((body, reservation));
         }
-        let (inflated, share) = offload(body.len(), move || {
+        let (inflated, reservation) = offload(body.len(), move || {
             let inflated =
-                Codec::Gzip.inflate(&body, bytes_max, &mut |bytes| share.try_grow(bytes));
+                Codec::Gzip.inflate(&body, bytes_max, &mut |bytes| reservation.try_grow(bytes));
             (
-                inflated.map_err(|error| share.decompression_refusal(&error)),
-                share,
+                inflated.map_err(|error| reservation.decompression_refusal(&error)),
+                reservation,
             )
         })
         .await
         .map_err(|error| Refusal::unavailable("not_read", error.to_string()))?;
-        Ok((inflated?.bytes, share))
+        Ok((inflated?.bytes, reservation))
     }
 
     /// Submits a batch, and returns the result once the batch is on disk.

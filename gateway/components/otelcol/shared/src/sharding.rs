@@ -9,7 +9,7 @@ use engine::{
 use protos::{Resource, Signal, Span, SplitGranularity};
 use ring::{Ring, RingKey};
 use support::sharding::ShardFormat;
-pub use support::sharding::ShardRouter as Sharing;
+pub use support::sharding::ShardRouter;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The sharding key of each signal.

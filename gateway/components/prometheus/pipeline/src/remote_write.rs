@@ -90,12 +90,12 @@ impl graph::Component for Component {
         });
         let queues = EndpointSet::new(ctx.id(), identities.collect())?;
 
-        let pauses = Arc::default();
+        let blocked_queues = Arc::default();
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
             let options = EncodingOptions::new(&arguments, endpoint)?;
             let queue = QueueName::Endpoint(queues.clone(), number);
-            let built =
-                EndpointQueue::new(&arguments, (endpoint, key), queue, &ctx)?.sharing(&pauses);
+            let built = EndpointQueue::new(&arguments, (endpoint, key), queue, &ctx)?
+                .sharing(&blocked_queues);
             match routes
                 .iter_mut()
                 .find(|route| route.outgoing.is_for(&options))
@@ -200,8 +200,8 @@ impl EndpointQueue {
     }
 
     /// Shares the health state with the component's other endpoints.
-    fn sharing(self, pauses: &Arc<BlockedQueues>) -> Self {
-        let sender = self.sender.sharing(pauses);
+    fn sharing(self, blocked_queues: &Arc<BlockedQueues>) -> Self {
+        let sender = self.sender.sharing(blocked_queues);
         Self { sender, ..self }
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct DecodedPush {
     /// Whether every profile has a timestamp.
     pub(super) has_times: bool,
     /// The memory reserved for the profiles.
-    pub(super) share: RequestReservation,
+    pub(super) reservation: RequestReservation,
 }
 
 /// Reads a request.
@@ -57,19 +57,21 @@ pub(super) fn read_request(
     encoding: PushEncoding,
     codec: Codec,
     body: &Bytes,
-    mut share: RequestReservation,
+    mut reservation: RequestReservation,
     memory: &MemoryBudget,
 ) -> Result<DecodedPush, Refusal> {
-    let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| share.try_grow(bytes));
+    let plain = codec.inflate(body, PLAIN_BYTES_MAX, &mut |bytes| {
+        reservation.try_grow(bytes)
+    });
     let plain = plain
-        .map_err(|error| share.decompression_refusal(&error))?
+        .map_err(|error| reservation.decompression_refusal(&error))?
         .bytes;
     let mut reader = PushReader {
         memory,
         push: DecodedPush {
             profiles: Vec::new(),
             has_times: true,
-            share,
+            reservation,
         },
     };
     match encoding {
@@ -165,10 +167,10 @@ impl PushReader<'_> {
     }
 
     fn hold(&mut self, bytes: u64) -> Result<(), Refusal> {
-        let share = &mut self.push.share;
-        share
+        let reservation = &mut self.push.reservation;
+        reservation
             .try_grow(bytes)
-            .map_err(|exhausted| share.no_memory(exhausted))
+            .map_err(|exhausted| reservation.no_memory(exhausted))
     }
 }
 
@@ -223,9 +225,9 @@ mod tests {
 
     fn read_push(encoding: PushEncoding, body: &[u8]) -> Result<DecodedPush, Refusal> {
         let memory = MemoryBudget::new(1 << 30);
-        let share = RequestReservation::new(memory.clone());
+        let reservation = RequestReservation::new(memory.clone());
         let body = Bytes::copy_from_slice(body);
-        read_request(encoding, Codec::Identity, &body, share, &memory)
+        read_request(encoding, Codec::Identity, &body, reservation, &memory)
     }
 
     fn push_request(profile: &[u8]) -> Vec<u8> {

@@ -64,7 +64,9 @@ impl IngestService {
         let tenant = sender.tenant.clone();
         let read = match protocol {
             PushProtocol::Ingest => self.ingest(&tenant, head, body).await,
-            PushProtocol::Connect(form) => self.connect(&tenant, form, &head.headers, body).await,
+            PushProtocol::Connect(encoding) => {
+                self.connect(&tenant, encoding, &head.headers, body).await
+            }
             PushProtocol::Grpc | PushProtocol::GrpcWeb => {
                 self.grpc(&tenant, &head.headers, body).await
             }
@@ -72,7 +74,7 @@ impl IngestService {
         let DecodedPush {
             profiles,
             has_times,
-            share,
+            reservation,
         } = read.map_err(|refusal| self.push_ingest.refused(&tenant, refusal))?;
 
         let mut valid = Vec::with_capacity(profiles.len());
@@ -91,7 +93,7 @@ impl IngestService {
         if !valid.is_empty() {
             let context = BatchContext {
                 tenant,
-                reservation: share.keep(),
+                reservation: reservation.keep(),
                 is_dated: has_times,
                 ..BatchContext::default()
             };
@@ -114,13 +116,13 @@ impl IngestService {
     async fn connect(
         &self,
         tenant: &Tenant,
-        form: PushEncoding,
+        encoding: PushEncoding,
         headers: &HeaderMap,
         body: Incoming,
     ) -> Result<DecodedPush, Refusal> {
         let codec = header_codec(headers, CONTENT_ENCODING, Codec::from_content_encoding)?;
-        let (body, share) = self.push_ingest.read(tenant, body, BODY_BYTES_MAX).await?;
-        self.push(form, codec, body, share).await
+        let (body, reservation) = self.push_ingest.read(tenant, body, BODY_BYTES_MAX).await?;
+        self.push(encoding, codec, body, reservation).await
     }
 
     async fn grpc(
@@ -130,24 +132,24 @@ impl IngestService {
         body: Incoming,
     ) -> Result<DecodedPush, Refusal> {
         let codec = header_codec(headers, grpc::ENCODING, Codec::from_grpc_encoding)?;
-        let (mut pace, mut share) = self.push_ingest.open(tenant, body);
+        let (mut pace, mut reservation) = self.push_ingest.open(tenant, body);
         let (codec, message) =
-            grpc::read_message(&mut pace, codec, BODY_BYTES_MAX, &mut share).await?;
-        self.push(PushEncoding::Protobuf, codec, message, share)
+            grpc::read_message(&mut pace, codec, BODY_BYTES_MAX, &mut reservation).await?;
+        self.push(PushEncoding::Protobuf, codec, message, reservation)
             .await
     }
 
     /// Parses a push API request.
     async fn push(
         &self,
-        form: PushEncoding,
+        encoding: PushEncoding,
         codec: Codec,
         body: Bytes,
-        share: RequestReservation,
+        reservation: RequestReservation,
     ) -> Result<DecodedPush, Refusal> {
         let memory = self.push_ingest.memory().clone();
         let read = offload(body.len(), move || {
-            push::read_request(form, codec, &body, share, &memory)
+            push::read_request(encoding, codec, &body, reservation, &memory)
         });
         let not_read = |error| {
             let message = format!("failed to read the push request: {error}");
@@ -177,7 +179,7 @@ impl IngestService {
         let content_type = head.headers.get(CONTENT_TYPE);
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
-        let (body, share) = self.push_ingest.read(tenant, body, BODY_BYTES_MAX).await?;
+        let (body, reservation) = self.push_ingest.read(tenant, body, BODY_BYTES_MAX).await?;
 
         let profile = LabeledProfile {
             labels: with_service(labels),
@@ -190,7 +192,7 @@ impl IngestService {
         Ok(DecodedPush {
             profiles: vec![Ok(profile)],
             has_times: query.has_time,
-            share,
+            reservation,
         })
     }
 }

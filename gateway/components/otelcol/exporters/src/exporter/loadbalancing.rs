@@ -182,7 +182,7 @@ pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
     pool: ArcSwap<BackendPool>,
-    pauses: Arc<BlockedQueues>,
+    blocked_queues: Arc<BlockedQueues>,
 }
 
 impl fmt::Debug for Component {
@@ -200,7 +200,7 @@ impl graph::Component for Component {
             ctx,
             arguments,
             pool: ArcSwap::default(),
-            pauses: Arc::default(),
+            blocked_queues: Arc::default(),
         };
         // Build a trial sender, so that invalid client arguments fail at load time.
         component.sender("localhost")?;
@@ -274,7 +274,7 @@ impl Component {
         let ctx = self.ctx.clone();
         let destination = Arc::new(destination);
         let sender = QueueSender::for_family(PayloadFamily::Otlp, name, ctx, settings, destination);
-        Ok(sender.sharing(&self.pauses))
+        Ok(sender.sharing(&self.blocked_queues))
     }
 
     fn known(&self) -> BTreeSet<String> {

@@ -206,7 +206,7 @@ impl graph::Component for Component {
         let settings = DeliverySettings {
             queue: arguments.sending_queue.settings(),
             retry: arguments.retry_on_failure.settings(),
-            codec: backend.form.input_codec(),
+            codec: backend.format.input_codec(),
             context_keys: backend
                 .auth
                 .as_ref()
@@ -256,7 +256,7 @@ pub struct OtlpHttpBackend {
     urls: [Result<Uri, String>; Signal::ALL.len()],
     /// The `Authorization` header from the credentials in each URL.
     users: [Option<HeaderValue>; Signal::ALL.len()],
-    form: BodyFormat,
+    format: BodyFormat,
     headers: HeaderMap,
     auth: Option<Arc<dyn ClientAuth>>,
     timeout: Duration,
@@ -283,14 +283,14 @@ impl OtlpHttpBackend {
         let level = |params: &CompressionParams| block.compression.check_level(params.level);
         let headers = header_map(&block.headers)?;
         let mut settings = block.settings(&known, &headers)?;
-        let form = BodyFormat {
+        let format = BodyFormat {
             encoding: arguments.encoding,
             codec: block.compression.for_http(),
             level: block.compression_params.as_ref().map(level).transpose()?,
         };
         let uplink = Uplink::new(
             arguments.link.settings(),
-            form.input_codec(),
+            format.input_codec(),
             limit(block.timeout),
         );
         settings.dial.progress = Some(uplink.progress());
@@ -299,7 +299,7 @@ impl OtlpHttpBackend {
             client: client::PooledClient::new(settings),
             urls,
             users: Signal::ALL.map(|signal| user::authorization(url_argument(arguments, signal).1)),
-            form,
+            format,
             uplink,
             headers,
             auth: block.auth.as_ref().map(AuthHandler::client).transpose()?,
@@ -331,11 +331,11 @@ impl OtlpHttpBackend {
         }
 
         let encoding = self.uplink.prepare(&mut request, &mut headers).await;
-        request.frame = match self.form.convert(signal, request.frame).await {
+        request.frame = match self.format.convert(signal, request.frame).await {
             Ok(frame) => frame,
             Err(verdict) => return verdict,
         };
-        self.form.describe(request.frame.codec, &mut headers);
+        self.format.describe(request.frame.codec, &mut headers);
         if let Some(signer) = self.auth.as_ref().and_then(|auth| auth.signer()) {
             match signer.sign(&url, &headers, &request.frame.bytes).await {
                 Ok(signature) => headers.extend(signature),

@@ -61,7 +61,7 @@ use engine::{
 };
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, OutputBlock,
-    sharding::{ShardingKeys, Sharing},
+    sharding::{ShardRouter, ShardingKeys},
 };
 use parking_lot::Mutex;
 use protos::Signal;
@@ -272,7 +272,7 @@ impl graph::Component for Component {
         // A failed run may have left a stale count.
         self.common.open.store(0, Ordering::Relaxed);
         self.common.weights.store(0, Ordering::Relaxed);
-        let peer_handler = self.common.sharing.clone().map(Arc::new);
+        let peer_handler = self.common.shard_router.clone().map(Arc::new);
         let cluster = self.ctx.services().cluster();
         let _registration =
             peer_handler.map(|peer_handler| cluster.register_handler(self.ctx.id(), peer_handler));
@@ -288,9 +288,9 @@ impl graph::Component for Component {
         let workers = self.common.backlog.queues.run(stop, work);
         let failovers = || {
             self.common
-                .sharing
+                .shard_router
                 .as_ref()
-                .map_or(0, Sharing::failover_items)
+                .map_or(0, ShardRouter::failover_items)
         };
         SpanTransfer::run_alongside(self.common.transfer.as_ref(), failovers, workers).await
     }
@@ -307,10 +307,10 @@ impl Component {
         let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
         let intake = Intake::behind_backlog(&ctx);
         let clustering = arguments.clustering.as_ref();
-        let sharing = clustering
+        let shard_router = clustering
             .filter(|clustering| clustering.enabled)
             .and_then(|_| {
-                Sharing::new(
+                ShardRouter::new(
                     ShardingKeys::BY_TRACE,
                     &ctx,
                     intake.clone(),
@@ -332,12 +332,12 @@ impl Component {
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
             ctx: ctx.clone(),
-            transfer: sharing
+            transfer: shard_router
                 .as_ref()
                 .and_then(|_| SpanTransfer::new(&ctx, &backlog)),
             backlog,
             intake,
-            sharing,
+            shard_router,
         };
         Ok(Self {
             ctx,
@@ -356,10 +356,10 @@ impl Component {
         }
         let budget = self.ctx.services().state_budget();
         budget.check_input(self.ctx.id(), &batch.context)?;
-        let Some(sharing) = &self.common.sharing else {
+        let Some(shard_router) = &self.common.shard_router else {
             return self.common.backlog.consume(batch).await;
         };
-        let accepted = sharing.submit(batch).await?;
+        let accepted = shard_router.submit(batch).await?;
         Ok(StagedWrites {
             rejected: accepted.rejected,
             rejection: accepted.message,

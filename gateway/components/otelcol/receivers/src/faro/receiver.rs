@@ -574,7 +574,7 @@ fn spans_of(
 struct LabeledLines<'a> {
     arguments: &'a Arguments,
     meta: &'a OrderedPairs,
-    share: &'a mut RequestReservation,
+    reservation: &'a mut RequestReservation,
     now: i64,
     entries: Vec<(Arc<Labels>, LokiEntry)>,
     bytes: usize,
@@ -591,7 +591,7 @@ impl<'a> LabeledLines<'a> {
         Self {
             arguments,
             meta,
-            share: reservation,
+            reservation,
             now: now(),
             entries: Vec::new(),
             bytes: 0,
@@ -649,7 +649,7 @@ impl<'a> LabeledLines<'a> {
         let labels: Labels = labels.collect();
         // Grouping by stream copies the labels, and the next component encodes the entry.
         let bytes = 2 * (labels.memory_size() + entry.memory_size());
-        self.share.reserve(bytes as u64)?;
+        self.reservation.reserve(bytes as u64)?;
         self.entries.push((Arc::new(labels), entry));
         Ok(())
     }

@@ -15,7 +15,7 @@ use engine::{
     tenancy::TenantGuard,
 };
 use futures::future::Either;
-use otelcol_shared::{OutputBlock, output::SignalRouter, sharding::Sharing};
+use otelcol_shared::{OutputBlock, output::SignalRouter, sharding::ShardRouter};
 use protos::{Budget, Counts, FormatError, Translated, json, profiles};
 use support::{identity::ClientIdentity, tenant_admission};
 
@@ -30,7 +30,7 @@ type Rejected = Option<(u64, String)>;
 pub(super) struct RequestAdmission {
     pub(super) intake: Intake,
     /// Routes data to other cluster nodes, if clustering is enabled.
-    pub(super) sharing: Option<Sharing>,
+    pub(super) shard_router: Option<ShardRouter>,
     pub(super) outputs: SignalRouter,
     /// The outputs, behind the tenants' limits.
     pub(super) guarded: TenantGuard,
@@ -78,11 +78,11 @@ pub(super) struct IncomingRequest {
     pub(super) sender: ClientIdentity,
     pub(super) codec: Codec,
     pub(super) body: Bytes,
-    pub(super) form: BodyFormat,
+    pub(super) format: BodyFormat,
     /// Maximum size after decompression, in bytes.
     pub(super) plain_max: u64,
     /// The memory reserved for the body.
-    pub(super) share: RequestReservation,
+    pub(super) reservation: RequestReservation,
 }
 
 impl RequestAdmission {
@@ -90,7 +90,7 @@ impl RequestAdmission {
     pub(super) fn new(ctx: &ComponentContext, output: &OutputBlock) -> Self {
         Self {
             intake: Intake::new(ctx),
-            sharing: None,
+            shard_router: None,
             outputs: output.outputs(ctx),
             guarded: tenant_admission::guard(ctx, output.outputs(ctx)),
             memory: ctx.services().memory().clone(),
@@ -98,7 +98,7 @@ impl RequestAdmission {
     }
 
     /// Returns an empty memory reservation for a new request.
-    pub(super) fn share(&self, tenant: &Tenant) -> RequestReservation {
+    pub(super) fn new_reservation(&self, tenant: &Tenant) -> RequestReservation {
         RequestReservation::for_tenant(self.memory.clone(), tenant)
     }
 
@@ -116,9 +116,9 @@ impl RequestAdmission {
     /// Passes a request through the pipeline, and returns when it is durable.
     pub(super) fn admit(
         &self,
-        arrival: IncomingRequest,
+        incoming: IncomingRequest,
     ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
-        self.admit_to(&self.guarded, arrival)
+        self.admit_to(&self.guarded, incoming)
     }
 
     /// Like [`RequestAdmission::admit`], but data that stays on this node goes to `consumer` instead of
@@ -126,18 +126,18 @@ impl RequestAdmission {
     pub(super) async fn admit_to(
         &self,
         consumer: &dyn Consumer,
-        arrival: IncomingRequest,
+        incoming: IncomingRequest,
     ) -> Result<AcceptedBatch, Refusal> {
-        let signal = arrival.signal;
-        let tenant = arrival.sender.tenant.clone();
-        let sender = arrival.sender.clone();
-        let (batch, rejected) = arrival
+        let signal = incoming.signal;
+        let tenant = incoming.sender.tenant.clone();
+        let sender = incoming.sender.clone();
+        let (batch, rejected) = incoming
             .into_batch()
             .map_err(|refusal| self.refuse(signal, &tenant, refusal))?;
-        let store = |batch| match &self.sharing {
+        let store = |batch| match &self.shard_router {
             // Boxed, because this future is several times larger than the other and would be moved
             // for every request.
-            Some(sharing) => Either::Left(Box::pin(sharing.submit(batch))),
+            Some(shard_router) => Either::Left(Box::pin(shard_router.submit(batch))),
             None => Either::Right(self.intake.submit(consumer, batch)),
         };
         let mut accepted = match batch {
@@ -175,34 +175,34 @@ impl IncomingRequest {
             sender,
             codec,
             body,
-            form,
+            format,
             plain_max,
-            mut share,
+            mut reservation,
         } = self;
 
         let codec = codec.recognise(&body);
         let inflated = codec
-            .inflate(&body, plain_max, &mut |bytes| share.try_grow(bytes))
-            .map_err(|error| share.decompression_refusal(&error))?;
+            .inflate(&body, plain_max, &mut |bytes| reservation.try_grow(bytes))
+            .map_err(|error| reservation.decompression_refusal(&error))?;
         let mut plain = inflated.bytes;
 
-        let translated = match form {
+        let translated = match format {
             BodyFormat::Protobuf if codec == Codec::Zstd && columns::is_columnar(&plain) => {
                 let restored =
-                    columns::restore(&plain, plain_max, &mut |bytes| share.try_grow(bytes));
-                Some(complete(
-                    restored.map_err(|error| share.decompression_refusal(&error))?,
-                ))
+                    columns::restore(&plain, plain_max, &mut |bytes| reservation.try_grow(bytes));
+                Some(complete(restored.map_err(|error| {
+                    reservation.decompression_refusal(&error)
+                })?))
             }
             BodyFormat::Protobuf => None,
-            BodyFormat::Json => Some(share.translate(plain.len(), |budget| {
+            BodyFormat::Json => Some(reservation.translate(plain.len(), |budget| {
                 Ok(match signal.otlp() {
                     Some(signal) => json::translate(signal, &plain, budget)?,
                     None => complete(json::profiles_to_protobuf(&plain, budget)?),
                 })
             })?),
             BodyFormat::Other(translate) => {
-                Some(share.translate(plain.len(), |budget| translate(&plain, budget))?)
+                Some(reservation.translate(plain.len(), |budget| translate(&plain, budget))?)
             }
         };
 
@@ -213,7 +213,9 @@ impl IncomingRequest {
             rejected = reason.map(|reason| (translated.dropped, reason.to_string()));
             plain = translated.body.into();
             if plain.len() as u64 > plain_max {
-                return Err(share.decompression_refusal(&CodecError::TooLarge { limit: plain_max }));
+                return Err(
+                    reservation.decompression_refusal(&CodecError::TooLarge { limit: plain_max })
+                );
             }
         }
 
@@ -229,7 +231,7 @@ impl IncomingRequest {
                 }
                 (accepted.counts, accepted.body)
             }
-            None => accept_profiles(&plain, &budget, plain_max, &mut share)?,
+            None => accept_profiles(&plain, &budget, plain_max, &mut reservation)?,
         };
 
         let items = counts.items;
@@ -273,12 +275,12 @@ impl IncomingRequest {
         };
 
         let held = plain_length + compressed + index_bytes(&counts, plain_length);
-        share.reserve(held.saturating_sub(share.bytes()))?;
+        reservation.reserve(held.saturating_sub(reservation.bytes()))?;
         let context = BatchContext {
             tenant: sender.tenant,
             metadata: sender.metadata,
             client: sender.client,
-            reservation: share.settle(held),
+            reservation: reservation.settle(held),
             ..BatchContext::default()
         };
         let batch = Batch { context, payload };
@@ -291,18 +293,18 @@ fn accept_profiles(
     plain: &[u8],
     budget: &Budget,
     plain_max: u64,
-    share: &mut RequestReservation,
+    reservation: &mut RequestReservation,
 ) -> Result<(Counts, Option<Vec<u8>>), Refusal> {
     let counts = profiles::check(plain, budget)
         .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
     if !profiles::has_string_references(plain) {
         return Ok((counts, None));
     }
-    let body = share.translate(plain.len(), |budget| {
+    let body = reservation.translate(plain.len(), |budget| {
         profiles::inline_strings(plain, budget)
     })?;
     if body.len() as u64 > plain_max {
-        return Err(share.decompression_refusal(&CodecError::TooLarge { limit: plain_max }));
+        return Err(reservation.decompression_refusal(&CodecError::TooLarge { limit: plain_max }));
     }
     Ok((counts, Some(body)))
 }

@@ -266,11 +266,11 @@ impl RouteHandler for DatadogHandler {
         }
 
         let codec = self.ingest.codec(&head.headers)?;
-        let form = self.form(*kind, head);
+        let format = self.format(*kind, head);
         Ok(
             match self
                 .ingest
-                .ingest_request(signal, form, codec, head, body)
+                .ingest_request(signal, format, codec, head, body)
                 .await
                 .and_then(AcceptedBatch::within_limits)
             {
@@ -306,7 +306,7 @@ impl DatadogHandler {
     }
 
     /// Returns the translator for a request.
-    fn form(&self, kind: PayloadKind, head: &Parts) -> BodyFormat {
+    fn format(&self, kind: PayloadKind, head: &Parts) -> BodyFormat {
         match kind {
             PayloadKind::Traces(format) => {
                 let tracer = tracer_from_headers(head);

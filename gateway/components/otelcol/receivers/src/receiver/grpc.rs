@@ -34,7 +34,7 @@ const ENCODINGS: HeaderValue = HeaderValue::from_static("identity,gzip,zstd,defl
 pub(super) struct UnaryMethod {
     pub(super) path: &'static str,
     pub(super) signal: Signal,
-    pub(super) form: BodyFormat,
+    pub(super) format: BodyFormat,
 }
 
 /// The methods of a receiver.
@@ -115,13 +115,14 @@ impl GrpcService {
     ) -> Result<Response<GrpcResponseBody>, Status> {
         let codec = mem::replace(&mut request.codec, Codec::Identity);
         let message = mem::take(&mut request.body);
-        let message = tonic_adapter::decompress(codec, message, self.plain_max, &mut request.share)
-            .map_err(|refusal| {
-                let tenant = &request.sender.tenant;
-                grpc::status(&self.admission.refuse(request.signal, tenant, refusal))
-            })?;
+        let message =
+            tonic_adapter::decompress(codec, message, self.plain_max, &mut request.reservation)
+                .map_err(|refusal| {
+                    let tenant = &request.sender.tenant;
+                    grpc::status(&self.admission.refuse(request.signal, tenant, refusal))
+                })?;
         let handler = |body: Bytes| async move {
-            request.share.shrink_to(body.len() as u64);
+            request.reservation.shrink_to(body.len() as u64);
             request.body = body;
             match self.admission.admit(request).await {
                 Ok(_) => Ok(tonic::Response::new(Bytes::new())),
@@ -151,21 +152,25 @@ impl GrpcService {
             .await;
         let sender = sender.map_err(|refusal| grpc::status(&refusal))?;
         let encoding = encoding(&call.head.headers)?;
-        let mut share = self.admission.share(&sender.tenant);
-        let (codec, body) =
-            grpc::read_message(&mut call.body(), encoding, self.message_max, &mut share)
-                .await
-                .map_err(|refusal| refuse(&sender.tenant, refusal))?;
+        let mut reservation = self.admission.new_reservation(&sender.tenant);
+        let (codec, body) = grpc::read_message(
+            &mut call.body(),
+            encoding,
+            self.message_max,
+            &mut reservation,
+        )
+        .await
+        .map_err(|refusal| refuse(&sender.tenant, refusal))?;
         let request = IncomingRequest {
             signal: method.signal,
             sender,
             codec,
             body,
-            form: method.form.clone(),
+            format: method.format.clone(),
             plain_max: self.plain_max,
-            share,
+            reservation,
         };
-        if matches!(method.form, BodyFormat::Other(_)) {
+        if matches!(method.format, BodyFormat::Other(_)) {
             return Box::pin(self.admit_with_tonic(request)).await;
         }
         match self.admission.admit(request).await {

@@ -63,7 +63,7 @@ pub(super) struct ReceivedRequest {
     sender: ClientIdentity,
     codec: Codec,
     body: Bytes,
-    share: RequestReservation,
+    reservation: RequestReservation,
 }
 
 impl ReceivedRequest {
@@ -147,14 +147,14 @@ impl HttpIngest {
     pub(super) async fn ingest_request<B: Body<Data = Bytes> + Unpin>(
         &self,
         signal: impl Into<Signal>,
-        form: BodyFormat,
+        format: BodyFormat,
         codec: Codec,
         head: &Parts,
         body: B,
     ) -> Result<AcceptedBatch, Refusal> {
         let signal: Signal = signal.into();
         let received = self.receive(signal, codec, head, body).await?;
-        self.submit(signal, form, received).await
+        self.submit(signal, format, received).await
     }
 
     /// Reads a request. A failure is counted under `signal`.
@@ -169,22 +169,22 @@ impl HttpIngest {
         let refuse = |tenant: &Tenant, refusal| self.admission.refuse(signal, tenant, refusal);
         let intake = &self.admission.intake;
         let sender = self.identification.identify(head, intake, signal).await?;
-        let mut share = self.admission.share(&sender.tenant);
+        let mut reservation = self.admission.new_reservation(&sender.tenant);
         let mut pace = PacedBodyReader::new(body, self.read_timeout);
-        let body = share.read_body(&mut pace, self.body_max).await;
+        let body = reservation.read_body(&mut pace, self.body_max).await;
         let body = body.map_err(|refusal| refuse(&sender.tenant, refusal))?;
         Ok(ReceivedRequest {
             sender,
             codec,
             body,
-            share,
+            reservation,
         })
     }
 
     /// Copies a request, for a second signal that it contains.
     pub(super) fn again(&self, received: &ReceivedRequest) -> Result<ReceivedRequest, Refusal> {
-        let mut share = self.admission.share(&received.sender.tenant);
-        share.reserve(received.body.len() as u64)?;
+        let mut reservation = self.admission.new_reservation(&received.sender.tenant);
+        reservation.reserve(received.body.len() as u64)?;
         Ok(ReceivedRequest {
             sender: ClientIdentity {
                 continues_request: true,
@@ -192,7 +192,7 @@ impl HttpIngest {
             },
             codec: received.codec,
             body: received.body.clone(),
-            share,
+            reservation,
         })
     }
 
@@ -200,26 +200,26 @@ impl HttpIngest {
     pub(super) async fn submit(
         &self,
         signal: impl Into<Signal>,
-        form: BodyFormat,
+        format: BodyFormat,
         received: ReceivedRequest,
     ) -> Result<AcceptedBatch, Refusal> {
         let ReceivedRequest {
             sender,
             codec,
             body,
-            share,
+            reservation,
         } = received;
-        let arrival = IncomingRequest {
+        let incoming = IncomingRequest {
             signal: signal.into(),
             sender,
             codec,
             body,
-            form,
+            format,
             plain_max: self.plain_max,
-            share,
+            reservation,
         };
 
-        let admitted = self.admission.admit(arrival);
+        let admitted = self.admission.admit(incoming);
         let Some(timeout) = self.write_timeout else {
             return admitted.await;
         };

@@ -132,13 +132,13 @@ impl InfluxWriteHandler {
         }
 
         let parse_failure = ParseFailure::default();
-        let form = body_format(head.uri.query().unwrap_or_default(), parse_failure.clone());
-        let form =
-            form.map_err(|why| Box::new(error_response(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
+        let format = body_format(head.uri.query().unwrap_or_default(), parse_failure.clone());
+        let format = format
+            .map_err(|why| Box::new(error_response(plain(StatusCode::BAD_REQUEST, ""), &why)))?;
         let codec = self.0.codec(&head.headers)?;
         let result = self
             .0
-            .ingest_request(Signal::Metrics, form, codec, head, body)
+            .ingest_request(Signal::Metrics, format, codec, head, body)
             .await
             .and_then(AcceptedBatch::within_limits);
 

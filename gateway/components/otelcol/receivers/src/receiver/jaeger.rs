@@ -274,7 +274,7 @@ impl Component {
         let post_spans = grpc::UnaryMethod {
             path: "/jaeger.api_v2.CollectorService/PostSpans",
             signal: Signal::Traces.into(),
-            form: BodyFormat::all_or_nothing(from_proto),
+            format: BodyFormat::all_or_nothing(from_proto),
         };
         let admission = self.admission();
         let methods = vec![post_spans];
@@ -322,7 +322,7 @@ impl Component {
         let service = service(SpanRouteHandler {
             ingest: self.ingest(settings)?,
             path: Some("/api/traces"),
-            form,
+            format,
         });
         let listener = listeners
             .open(&ListenAddress::new("tcp", endpoint)?)
@@ -337,7 +337,7 @@ impl Component {
 ///
 /// # Errors
 /// A 400 response if the content type is not supported.
-fn form(head: &Parts) -> Result<BodyFormat, Box<HttpResponse>> {
+fn format(head: &Parts) -> Result<BodyFormat, Box<HttpResponse>> {
     let kind = content_type(&head.headers).unwrap_or_default();
     if ![
         "application/x-thrift",

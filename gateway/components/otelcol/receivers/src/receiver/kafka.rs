@@ -583,13 +583,13 @@ impl RecordForwarder {
     ) -> Result<(Vec<u8>, u64), batch::Refusal> {
         let time = record.timestamp.saturating_mul(1_000_000);
         let translated = loop {
-            let share = self.admission.share(tenant);
+            let reservation = self.admission.new_reservation(tenant);
             match self.encoding.request(
                 self.signal,
                 record.key.as_deref(),
                 record.value.as_deref(),
                 time,
-                share,
+                reservation,
             ) {
                 Err(refusal) if refusal.is_retryable() => {
                     tokio::time::sleep(batch::Refusal::RETRY_AFTER).await
@@ -688,7 +688,7 @@ impl RecordForwarder {
         };
 
         while !self.stop.is_cancelled() {
-            let arrival = IncomingRequest {
+            let incoming = IncomingRequest {
                 signal: self.signal.into(),
                 sender: ClientIdentity {
                     tenant: tenant.clone(),
@@ -696,11 +696,11 @@ impl RecordForwarder {
                 },
                 codec: Codec::Identity,
                 body: body.clone(),
-                form: BodyFormat::Protobuf,
+                format: BodyFormat::Protobuf,
                 plain_max: u64::MAX,
-                share: self.admission.share(&tenant),
+                reservation: self.admission.new_reservation(&tenant),
             };
-            let pause = match self.admission.admit_to(&consumer, arrival).await {
+            let pause = match self.admission.admit_to(&consumer, incoming).await {
                 Ok(_) => return,
                 Err(refusal) => match refusal.kind {
                     RefusalKind::Unavailable { retry_after }

@@ -31,7 +31,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
 };
-use otelcol_shared::{AuthHandler, output::SignalRouter, sharding::Sharing};
+use otelcol_shared::{AuthHandler, output::SignalRouter, sharding::ShardRouter};
 use support::identity::ClientIdentifier;
 use tokio_util::sync::CancellationToken;
 
@@ -105,9 +105,10 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listeners = self.ctx.services().listeners();
-        let sharing = self.sharing(&self.outputs()).map(Arc::new);
+        let shard_router = self.shard_router(&self.outputs()).map(Arc::new);
         let cluster = self.ctx.services().cluster();
-        let _registration = sharing.map(|sharing| cluster.register_handler(self.ctx.id(), sharing));
+        let _registration =
+            shard_router.map(|shard_router| cluster.register_handler(self.ctx.id(), shard_router));
         let grpc = open_listener(listeners, self.grpc()?).await?;
         let http = open_listener(listeners, self.http()?).await?;
         let cors = match &self.arguments.http {
@@ -164,7 +165,7 @@ impl Component {
         let methods = METHODS.map(|(path, signal)| UnaryMethod {
             path,
             signal,
-            form: BodyFormat::Protobuf,
+            format: BodyFormat::Protobuf,
         });
         let service = GrpcService::new(settings, self.admission(), identification, methods.into());
         let service = service.with_reflection(opentelemetry_proto::DESCRIPTORS)?;
@@ -200,7 +201,7 @@ impl Component {
         RequestAdmission {
             intake: Intake::with_own_buffers(&self.ctx),
             guarded: support::tenant_admission::guard(&self.ctx, outputs.clone()),
-            sharing: self.sharing(&outputs),
+            shard_router: self.shard_router(&outputs),
             outputs,
             memory: self.ctx.services().memory().clone(),
         }
@@ -210,7 +211,7 @@ impl Component {
         self.arguments.output.outputs(&self.ctx)
     }
 
-    fn sharing(&self, outputs: &SignalRouter) -> Option<Sharing> {
+    fn shard_router(&self, outputs: &SignalRouter) -> Option<ShardRouter> {
         let keys = self.arguments.clustering.as_ref()?.keys()?;
         let signals = Signal::ALL.into_iter();
         let signals = signals.filter(|signal| !outputs.for_signal(*signal).is_empty());
@@ -219,7 +220,7 @@ impl Component {
             cluster: self.ctx.services().cluster().clone(),
             output: Arc::new(outputs.clone()),
         });
-        Sharing::new(keys, &self.ctx, Intake::new(&self.ctx), output, signals)
+        ShardRouter::new(keys, &self.ctx, Intake::new(&self.ctx), output, signals)
     }
 
     fn identification(

@@ -11,12 +11,12 @@ use super::{
     http::{HttpIngest, RouteHandler},
 };
 
-/// Handles one path, or all if `path` is `None`. `form` returns the format of a request's body, or
+/// Handles one path, or all if `path` is `None`. `format` returns the format of a request's body, or
 /// an error response.
 pub(super) struct SpanRouteHandler<F> {
     pub(super) ingest: HttpIngest,
     pub(super) path: Option<&'static str>,
-    pub(super) form: F,
+    pub(super) format: F,
 }
 
 impl<F: Fn(&Parts) -> Result<BodyFormat, Box<HttpResponse>> + Send + Sync + 'static> RouteHandler
@@ -42,10 +42,10 @@ impl<F: Fn(&Parts) -> Result<BodyFormat, Box<HttpResponse>> + Send + Sync + 'sta
         if let Some(reason) = ingest.admission.refuse_unrouted(Signal::Traces) {
             return Ok(plain(StatusCode::NOT_FOUND, format!("{reason}\n")));
         }
-        let form = (self.form)(head)?;
+        let format = (self.format)(head)?;
         let codec = ingest.codec(&head.headers)?;
         let taken = ingest
-            .ingest_request(Signal::Traces, form, codec, head, body)
+            .ingest_request(Signal::Traces, format, codec, head, body)
             .await;
         Ok(match taken {
             Ok(_) => plain(StatusCode::ACCEPTED, ""),

@@ -207,10 +207,10 @@ impl RouteHandler for HecHandler {
         let raw = &*self.arguments.raw_path;
         let result = if matches!(path.strip_prefix(raw), Some("" | "/1.0")) {
             self.check_output(Signal::Logs)?;
-            let form = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
+            let format = self.raw(&head.uri, self.options(head), parse_failure.clone())?;
             let result = self
                 .ingest
-                .ingest_request(Signal::Logs, form, codec, head, body)
+                .ingest_request(Signal::Logs, format, codec, head, body)
                 .await;
             result.map(drop)
         } else {
@@ -281,7 +281,7 @@ impl HecHandler {
             .transpose()?;
 
         let has_others = Arc::<AtomicBool>::default();
-        let form = |signal: Signal, has_others: Arc<AtomicBool>| {
+        let format = |signal: Signal, has_others: Arc<AtomicBool>| {
             let options = options.clone();
             let parse_failure = parse_failure.clone();
             BodyFormat::Other(Arc::new(move |body, budget| {
@@ -313,11 +313,11 @@ impl HecHandler {
 
         let accepted = self
             .ingest
-            .submit(first, form(first, has_others.clone()), received)
+            .submit(first, format(first, has_others.clone()), received)
             .await?;
         if let Some(received) = again.filter(|_| has_others.load(Ordering::Relaxed)) {
             self.ingest
-                .submit(second, form(second, Arc::default()), received)
+                .submit(second, format(second, Arc::default()), received)
                 .await?
                 .within_limits()?;
         }

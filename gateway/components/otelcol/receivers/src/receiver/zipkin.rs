@@ -77,7 +77,7 @@ impl HttpReceiver for Arguments {
         SpanRouteHandler {
             ingest,
             path: None,
-            form: move |head: &Parts| Ok::<_, Box<HttpResponse>>(body_format(head, &self)),
+            format: move |head: &Parts| Ok::<_, Box<HttpResponse>>(body_format(head, &self)),
         }
     }
 }

@@ -22,7 +22,7 @@ use engine::{
 };
 use futures::{StreamExt, stream};
 use hashbrown::{HashMap, HashSet};
-use otelcol_shared::sharding::Sharing;
+use otelcol_shared::sharding::ShardRouter;
 use parking_lot::Mutex;
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
@@ -79,7 +79,7 @@ pub(super) struct SharedState {
     pub(super) intake: Intake,
     /// Where to send the spans of sampled traces.
     pub(super) output: Arc<dyn Consumer>,
-    pub(super) sharing: Option<Sharing>,
+    pub(super) shard_router: Option<ShardRouter>,
     pub(super) transfer: Option<Arc<SpanTransfer>>,
     pub(super) rules: DecisionSettings,
     /// Shared by all tenants, so that rate limits apply to the whole component.
@@ -553,10 +553,10 @@ impl SamplingWorker {
             body,
         };
 
-        match (export.send(member, chunk).await, &self.common.sharing) {
+        match (export.send(member, chunk).await, &self.common.shard_router) {
             // Older versions accept the spans as routed input.
-            (Err(TransferError::Unsupported), Some(sharing)) => {
-                sharing.give(member, batch).await.is_ok()
+            (Err(TransferError::Unsupported), Some(shard_router)) => {
+                shard_router.give(member, batch).await.is_ok()
             }
             (sent, _) => sent.is_ok(),
         }

@@ -12,8 +12,8 @@ fn large_reservation() -> RequestReservation {
 
 fn render_lines(arguments: &Arguments, item: OrderedPairs) -> Vec<(Arc<Labels>, LokiEntry)> {
     let meta = payload::FaroMeta::default().pairs();
-    let mut share = large_reservation();
-    let mut lines = LabeledLines::new(arguments, &meta, &mut share);
+    let mut reservation = large_reservation();
+    let mut lines = LabeledLines::new(arguments, &meta, &mut reservation);
     lines.add(item).unwrap();
     lines.entries
 }
@@ -111,8 +111,8 @@ fn limits_total_log_size_per_request() {
     let mut meta = payload::FaroMeta::default();
     meta.app.name = "x".repeat(LINES_BYTES_MAX / 10);
     let meta = meta.pairs();
-    let mut share = large_reservation();
-    let mut lines = LabeledLines::new(&arguments, &meta, &mut share);
+    let mut reservation = large_reservation();
+    let mut lines = LabeledLines::new(&arguments, &meta, &mut reservation);
     let added = (0..20).map(|_| lines.add(FaroLog::default().pairs()));
     assert_eq!(added.take_while(Result::is_ok).count(), 9);
 }

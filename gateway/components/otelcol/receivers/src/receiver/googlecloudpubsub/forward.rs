@@ -125,8 +125,8 @@ impl MessageForwarder {
         encoding: MessageEncoding,
     ) -> Result<IncomingRequest, Refusal> {
         let sender = ClientIdentity::default();
-        let mut share = self.admission.share(&sender.tenant);
-        share.reserve(message.data.len() as u64)?;
+        let mut reservation = self.admission.new_reservation(&sender.tenant);
+        reservation.reserve(message.data.len() as u64)?;
         let body = STANDARD
             .decode(&message.data)
             .map_err(|_| Refusal::invalid(MALFORMED, "its data is not valid base64"))?;
@@ -139,9 +139,9 @@ impl MessageForwarder {
                 _ => Codec::Identity,
             },
             body: body.into(),
-            form: encoding.body_format(),
+            format: encoding.body_format(),
             plain_max: DECOMPRESSED_BYTES_MAX,
-            share,
+            reservation,
         })
     }
 

@@ -125,16 +125,16 @@ impl UdpAgentServer {
     /// resend them.
     async fn forward(&self, spans: Bytes, stop: &CancellationToken) {
         loop {
-            let arrival = IncomingRequest {
+            let incoming = IncomingRequest {
                 signal: Signal::Traces.into(),
                 sender: ClientIdentity::default(),
                 codec: Codec::Identity,
                 body: spans.clone(),
-                form: BodyFormat::Protobuf,
+                format: BodyFormat::Protobuf,
                 plain_max: u64::MAX,
-                share: self.admission.share(&Tenant::default()),
+                reservation: self.admission.new_reservation(&Tenant::default()),
             };
-            let pause = match self.admission.admit(arrival).await {
+            let pause = match self.admission.admit(incoming).await {
                 Ok(_) => return,
                 Err(refusal) => match refusal.kind {
                     RefusalKind::Unavailable { retry_after }

@@ -94,7 +94,7 @@ impl RecordEncoding {
         })
     }
 
-    /// Translates a record's value to an OTLP request, and charges the work to `share`. `time` is
+    /// Translates a record's value to an OTLP request, and charges the work to `reservation`. `time` is
     /// the record's timestamp in Unix nanoseconds.
     ///
     /// # Errors
@@ -105,16 +105,16 @@ impl RecordEncoding {
         key: Option<&[u8]>,
         payload: Option<&[u8]>,
         time: i64,
-        mut share: RequestReservation,
+        mut reservation: RequestReservation,
     ) -> Result<Translated, Refusal> {
         let value = payload.unwrap_or_default();
         if *self == Self::Body {
             let values = value.iter().filter(|byte| b",[{".contains(byte));
-            share.reserve(values.count() as u64 * JSON_VALUE_BYTES)?;
+            reservation.reserve(values.count() as u64 * JSON_VALUE_BYTES)?;
         }
 
         let key = key.filter(|_| *self == Self::KeyValue);
-        share.translate(value.len() + key.unwrap_or_default().len(), |budget| {
+        reservation.translate(value.len() + key.unwrap_or_default().len(), |budget| {
             self.translate(signal, key, payload, time, budget)
         })
     }
@@ -233,9 +233,9 @@ mod tests {
     use super::*;
 
     fn decode_record(signal: Signal, encoding: &str, value: &[u8]) -> Result<String, String> {
-        let share = RequestReservation::new(engine::batch::MemoryBudget::new(1 << 20));
+        let reservation = RequestReservation::new(engine::batch::MemoryBudget::new(1 << 20));
         let named = RecordEncoding::named(signal, encoding).map_err(|error| error.to_string())?;
-        let request = named.request(signal, None, Some(value), 7, share);
+        let request = named.request(signal, None, Some(value), 7, reservation);
         let request = request.map_err(|refusal| refusal.to_string())?.body;
         protos::check(signal, &request, &Budget::default()).map_err(|error| error.to_string())?;
         assert_eq!(protos::count_items(signal, &request), 1, "{encoding}");
