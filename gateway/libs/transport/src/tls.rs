@@ -8,7 +8,7 @@ pub mod eof;
 mod error;
 mod pem;
 pub mod pinned;
-mod record;
+pub mod record;
 pub mod revocable_stream;
 mod revocation;
 mod server_verifier;

@@ -5,13 +5,14 @@ const HEADER_BYTES: usize = 5;
 
 /// The position within the records of a connection.
 #[derive(Debug, Default)]
-pub(super) struct RecordCursor {
+pub struct RecordCursor {
     header: Vec<u8>,
     payload_remaining: usize,
 }
 
 impl RecordCursor {
-    pub(super) fn advance(&mut self, mut bytes: &[u8]) {
+    /// Moves past the next bytes of the connection.
+    pub fn advance(&mut self, mut bytes: &[u8]) {
         loop {
             let skipped = self.payload_remaining.min(bytes.len());
             self.payload_remaining -= skipped;
@@ -29,7 +30,8 @@ impl RecordCursor {
         }
     }
 
-    pub(super) fn is_inside_record(&self) -> bool {
+    /// Whether the last record is incomplete.
+    pub fn is_inside_record(&self) -> bool {
         self.payload_remaining > 0 || !self.header.is_empty()
     }
 }
