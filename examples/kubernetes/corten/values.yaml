@@ -109,7 +109,8 @@ admin:
     # the chart without cluster access, as Argo CD does, or the token changes on every render.
     existingSecret: ""
     # Path prefixes that need no authentication. The readiness probe needs /-/ready.
-    # /api/v0/component/ has only the metrics of built-in exporters.
+    # /api/v0/component/ has the metrics of built-in exporters. A request to it with a query parameter, such as a
+    # blackbox or SNMP target, always needs the token.
     publicPaths: [/-/ready, /-/healthy, /metrics, /api/v0/component/]
 
 # Additional arguments for `corten run`.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use axum::{
     extract::Request,
     http::{
-        HeaderMap, HeaderName, HeaderValue, Method, StatusCode,
+        HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri,
         header::{RETRY_AFTER, WWW_AUTHENTICATE},
     },
     middleware::Next,
@@ -25,6 +25,9 @@ const CHALLENGE: (HeaderName, HeaderValue) = (
 
 /// When to retry while the first configuration is loading, in seconds.
 const LOADED_AFTER: (HeaderName, HeaderValue) = (RETRY_AFTER, HeaderValue::from_static("1"));
+
+/// The prefix of the routes that serve the metrics of built-in exporters.
+const EXPORTER_PATHS: &str = "/api/v0/component/";
 
 /// State-changing routes that deployments already call without a login, on any address. Do not add
 /// to this list: all other such routes need a login or a loopback address. A path that ends in a
@@ -58,7 +61,7 @@ impl AccessPolicy {
     pub(super) async fn check(&self, request: Request, next: Next) -> Response {
         let path = request.uri().path();
         let headers = request.headers();
-        match self.auth.check(path, headers) {
+        match self.decide(request.uri(), headers) {
             AuthDecision::Pass
                 if self.needs_login(request.method(), path) && !self.auth.is_logged_in(headers) =>
             {
@@ -80,6 +83,23 @@ impl AccessPolicy {
                 );
                 (StatusCode::UNAUTHORIZED, [CHALLENGE]).into_response()
             }
+        }
+    }
+
+    fn decide(&self, uri: &Uri, headers: &HeaderMap) -> AuthDecision {
+        // Parameters can choose where an exporter connects and which credentials it sends, so a
+        // public path does not make them public.
+        let configures_exporter = uri.path().starts_with(EXPORTER_PATHS)
+            && uri.query().is_some_and(|query| !query.is_empty());
+        match self.auth.check(uri.path(), headers) {
+            AuthDecision::Pass
+                if configures_exporter
+                    && self.auth.has_user()
+                    && !self.auth.is_logged_in(headers) =>
+            {
+                AuthDecision::Unauthenticated
+            }
+            decision => decision,
         }
     }
 

@@ -2,10 +2,13 @@
 
 use std::{fs, sync::Arc};
 
+use axum::{Router, http::Uri};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use corten::net::tls::{ClientTls, PemSource, TlsSettings};
+use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use test_support::TIMEOUT;
+use test_support::{TIMEOUT, until};
+use tokio::net::TcpListener;
 
 use crate::gateway::Gateway;
 
@@ -87,6 +90,76 @@ async fn empty_password_admits_no_client() {
         gateway.get("/metrics", &[&basic_auth_header("a:")]).await.0,
         401
     );
+}
+
+#[tokio::test]
+async fn exporter_parameters_need_the_login_on_a_public_path() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = listener.local_addr().unwrap();
+    let probed: Arc<Mutex<Vec<String>>> = Arc::default();
+    let routes = Router::new().fallback({
+        let probed = probed.clone();
+        move |uri: Uri| {
+            probed.lock().push(uri.path().to_owned());
+            std::future::ready("ok")
+        }
+    });
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    let was_probed = |path: &str| probed.lock().iter().any(|probed| probed == path);
+
+    let gateway = Gateway::start(&format!(
+        r#"http {{
+            auth {{
+                basic {{
+                    username = "ann"
+                    password = "secret"
+                }}
+                filter {{
+                    paths                       = ["/api/v0/component/"]
+                    authenticate_matching_paths = false
+                }}
+            }}
+        }}
+        prometheus.exporter.self "own" {{ }}
+        prometheus.exporter.blackbox "probe" {{
+            config = "{{modules: {{api: {{prober: http, http: {{bearer_token: token}}}}}}}}"
+            target {{
+                name    = "api"
+                address = "http://{server}/listed"
+                module  = "api"
+            }}
+        }}
+        prometheus.scrape "probe" {{
+            targets         = prometheus.exporter.blackbox.probe.targets
+            forward_to      = []
+            scrape_interval = "2s"
+            scrape_timeout  = "2s"
+        }}"#
+    ))
+    .await;
+    until("Corten's own scrape probes the target", async || {
+        was_probed("/listed")
+    })
+    .await;
+    let own = "/api/v0/component/prometheus.exporter.self.own/metrics";
+    assert_eq!(gateway.get(own, &[]).await.0, 200);
+
+    let exporter = "/api/v0/component/prometheus.exporter.blackbox.probe/metrics";
+    let probe = format!("{exporter}?module=api&target=http://{server}/other");
+    let wrong = basic_auth_header("ann:wrong");
+    for path in [
+        &probe,
+        &format!("{exporter}?hostname=a"),
+        &format!("{own}?a"),
+    ] {
+        assert_eq!(gateway.get(path, &[]).await.0, 401, "{path}");
+        assert_eq!(gateway.get(path, &[&wrong]).await.0, 401, "{path}");
+    }
+    assert!(!was_probed("/other"));
+
+    let ann = basic_auth_header("ann:secret");
+    assert_eq!(gateway.get(&probe, &[&ann]).await.0, 200);
+    assert!(was_probed("/other"));
 }
 
 struct TestAuthority(CertifiedIssuer<'static, KeyPair>);
