@@ -40,7 +40,7 @@ pub use listener::{ListenAddress, Listener, ListenerRegistry};
 pub use server::ServerConfig;
 pub use transport::{
     client, dial, proxy,
-    resolver::{DnsResolver, names_of, resolver, services},
+    resolver::{DnsResolver, names_of, services},
     tls::{self, client_certificates, pinned, revocable_stream, verified_client},
     upload, url,
 };

@@ -180,7 +180,14 @@ impl DnsDiscovery {
             for (name, result) in names.iter().zip(futures::future::join_all(lookups).await) {
                 match result {
                     Ok(targets) => {
-                        self.found.lock().insert(name.clone(), targets);
+                        let is_empty = targets.is_empty();
+                        let previous = self.found.lock().insert(name.clone(), targets);
+                        if is_empty && previous.is_none_or(|previous| !previous.is_empty()) {
+                            tracing::warn!(
+                                "DNS has no {} records for {name}, so it yields no targets",
+                                self.kind
+                            );
+                        }
                     }
                     Err(message) => problem = Some(message),
                 }

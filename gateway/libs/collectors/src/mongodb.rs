@@ -12,6 +12,7 @@ mod names;
 mod relay;
 mod replicas;
 mod samples;
+mod seed_list;
 mod shards;
 #[cfg(test)]
 mod tests;

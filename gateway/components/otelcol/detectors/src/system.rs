@@ -2,8 +2,8 @@
 
 use std::{fs, net::IpAddr, str::FromStr};
 
-use engine::net::{names_of, resolver};
-use hickory_resolver::proto::rr::{RData, RecordType};
+use engine::net::{DnsResolver, names_of};
+use hickory_resolver::proto::rr::RecordType;
 use otelcol_shared::host_env::{HostEnvironment, OsRelease};
 use protos::edit::Encoded;
 
@@ -136,11 +136,10 @@ fn in_hosts<'h>(hosts: &'h str, name: &str) -> Option<&'h str> {
 
 /// Resolves the canonical DNS name.
 async fn canonical_name(name: &str) -> Result<String, String> {
-    let resolver = resolver().map_err(|error| error.to_string())?;
-    let lookup = resolver.lookup(name, RecordType::A).await;
-    let lookup = lookup.map_err(|error| error.to_string())?;
-    let mut records = lookup.answers().iter();
-    let record = records.find(|record| matches!(record.data, RData::A(_)));
+    let resolver = DnsResolver::of_system().map_err(|error| error.to_string())?;
+    let records = resolver.find(name, &[RecordType::A]).await;
+    let records = records.map_err(|error| error.to_string())?;
+    let record = records.first();
     let record = record.ok_or_else(|| format!("{name} has no address in DNS"))?;
     Ok(record.name.to_ascii().trim_end_matches('.').to_owned())
 }

@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
-use hickory_resolver::{TokioResolver, net::runtime::TokioRuntimeProvider};
+use hickory_resolver::proto::rr::RecordType;
 use tokio::time::Instant;
+use transport::resolver::DnsResolver;
 
 use super::{
     report::{ProbeGauge, ProbeReport, ProbeStep},
@@ -84,14 +85,11 @@ pub(super) async fn resolve_host(host: &str) -> Result<Vec<SocketAddr>, LookupEr
         host: host.to_owned(),
         source,
     };
-    let mut builder = TokioResolver::builder(TokioRuntimeProvider::default())
-        .map_err(|error| failed(error.into()))?;
-    builder.options_mut().cache_size = 0;
-    builder.options_mut().ip_strategy = hickory_resolver::config::LookupIpStrategy::Ipv4AndIpv6;
-    let resolver = builder.build().map_err(|error| failed(error.into()))?;
-    let addresses = resolver.lookup_ip(host).await;
-    let addresses = addresses.map_err(|error| failed(error.into()))?;
-    Ok(addresses.iter().map(|ip| SocketAddr::new(ip, 0)).collect())
+    let resolver = DnsResolver::of_system().map_err(|error| failed(error.into()))?;
+    let records = resolver.find(host, &[RecordType::A, RecordType::AAAA]);
+    let records = records.await.map_err(|error| failed(error.into()))?;
+    let addresses = records.iter().filter_map(|record| record.data.ip_addr());
+    Ok(addresses.map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 
 /// Looks up a host in the contents of a hosts file.

@@ -3,11 +3,10 @@
 //! The driver's parser rejects strings that the Go driver accepts, such as those with unknown or
 //! repeated options, `socketTimeoutMS` or `tlsAllowInvalidHostnames`.
 
-use mongodb::options::{AuthMechanism, ClientOptions, Credential};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use mongodb::options::{AuthMechanism, Credential};
 use syntax::Secret;
 
-use super::error::MongoError;
+use super::{error::MongoError, seed_list};
 use crate::dial::percent_decode;
 
 /// The default port.
@@ -243,20 +242,13 @@ impl ConnectionString {
         };
         let source = credential.as_mut().and_then(|it| it.source.as_mut());
         let source = source.filter(|source| !self.has_source && source.as_str() != "$external");
-        let database = source.as_deref().map_or("", String::as_str);
-        // The driver applies the TXT record's `authSource` only if the URI has a user.
-        let uri = format!(
-            "mongodb+srv://user@{host}/{}",
-            utf8_percent_encode(database, NON_ALPHANUMERIC)
-        );
-        let resolved = ClientOptions::parse(uri).await?;
-        if let Some((source, resolved)) = source.zip(resolved.credential.and_then(|it| it.source)) {
-            *source = resolved;
+        let servers = seed_list::find_servers(host).await?;
+        if let Some(source) = source
+            && let Some(published) = seed_list::find_auth_source(host).await?
+        {
+            *source = published;
         }
-        Ok((
-            resolved.hosts.iter().map(ToString::to_string).collect(),
-            credential,
-        ))
+        Ok((servers, credential))
     }
 }
 

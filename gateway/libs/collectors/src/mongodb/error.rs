@@ -2,6 +2,7 @@
 
 use std::io;
 
+use hickory_resolver::net::NetError;
 use mongodb::error::ErrorKind;
 
 use crate::dial::{DialError, LIMIT};
@@ -15,6 +16,10 @@ pub(super) enum MongoError {
     UnsupportedVersion,
     #[error(transparent)]
     Dial(#[from] DialError),
+    #[error("DNS lookup failed: {0}")]
+    Lookup(Box<NetError>),
+    #[error("the SRV record names {0}, which is outside the domain of the host in the URI")]
+    ForeignServer(String),
     #[error("timed out after {LIMIT:?}")]
     Timeout,
     #[error("the scrape deadline has passed")]
@@ -37,6 +42,12 @@ pub(super) enum MongoError {
     /// An error while connecting to one server.
     #[error("{}", with_address(address, source))]
     Server { address: String, source: Box<Self> },
+}
+
+impl From<NetError> for MongoError {
+    fn from(error: NetError) -> Self {
+        Self::Lookup(Box::new(error))
+    }
 }
 
 impl From<mongodb::error::Error> for MongoError {
