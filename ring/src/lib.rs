@@ -27,6 +27,7 @@ mod replay_window;
 mod ring;
 mod skew;
 mod supervisor;
+mod timeout_scale;
 mod transport;
 mod view;
 
@@ -44,5 +45,7 @@ pub use liveness::SILENCE_MAX;
 pub use member::{KeyChecksum, Load, Member, State};
 pub use ring::{Ring, RingKey, VIRTUAL_NODES};
 pub use supervisor::{GOSSIP_INTERVAL, Health};
+#[doc(hidden)]
+pub use timeout_scale::{scale_timeout, set_timeout_scale};
 pub use transport::{Counts, EncryptedUdp};
 pub use view::{MEMBERS_MAX, MEMBERS_SUPPORTED, View};

@@ -13,6 +13,8 @@ use std::{
 use chitchat::{Chitchat, ChitchatId, Heartbeat, NodeState};
 use tokio::time::Instant;
 
+use crate::timeout_scale::scale_timeout;
+
 /// Minimum time without a heartbeat before a member is considered dead. Ten gossip rounds tolerate
 /// a packet loss of one third.
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -84,7 +86,7 @@ impl LivenessTracker {
 
             let is_live = live.contains(id);
             history.was_alive |= is_live;
-            let is_recent = uptime < history.last_heartbeat + SILENCE_MAX;
+            let is_recent = uptime < history.last_heartbeat + scale_timeout(SILENCE_MAX);
             MemberObservation {
                 id,
                 state,

@@ -115,6 +115,16 @@ pub struct ClusterOptions {
     #[arg(long = "cluster.order-timeout", default_value = "2m", value_name = "DURATION", value_parser = duration)]
     pub order_timeout: Duration,
 
+    /// Factor for the timeouts that detect stalled disks, peers and processes. For tests on busy
+    /// hosts
+    #[arg(
+        long = "cluster.timeout-scale",
+        default_value = "1",
+        value_name = "FACTOR",
+        hide = true
+    )]
+    pub timeout_scale: std::num::NonZeroU8,
+
     /// How long a shutdown may take to hand the data that remains after the drain to other members.
     /// With 0s, that data stays in the WAL until the next start
     #[arg(

@@ -23,7 +23,7 @@ mod times;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use ring::{Cluster, GOSSIP_INTERVAL, Ring, State, View};
+use ring::{Cluster, GOSSIP_INTERVAL, Ring, State, View, scale_timeout};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -237,7 +237,7 @@ impl HandoverTask {
     fn begin(&mut self) {
         if self.deadline.is_none() {
             let now = unix_milliseconds((self.node.clock)());
-            self.deadline = Some(Instant::now() + AGREEMENT_TIMEOUT);
+            self.deadline = Some(Instant::now() + scale_timeout(AGREEMENT_TIMEOUT));
             self.report.changing_since = Some(now);
             self.report.next_epoch = now.max(self.report.epoch.saturating_add(1));
         }
@@ -299,8 +299,9 @@ impl HandoverTask {
 
         if has_timed_out {
             tracing::warn!(
-                "cluster members did not agree on ownership within {AGREEMENT_TIMEOUT:?}; \
-                 samples of series that moved may be delivered out of order"
+                "cluster members did not agree on ownership within {:?}; \
+                 samples of series that moved may be delivered out of order",
+                scale_timeout(AGREEMENT_TIMEOUT)
             );
         }
         if is_released || has_timed_out {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use http::{HeaderMap, Method, Response, StatusCode, Uri, uri::PathAndQuery};
 use parking_lot::Mutex;
-use ring::{Member, View};
+use ring::{Member, View, scale_timeout};
 use tokio::{
     sync::{oneshot, watch},
     time::timeout,
@@ -129,13 +129,14 @@ impl PeerClient {
 
         queue.compress_shard(&mut request).await;
         let response = queue.send(request);
-        match timeout(REQUEST_TIMEOUT, response).await {
+        let limit = scale_timeout(REQUEST_TIMEOUT);
+        match timeout(limit, response).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(PeerError::Unreachable(
                 "the request to the cluster member was aborted".to_owned(),
             )),
             Err(_) => {
-                let message = format!("member {member} did not respond within {REQUEST_TIMEOUT:?}");
+                let message = format!("member {member} did not respond within {limit:?}");
                 Err(PeerError::Unreachable(message))
             }
         }
@@ -188,7 +189,10 @@ impl PeerClient {
                 ..dial::DialSettings::default()
             },
             balancing: BalancingPolicy::PickFirst,
-            pings: Some(PINGS),
+            pings: Some(KeepaliveSettings {
+                timeout: scale_timeout(PINGS.timeout),
+                ..PINGS
+            }),
             send_buffer_bytes: SEND_BUFFER_BYTES,
         };
         Ok(GrpcChannel::new(settings, None, false))
@@ -271,7 +275,7 @@ impl PeerChannel {
             codec: Codec::Identity,
             message: wire::encode_requests(requests),
             headers: HeaderMap::new(),
-            timeout: REQUEST_TIMEOUT,
+            timeout: scale_timeout(REQUEST_TIMEOUT),
         };
         let error = match self.channel.unary(call).await {
             Ok(response) => match wire::decode_responses(response, count) {

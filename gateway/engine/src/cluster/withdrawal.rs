@@ -19,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use ring::State;
+use ring::{State, scale_timeout};
 use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
@@ -91,7 +91,7 @@ impl MonitorState {
         };
 
         let confirmation = match fault {
-            ServingFault::Isolated => ISOLATION_CONFIRMATION,
+            ServingFault::Isolated => scale_timeout(ISOLATION_CONFIRMATION),
             _ => CONFIRMATION,
         };
         if now - *self.faulty_since.get_or_insert(now) < confirmation && self.is_in_ring {
@@ -190,7 +190,7 @@ impl WithdrawalMonitor {
         loop {
             // A withdrawn node has no commits that would show whether its disk is still slow.
             let mut check = pin!(disk.check(self.withdrawal().is_some()));
-            let in_time = timeout(DISK_STALL, &mut check).await;
+            let in_time = timeout(scale_timeout(DISK_STALL), &mut check).await;
             self.condition
                 .send_modify(|condition| condition.is_disk_slow = in_time.is_err());
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use ring::scale_timeout;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -38,7 +39,7 @@ pub(in crate::cluster) struct StallGate(watch::Receiver<Instant>);
 impl StallDetector {
     pub(in crate::cluster) fn with_gate() -> (Self, StallGate) {
         let round_began = Instant::now();
-        let (open_until, gate) = watch::channel(round_began + STALL_MIN);
+        let (open_until, gate) = watch::channel(round_began + scale_timeout(STALL_MIN));
         let detector = Self {
             round_began,
             count: 0,
@@ -52,7 +53,7 @@ impl StallDetector {
     /// Returns whether the process has stalled since the last round.
     pub(super) fn begin_round(&mut self, peers: &[HandoverReport]) -> bool {
         let previous = std::mem::replace(&mut self.round_began, Instant::now());
-        let has_stalled = self.round_began - previous >= STALL_MIN;
+        let has_stalled = self.round_began - previous >= scale_timeout(STALL_MIN);
         let counts = peers.iter().map(|peer| peer.stalls);
         self.count = counts.fold(self.count, u64::max);
         if has_stalled {
@@ -60,7 +61,8 @@ impl StallDetector {
             self.count = self.count.saturating_add(STALL_INCREMENT);
             self.awaited = self.count;
         } else if !self.is_stalled {
-            self.open_until.send_replace(self.round_began + STALL_MIN);
+            self.open_until
+                .send_replace(self.round_began + scale_timeout(STALL_MIN));
         }
         has_stalled
     }
@@ -85,7 +87,8 @@ impl StallDetector {
     pub(super) fn open(&mut self) {
         self.awaited = 0;
         self.is_stalled = false;
-        self.open_until.send_replace(self.round_began + STALL_MIN);
+        self.open_until
+            .send_replace(self.round_began + scale_timeout(STALL_MIN));
     }
 }
 
@@ -98,8 +101,9 @@ impl StallGate {
         }
         let mut open_until = self.0.clone();
         let opened = async move { open_until.wait_for(is_open).await.is_ok() };
+        let limit = IDLE_INTERVAL + scale_timeout(AGREEMENT_TIMEOUT);
         // Boxed, because this rare wait would enlarge the future of every request.
-        let _ = Box::pin(timeout(IDLE_INTERVAL + AGREEMENT_TIMEOUT, opened)).await;
+        let _ = Box::pin(timeout(limit, opened)).await;
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use ring::View;
+use ring::{View, scale_timeout};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::MemberCondition;
@@ -59,11 +59,11 @@ impl PeerReachability {
     }
 
     pub(super) fn unreachable(&self) -> Vec<String> {
-        self.silent_members(UNREACHABLE_AFTER, true)
+        self.silent_members(scale_timeout(UNREACHABLE_AFTER), true)
     }
 
     pub(super) fn long_unreachable(&self) -> Vec<String> {
-        self.silent_members(ring::SILENCE_MAX, true)
+        self.silent_members(scale_timeout(ring::SILENCE_MAX), true)
     }
 
     /// Pings the silent members until they respond or leave, and those that others cannot reach.
@@ -110,8 +110,11 @@ impl PeerReachability {
             otlp: None,
             body: Bytes::new(),
         };
-        if let Err(_) | Ok(Err(PeerError::Unreachable(_))) =
-            timeout(PING_TIMEOUT, self.send(link, member, request)).await
+        if let Err(_) | Ok(Err(PeerError::Unreachable(_))) = timeout(
+            scale_timeout(PING_TIMEOUT),
+            self.send(link, member, request),
+        )
+        .await
         {
             self.update(member, |state| state.has_failed_ping = true);
         }
