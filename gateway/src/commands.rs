@@ -7,6 +7,7 @@ mod collector_sources;
 mod compare;
 mod completion;
 mod convert;
+mod critical_tasks;
 mod dead_letters;
 mod demo;
 mod diff;

@@ -30,7 +30,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::error::{CommitError, Error, OpenError};
 use crate::format::record::{HEADER, LARGE, Record, UnsequencedRecord};
@@ -80,6 +80,8 @@ struct WalInner {
     /// The sequence number of the first record of this run.
     first_sequence: u64,
     running: Mutex<Option<WalThreads>>,
+    /// Becomes true when the writer returns. A panic drops the sender instead.
+    has_writer_returned: watch::Receiver<bool>,
 }
 
 // A panic cannot leave `running` inconsistent.
@@ -129,9 +131,13 @@ impl Wal {
         shared.metrics.observe_deduplicator(&deduplicator);
 
         let writer = WalWriter::new(shared.clone(), jobs, appender, high_watermark, deduplicator);
+        let (returned, has_writer_returned) = watch::channel(false);
         let writer = std::thread::Builder::new()
             .name("wal-write".to_owned())
-            .spawn(move || writer.run())
+            .spawn(move || {
+                writer.run();
+                returned.send_replace(true);
+            })
             .map_err(spawn_error)?;
         let cleaner = CleanerThread::start(&shared).map_err(spawn_error)?;
 
@@ -146,6 +152,7 @@ impl Wal {
                 recovery,
                 first_sequence,
                 running,
+                has_writer_returned,
             }),
         })
     }
@@ -601,6 +608,18 @@ impl Wal {
     pub fn check_writable(&self, syncs: bool) -> Result<(), CommitError> {
         self.submit_job(|reply| WriterJob::CheckWritable { syncs, reply })
             .map_err(|error| CommitError::Unavailable(error.to_string()))?
+    }
+
+    /// Completes only if the writer thread panics, after which every commit fails. The future does
+    /// not keep the WAL open.
+    pub fn writer_panicked(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut has_returned = self.inner.has_writer_returned.clone();
+        async move {
+            let has_panicked = has_returned.wait_for(|returned| *returned).await.is_err();
+            if !has_panicked {
+                std::future::pending::<()>().await;
+            }
+        }
     }
 
     /// Writes all progress, fsyncs and closes the WAL. This blocks. Remaining handles return

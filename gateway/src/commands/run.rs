@@ -20,8 +20,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CommandError, allocator, cluster::node_options, ephemeral_storage::warn_if_ephemeral, fail,
-    huge_pages, log_settings, memory_limit, sources::ConfigSources,
+    CommandError, allocator, cluster::node_options, critical_tasks,
+    ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit,
+    sources::ConfigSources,
 };
 use crate::{
     admin,
@@ -132,6 +133,7 @@ async fn run_gateway(
             return Ok(());
         }
     };
+    critical_tasks::watch_wal(&wal);
     services.open(wal);
     if options.repeat_window.is_zero() {
         services.require_request_ids();
@@ -335,6 +337,7 @@ fn notify_systemd(state: &str) -> io::Result<()> {
 /// Joins the cluster if clustering is enabled.
 async fn join_cluster(options: &RunOptions, services: &Services) -> Result<(), CommandError> {
     if let Some(membership) = node_options(&options.cluster, &options.listen)? {
+        ring::set_timeout_scale(options.cluster.timeout_scale);
         let metrics = services.metrics();
         let listeners = services.listeners();
         let memory = services.memory();
@@ -342,6 +345,7 @@ async fn join_cluster(options: &RunOptions, services: &Services) -> Result<(), C
         let storage = &options.storage;
         let node = ClusterNode::join(membership, metrics, listeners, memory, wal, storage);
         services.join(node.await.map_err(ComponentError::into_boxed)?);
+        critical_tasks::watch_cluster(services.cluster().clone());
     }
     Ok(())
 }

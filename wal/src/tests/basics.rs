@@ -389,3 +389,15 @@ fn directories_with_records_are_private_to_their_owner() {
         assert_eq!(metadata.permissions().mode() & 0o777, 0o700, "{directory}");
     }
 }
+
+#[tokio::test]
+async fn closing_is_not_reported_as_a_writer_panic() {
+    let folder = folder();
+    for stop in [Wal::close, Wal::abort] {
+        let log = open(folder.path());
+        let panicked = log.writer_panicked();
+        stop(log);
+        let reported = tokio::time::timeout(std::time::Duration::ZERO, panicked);
+        assert!(reported.await.is_err());
+    }
+}

@@ -1,13 +1,15 @@
 //! Joins the cluster, follows its membership, and publishes key ownership to components.
 
 mod startup;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
 use ring::{
     Cluster, Counts, EncryptedUdp, GOSSIP_INTERVAL, Health, KeyChecksum, LEAVE_NOTICE, Load,
-    Member, Ring, RingKey, State, View,
+    Member, Ring, RingKey, State, View, scale_timeout,
 };
 use tokio::{
     sync::watch,
@@ -29,7 +31,7 @@ use super::{
     transfer::TransferRegistry,
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
 };
-use crate::{batch::SeriesTakeover, boxed, net::ListenAddress};
+use crate::{batch::SeriesTakeover, boxed, net::ListenAddress, panic::panic_text};
 
 /// Minimum time between ownership updates, so that a restart of many nodes causes few of them.
 const CHANGES_INTERVAL: Duration = Duration::from_secs(1);
@@ -101,7 +103,7 @@ struct RunningNode {
     /// Cancelled when the node's components have stopped.
     stopped: CancellationToken,
     /// Aborted when the last handle is dropped.
-    _tasks: JoinSet<()>,
+    tasks: tokio::sync::Mutex<JoinSet<()>>,
 }
 
 /// State shared with the background tasks and the metrics collector.
@@ -483,7 +485,10 @@ impl ClusterNode {
             let _ = self.owners().wait_for(has_left).await;
             self.agreed_owners().await;
         };
-        let _ = tokio::join!(timeout(LEAVE_TIMEOUT, handed_over), sleep(LEAVE_NOTICE));
+        let _ = tokio::join!(
+            timeout(scale_timeout(LEAVE_TIMEOUT), handed_over),
+            sleep(LEAVE_NOTICE)
+        );
         self.transfers.export_all().await;
     }
 
@@ -497,6 +502,30 @@ impl ClusterNode {
         node.stopped.cancel();
         sleep(2 * GOSSIP_INTERVAL).await;
         node.shared.cluster.stop().await;
+    }
+
+    /// Waits until a background task fails, and describes the failure. The node cannot recover from
+    /// it. Without a cluster, this waits indefinitely.
+    #[boxed]
+    pub async fn task_failure(&self) -> String {
+        let Some(node) = &self.node else {
+            return std::future::pending().await;
+        };
+
+        let mut tasks = node.tasks.lock().await;
+        let views = node.shared.views.clone();
+        while let Some(result) = tasks.join_next().await {
+            if let Err(error) = result
+                && let Ok(panic) = error.try_into_panic()
+            {
+                return format!("a cluster task panicked: {}", panic_text(&*panic));
+            }
+            // `follow_views` returns when the task that publishes the views has ended.
+            if views.has_changed().is_err() && !node.stopped.is_cancelled() {
+                return "the cluster's gossip task ended unexpectedly".to_owned();
+            }
+        }
+        std::future::pending().await
     }
 
     /// The error, while gossip is down on this node.

@@ -34,7 +34,6 @@ use crate::{
     },
     error::{ComponentError, ErrorContext},
     net::{ListenerRegistry, pinned::NodeIdentity},
-    panic::restart_on_panic,
     telemetry::MetricsRegistry,
 };
 
@@ -159,11 +158,7 @@ impl ClusterNode {
         });
         self.owners = shared.owners();
         metrics.collect(Box::new(ClusterMetrics(Arc::downgrade(&shared))));
-        tasks.spawn(restart_on_panic(
-            "cluster membership",
-            shared.clone(),
-            follow_views,
-        ));
+        tasks.spawn(follow_views(shared.clone()));
 
         let monitor = Arc::new(WithdrawalMonitor::new(shared.clone(), wal.clone()));
         tasks.spawn(monitor.clone().run(link.clone(), environment.disk));
@@ -205,7 +200,7 @@ impl ClusterNode {
             stall_gate,
             is_handing_off,
             stopped,
-            _tasks: tasks,
+            tasks: tokio::sync::Mutex::new(tasks),
         }));
         self
     }
