@@ -2,7 +2,7 @@
 //!
 //! Compression is the largest cost of most pipelines. Libraries either index every byte, like
 //! libdeflate at level 6, or send up to a third more, like its level 1. This encoder reaches about
-//! the size of the former in less than half its time. `docs/benchmarks.md` has the measurements.
+//! the size of the former in less than half its time. `make bench-collector` compares them.
 //!
 //! The encoder is frozen, because a fault in it would corrupt exported data. Change it only to fix
 //! a bug.
