@@ -6,8 +6,8 @@
 //! ```
 
 pub use engine::{
-    batch, cluster, delivery, discovery, graph, ledger, net, relabel, services, telemetry, tenancy,
-    trace_tracker,
+    batch, cluster, delivery, discovery, graph, ingest, ledger, net, relabel, services, telemetry,
+    tenancy, trace_tracker,
 };
 
 pub mod admin;

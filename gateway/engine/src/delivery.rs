@@ -1,23 +1,22 @@
-//! Delivery: writes accepted batches to the WAL, and sends them from there to the backends.
+//! Delivery: stages records for the queues of destinations, and sends them from the WAL to the
+//! backends.
 //!
 //! ```text
-//! source -> Intake -> ports -> Sender::consume -> staged record
-//!             `-- commit: one fsynced group ---------'
+//! QueueSender::consume -> staged record, which `ingest` commits
 //! WAL -> QueueConsumer (per destination, signal and tenant) -> merge -> Destination::send -> ack
 //! ```
 
 mod arrivals;
-mod backlog;
+mod batch_record;
 mod bisect;
 pub mod classify;
 mod consumer;
 mod dead_letter;
-mod dedup;
+pub(crate) mod dedup;
 mod destination;
 mod endpoints;
 mod ha_labels;
 mod handoff;
-mod intake;
 mod operations;
 mod order;
 mod pair;
@@ -27,7 +26,6 @@ mod pauses;
 mod payload_format;
 mod permits;
 mod record;
-mod router;
 pub mod search;
 mod sender;
 mod settings;
@@ -36,14 +34,14 @@ mod tenant_header;
 mod tests;
 mod uplink;
 
-pub use backlog::{InputBacklog, batch_of, body_of, record_of};
+pub(crate) use batch_record::record_of_frame;
+pub use batch_record::{batch_of, body_of, record_of};
 pub use bisect::error_parser::{RejectionRules, split_by_reason};
 pub use dead_letter::{
     DeadLetter,
     scan::DeadLetterScan,
     store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
-pub use dedup::REQUEST_ID_WINDOW;
 pub use destination::{
     DeliveryVerdict, Destination, ExportRequest, ItemOutcomes, RejectedItems, Rejection,
     RetryCause, SendFuture, admit,
@@ -53,7 +51,6 @@ pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{
     HandoffInbox, HandoffSource, HandoffSummary, HandoffTarget, InboxError, hand_off_to_peers,
 };
-pub use intake::{AcceptedBatch, Intake, in_own_buffer};
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
@@ -61,8 +58,8 @@ pub use partitioning::{first_sample_time, partition_record};
 pub use pauses::BlockedQueues;
 pub use payload_format::{PayloadFamily, PayloadFormat};
 pub use record::{RecordError, describe};
-pub use router::{ShardFormat, ShardRouter};
 pub use sender::QueueSender;
+pub(crate) use sender::{CROWDED_QUEUES, QUEUES_MAX, RESCAN_INTERVAL};
 pub use settings::{CatchUp, DeliverySettings, QueueBudget, QueueSettings, QueueSize, RetryPolicy};
 pub use uplink::{Uplink, UplinkEncoding, UplinkPermit, UplinkResponse, UplinkSettings};
 

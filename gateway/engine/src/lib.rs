@@ -1,7 +1,7 @@
 //! The runtime that components are built on.
 //!
 //! ```text
-//! batch, discovery, relabel, telemetry <- net, trail <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery
+//! batch, discovery, relabel, telemetry <- net, trail <- cluster, ledger, storage <- tenancy <- services <- graph <- delivery <- ingest
 //! ```
 
 pub mod batch;
@@ -10,6 +10,7 @@ pub mod delivery;
 pub mod discovery;
 mod error;
 pub mod graph;
+pub mod ingest;
 pub mod ledger;
 pub mod net;
 mod panic;

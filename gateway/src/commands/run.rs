@@ -356,7 +356,7 @@ async fn open_wal(options: &RunOptions) -> Result<wal::Wal, CommandError> {
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
     storage.request_age = if options.repeat_window.is_zero() {
-        engine::delivery::REQUEST_ID_WINDOW
+        engine::ingest::REQUEST_ID_WINDOW
     } else {
         options.repeat_window
     };

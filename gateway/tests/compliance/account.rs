@@ -16,8 +16,8 @@ use corten::{
         LokiPayload, LokiStream, OtlpPayload, Payload, ProfileContent, PrometheusPayload,
         PyroscopePayload, Refusal, StagedWrites,
     },
-    delivery::Intake,
     graph::ComponentContext,
+    ingest::Intake,
 };
 use parking_lot::Mutex;
 use protos::{

@@ -7,8 +7,8 @@ use corten::{
         Batch, BatchContext, ConsumeFuture, Consumer, RequestMetadata, StagedWrites, Tenant,
         TenantSource, USERNAME_KEY,
     },
-    delivery::Intake,
     graph::ComponentContext,
+    ingest::Intake,
 };
 use parking_lot::Mutex;
 

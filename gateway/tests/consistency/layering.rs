@@ -56,6 +56,20 @@ const LAYERS: &[(&str, &[&str])] = &[
             "trace_tracker",
         ],
     ),
+    (
+        "ingest",
+        &[
+            "batch",
+            "cluster",
+            "delivery",
+            "graph",
+            "ledger",
+            "net",
+            "services",
+            "telemetry",
+            "tenancy",
+        ],
+    ),
     ("alloy", &["graph", "registry"]),
     ("registry", &["alloy", "batch", "graph"]),
     ("test_mode", &["batch", "graph", "registry"]),
@@ -112,6 +126,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cluster",
             "delivery",
             "graph",
+            "ingest",
             "lsp",
             "net",
             "reference",
@@ -196,11 +211,12 @@ fn read_sources(directory: &Path, text: &mut String) {
     };
     for entry in entries {
         let path = entry.expect("the sources can be listed").path();
+        if path.file_stem().is_some_and(|stem| stem == "tests") {
+            continue;
+        }
         if path.is_dir() {
             read_sources(&path, text);
-        } else if path.extension().is_some_and(|end| end == "rs")
-            && path.file_stem().is_none_or(|stem| stem != "tests")
-        {
+        } else if path.extension().is_some_and(|end| end == "rs") {
             text.push_str(&fs::read_to_string(&path).expect("the sources can be read"));
         }
     }

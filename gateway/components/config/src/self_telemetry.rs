@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, BatchContext, Payload},
-    delivery::Intake,
     graph::{ComponentContext, Fanout},
+    ingest::Intake,
     telemetry::quietly,
 };
 use tokio_util::sync::CancellationToken;

@@ -66,8 +66,8 @@ use engine::{
         Batch, CommitEffects, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
         Signal, StagedWrites, Tenant, WorkingMemory,
     },
-    delivery::InputBacklog,
     graph::{self, ComponentContext, ComponentError},
+    ingest::InputBacklog,
 };
 use limit::BlockingLimit;
 use line::PipelineLine;
@@ -348,7 +348,9 @@ impl Component {
         };
         self.joining == JoinScope::Everything
             || has_part()
-            || self.backlog.has_some(Signal::Logs, &batch.context.tenant)
+            || self
+                .backlog
+                .has_pending(Signal::Logs, &batch.context.tenant)
     }
 
     /// Waits until all rate limits allow more lines.

@@ -14,7 +14,7 @@ use std::{borrow::Cow, fmt, net::IpAddr, sync::Arc};
 
 use engine::{
     batch::{Refusal, RefusalKind, RequestMetadata, Signal, Tenant, TenantSource, USERNAME_KEY},
-    delivery::Intake,
+    ingest::Intake,
     net::{
         activity::ClientAddress,
         forwarding::{REQUEST_ID, REQUEST_ID_HEADER},

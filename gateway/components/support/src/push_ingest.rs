@@ -7,8 +7,8 @@ use crate::tenant::TenantBlock;
 use bytes::Bytes;
 use engine::{
     batch::{Batch, Codec, MemoryBudget, Refusal, Signal, Tenant, offload},
-    delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, ComponentError, Fanout},
+    ingest::{AcceptedBatch, Intake},
     net::{body::PacedBodyReader, reservation::RequestReservation, response},
     tenancy::TenantGuard,
 };

@@ -4,7 +4,7 @@ mod handoff;
 
 use std::{sync::Arc, time::Duration};
 
-pub use engine::delivery::{ShardFormat, ShardRouter};
+pub use engine::ingest::{ShardFormat, ShardRouter};
 use engine::{
     cluster::{
         ClusterNode, KeyChecksum, OwnershipLease, OwnershipSnapshot, PeerRequest, RingKey, Workload,

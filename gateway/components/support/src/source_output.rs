@@ -7,8 +7,8 @@ use engine::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Consumer, LokiPayload,
         MemoryReservation, Payload, Refusal, RefusalKind, RequestMetadata, Tenant, TenantSource,
     },
-    delivery::{AcceptedBatch, Intake},
     graph::{ComponentContext, Fanout},
+    ingest::{AcceptedBatch, Intake},
     services::Services,
     tenancy::TenantGuard,
 };

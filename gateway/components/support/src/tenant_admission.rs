@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use engine::{
     batch::{Batch, Consumer, Refusal, RequestMetadata, TenantSource},
-    delivery::{AcceptedBatch, Intake},
     graph::ComponentContext,
+    ingest::{AcceptedBatch, Intake},
     tenancy::{RateCharge, TenantGuard, TenantPolicy},
 };
 use futures::future::join_all;

@@ -44,6 +44,32 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
+    /// Creates the letter for a whole record of a queue.
+    ///
+    /// # Errors
+    /// Fails if a newer version wrote the record.
+    pub(crate) fn of_entry(
+        key: &QueueKey,
+        entry: &wal::Entry,
+        reason: &str,
+        message: &str,
+    ) -> Result<Self, record::RecordError> {
+        let stored = record::decode(&entry.record)?;
+        Ok(Self {
+            key: key.clone(),
+            origin: entry.position.sequence(),
+            first: 0,
+            items: entry.record.items,
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            refused_at: SystemTime::now(),
+            accepted_at: entry.record.accepted_at,
+            frame: stored.frame,
+            metadata: stored.metadata,
+            merging: stored.merging,
+        })
+    }
+
     /// The ID. Letters from before and after a crash can share one.
     pub fn id(&self) -> String {
         format!("{}-{}", self.origin, self.first)

@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
 
 use self::supervisor::ConsumerSupervisor;
-pub(super) use self::supervisor::{CROWDED_QUEUES, OpenedQueues};
+pub(crate) use self::supervisor::CROWDED_QUEUES;
+pub(super) use self::supervisor::OpenedQueues;
 use super::{
     DeliverySettings, DeliveryVerdict, Destination, ExportRequest, OnFull, PayloadFamily,
     QueueSettings, Rejection,
@@ -47,14 +48,14 @@ use crate::{
 
 /// The most queues that one component may have. Each costs memory, and clients choose the
 /// tenant names. Idle queues are removed long before this limit is reached.
-pub(super) const QUEUES_MAX: usize = 40_000;
+pub(crate) const QUEUES_MAX: usize = 40_000;
 
 /// The queues that requests may open concurrently. Each occupies a blocking thread, and the WAL
 /// creates only one at a time.
 const CONCURRENT_OPENS: usize = 4;
 
 /// How often a component looks for queues that another instance of it has opened.
-pub(super) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The backoff between checks of a destination that is not ready.
 const READY_BACKOFF: Backoff =

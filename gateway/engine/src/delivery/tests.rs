@@ -30,8 +30,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, DeliveryVerdict, Destination,
-    ExportRequest, Intake, MovedTotals, QueueSender, QueueSettings, QueueSize, RetryCause,
-    RetryPolicy, SendFuture,
+    ExportRequest, MovedTotals, QueueSender, QueueSettings, QueueSize, RetryCause, RetryPolicy,
+    SendFuture,
 };
 use crate::{
     batch::{
@@ -39,6 +39,7 @@ use crate::{
         RefusalKind, Tenant,
     },
     graph::ComponentContext,
+    ingest::Intake,
     services::Services,
     telemetry::LogHandle,
 };

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use engine::{
     batch::{MemoryBudget, Refusal, Signal},
-    delivery::Intake,
     graph::{Component, ComponentContext},
+    ingest::Intake,
     net::verified_client::VerifiedClient,
     services::Services,
     telemetry::LogHandle,

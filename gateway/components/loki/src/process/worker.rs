@@ -16,8 +16,9 @@ use engine::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, Payload, QueueKey,
         RefusalKind, RequestMetadata, Signal,
     },
-    delivery::{Intake, body_of, record_of},
+    delivery::{body_of, record_of},
     graph::ComponentError,
+    ingest::Intake,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;

@@ -27,8 +27,8 @@ mod sharding;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
-    delivery::Intake,
     graph::{self, ComponentContext, ComponentError, TenantRole},
+    ingest::Intake,
     net::tenant::TENANT_HEADER,
     relabel::RelabelRules,
 };

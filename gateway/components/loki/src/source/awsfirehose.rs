@@ -30,8 +30,8 @@ use engine::{
         Batch, BatchContext, Codec, CodecError, Labels, LokiEntry, LokiPayload, Payload, Refusal,
         Signal,
     },
-    delivery::AcceptedBatch,
     graph::{self, ComponentContext, ComponentError, TenantRole},
+    ingest::AcceptedBatch,
     net::{
         credential::is_right,
         reservation::RequestReservation,

@@ -26,8 +26,8 @@ use bytes::Bytes;
 use decoders::heroku::next_message;
 use engine::{
     batch::{Batch, BatchContext, LokiEntry, LokiPayload, Payload, Refusal, Signal},
-    delivery::AcceptedBatch,
     graph::{self, ComponentContext, ComponentError, TenantRole},
+    ingest::AcceptedBatch,
     net::{
         reservation::RequestReservation,
         response::{HttpResponse, only_post, plain, refuse},

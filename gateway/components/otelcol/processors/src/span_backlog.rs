@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use engine::{
     batch::{Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpPayload, QueueKey},
-    delivery::{InputBacklog, batch_of},
+    delivery::batch_of,
     graph::{ComponentContext, ComponentError},
+    ingest::InputBacklog,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -50,7 +51,7 @@ impl SpanBacklog {
 impl Consumer for SpanBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
-            let mut staged = self.queues.stage_as_it_came(&batch).await?;
+            let mut staged = self.queues.stage_unchanged(&batch).await?;
             for (_, record) in &mut staged.appends {
                 // Sampling rates must follow the simulated clock of `corten test`.
                 record.accepted_at = support::clock::now();

@@ -7,8 +7,8 @@ use std::{sync::Arc, time::Duration};
 use engine::{
     batch::{Batch, BatchContext, Refusal, Signal},
     cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
-    delivery::Intake,
     graph::ComponentContext,
+    ingest::Intake,
 };
 use futures::future::{BoxFuture, join, join_all};
 use otelcol_shared::sharding::ShardingKeys;

@@ -28,8 +28,8 @@ use std::sync::Arc;
 
 use engine::{
     batch::Signal,
-    delivery::Intake,
     graph::{self, ComponentContext, ComponentError, TenantRole},
+    ingest::Intake,
 };
 use protos::prometheus::Version;
 use service::RemoteWriteService;

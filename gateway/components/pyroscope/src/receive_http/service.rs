@@ -9,7 +9,7 @@ use engine::{
         Batch, BatchContext, Codec, LabeledProfile, Payload, ProfileContent, PyroscopePayload,
         Refusal, Tenant, offload,
     },
-    delivery::AcceptedBatch,
+    ingest::AcceptedBatch,
     net::{grpc, reservation::RequestReservation},
 };
 use http::{

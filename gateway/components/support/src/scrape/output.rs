@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, BatchContext, MemoryBudget, Refusal},
-    delivery::Intake,
     graph::{ComponentContext, Fanout},
+    ingest::Intake,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

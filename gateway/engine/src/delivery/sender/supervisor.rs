@@ -42,7 +42,7 @@ const PANIC_BACKOFF: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// Above this many queues, idle ones are removed after [`CROWDED_IDLE_TIMEOUT`].
-pub(in crate::delivery) const CROWDED_QUEUES: usize = 3000;
+pub(crate) const CROWDED_QUEUES: usize = 3000;
 
 /// Several export intervals of an SDK, so that a quiet tenant's queue is not created for each request.
 const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);

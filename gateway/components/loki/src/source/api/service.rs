@@ -8,8 +8,8 @@ use engine::{
         Batch, BatchContext, Codec, CommitEffects, CommitEffectsConsumer, Labels, LokiEntry,
         LokiPayload, LokiStream, MemoryBudget, Payload, Refusal, Tenant,
     },
-    delivery::{AcceptedBatch, Intake},
     graph::ComponentError,
+    ingest::{AcceptedBatch, Intake},
     net::{
         body::{self, PacedBodyReader},
         reservation::RequestReservation,

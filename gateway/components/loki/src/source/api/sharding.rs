@@ -8,8 +8,8 @@ use engine::{
         Batch, Consumer, Labels, LokiEntry, LokiPayload, LokiStream, Payload, Refusal, Signal,
     },
     cluster::{Ring, RingKey, Workload},
-    delivery::{AcceptedBatch, Intake},
     graph::ComponentError,
+    ingest::{AcceptedBatch, Intake},
 };
 use prost::Message;
 use support::sharding::{ShardFormat, ShardRouter};

@@ -44,8 +44,9 @@ use engine::{
         Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, QueueRole, Refusal,
         RefusalKind, StagedWrites,
     },
-    delivery::{BlockedQueues, Intake, PayloadFamily, QueueSender, batch_of},
+    delivery::{BlockedQueues, PayloadFamily, QueueSender, batch_of},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health, TenantRole},
+    ingest::Intake,
     ledger::ItemOutcome,
 };
 use futures::future::{join_all, try_join_all};

@@ -42,8 +42,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, BatchContext, Payload, Signal},
-    delivery::{Intake, classify::rejections::DEDUPLICATED},
+    delivery::classify::rejections::DEDUPLICATED,
     graph::{self, ComponentContext, ComponentError},
+    ingest::Intake,
     ledger::{LedgerAccount, QueueBacklog},
     net::response::{HttpResponse, plain},
     telemetry::{CLASSIC, classic},

@@ -34,8 +34,8 @@ use engine::{
         Batch, BatchContext, BatchRouting, Consumer, OtlpPayload, Payload, QueueKey, QueueLocation,
         Refusal, RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
     },
-    delivery::Intake,
     graph::{ComponentContext, ComponentError},
+    ingest::Intake,
 };
 
 /// Maximum size of a metrics request, within the default limits of backends.

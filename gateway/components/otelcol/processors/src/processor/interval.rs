@@ -31,8 +31,9 @@ use engine::{
         Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, Refusal,
         RefusalKind, StagedWrites,
     },
-    delivery::{InputBacklog, Intake, body_of},
+    delivery::body_of,
     graph::{self, ComponentContext, ComponentError},
+    ingest::{InputBacklog, Intake},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
 use protos::{

@@ -56,8 +56,8 @@ use std::{
 
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
-    delivery::Intake,
     graph::{self, ComponentContext, ComponentError},
+    ingest::Intake,
 };
 use otelcol_shared::{
     ConsumerHandle, DebugMetrics, OutputBlock,

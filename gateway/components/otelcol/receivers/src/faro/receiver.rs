@@ -42,8 +42,8 @@ use engine::{
     batch::{
         self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal, Signal,
     },
-    delivery::AcceptedBatch,
     graph::{self, ComponentContext, ComponentError, Fanout, TenantRole},
+    ingest::AcceptedBatch,
     net::{
         cors::CorsPolicy,
         credential::is_right,

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, BatchContext, OtlpPayload, Payload, Refusal},
-    delivery::Intake,
     graph::{self, ComponentContext, ComponentError, Fanout, Health},
+    ingest::Intake,
 };
 use futures::FutureExt;
 use otelcol_shared::OutputBlock;

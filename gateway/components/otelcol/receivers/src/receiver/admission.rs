@@ -9,8 +9,8 @@ use engine::{
         Batch, BatchContext, Codec, CodecError, Consumer, MemoryBudget, OtlpFrame, OtlpPayload,
         OtlpProfilesPayload, Payload, Refusal, Signal, Tenant, columns,
     },
-    delivery::{AcceptedBatch, Intake, in_own_buffer},
     graph::ComponentContext,
+    ingest::{AcceptedBatch, Intake, in_own_buffer},
     net::reservation::RequestReservation,
     tenancy::TenantGuard,
 };

@@ -36,7 +36,7 @@ mod intake;
 
 use std::{sync::Arc, time::Duration};
 
-use engine::delivery::AcceptedBatch;
+use engine::ingest::AcceptedBatch;
 use engine::net::response::{HttpResponse, plain, refuse};
 use http::{HeaderValue, Method, StatusCode, header::CONTENT_TYPE, request::Parts};
 use hyper::body::{Body, Incoming};

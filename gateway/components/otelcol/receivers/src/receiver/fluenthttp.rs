@@ -22,7 +22,7 @@
 use std::sync::Arc;
 
 use engine::{
-    delivery::AcceptedBatch,
+    ingest::AcceptedBatch,
     net::response::{HttpResponse, only_post, plain, refuse},
 };
 use http::{Method, StatusCode, request::Parts};

@@ -5,8 +5,8 @@ use std::{mem, pin::pin};
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Signal, Tenant},
-    delivery::AcceptedBatch,
     graph::{ComponentError, ErrorContext},
+    ingest::AcceptedBatch,
     net::{
         Listener, ServerConfig,
         activity::ClientAddress,

@@ -6,8 +6,8 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use bytes::Bytes;
 use engine::{
     batch::{Codec, Refusal, Signal, Tenant},
-    delivery::AcceptedBatch,
     graph::{ComponentContext, ComponentError},
+    ingest::AcceptedBatch,
     net::{
         body::PacedBodyReader,
         forwarding::ReceiverFeatures,

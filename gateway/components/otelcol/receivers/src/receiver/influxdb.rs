@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 
 use engine::{
     batch::{Refusal, RefusalKind},
-    delivery::AcceptedBatch,
+    ingest::AcceptedBatch,
     net::{
         response::{HttpResponse, only_post, plain, refuse},
         url::query_pairs,

@@ -27,8 +27,8 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     batch::Signal,
-    delivery::Intake,
     graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
+    ingest::Intake,
     net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
 };
 use otelcol_shared::{AuthHandler, output::SignalRouter, sharding::ShardRouter};

@@ -25,7 +25,7 @@ use std::sync::{
 
 use engine::{
     batch::{Refusal, RefusalKind},
-    delivery::AcceptedBatch,
+    ingest::AcceptedBatch,
     net::{
         response::{HttpResponse, plain, set_retry_after},
         url::query_pairs,

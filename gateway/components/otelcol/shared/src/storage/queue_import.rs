@@ -15,8 +15,8 @@ use std::{
 use bytes::Bytes;
 use engine::{
     batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, RefusalKind},
-    delivery::Intake,
     graph::{ComponentContext, ComponentError},
+    ingest::Intake,
 };
 use prost::Message;
 use protos::{Budget, Signal};

@@ -9,8 +9,8 @@ use engine::{
         PrometheusPayload, Refusal, Signal, StagedWrites, Tenant,
     },
     cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
-    delivery::{InputBacklog, Intake},
     graph::ComponentContext,
+    ingest::{InputBacklog, Intake},
 };
 use protos::prometheus::{Written, series};
 use support::clock;

@@ -12,8 +12,8 @@ use engine::{
         Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Payload, PrometheusPayload,
         Refusal, Signal, Tenant,
     },
-    delivery::Intake,
     graph::{ComponentError, ErrorContext},
+    ingest::Intake,
 };
 use parking_lot::{Mutex, MutexGuard};
 use protos::prometheus::Written;

@@ -31,7 +31,8 @@ use super::{
 };
 use crate::{
     batch::{Batch, BatchContext, MergeSettings, QueueKey, Signal, Tenant},
-    delivery::{QueueSettings, ShardFormat, tests::settings},
+    delivery::{QueueSettings, tests::settings},
+    ingest::ShardFormat,
 };
 
 const ORDER_TIMEOUT: Duration = Duration::from_secs(60);

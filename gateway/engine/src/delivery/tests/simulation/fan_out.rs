@@ -15,7 +15,8 @@ use crate::{
         Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload,
         QueueKey, Refusal, StagedWrites, Tenant,
     },
-    delivery::{HaLabels, Intake, QueueSender},
+    delivery::{HaLabels, QueueSender},
+    ingest::Intake,
     ledger::ItemOutcome,
     services::Services,
 };

@@ -20,10 +20,9 @@ use super::{
 };
 use crate::{
     batch::{MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
-    delivery::{
-        BlockedQueues, DeadLetterSelection, DeadLetters, DeliverySettings, Intake, QueueSender,
-    },
+    delivery::{BlockedQueues, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender},
     graph::ComponentContext,
+    ingest::Intake,
     services::Services,
     telemetry::LogHandle,
 };

@@ -9,8 +9,9 @@ use tokio_util::sync::CancellationToken;
 use super::fan_out::{FanOut, batch};
 use crate::{
     batch::{QueueKey, Refusal},
-    delivery::{InputBacklog, Intake, body_of},
+    delivery::body_of,
     graph::ComponentContext,
+    ingest::{InputBacklog, Intake},
 };
 
 #[derive(Clone, Copy, Debug)]

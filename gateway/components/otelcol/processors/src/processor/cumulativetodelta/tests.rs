@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use engine::{
     batch::{BatchContext, MemoryBudget, SeriesTakeover, Tenant},
-    delivery::Intake,
+    ingest::Intake,
     services::Services,
     telemetry::LogHandle,
 };

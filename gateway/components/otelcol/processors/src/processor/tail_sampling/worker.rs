@@ -16,8 +16,9 @@ use bytes::Bytes;
 use engine::{
     batch::{Batch, BatchContext, Consumer, OtlpPayload, Payload, QueueKey, RefusalKind},
     cluster::{StateChunk, StateExport, TransferError},
-    delivery::{Intake, batch_of},
+    delivery::batch_of,
     graph::{ComponentContext, ComponentError},
+    ingest::Intake,
     trace_tracker::{SamplerQuery, SamplingDecision, TraceId},
 };
 use futures::{StreamExt, stream};
@@ -556,7 +557,7 @@ impl SamplingWorker {
         match (export.send(member, chunk).await, &self.common.shard_router) {
             // Older versions accept the spans as routed input.
             (Err(TransferError::Unsupported), Some(shard_router)) => {
-                shard_router.give(member, batch).await.is_ok()
+                shard_router.send_to_new_owner(member, batch).await.is_ok()
             }
             (sent, _) => sent.is_ok(),
         }

@@ -15,8 +15,8 @@ use engine::{
     batch::{
         Batch, BatchContext, MemoryBudget, OtlpPayload, Payload, Refusal, RefusalKind, offload,
     },
-    delivery::Intake,
     graph::{ComponentContext, ComponentError},
+    ingest::Intake,
     net::{
         activity::{ClientAddress, ConnectionActivity},
         listener::AcceptedStream,

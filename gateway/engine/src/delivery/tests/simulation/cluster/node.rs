@@ -29,11 +29,9 @@ use crate::{
         Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, Signal, StagedWrites,
     },
     cluster::{ClusterNode, DiskProbe, HandlerGuard, MinimumSize, NodeEnvironment, Workload},
-    delivery::{
-        DeliverySettings, HandoffInbox, Intake, PayloadFamily, QueueSender, ShardFormat,
-        ShardRouter, hand_off_to_peers,
-    },
+    delivery::{DeliverySettings, HandoffInbox, PayloadFamily, QueueSender, hand_off_to_peers},
     graph::{ComponentContext, ComponentError},
+    ingest::{Intake, ShardFormat, ShardRouter},
     services::Services,
 };
 

@@ -181,7 +181,7 @@ fn queue_may_miss_a_batch_only_if_another_destination_gets_it() {
     let staged = |owner: &str| {
         let name = format!("{owner}/logs/");
         let limits = wal::QueueLimits::default();
-        let record = super::super::record_of(&BatchContext::default(), Bytes::new(), 1);
+        let record = crate::delivery::record_of(&BatchContext::default(), Bytes::new(), 1);
         let mut staged = StagedWrites::append(services.wal().queue(&name, limits).unwrap(), record);
         match owner {
             "backlog" => staged.with_role(&Backlog),

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,16 +16,16 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    DeadLetter, DeadLetters, record,
-    sender::{CROWDED_QUEUES, QUEUES_MAX, RESCAN_INTERVAL},
-};
 use crate::{
     batch::{
-        Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpFrame, OtlpPayload, Payload,
-        QueueKey, QueueLocation, QueueRole, Refusal, Signal, StagedWrites, Tenant,
+        Batch, BatchContext, Codec, ConsumeFuture, Consumer, OtlpFrame, QueueKey, QueueLocation,
+        QueueRole, Refusal, Signal, StagedWrites, Tenant,
     },
     boxed,
+    delivery::{
+        CROWDED_QUEUES, DeadLetter, DeadLetters, QUEUES_MAX, RESCAN_INTERVAL, record_of,
+        record_of_frame,
+    },
     graph::{ComponentContext, ComponentError},
     ledger::DEAD_LETTERED,
     services::QueueCharge,
@@ -46,7 +46,7 @@ pub struct InputBacklog {
     /// Held for reading while a queue is created, because it looks like an unused one until then.
     opening: RwLock<()>,
     /// Above this many queues, idle ones are removed.
-    pub(super) crowded_queues: usize,
+    pub(crate) crowded_queues: usize,
 }
 
 struct RunningWorker {
@@ -292,7 +292,7 @@ impl InputBacklog {
             plain_length: body.len() as u64,
             bytes: Codec::Snappy.compress(&body),
         };
-        let record = record::encode(&frame, items, &context.metadata, context);
+        let record = record_of_frame(context, &frame, items);
         self.stage_record(signal, &context.tenant, record).await
     }
 
@@ -301,10 +301,10 @@ impl InputBacklog {
     ///
     /// # Errors
     /// If there are too many tenants, or the queue cannot be opened.
-    pub async fn stage_as_it_came(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
+    pub async fn stage_unchanged(&self, batch: &Batch) -> Result<StagedWrites, Refusal> {
         let context = &batch.context;
         let frame = batch.payload.otlp()?.frame();
-        let record = record::encode(frame, batch.items(), &context.metadata, context);
+        let record = record_of_frame(context, frame, batch.items());
         self.stage_record(batch.signal(), &context.tenant, record)
             .await
     }
@@ -356,20 +356,7 @@ impl InputBacklog {
     ) -> Result<(), ComponentError> {
         let mut letters = Vec::new();
         for entry in entries {
-            let stored = record::decode(&entry.record)?;
-            letters.push(DeadLetter {
-                key: key.clone(),
-                origin: entry.position.sequence(),
-                first: 0,
-                items: entry.record.items,
-                reason: reason.to_owned(),
-                message: message.to_owned(),
-                refused_at: SystemTime::now(),
-                accepted_at: entry.record.accepted_at,
-                frame: stored.frame,
-                metadata: stored.metadata,
-                merging: stored.merging,
-            });
+            letters.push(DeadLetter::of_entry(key, entry, reason, message)?);
         }
 
         let services = self.ctx.services();
@@ -389,7 +376,7 @@ impl InputBacklog {
     }
 
     /// Whether this signal and tenant have pending records, including those from before a restart.
-    pub fn has_some(&self, signal: Signal, tenant: &Tenant) -> bool {
+    pub fn has_pending(&self, signal: Signal, tenant: &Tenant) -> bool {
         let key = QueueKey {
             signal,
             tenant: tenant.clone(),
@@ -411,56 +398,4 @@ impl Consumer for InputBacklog {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.stage(batch))
     }
-}
-
-/// Encodes an uncompressed body as a backlog record.
-pub fn record_of(context: &BatchContext, body: Bytes, items: u64) -> wal::Record {
-    let frame = OtlpFrame {
-        codec: Codec::Identity,
-        plain_length: body.len() as u64,
-        bytes: body,
-    };
-    record::encode(&frame, items, &context.metadata, context)
-}
-
-/// Decodes a backlog record in a component's own format into its context and body.
-///
-/// # Errors
-/// As [`batch_of`].
-pub fn body_of(
-    key: &QueueKey,
-    record: &wal::Record,
-) -> Result<(BatchContext, Bytes), record::RecordError> {
-    let stored = record::decode(record)?;
-    let body = stored.plain()?;
-    let context = BatchContext {
-        tenant: key.tenant.clone(),
-        metadata: stored.metadata,
-        merging: stored.merging,
-        own: stored.own,
-        owned_since: stored.stamp.owned_since,
-        ..BatchContext::default()
-    };
-    Ok((context, body))
-}
-
-/// Decodes a backlog record into an OTLP batch.
-///
-/// # Errors
-/// If a newer version wrote the record.
-pub fn batch_of(key: &QueueKey, record: &wal::Record) -> Result<Batch, record::RecordError> {
-    let stored = record::decode(record)?;
-    let signal = key.signal.otlp();
-    let signal = signal.ok_or(record::RecordError::NotOtlp(key.signal))?;
-    Ok(Batch {
-        context: BatchContext {
-            tenant: key.tenant.clone(),
-            metadata: stored.metadata,
-            merging: stored.merging,
-            own: stored.own,
-            owned_since: stored.stamp.owned_since,
-            ..BatchContext::default()
-        },
-        payload: Payload::Otlp(OtlpPayload::new(signal, stored.items, stored.frame, None)),
-    })
 }

@@ -132,7 +132,7 @@ impl ShardRouter {
     ///
     /// # Errors
     /// If the member did not confirm that the batch is durable.
-    pub async fn give(&self, member: &str, batch: &Batch) -> Result<(), PeerError> {
+    pub async fn send_to_new_owner(&self, member: &str, batch: &Batch) -> Result<(), PeerError> {
         self.send(member, batch, None).await.map(drop)
     }
 

@@ -6,12 +6,13 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tracing::{Instrument, Span, debug_span};
 
-use super::{OnFull, batch_of, dedup};
+use super::dedup;
 use crate::{
     batch::{
-        Batch, CommitEffects, Consumer, DroppedItems, Payload, QueueKey, Refusal, RefusalKind,
-        Signal, StagedWrites, Tenant,
+        Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, Refusal,
+        RefusalKind, Signal, StagedWrites, Tenant,
     },
+    delivery::batch_of,
     graph::ComponentContext,
     ledger::ItemOutcome,
     services::Services,
@@ -110,7 +111,7 @@ pub struct Intake {
     has_own_buffers: bool,
     backpressure: Backpressure,
     /// When missed data was last logged.
-    warned: Arc<Mutex<Option<tokio::time::Instant>>>,
+    last_missed_log: Arc<Mutex<Option<tokio::time::Instant>>>,
 }
 
 impl Intake {
@@ -122,7 +123,7 @@ impl Intake {
             counts_in_ledger: true,
             has_own_buffers: false,
             backpressure: Backpressure::Retry,
-            warned: Arc::default(),
+            last_missed_log: Arc::default(),
         }
     }
 
@@ -136,7 +137,7 @@ impl Intake {
         }
     }
 
-    /// Creates the intake of a component with a [`Backlog`](super::InputBacklog), whose queues already
+    /// Creates the intake of a component with an [`InputBacklog`](super::InputBacklog), whose queues already
     /// count its input. Deduplication is off, because data that leaves the backlog or returns from
     /// another node can have the same bytes as the original request.
     pub fn behind_backlog(ctx: &ComponentContext) -> Self {
@@ -185,10 +186,10 @@ impl Intake {
     /// If the batch was refused. None of it is stored then.
     pub fn submit(
         &self,
-        to: &dyn Consumer,
+        consumer: &dyn Consumer,
         batch: Batch,
     ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
-        self.submit_counting(to, batch, Vec::new())
+        self.submit_counting(consumer, batch, Vec::new())
     }
 
     /// Like [`Intake::submit`], and changes persistent counters, such as a read position, in the
@@ -198,7 +199,7 @@ impl Intake {
     /// As [`Intake::submit`].
     pub fn submit_counting(
         &self,
-        to: &dyn Consumer,
+        consumer: &dyn Consumer,
         batch: Batch,
         increments: Vec<(wal::PersistentCounter, u64)>,
     ) -> impl Future<Output = Result<AcceptedBatch, Refusal>> {
@@ -214,12 +215,12 @@ impl Intake {
                 items = batch.items(),
             )
         };
-        self.ingest(to, batch, increments).instrument(span)
+        self.ingest(consumer, batch, increments).instrument(span)
     }
 
     async fn ingest(
         &self,
-        to: &dyn Consumer,
+        consumer: &dyn Consumer,
         mut batch: Batch,
         mut counts: Vec<(wal::PersistentCounter, u64)>,
     ) -> Result<AcceptedBatch, Refusal> {
@@ -248,7 +249,7 @@ impl Intake {
         };
         let tracked = self.services.trace_tracker().watch(&batch).map(Box::new);
 
-        let result = match to.consume(batch).await {
+        let result = match consumer.consume(batch).await {
             Ok(mut staged) => {
                 let effects = std::mem::take(&mut staged.effects);
                 let accepted = items.saturating_sub(staged.rejected);
@@ -258,7 +259,7 @@ impl Intake {
                     let counter = ledger.counter(&self.component, signal, &tenant, outcome);
                     counts.extend(counter.map(|counter| (counter, accepted)));
                 }
-                counts.extend(self.drops(&effects));
+                counts.extend(self.drop_counts(&effects));
 
                 let shares_buffer = own_buffer.is_some_and(|own_buffer| {
                     let mut payloads = staged.appends.iter().map(|(_, record)| &record.payload);
@@ -271,11 +272,11 @@ impl Intake {
                         .all(|(_, record)| fills_own_buffer(&mut record.payload));
 
                 match self.commit(key, staged, counts, shares_buffer).await {
-                    Ok((response, wal::Committed::Duplicate)) => {
+                    Ok((result, wal::Committed::Duplicate)) => {
                         self.count(signal, &tenant, ItemOutcome::Repeated, accepted);
-                        Ok(response)
+                        Ok(result)
                     }
-                    Ok((response, wal::Committed::Appended)) => {
+                    Ok((result, wal::Committed::Appended)) => {
                         effects.apply();
                         if self.counts_usage() && accepted > 0 {
                             // Rejected items are assumed to be of average size.
@@ -286,7 +287,7 @@ impl Intake {
                             };
                             self.tenants().count_accepted(&tenant, signal, usage);
                         }
-                        Ok(response)
+                        Ok(result)
                     }
                     Err(refusal) => {
                         if let Some(tracked) =
@@ -315,7 +316,7 @@ impl Intake {
 
     /// The ledger counts for items that processors dropped: accepted and dropped by the same
     /// component.
-    fn drops(&self, effects: &CommitEffects) -> Vec<(wal::PersistentCounter, u64)> {
+    fn drop_counts(&self, effects: &CommitEffects) -> Vec<(wal::PersistentCounter, u64)> {
         let ledger = self.services.ledger();
         let drops = effects.drops().iter().flat_map(|dropped| {
             let DroppedItems {
@@ -367,7 +368,7 @@ impl Intake {
         key: Option<wal::RequestKey>,
         mut staged: StagedWrites,
         counts: Vec<(wal::PersistentCounter, u64)>,
-        shares: bool,
+        shares_buffer: bool,
     ) -> Result<(AcceptedBatch, wal::Committed), Refusal> {
         let accepted = AcceptedBatch {
             rejected: staged.rejected,
@@ -392,6 +393,8 @@ impl Intake {
         let mut defers_droppable = false;
         let is_droppable = |queue: &str| staged.policy(queue) == Some(OnFull::DropNewest);
         let deadline = tokio::time::Instant::now() + FULL_QUEUE_WAIT_MAX;
+        // A commit is atomic, so one full queue fails it. Each round then leaves out queues, waits
+        // for space, or ends.
         loop {
             let is_remaining = |queue: &str| skipped.iter().all(|name| name != queue);
             let appends = combine_appends(&staged, |queue| {
@@ -402,8 +405,12 @@ impl Intake {
                 names.filter(|queue| is_remaining(queue)).collect()
             };
 
-            match self.write(key, appends, counts.clone(), shares).await {
-                // Refusing a source that cannot wait would lose its data for all destinations.
+            match self
+                .write(key, appends, counts.clone(), shares_buffer)
+                .await
+            {
+                // Retry without the full queue if its policy allows that, or if the source cannot wait
+                // and has other destinations. A refusal would lose its data for all of them.
                 Err(wal::CommitError::QueueFull { queue })
                     if staged.may_miss(&queue, &skipped)
                         || self.backpressure == Backpressure::Skip
@@ -415,11 +422,13 @@ impl Intake {
                 {
                     skipped.push(queue);
                 }
+                // With `block_on_overflow`, the client waits for space.
                 Err(wal::CommitError::QueueFull { .. })
                     if staged.blocks_on_overflow && tokio::time::Instant::now() < deadline =>
                 {
                     tokio::time::sleep(FULL_QUEUE_POLL).await;
                 }
+                // The source cannot wait, so each destination that still has space gets the data.
                 Err(wal::CommitError::LogFull) if self.backpressure == Backpressure::Skip => {
                     let queues = remaining_queues();
                     let missed = self.commit_separately(&staged, &queues, counts).await;
@@ -427,32 +436,39 @@ impl Intake {
                         return Err(commit_refusal(wal::CommitError::LogFull));
                     }
                     for (queue, reason) in missed {
-                        self.miss(&staged, queue, reason);
+                        self.count_missed(&staged, queue, reason);
                     }
                     break;
                 }
+                // The full share may be that of a `drop_newest` queue, so retry without those.
                 Err(wal::CommitError::LogFull)
                     if !defers_droppable && remaining_queues().into_iter().any(is_droppable) =>
                 {
                     defers_droppable = true;
                 }
+                // The required queues have the data. Now offer it to each `drop_newest` queue.
                 Ok(wal::Committed::Appended) if defers_droppable => {
                     let mut queues = remaining_queues();
                     queues.retain(|queue| is_droppable(queue));
                     for (queue, reason) in
                         self.commit_separately(&staged, &queues, Vec::new()).await
                     {
-                        self.miss(&staged, queue, reason);
+                        self.count_missed(&staged, queue, reason);
                     }
                     break;
                 }
                 Ok(wal::Committed::Appended) => break,
-                result => return result.map(|how| (accepted, how)).map_err(commit_refusal),
+                // A duplicate, or an error that refuses the whole batch.
+                result => {
+                    return result
+                        .map(|committed| (accepted, committed))
+                        .map_err(commit_refusal);
+                }
             }
         }
 
         for queue in skipped {
-            self.miss(&staged, &queue, "queue_full");
+            self.count_missed(&staged, &queue, "queue_full");
         }
         Ok((accepted, wal::Committed::Appended))
     }
@@ -478,7 +494,7 @@ impl Intake {
     }
 
     /// Counts and logs the items that a full queue misses.
-    fn miss(&self, staged: &StagedWrites, queue: &str, reason: &'static str) {
+    fn count_missed(&self, staged: &StagedWrites, queue: &str, reason: &'static str) {
         let Some((owner, key)) = QueueKey::parse(queue) else {
             return;
         };
@@ -503,9 +519,9 @@ impl Intake {
             .ledger()
             .count_dropped(&owner, key.signal, &key.tenant, reason, items);
         let now = tokio::time::Instant::now();
-        let mut warned = self.warned.lock();
-        if warned.is_none_or(|last| now - last >= WARN_INTERVAL) {
-            *warned = Some(now);
+        let mut last_missed_log = self.last_missed_log.lock();
+        if last_missed_log.is_none_or(|last| now - last >= WARN_INTERVAL) {
+            *last_missed_log = Some(now);
             tracing::error!(
                 component = &*owner, signal = %key.signal, tenant = %key.tenant, items, reason,
                 "queue is full; dropping data for this destination only"
@@ -518,7 +534,7 @@ impl Intake {
         key: Option<wal::RequestKey>,
         appends: Vec<wal::Append>,
         counts: Vec<(wal::PersistentCounter, u64)>,
-        shares: bool,
+        shares_buffer: bool,
     ) -> Result<wal::Committed, wal::CommitError> {
         if appends.is_empty() {
             for (counter, items) in counts {
@@ -529,7 +545,7 @@ impl Intake {
 
         let wal = self.services.wal();
         match key {
-            key if shares => wal.commit_sharing(key, appends, counts).await,
+            key if shares_buffer => wal.commit_sharing(key, appends, counts).await,
             Some(key) => wal.commit_once(key, appends, counts).await,
             None => {
                 let committed = wal.commit_counting(appends, counts).await;

@@ -1,0 +1,16 @@
+//! Ingest: routes a source's batches to the nodes that own them, and commits them to the WAL.
+//!
+//! ```text
+//! source -> ShardRouter -> Intake -> ports -> QueueSender or InputBacklog -> staged records
+//!                            `-- commit: one fsynced group -----------------------'
+//! ```
+
+mod backlog;
+mod dedup;
+mod intake;
+mod router;
+
+pub use backlog::InputBacklog;
+pub use dedup::REQUEST_ID_WINDOW;
+pub use intake::{AcceptedBatch, Intake, in_own_buffer};
+pub use router::{ShardFormat, ShardRouter};

@@ -1,0 +1,175 @@
+//! Computes the key by which a retried request is recognised as a duplicate.
+//!
+//! A client that missed the response, because the connection broke or the gateway was killed after
+//! the commit, sends the same bytes again. The key is a cryptographic hash, because a tenant that
+//! could construct a collision could suppress another tenant's data.
+
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{
+    batch::{Batch, Codec, LabeledProfile, Payload, ProfileContent, RequestMetadata},
+    delivery::dedup::without_request_id,
+    net::forwarding::REQUEST_ID,
+};
+
+/// How long the IDs of requests from another Corten are kept, unless a window is configured.
+pub const REQUEST_ID_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// Removes an incoming request's ID from its metadata, where it would prevent merging, and returns
+/// the key for it. The key covers the body, because the shards of a request share its ID. It omits
+/// the codec and the headers, which can change between attempts.
+pub(super) fn take_request_id(component: &str, batch: &mut Batch) -> Option<wal::RequestKey> {
+    let id = batch.context.metadata.values(REQUEST_ID).next()?.to_owned();
+    batch.context.metadata = RequestMetadata::new(without_request_id(&batch.context.metadata));
+    let body = xxh3_128(&batch.payload.otlp_body().ok()?);
+    let signal = batch.signal();
+    let tenant = batch.context.tenant.as_str();
+    let mut hasher = Sha256::new();
+    hasher.update(format!("{component}\0{signal}\0{tenant}\0{body:x}\0{id}"));
+    truncate_digest(hasher)
+}
+
+/// Hashes the receiving component, the signal, the tenant, the retained headers and the body as
+/// received. Returns `None` for data that no client retries: Corten's own telemetry and scrapes.
+pub(super) fn request_key(component: &str, batch: &Batch) -> Option<wal::RequestKey> {
+    let is_recognised = match &batch.payload {
+        Payload::Otlp(_) | Payload::OtlpProfiles(_) => !batch.context.own,
+        Payload::Pyroscope(_) => batch.context.is_dated,
+        // Their backends deduplicate.
+        Payload::Prometheus(_) | Payload::Loki(_) => false,
+    };
+    if !is_recognised {
+        return None;
+    }
+
+    let mut hasher = Sha256::new();
+    // Length-prefixed, so that the boundaries between parts are unambiguous.
+    let mut add = |part: &[u8]| {
+        hasher.update((part.len() as u64).to_le_bytes());
+        hasher.update(part);
+    };
+
+    add(component.as_bytes());
+    add(batch.signal().as_str().as_bytes());
+    add(batch.context.tenant.as_str().as_bytes());
+    for (name, value) in batch.context.metadata.iter() {
+        add(name.as_bytes());
+        add(value.as_bytes());
+    }
+
+    match &batch.payload {
+        // The retry of a shard may come through another node, and be compressed differently.
+        Payload::Otlp(otlp) if otlp.shard_compression().is_some() => {
+            add(Codec::Identity.as_str().as_bytes());
+            add(&otlp.bytes().ok()?);
+        }
+        Payload::Otlp(otlp) => {
+            let frame = otlp.frame();
+            add(frame.codec.as_str().as_bytes());
+            add(&frame.bytes);
+        }
+        Payload::OtlpProfiles(profiles) => add(&profiles.body),
+        Payload::Pyroscope(pyroscope) => {
+            for LabeledProfile { labels, content } in pyroscope.profiles() {
+                add(labels.to_string().as_bytes());
+                if let ProfileContent::Ingest { query, .. } = content {
+                    add(query.as_bytes());
+                }
+                add(content.bytes());
+            }
+        }
+        Payload::Prometheus(_) | Payload::Loki(_) => {}
+    }
+
+    truncate_digest(hasher)
+}
+
+fn truncate_digest(hasher: Sha256) -> Option<wal::RequestKey> {
+    let hasher = hasher.finalize();
+    let (half, _) = hasher.split_first_chunk::<16>()?;
+    Some(wal::RequestKey(u128::from_le_bytes(*half)))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use protos::Signal;
+
+    use super::*;
+    use crate::{
+        batch::{BatchContext, OtlpPayload, RequestMetadata, Tenant},
+        delivery::dedup::with_request_id,
+    };
+
+    fn otlp_batch(signal: Signal, tenant: &str, header: &str, body: &'static str) -> Batch {
+        let context = BatchContext {
+            tenant: Tenant::new(tenant).unwrap(),
+            metadata: RequestMetadata::new([("x-a".to_owned(), header.to_owned())]),
+            ..BatchContext::default()
+        };
+        let otlp = OtlpPayload::plain(signal, 1, Bytes::from_static(body.as_bytes()));
+        let payload = Payload::Otlp(otlp);
+        Batch { context, payload }
+    }
+
+    #[tokio::test]
+    async fn key_of_a_shard_does_not_depend_on_its_compression() {
+        let signal = protos::Signal::Logs;
+        let plain = OtlpPayload::shard(signal, 1, vec![7; 10_000].into());
+        let frame = plain.frame_for_queue(Codec::Gzip, false).await;
+        let compressed = OtlpPayload::shard_from_frame(signal, 1, frame);
+
+        let [first, retry] = [plain, compressed].map(|shard| {
+            let batch = Batch {
+                context: BatchContext::default(),
+                payload: shard.into(),
+            };
+            request_key("receiver", &batch).unwrap().0
+        });
+        assert_eq!(first, retry);
+    }
+
+    #[test]
+    fn request_id_is_scoped_to_tenant_and_body_and_is_removed() {
+        let key = |id, tenant, header, body| {
+            let mut batch = otlp_batch(Signal::Logs, tenant, header, body);
+            let metadata = batch.context.metadata.clone();
+            batch.context.metadata = with_request_id(metadata.clone(), id);
+            let key = take_request_id("a", &mut batch);
+            assert_eq!(batch.context.metadata, metadata);
+            key
+        };
+        let first = key(Some(1), "t", "h", "body");
+        assert_eq!(key(None, "t", "h", "body"), None);
+        assert_eq!(key(Some(1), "t", "new token", "body"), first);
+        assert_ne!(key(Some(2), "t", "h", "body"), first);
+        assert_ne!(key(Some(1), "u", "h", "body"), first);
+        assert_ne!(key(Some(1), "t", "h", "shard"), first);
+    }
+
+    #[test]
+    fn only_identical_requests_have_the_same_key() {
+        let first = request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"));
+        assert!(first.is_some());
+        assert_eq!(
+            first,
+            request_key("a", &otlp_batch(Signal::Logs, "t", "h", "body"))
+        );
+        for (component, batch) in [
+            ("b", otlp_batch(Signal::Logs, "t", "h", "body")),
+            ("a", otlp_batch(Signal::Traces, "t", "h", "body")),
+            ("a", otlp_batch(Signal::Logs, "u", "h", "body")),
+            ("a", otlp_batch(Signal::Logs, "t", "i", "body")),
+            ("a", otlp_batch(Signal::Logs, "t", "h", "bodz")),
+            ("a", otlp_batch(Signal::Logs, "t", "hb", "ody")),
+        ] {
+            assert_ne!(request_key(component, &batch), first);
+        }
+        let mut own = otlp_batch(Signal::Logs, "t", "h", "body");
+        own.context.own = true;
+        assert_eq!(request_key("a", &own), None);
+    }
+}
