@@ -31,7 +31,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.component }} on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind: its backend is down or too slow. The data is on disk."
+          summary: "{{ $labels.component }} on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind: some data is parked, or its backend is down or too slow. The data is on disk, and `corten status` names the cause."
           runbook_url: docs/troubleshoot/runbooks.md#cortenqueuebehind
       - alert: CortenQueueFillingUp
         expr: corten_queue_time_to_full_seconds < 4 * 3600
