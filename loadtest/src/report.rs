@@ -1,9 +1,9 @@
 //! The final counts of a test, and the checks that decide whether it passed.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, time::Duration};
 
 use crate::{
-    DeliveryVerdict, ResourceUsage, Signal,
+    DeliveryVerdict, ItemKind, ResourceUsage,
     action::{ActionCounts, ScenarioAction},
     backend::Counts,
     ledger::{LedgerAccount, LedgerImbalance},
@@ -13,13 +13,13 @@ use crate::{
 };
 
 /// The reasons under which the ledger counts samples that a backend rejected as out of order.
-const REPEAT_REASONS: [&str; 3] = ["replayed", "out_of_order", "unconfirmed"];
+const REPEAT_REASONS: [&str; 2] = ["replayed", "out_of_order"];
 
 /// One signal at one destination.
 #[derive(Clone, Debug)]
 pub struct ReportRow {
     /// The signal.
-    pub signal: Signal,
+    pub signal: ItemKind,
     /// The backend.
     pub destination: String,
     /// The senders' counters, which are the same for each destination.
@@ -146,7 +146,7 @@ impl TestReport {
 
             // After a crash, the backend rejects resent samples that it has stored already. Any that
             // it has not stored are reported as missing.
-            let was_rejected = signal == Signal::Metrics && self.counts.out_of_order > 0;
+            let was_rejected = signal == ItemKind::Metrics && self.counts.out_of_order > 0;
             let reasons = REPEAT_REASONS.iter().filter(|_| was_rejected);
             let repeats: u64 = reasons
                 .filter_map(|reason| account.dropped.get(*reason))
@@ -189,10 +189,8 @@ impl TestReport {
 
     /// Returns one row per signal, for checks that do not depend on the destination.
     fn rows_by_signal(&self) -> impl Iterator<Item = &ReportRow> {
-        let first = self.rows.first().map(|row| &row.destination);
-        self.rows
-            .iter()
-            .filter(move |row| Some(&row.destination) == first)
+        let mut seen = BTreeSet::new();
+        self.rows.iter().filter(move |row| seen.insert(row.signal))
     }
 
     fn write_table(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -348,11 +346,11 @@ mod tests {
             ..LedgerAccount::default()
         };
         let mut verdict = DeliveryVerdict::new("grpc");
-        verdict.add(Signal::Logs, Some("red"), &outcomes);
+        verdict.add(ItemKind::Logs, Some("red"), &outcomes);
 
         TestReport {
             rows: vec![ReportRow {
-                signal: Signal::Logs,
+                signal: ItemKind::Logs,
                 destination: "grpc".into(),
                 sent: Sent {
                     items: 500,
@@ -394,7 +392,7 @@ mod tests {
                         missing: 1,
                         ..OutcomeCounts::default()
                     };
-                    report.verdicts[0].add(Signal::Logs, None, &lost);
+                    report.verdicts[0].add(ItemKind::Logs, None, &lost);
                 },
                 "is missing 1 acknowledged items",
             ),

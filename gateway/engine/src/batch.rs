@@ -28,7 +28,7 @@ mod working_memory;
 pub use budget::{BudgetExhausted, MemoryBudget, MemoryReservation};
 pub use compression::{Codec, CodecError};
 pub use consumer::{
-    ConsumeFuture, Consumer, OnFull, QueueRole, Refusal, RefusalKind, StagedWrites,
+    ConsumeFuture, Consumer, OnFull, QueueRole, Refusal, RefusalCause, RefusalKind, StagedWrites,
 };
 pub use effects::{CommitEffects, CommitEffectsConsumer, DroppedItems};
 pub use labels::{Labels, SERVICE_NAME};
@@ -254,7 +254,7 @@ impl Payload {
             return Ok(profiles.body.clone());
         }
         let body = self.otlp()?.bytes();
-        body.map_err(|error| Refusal::invalid("malformed", error.to_string()))
+        body.map_err(|error| Refusal::malformed(error.to_string()))
     }
 
     /// Returns the payload for a component that only accepts Prometheus series.

@@ -34,7 +34,6 @@ pub(crate) use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{
     BLOCK_HASH, DeliverySchedule, KeyTenure, OrderStamp, QueueHead, QueueScopes, unix_milliseconds,
 };
-pub(crate) use handlers::NO_HANDLER;
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub(crate) use handover::HANDOFF_OVERLAP;
 pub use handover::HandoverTimes;
@@ -47,6 +46,7 @@ pub use rpc::PeerError;
 pub use seeds::{JoinAddressError, JoinAddresses};
 pub use status::{ClusterStatus, PeerStatus};
 pub use transfer::{KeyedState, StateChunk, StateExport, StateTransfer, TransferError};
+pub(crate) use wire::{OTHER_CONFIGURATION, RING_CHANGED};
 pub use wire::{PeerAck, PeerRequest};
 pub use withdrawal::PendingDiscovery;
 pub use workload::{LoadMeter, Workload};

@@ -19,6 +19,7 @@ mod ha_labels;
 mod handoff;
 mod operations;
 mod order;
+mod origin_name;
 mod pair;
 mod parking;
 mod partitioning;
@@ -33,6 +34,7 @@ mod tenant_header;
 #[cfg(test)]
 mod tests;
 mod uplink;
+mod verdict;
 
 pub(crate) use batch_record::record_of_frame;
 pub use batch_record::{batch_of, body_of, record_of};
@@ -42,10 +44,7 @@ pub use dead_letter::{
     scan::DeadLetterScan,
     store::{DeadLetterError, DeadLetterSelection, DeadLetterStats, DeadLetters, MovedTotals},
 };
-pub use destination::{
-    DeliveryVerdict, Destination, ExportRequest, ItemOutcomes, RejectedItems, Rejection,
-    RetryCause, SendFuture, admit,
-};
+pub use destination::{Destination, ExportRequest, SendFuture, admit};
 pub use endpoints::{DuplicateEndpointError, EndpointIdentity, EndpointSet, QueueName};
 pub use ha_labels::{HA_REPLICA, HaLabels};
 pub use handoff::{
@@ -62,5 +61,6 @@ pub use sender::QueueSender;
 pub(crate) use sender::{CROWDED_QUEUES, QUEUES_MAX, RESCAN_INTERVAL};
 pub use settings::{CatchUp, DeliverySettings, QueueBudget, QueueSettings, QueueSize, RetryPolicy};
 pub use uplink::{Uplink, UplinkEncoding, UplinkPermit, UplinkResponse, UplinkSettings};
+pub use verdict::{DeliveryVerdict, ItemOutcomes, RejectedItems, Rejection, RetryCause};
 
 pub use crate::batch::{OnFull, exporter_type};

@@ -33,6 +33,7 @@ pub use self::{
     account::{LedgerAccount, QueueBacklog},
     forecast::FillForecast,
     history::{HistorySample, INTERVAL, SignalTotals},
+    parked::ParkedData,
     pause::{ManualPause, PauseError, PausedQueues},
     rates::DeliveryRate,
     recent::{Incident, RecentIncidents, is_transfer},
@@ -265,7 +266,7 @@ impl Ledger {
 
             // These are the only counts of parked items, so a crash should not lose them. If the
             // write fails, the next commit includes them.
-            if crate::batch::QueueLocation::from_queue_name(&name).is_parked() {
+            if crate::batch::QueueLocation::from_queue_name(&name).is_bypassed() {
                 let _ = wal.sync_progress();
             }
             Some(())
@@ -353,18 +354,13 @@ impl LedgerState {
     }
 
     /// The statistics of all queues that belong to a component. The two queues of a pair are added
-    /// up, and so are the empty queues of tenants without a label value.
+    /// up, and so are the empty queues of tenants without a label value. `inspect` receives each
+    /// other queue before it is added.
     fn queues(
         &self,
         retiring: &HashMap<String, wal::QueueStats>,
-    ) -> BTreeMap<QueueLabels, wal::QueueStats> {
-        self.queues_with(retiring, UnreadData::add_to_totals)
-    }
-
-    fn queues_with(
-        &self,
-        retiring: &HashMap<String, wal::QueueStats>,
         add_unread: fn(UnreadData, &mut wal::QueueStats),
+        mut inspect: impl FnMut(&QueueLabels, &wal::QueueStats),
     ) -> BTreeMap<QueueLabels, wal::QueueStats> {
         let mut accounts: BTreeMap<_, wal::QueueStats> = BTreeMap::new();
         // Most queues may belong to these few accounts, which are found without building labels.
@@ -404,6 +400,7 @@ impl LedgerState {
                 overflow.push((labels, stats));
                 continue;
             }
+            inspect(&labels, &stats);
             match accounts.entry(labels) {
                 Entry::Vacant(entry) => drop(entry.insert(stats)),
                 Entry::Occupied(mut entry) => entry.get_mut().add(&stats),
@@ -420,7 +417,7 @@ impl LedgerState {
         retiring: &HashMap<String, wal::QueueStats>,
     ) -> (BTreeMap<QueueLabels, wal::QueueStats>, Vec<f64>) {
         // Unread data can move to another node, and the counter of accepted items must not fall.
-        let queues = self.queues_with(retiring, UnreadData::add_to_pending);
+        let queues = self.queues(retiring, UnreadData::add_to_pending, |_, _| ());
         let times_to_full = self.times_to_full(&queues);
         let mut series: BTreeMap<_, (wal::QueueStats, f64)> = BTreeMap::new();
         for ((mut labels, stats), seconds) in queues.into_iter().zip(times_to_full) {

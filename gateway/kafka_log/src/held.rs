@@ -120,7 +120,7 @@ impl<'a> HeldReplica<'a> {
             .wal()
             .queue_names(|name| match self.kind {
                 HeldKind::Parked => {
-                    QueueLocation::from_queue_name(name).is_parked()
+                    QueueLocation::from_queue_name(name).is_bypassed()
                         && QueueKey::parse(name).is_some_and(|(owner, _)| is_selected(owner))
                 }
                 HeldKind::DeadLetters => dead_letters_of(name).is_some_and(&is_selected),
@@ -436,7 +436,7 @@ impl<'a> HeldReplica<'a> {
 
         // The engine looks for parked data only if the first level exists.
         reader.open_queue(key, QueueLocation::Parked(1)).await?;
-        reader.open_queue(key, QueueLocation::Parked(level)).await
+        reader.open_queue(key, QueueLocation::from_stored_level(level)).await
     }
 }
 
@@ -469,7 +469,7 @@ fn encode_record(
     let mut envelope = Envelope::new(reader.family, &key, record);
     envelope.held = Some(HeldPlacement {
         partition,
-        level: QueueLocation::from_queue_name(queue).level(),
+        level: QueueLocation::from_queue_name(queue).stored_level(),
         accepted_at: unix_milliseconds(record.accepted_at),
     });
     let Some(mut messages) =

@@ -220,7 +220,7 @@ async fn split_record(
     parts
         .await
         .map_err(|error| Refusal::unavailable("log_unavailable", error.to_string()))?
-        .map_err(|error| Refusal::invalid("malformed", error.to_string()))
+        .map_err(|error| Refusal::malformed(error.to_string()))
 }
 
 fn encode_messages(
@@ -237,6 +237,7 @@ fn encode_messages(
         .ok_or_else(|| Refusal {
             kind: RefusalKind::TooLarge,
             reason: "too_large",
+            cause: None,
             message: "request headers exceed half of Kafka's message size limit".into(),
         })
 }

@@ -54,7 +54,9 @@ pub(super) async fn collect_findings(app: &App, id: &TraceId) -> Vec<TraceFindin
     let queued = queued.unwrap_or_else(|_| Err(wal::Error::Closed.into()));
     let failures = services.ledger().accounts().into_iter();
     let failures = failures.filter_map(|account| {
-        let failure = account.backlog?.last_failure?;
+        let backlog = account.backlog?;
+        let parked = backlog.parked.and_then(|parked| parked.failure);
+        let failure = backlog.last_failure.or(parked)?;
         Some((account.component, failure.message))
     });
     let failures: Vec<(String, String)> = failures.collect();

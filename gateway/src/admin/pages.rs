@@ -12,6 +12,7 @@ mod manage_queue;
 mod missing;
 mod missing_data;
 mod overview;
+mod parked;
 mod pipeline;
 mod queues;
 mod tenants;

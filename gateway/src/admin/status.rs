@@ -65,6 +65,7 @@ fn queue_json(queue: &QueueRow, now: SystemTime) -> Value {
         "oldestSeconds": queue.oldest.map(|oldest| seconds_between(oldest, now)),
         "paused": queue.paused.is_some(),
         "setback": failure,
+        "parkedItems": queue.parked.as_ref().map_or(0, |parked| parked.items),
     })
 }
 
@@ -78,12 +79,17 @@ fn overview_json(overview: &OverviewPage) -> Value {
             problem["targetDown"] = true.into();
             problem
         });
+    let parked = overview.parked.iter().map(problem_json).map(|mut problem| {
+        problem["parked"] = true.into();
+        problem
+    });
     let problems: Vec<_> = overview
         .losses
         .iter()
         .chain(&overview.pipeline_problems)
         .chain(&overview.refusals)
         .map(problem_json)
+        .chain(parked)
         .chain(targets)
         .collect();
 

@@ -111,6 +111,10 @@ fn format_line(component: &str, letter: &DeadLetter) -> String {
         message,
         ..
     } = letter;
+    let message = match letter.request_items {
+        Some(all) => format!("{}: {message}", ui::describe_partly_stored(*items, all)),
+        None => message.clone(),
+    };
     let signal = key.signal.as_str();
     let tenant = &key.tenant;
     format!(

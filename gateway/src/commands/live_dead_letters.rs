@@ -131,7 +131,16 @@ fn letter_table(letters: &[Value]) -> String {
         "reason",
         "message",
     ];
-    let row = |letter: &Value| fields.map(|field| format_cell(&letter[field]));
+    let row = |letter: &Value| {
+        let mut cells = fields.map(|field| format_cell(&letter[field]));
+        if letter["partlyStored"] == true {
+            let count = |field: &str| letter[field].as_u64().unwrap_or_default();
+            let note = ui::describe_partly_stored(count("items"), count("requestItems"));
+            let [.., error] = &mut cells;
+            *error = format!("{note}: {error}");
+        }
+        cells
+    };
     format_table(header, letters.iter().map(row).collect())
 }
 
@@ -142,5 +151,27 @@ fn format_summary(effect: &str, response: &Value) -> String {
     match response["warning"].as_str() {
         Some(warning) => format!("{summary}warning: {warning}\n"),
         None => summary,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn partly_stored_letters_are_marked() {
+        let letter = |items: u64, is_partly_stored: bool| json!({ "items": items, "requestItems": 50, "partlyStored": is_partly_stored, "message": "late" });
+        let table = letter_table(&[letter(2, true), letter(50, true), letter(50, false)]);
+        assert!(
+            table.contains("partly stored, 2 of 50 items rejected: late"),
+            "{table}"
+        );
+        assert!(
+            table.contains("partly stored, up to 50 items rejected: late"),
+            "{table}"
+        );
+        assert_eq!(table.matches("partly stored").count(), 2);
     }
 }

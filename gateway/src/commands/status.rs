@@ -61,6 +61,8 @@ pub(super) fn format_status(status: &Value, columns: usize) -> String {
         let message = json_string(&problem["message"]);
         let state = if problem["targetDown"] == true {
             "target down"
+        } else if problem["parked"] == true {
+            "parked data"
         } else {
             &state
         };
@@ -96,6 +98,9 @@ pub(super) fn format_status(status: &Value, columns: usize) -> String {
         let _ = writeln!(
             text,
             "dead letters (items rejected by destinations): {letters}"
+        );
+        text.push_str(
+            "  A partly stored request counts in full unless the backend gave a number.\n",
         );
     }
     text
@@ -176,6 +181,8 @@ fn queues_table(status: &Value, columns: usize) -> String {
             "paused".to_owned()
         } else if failure.is_object() {
             format!("retrying in {} s", json_number(&failure["retryInSeconds"]))
+        } else if let parked @ 1.. = json_number(&queue["parkedItems"]) {
+            format!("{} parked", units::short(parked as f64))
         } else {
             "delivering".to_owned()
         };
@@ -293,6 +300,22 @@ mod tests {
         assert_eq!(text.matches("production_traces").count(), 2, "{text}");
         assert!(text.contains("retrying in 30 s"), "{text}");
         assert_eq!(format_status(&status, usize::MAX).matches(name).count(), 2);
+    }
+
+    #[test]
+    fn parked_data_and_partly_stored_requests_are_named() {
+        let status = json!({
+            "problems": [{ "state": "retrying", "parked": true, "component": "a", "message": "m" }],
+            "queues": [{ "destination": "a", "signal": "logs", "items": 9, "parkedItems": 7 }],
+            "deadLetters": 500,
+        });
+        let text = format_status(&status, 80);
+        assert!(text.contains("  parked data: a: m\n"), "{text}");
+        assert!(text.contains(" 7 parked\n"), "{text}");
+        assert!(
+            text.contains("A partly stored request counts in full"),
+            "{text}"
+        );
     }
 
     #[test]

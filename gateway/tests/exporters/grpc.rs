@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::{
     backend::{MockBackend, grpc, grpc_ok, http},
-    decode, message, request, word,
+    decode, request, word,
 };
 
 /// An exporter for a plaintext backend, with additional `client` arguments.
@@ -135,15 +135,15 @@ async fn status_determines_verdict() {
             "too large",
         ),
         (Code::InvalidArgument, "bad span", "invalid"),
-        (Code::Unauthenticated, "who are you", "pause"),
-        (Code::PermissionDenied, "", "pause"),
-        (Code::Unimplemented, "unknown service", "pause"),
+        (Code::Unauthenticated, "who are you", "denied"),
+        (Code::PermissionDenied, "", "forbidden"),
+        (Code::Unimplemented, "unknown service", "denied"),
         (Code::Internal, "oops", "failed"),
         (Code::FailedPrecondition, "", "refused"),
     ] {
         for verdict in verdicts(Status::new(code, text)).await {
             assert_eq!(word(&verdict), expected, "{code:?} {text}");
-            assert!(message(&verdict).contains(text));
+            assert!(verdict.message().contains(text));
         }
     }
     let details = status::Status::new(8, "")
@@ -177,13 +177,7 @@ async fn partial_success_is_counted_even_if_compressed() {
         let verdict = exporter(&backend, "")
             .send(request(Signal::Logs, Codec::Gzip))
             .await;
-        assert_eq!(
-            verdict,
-            DeliveryVerdict::Partial {
-                rejected: 2,
-                message: "too old".to_owned()
-            }
-        );
+        assert_eq!(verdict, DeliveryVerdict::partial_success(2, "too old"));
     }
 }
 
@@ -191,8 +185,9 @@ async fn partial_success_is_counted_even_if_compressed() {
 async fn non_grpc_response_is_classified_by_http_status() {
     for (status, expected) in [
         (503, "retry"),
-        (401, "pause"),
-        (404, "pause"),
+        (401, "denied"),
+        (404, "denied"),
+        (413, "too large"),
         (200, "retry"),
     ] {
         let backend = MockBackend::start(move |_| http(status, &[], "<html>")).await;
@@ -213,7 +208,9 @@ async fn connection_failure_and_timeout_are_retried() {
         .await;
     assert_eq!(word(&verdict), "retry");
     assert!(
-        message(&verdict).starts_with(&format!("cannot connect to {address}: ")),
+        verdict
+            .message()
+            .starts_with(&format!("cannot connect to {address}: ")),
         "{verdict:?}"
     );
 
@@ -228,7 +225,7 @@ async fn connection_failure_and_timeout_are_retried() {
         .await;
     assert_eq!(word(&verdict), "retry");
     assert!(
-        message(&verdict).contains("did not respond within 900ms"),
+        verdict.message().contains("did not respond within 900ms"),
         "{verdict:?}"
     );
     assert_eq!(backend.only().header("grpc-timeout"), "900m");

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::{
     PAYLOAD,
     backend::{ConnectProxy, HttpResponse, MockBackend, ReceivedRequest, http},
-    decode, message, request, word,
+    decode, request, word,
 };
 
 fn ok(_: &ReceivedRequest) -> HttpResponse {
@@ -110,8 +110,8 @@ async fn invalid_endpoint_affects_only_signals_without_own_url() {
     assert_eq!(backend.only().uri.to_string(), "/m");
     // Data without a valid URL stays queued.
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
-    assert_eq!(word(&verdict), "pause");
-    assert!(message(&verdict).contains("client.endpoint"), "{verdict:?}");
+    assert_eq!(word(&verdict), "denied");
+    assert!(verdict.message().contains("client.endpoint"), "{verdict:?}");
     assert_eq!(backend.seen().len(), 1);
 }
 
@@ -124,13 +124,13 @@ async fn status_determines_verdict() {
             200,
             vec![("content-type", "text/html")],
             "<html>log in",
-            "pause",
+            "denied",
         ),
-        (307, vec![("location", "http://127.0.0.1:1/")], "", "pause"),
+        (307, vec![("location", "http://127.0.0.1:1/")], "", "denied"),
         (400, vec![], "bad", "invalid"),
         (400, vec![], "http: request body too large", "too large"),
-        (401, vec![], "", "pause"),
-        (404, vec![], "", "pause"),
+        (401, vec![], "", "denied"),
+        (404, vec![], "", "denied"),
         (408, vec![], "", "retry"),
         (413, vec![], "", "too large"),
         (422, vec![], "", "refused"),
@@ -167,13 +167,7 @@ async fn a_partial_success_is_counted() {
         let verdict = exporter(&backend, "", "")
             .send(request(Signal::Logs, Codec::Gzip))
             .await;
-        assert_eq!(
-            verdict,
-            DeliveryVerdict::Partial {
-                rejected: 2,
-                message: "too old".to_owned()
-            }
-        );
+        assert_eq!(verdict, DeliveryVerdict::partial_success(2, "too old"));
     }
 }
 
@@ -184,7 +178,7 @@ async fn redirects_are_not_followed() {
     let backend = MockBackend::start(move |_| http(308, &[("location", &location)], "")).await;
     let exporter = exporter(&backend, "headers = { Authorization = \"Bearer t\" }", "");
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
-    assert_eq!(word(&verdict), "pause");
+    assert_eq!(word(&verdict), "denied");
     assert_eq!(backend.only().header("authorization"), "Bearer t");
     assert!(elsewhere.seen().is_empty());
 }
@@ -202,7 +196,7 @@ async fn oversized_response_is_truncated() {
     let verdict = exporter(&backend, "", "")
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
-    assert!(word(&verdict) == "retry" && message(&verdict).len() < 1000);
+    assert!(word(&verdict) == "retry" && verdict.message().len() < 1000);
 }
 
 /// The verdict when a server reads the request and responds with these bytes.
@@ -249,7 +243,9 @@ async fn connection_error_names_the_address() {
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(word(&verdict), "retry");
     assert!(
-        message(&verdict).starts_with(&format!("cannot connect to {address}: ")),
+        verdict
+            .message()
+            .starts_with(&format!("cannot connect to {address}: ")),
         "{verdict:?}"
     );
 }
@@ -260,7 +256,7 @@ async fn timeout_is_retried() {
     let exporter = exporter(&backend, "timeout = \"50ms\"", "");
     let verdict = exporter.send(request(Signal::Logs, Codec::Gzip)).await;
     assert!(
-        message(&verdict).contains("did not respond within 50ms"),
+        verdict.message().contains("did not respond within 50ms"),
         "{verdict:?}"
     );
     assert_eq!(word(&verdict), "retry");
@@ -439,7 +435,7 @@ async fn proxy_error_names_the_proxy() {
         .send(request(Signal::Logs, Codec::Gzip))
         .await;
     let expected = format!("proxy http://{}/: ", proxy.address);
-    assert!(message(&verdict).contains(&expected), "{verdict:?}");
+    assert!(verdict.message().contains(&expected), "{verdict:?}");
     let tunnels = ConnectProxy::start().await;
     assert!(tunnels.heads.lock().is_empty());
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use corten::{
     batch::{Codec, OtlpFrame, RequestMetadata, Tenant},
-    delivery::{DeliveryVerdict, ExportRequest},
+    delivery::{DeliveryVerdict, ExportRequest, RetryCause},
 };
 use protos::Signal;
 use syntax::{
@@ -66,32 +66,20 @@ fn request(signal: Signal, codec: Codec) -> ExportRequest {
 fn word(verdict: &DeliveryVerdict) -> &'static str {
     match verdict {
         DeliveryVerdict::Delivered => "delivered",
-        DeliveryVerdict::Partial { .. } => "partial",
         DeliveryVerdict::Dropped { reason, .. } => reason,
-        DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. } => "retry",
-        DeliveryVerdict::Throttled { .. } => "throttled",
-        DeliveryVerdict::Failed { .. } => "failed",
+        DeliveryVerdict::Retry { cause, .. } => match cause {
+            RetryCause::Failed => "failed",
+            RetryCause::Denied => "denied",
+            RetryCause::Forbidden => "forbidden",
+            RetryCause::Unready => "unready",
+            RetryCause::Throttled | RetryCause::Limited(_) => "throttled",
+            RetryCause::Unreachable
+            | RetryCause::Busy
+            | RetryCause::Unavailable
+            | RetryCause::Unanswered => "retry",
+        },
         DeliveryVerdict::TooLarge { .. } => "too large",
-        DeliveryVerdict::Refused(refused) => refused.reason,
-        DeliveryVerdict::Pause { .. } => "pause",
-        DeliveryVerdict::Unready { .. } => "unready",
+        DeliveryVerdict::Rejected(rejection) => rejection.reason,
         DeliveryVerdict::Itemized(_) => "itemized",
-    }
-}
-
-/// The error message of a verdict.
-fn message(verdict: &DeliveryVerdict) -> &str {
-    match verdict {
-        DeliveryVerdict::Delivered | DeliveryVerdict::Itemized(_) => "",
-        DeliveryVerdict::Partial { message, .. }
-        | DeliveryVerdict::Dropped { message, .. }
-        | DeliveryVerdict::Unanswered { message, .. }
-        | DeliveryVerdict::Unready { message }
-        | DeliveryVerdict::Retry { message, .. }
-        | DeliveryVerdict::Throttled { message, .. }
-        | DeliveryVerdict::Failed { message, .. }
-        | DeliveryVerdict::TooLarge { message }
-        | DeliveryVerdict::Pause { message } => message,
-        DeliveryVerdict::Refused(refused) => &refused.message,
     }
 }

@@ -21,7 +21,7 @@ use syntax::{Object, ToValue};
 
 use super::{
     backend::{ConnectProxy, HttpResponse, MockBackend, ReceivedRequest, grpc_ok, http},
-    decode, decode_in, message, request, word,
+    decode, decode_in, request, word,
 };
 
 /// A certificate with its key.
@@ -120,7 +120,7 @@ async fn only_trusted_servers_receive_data() {
                 assert_eq!(verdict, DeliveryVerdict::Delivered, "{tls}");
             } else {
                 assert_eq!(word(&verdict), "retry", "{tls}");
-                assert!(message(&verdict).contains("TLS handshake"), "{verdict:?}");
+                assert!(verdict.message().contains("TLS handshake"), "{verdict:?}");
             }
         }
     }
@@ -284,7 +284,7 @@ async fn credentials_come_from_the_handler_for_each_request() {
 
     let unknown = to_grpc.send(request(Signal::Logs, Codec::Gzip)).await;
     assert_eq!(
-        (word(&unknown), message(&unknown)),
+        (word(&unknown), unknown.message()),
         ("unready", "the client is unknown")
     );
     assert_eq!(
@@ -306,7 +306,7 @@ async fn grpc_refuses_to_send_secrets_in_plaintext() {
         let backend = otlp::GrpcBackend::new(&arguments).unwrap();
         let verdict = backend.send(from("a")).await;
         assert_eq!(word(&verdict), expected);
-        assert_eq!(message(&verdict).contains("unencrypted"), is_secret);
+        assert_eq!(verdict.message().contains("unencrypted"), is_secret);
     }
     assert_eq!(grpc.seen().len(), 1);
 }

@@ -194,7 +194,7 @@ async fn acknowledged_lines_survive_kills_and_outages_in_order() {
 }
 
 #[tokio::test]
-async fn rejected_line_is_dead_lettered_alone() {
+async fn request_with_an_unnamed_rejected_line_is_kept_and_not_resent() {
     let directory = tempfile::tempdir().unwrap();
     let (loki, address) = Loki::start().await;
     loki.set(ResponseMode::Strict);
@@ -205,8 +205,7 @@ async fn rejected_line_is_dead_lettered_alone() {
     let response = gateway.post("/loki/api/v1/push", &[JSON], body).await;
     assert_eq!(response.0, StatusCode::NO_CONTENT);
     loki.until_lines(3).await;
-    assert!(loki.answered(400) > 0);
-    let dropped = "reason=\"too_far_behind\"} 1";
+    let dropped = "reason=\"too_far_behind\"} 4";
     assert!(
         gateway.wait_for_text("/metrics", dropped).await,
         "{}",
@@ -214,13 +213,13 @@ async fn rejected_line_is_dead_lettered_alone() {
     );
     let dead_letters = gateway.page("/api/v0/dead-letters").await;
     assert!(dead_letters.contains("too far behind"), "{dead_letters}");
-    let mut lines: Vec<String> = loki
+    let lines: Vec<String> = loki
         .stream("", r#"{cluster="eu", job="a", via="corten"}"#)
         .into_iter()
         .map(|(_, line, _)| line)
         .collect();
-    lines.dedup();
-    assert!(lines.contains(&"one".to_owned()) && lines.contains(&"three".to_owned()));
+    assert_eq!(lines, ["one", "three"]);
+    assert_eq!(loki.answered(400), 1);
 }
 
 #[tokio::test]

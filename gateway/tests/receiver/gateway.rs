@@ -279,6 +279,7 @@ impl Consumer for TestSink {
                 return Err(Refusal {
                     kind,
                     reason: "test",
+                    cause: None,
                     message,
                 });
             }

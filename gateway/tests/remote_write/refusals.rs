@@ -27,7 +27,7 @@ const LETTERS: &str = "dead-letters/";
 
 #[tokio::test]
 async fn transient_errors_are_retried() {
-    for status in [408, 425, 429, 500, 502, 503, 504, 507, 599] {
+    for status in [408, 425, 429, 500, 501, 502, 503, 504, 507, 599] {
         let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         backend.respond([status, status].map(ScriptedResponse::status));
@@ -42,7 +42,7 @@ async fn transient_errors_are_retried() {
 
 #[tokio::test]
 async fn configuration_errors_keep_samples_queued() {
-    for status in [301, 302, 401, 403, 404, 405, 410, 415, 501] {
+    for status in [301, 302, 401, 403, 404, 405, 410, 415] {
         let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         backend.respond_with(move |_| ScriptedResponse::status(status));
@@ -122,7 +122,8 @@ async fn rejected_series_does_not_affect_others() {
 
 #[tokio::test]
 async fn exemplar_error_does_not_hide_rejected_series() {
-    for (series, dead_letters) in [(7, 0), (10, 1)] {
+    // Mimir reports no count, so the dead letter has the whole request.
+    for (series, dead_letters) in [(7, 0), (10, 10)] {
         let directory = tempfile::tempdir().unwrap();
         let backend = MockEndpoint::start().await;
         // Mimir stores what is valid, and reports only the first error.

@@ -53,7 +53,10 @@ pub use missing::{
 pub use overview::{DiskCapacity, HealthProblem, OverviewPage, SignalFlow};
 pub use owner::{OwnerQuery, TenantDataNode, TraceOwner};
 pub use pipeline::{PipelineNode, PipelinePage};
-pub use queues::{CompletedAction, DeadLetterRow, QueueRow, QueuesPage, RetryableFailure};
+pub use queues::{
+    CompletedAction, DeadLetterRow, ParkedSummary, QueueRow, QueuesPage, RetryableFailure,
+    describe_partly_stored,
+};
 pub use selection::{CostOrder, PageSelection};
 pub use state::DisplayState;
 pub use tenants::{LimitValue, TenantRow, TenantsPage};

@@ -29,6 +29,8 @@ pub struct OverviewPage {
     pub refusals: Vec<HealthProblem>,
     /// The current problems.
     pub pipeline_problems: Vec<HealthProblem>,
+    /// The parked data, by destination, signal and tenant.
+    pub parked: Vec<HealthProblem>,
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
     /// risk.
     pub targets_down: Vec<HealthProblem>,
@@ -129,6 +131,7 @@ impl OverviewPage {
         self.losses
             .iter()
             .chain(&self.pipeline_problems)
+            .chain(&self.parked)
             .chain(&self.refusals)
             .chain(&self.targets_down)
     }
@@ -185,6 +188,10 @@ impl OverviewPage {
                 "Delivery to a destination is paused; its data is queued on disk.".to_owned(),
                 DisplayState::Paused,
             ),
+            _ if !self.parked.is_empty() => {
+                let text = "Some data is parked, because a destination keeps failing on it.";
+                (text.to_owned(), DisplayState::Waiting)
+            }
             _ if self.dead_letters > 0 => {
                 let text = "A destination rejected some data, which is kept as dead letters.";
                 (text.to_owned(), DisplayState::Waiting)
@@ -265,7 +272,7 @@ impl OverviewPage {
                             (DisplayState::Waiting.mark())
                             div {
                                 a.id href=(frame.link("/queues#dead-letters")) { "Dead letters" }
-                                p { "Destinations rejected " (units::items(self.dead_letters, "")) "." }
+                                p { "Destinations rejected up to " (units::items(self.dead_letters, "")) "." }
                                 @if !self.dead_letter_nodes.is_empty() { p { "See the Queues page on " (self.dead_letter_nodes.join(", ")) "." } }
                             }
                         }
@@ -403,6 +410,27 @@ mod tests {
             message: "no".into(),
             since: None,
         }
+    }
+
+    #[test]
+    fn parked_data_is_not_a_failing_destination() {
+        let mut overview = OverviewPage {
+            parked: vec![problem(DisplayState::Waiting)],
+            dead_letters: 1,
+            ..OverviewPage::default()
+        };
+        assert!(overview.sentence().1.starts_with("Some data is parked"));
+
+        overview
+            .pipeline_problems
+            .push(problem(DisplayState::Waiting));
+        assert!(
+            overview
+                .sentence()
+                .1
+                .starts_with("A destination is failing")
+        );
+        assert_eq!(overview.problems().count(), 2);
     }
 
     #[test]

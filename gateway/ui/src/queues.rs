@@ -61,6 +61,18 @@ pub struct QueueRow {
     pub can_be_paused: bool,
     /// The current delivery failure, if any.
     pub setback: Option<RetryableFailure>,
+    /// The part of the queued data that is parked, if any.
+    #[serde(default)]
+    pub parked: Option<ParkedSummary>,
+}
+
+/// Queued data that is retried separately, because the backend keeps failing on it.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct ParkedSummary {
+    /// The number of items.
+    pub items: u64,
+    /// A description with their origin, their error and the command that deletes them.
+    pub message: String,
 }
 
 /// A delivery failure that is being retried.
@@ -85,8 +97,10 @@ pub struct DeadLetterRow {
     pub signal: String,
     /// The tenant.
     pub tenant: String,
-    /// The number of items.
+    /// The number of dead-lettered items.
     pub items: u64,
+    /// The number of items in the request, if the destination stored a part of it.
+    pub request_items: Option<u64>,
     /// The stored size in bytes.
     pub bytes: u64,
     /// The reason code.
@@ -144,7 +158,8 @@ impl QueuesPage {
             } @else {
                 p.note {
                     "The destination permanently rejected this data. Fix the cause and replay \
-                     it, or delete it."
+                     it, or delete it. A partly stored request counts in full, unless the \
+                     destination reported how many items it rejected."
                 }
                 @for (destination, items) in &self.dead_letter_items { (self.refused(frame, destination, *items)) }
             }
@@ -279,6 +294,9 @@ impl QueueRow {
                             }
                         },
                     }
+                    @if let Some(parked) = &self.parked {
+                        p.note { (DisplayState::Waiting.mark()) " " (parked.message) }
+                    }
                 }
             }
         }
@@ -332,6 +350,16 @@ impl RetryableFailure {
     }
 }
 
+/// Describes a dead letter that holds a partly stored request. If the backend gave no count, `items`
+/// equals `request_items`.
+pub fn describe_partly_stored(items: u64, request_items: u64) -> String {
+    if items < request_items {
+        format!("partly stored, {items} of {request_items} items rejected")
+    } else {
+        format!("partly stored, up to {request_items} items rejected")
+    }
+}
+
 impl DeadLetterRow {
     fn row(&self, frame: &PageContext) -> Markup {
         html! {
@@ -342,6 +370,7 @@ impl DeadLetterRow {
                         (units::items(self.items, &self.signal))
                     }
                     ", " (units::bytes(self.bytes))
+                    @if let Some(all) = self.request_items { p.note { (describe_partly_stored(self.items, all)) } }
                     @if !self.tenant.is_empty() { p.note { "of " (self.tenant) } }
                 }
                 td.nowrap { (frame.ago(self.refused)) " ago" }
@@ -416,12 +445,20 @@ mod tests {
             signal: "logs".into(),
             tenant: hostile.into(),
             items: 1,
+            request_items: Some(4),
             bytes: 10,
             reason: hostile.into(),
             words: hostile.into(),
             refused: SystemTime::UNIX_EPOCH,
         };
         let page = QueuesPage {
+            queues: vec![QueueRow {
+                parked: Some(ParkedSummary {
+                    items: 2,
+                    message: format!("parked at {hostile}"),
+                }),
+                ..QueueRow::default()
+            }],
             letters: vec![letter],
             dead_letter_items: vec![(hostile.into(), 1)],
             done: Some(CompletedAction::Removed(1)),
@@ -430,5 +467,7 @@ mod tests {
         let page = page.render(&crate::frame::tests::frame());
         assert!(!page.contains("<script>"), "{page}");
         assert!(page.contains("1 dead letter was deleted."));
+        assert!(page.contains("partly stored, 1 of 4 items rejected"));
+        assert!(page.contains("parked at "));
     }
 }

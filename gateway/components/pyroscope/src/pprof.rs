@@ -42,7 +42,7 @@ pub(super) fn validate_profile(
         .map_err(|error| share.decompression_refusal(&error))?
         .bytes;
     let time = protos::pprof::check(&bytes)
-        .map_err(|malformed| Refusal::invalid("malformed", malformed.to_string()))?;
+        .map_err(|malformed| Refusal::malformed(malformed.to_string()))?;
     Ok(ValidatedProfile {
         bytes,
         time,

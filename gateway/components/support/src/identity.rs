@@ -363,6 +363,7 @@ pub fn unauthenticated(message: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal {
         kind: RefusalKind::Unauthenticated,
         reason: "unauthenticated",
+        cause: None,
         message: message.into(),
     }
 }
@@ -375,6 +376,7 @@ fn login_required(tenant: &Tenant) -> Refusal {
     Refusal {
         kind: RefusalKind::Denied,
         reason: "tenant",
+        cause: None,
         message: message.into(),
     }
 }

@@ -216,8 +216,11 @@ impl StagedWrites {
 pub struct Refusal {
     /// Whether a retry can succeed.
     pub kind: RefusalKind,
-    /// The value of the `reason` label: `memory`, `queue_full`, `malformed`, etc.
+    /// The value of the `reason` label: `memory`, `queue_full`, `malformed`, etc. Decisions depend
+    /// on `kind` and `cause`, never on this or on the message.
     pub reason: &'static str,
+    /// Set if a caller may handle this refusal differently from others of its kind.
+    pub cause: Option<RefusalCause>,
     /// The error message.
     pub message: Cow<'static, str>,
 }
@@ -239,13 +242,63 @@ pub enum RefusalKind {
     Denied,
 }
 
+/// The causes of a refusal that callers distinguish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RefusalCause {
+    /// The data cannot be parsed.
+    Malformed,
+    /// A limit on series or streams rejected some items, and the others are stored.
+    OverLimit,
+    /// The memory budget is used up.
+    Memory,
+    /// The WAL, or a destination's share of it, is full.
+    WalFull,
+    /// The data reaches no destination.
+    NoConsumer,
+    /// An exporter without a queue cannot deliver the data at the moment.
+    BackendUnavailable,
+    /// The ring has changed since a peer routed the request.
+    RingChanged,
+    /// The component does not accept data from peers on the owning node.
+    NoPeerHandler,
+    /// The component on the owning node does not accept the signal.
+    OtherConfiguration,
+}
+
 impl Refusal {
     /// The default retry delay: long enough for a queue to drain a little, and short enough that
     /// the client's own queue does not overflow.
     pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-    /// The reason for data that reaches no destination.
-    pub const NO_CONSUMER: &str = "no_consumer";
+    /// Creates a refusal with the kind and the reason that belong to `cause`.
+    pub fn caused_by(cause: RefusalCause, message: impl Into<Cow<'static, str>>) -> Self {
+        let refusal = match cause {
+            RefusalCause::Malformed => Self::invalid("malformed", message),
+            RefusalCause::OverLimit => Self::invalid("over_limit", message),
+            RefusalCause::Memory => Self::unavailable("memory", message),
+            RefusalCause::WalFull => Self::unavailable("log_full", message),
+            RefusalCause::NoConsumer | RefusalCause::OtherConfiguration => {
+                Self::unavailable("no_consumer", message)
+            }
+            RefusalCause::BackendUnavailable => Self::unavailable("backend_unavailable", message),
+            RefusalCause::RingChanged => Self::unavailable("peer", message),
+            RefusalCause::NoPeerHandler => Self::unavailable("no_peer_handler", message),
+        };
+        Self {
+            cause: Some(cause),
+            ..refusal
+        }
+    }
+
+    /// Creates the permanent refusal of data that cannot be parsed.
+    pub fn malformed(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::caused_by(RefusalCause::Malformed, message)
+    }
+
+    /// Creates the retryable refusal for a memory budget that is used up.
+    pub fn out_of_memory(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::caused_by(RefusalCause::Memory, message)
+    }
 
     /// Creates a retryable refusal.
     pub fn unavailable(reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
@@ -255,6 +308,7 @@ impl Refusal {
         Self {
             kind,
             reason,
+            cause: None,
             message: message.into(),
         }
     }
@@ -264,8 +318,14 @@ impl Refusal {
         Self {
             kind: RefusalKind::Invalid,
             reason,
+            cause: None,
             message: message.into(),
         }
+    }
+
+    /// Whether the refusal has this cause.
+    pub fn has_cause(&self, cause: RefusalCause) -> bool {
+        self.cause == Some(cause)
     }
 
     /// Whether the client should retry.
@@ -284,3 +344,32 @@ impl fmt::Display for Refusal {
 }
 
 impl std::error::Error for Refusal {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn causes_have_their_documented_reasons() {
+        for (cause, reason, is_retryable) in [
+            (RefusalCause::Malformed, "malformed", false),
+            (RefusalCause::OverLimit, "over_limit", false),
+            (RefusalCause::Memory, "memory", true),
+            (RefusalCause::WalFull, "log_full", true),
+            (RefusalCause::NoConsumer, "no_consumer", true),
+            (
+                RefusalCause::BackendUnavailable,
+                "backend_unavailable",
+                true,
+            ),
+        ] {
+            let refusal = Refusal::caused_by(cause, "");
+            assert_eq!(
+                (refusal.reason, refusal.is_retryable()),
+                (reason, is_retryable)
+            );
+            assert!(refusal.has_cause(cause));
+            assert_eq!(Refusal::unavailable(reason, "").cause, None);
+        }
+    }
+}

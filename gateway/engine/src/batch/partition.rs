@@ -74,6 +74,7 @@ impl Batch {
             return Err(Refusal {
                 kind: RefusalKind::TooLarge,
                 reason: "too_large",
+                cause: None,
                 message: message.into(),
             });
         }
@@ -120,7 +121,7 @@ impl OtlpPayload {
     ) -> Result<Vec<(usize, Payload)>, Refusal> {
         let signal = self.signal();
         let body = self.bytes();
-        let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
         let parts = protos::split(signal, &body, granularity, |piece| part_of(piece) as u64);
         let parts = parts.into_iter().map(|part| {
             let otlp = Self::plain(signal, part.items, part.body);

@@ -21,8 +21,10 @@ pub enum QueueLocation {
     Second,
     /// A queue that was handed off or moved here, with the ID of its source queue.
     Inherited(u64),
-    /// A queue for data that other data may pass, with its level. The data either keeps failing, or
-    /// [waits](QueueLocation::waiting) for other nodes.
+    /// A queue for series that moved to this node in this ownership epoch, and wait for their
+    /// previous owners.
+    Waiting(u64),
+    /// A queue for data that keeps failing, with its level, counted from 1.
     Parked(u64),
 }
 
@@ -40,7 +42,7 @@ impl QueueLocation {
         };
         let parked = || {
             let (level, rest) = name.strip_prefix(PARKED)?.split_once('/')?;
-            Some((Self::Parked(level.parse().ok()?), rest))
+            Some((Self::from_stored_level(level.parse().ok()?), rest))
         };
         let second = name.strip_prefix(SECOND).map(|rest| (Self::Second, rest));
         second
@@ -54,41 +56,44 @@ impl QueueLocation {
         matches!(self, Self::Inherited(_))
     }
 
-    /// The parked queue for series that moved to this node in an ownership epoch.
-    pub fn waiting(epoch: u64) -> Self {
-        Self::Parked(WAITING_LEVELS.saturating_add(epoch))
-    }
-
     /// Whether the queue holds series that wait for their previous owners.
     pub fn is_waiting(self) -> bool {
-        self.level() >= WAITING_LEVELS
+        matches!(self, Self::Waiting(_))
     }
 
     /// Whether the queue holds data that keeps failing.
-    pub fn is_failing(self) -> bool {
-        self.is_parked() && !self.is_waiting()
-    }
-
-    /// Of two queues with samples of one series, the deeper one has the older samples.
-    pub fn depth(self) -> u64 {
-        if self.is_failing() {
-            u64::MAX - WAITING_LEVELS + self.level()
-        } else {
-            self.level()
-        }
-    }
-
-    /// Whether other data passes the queue's data.
     pub fn is_parked(self) -> bool {
         matches!(self, Self::Parked(_))
     }
 
-    /// The level of a parked queue, or 0 for any other.
-    pub fn level(self) -> u64 {
+    /// Whether other data passes the queue's data.
+    pub fn is_bypassed(self) -> bool {
+        self.is_waiting() || self.is_parked()
+    }
+
+    /// Of two queues with samples of one series, the deeper one has the older samples.
+    pub fn depth(self) -> u64 {
+        match self {
+            Self::Parked(level) => (u64::MAX - WAITING_LEVELS).saturating_add(level),
+            _ => self.stored_level(),
+        }
+    }
+
+    /// The number that identifies a bypassed queue in its name and in a shared log, or 0 for any
+    /// other queue.
+    pub fn stored_level(self) -> u64 {
         match self {
             Self::Parked(level) => level,
-            _ => 0,
+            Self::Waiting(epoch) => WAITING_LEVELS.saturating_add(epoch),
+            Self::First | Self::Second | Self::Inherited(_) => 0,
         }
+    }
+
+    /// The bypassed queue with this [stored level](Self::stored_level).
+    pub fn from_stored_level(level: u64) -> Self {
+        level
+            .checked_sub(WAITING_LEVELS)
+            .map_or(Self::Parked(level), Self::Waiting)
     }
 
     /// Returns the queue with which this one swaps roles, or itself if there is none.
@@ -97,12 +102,12 @@ impl QueueLocation {
         match self {
             Self::First => Self::Second,
             Self::Second => Self::First,
-            Self::Inherited(_) | Self::Parked(_) => self,
+            Self::Inherited(_) | Self::Waiting(_) | Self::Parked(_) => self,
         }
     }
 }
 
-/// The first level of the parked queues that wait for other nodes.
+/// The stored level of a waiting queue is its epoch plus this.
 const WAITING_LEVELS: u64 = 1 << 32;
 
 /// The name prefix of second queues. No component ID starts with it.
@@ -111,7 +116,7 @@ const SECOND: &str = "second-queue/";
 /// The name prefix of inherited queues. No component ID starts with it.
 const INHERITED: &str = "inherited-queue/";
 
-/// The name prefix of parked queues. No component ID starts with it.
+/// The name prefix of parked and waiting queues. No component ID starts with it.
 const PARKED: &str = "parked-queue/";
 
 impl QueueKey {
@@ -121,7 +126,9 @@ impl QueueKey {
             QueueLocation::First => String::new(),
             QueueLocation::Second => SECOND.to_owned(),
             QueueLocation::Inherited(origin) => format!("{INHERITED}{origin:016x}/"),
-            QueueLocation::Parked(level) => format!("{PARKED}{level}/"),
+            QueueLocation::Waiting(_) | QueueLocation::Parked(_) => {
+                format!("{PARKED}{}/", location.stored_level())
+            }
         };
         let signal = self.signal.as_str();
         [
@@ -240,6 +247,24 @@ mod tests {
             }
         }
         assert!(QueueKey::parse("nothing").is_none());
+    }
+
+    #[test]
+    fn bypassed_queues_keep_their_stored_names() {
+        let key = QueueKey {
+            signal: Signal::Metrics,
+            tenant: Tenant::default(),
+        };
+        for (location, name) in [
+            (QueueLocation::Parked(2), "parked-queue/2/x/metrics/"),
+            (
+                QueueLocation::Waiting(7),
+                "parked-queue/4294967303/x/metrics/",
+            ),
+        ] {
+            assert_eq!(key.queue_name("x", location), name);
+            assert_eq!(QueueLocation::from_queue_name(name), location);
+        }
     }
 
     #[test]

@@ -93,6 +93,7 @@ impl WorkingMemory {
             return Err(Refusal {
                 kind: RefusalKind::TooLarge,
                 reason: "too_large",
+                cause: None,
                 message: message.into(),
             });
         }
@@ -102,7 +103,7 @@ impl WorkingMemory {
         self.reservation
             .grow(missing + headroom)
             .or_else(|_| self.reservation.grow(missing))
-            .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))
+            .map_err(|exhausted| Refusal::out_of_memory(exhausted.to_string()))
     }
 }
 

@@ -4,11 +4,8 @@ use std::{collections::HashMap, fmt, future::Future, pin::Pin, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{PeerAck, PeerRequest};
-use crate::batch::{MemoryReservation, Refusal};
-
-/// Members of all versions recognise a missing handler by this text.
-pub(crate) const NO_HANDLER: &str = "does not accept data from peers on this node";
+use super::{PeerAck, PeerRequest, wire::NO_HANDLER};
+use crate::batch::{MemoryReservation, Refusal, RefusalCause};
 
 /// The future returned by [`PeerHandler::handle`].
 pub type PeerFuture<'a> = Pin<Box<dyn Future<Output = Result<PeerAck, Refusal>> + Send + 'a>>;
@@ -63,7 +60,7 @@ impl PeerHandlers {
     pub(super) fn find(&self, component: &str) -> Result<Arc<dyn PeerHandler>, Refusal> {
         self.open.lock().get(component).cloned().ok_or_else(|| {
             let message = format!("{component} {NO_HANDLER}");
-            Refusal::unavailable("no_peer_handler", message)
+            Refusal::caused_by(RefusalCause::NoPeerHandler, message)
         })
     }
 }

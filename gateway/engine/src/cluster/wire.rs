@@ -12,12 +12,25 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
 use crate::{
-    batch::{Codec, OtlpFrame, OtlpPayload, Refusal, RefusalKind, RequestMetadata, Signal, Tenant},
+    batch::{
+        Codec, OtlpFrame, OtlpPayload, Refusal, RefusalCause, RefusalKind, RequestMetadata, Signal,
+        Tenant,
+    },
     net::grpc,
 };
 
 /// The gRPC method that accepts peer requests.
 pub(super) const METHOD: &str = "/corten.cluster.v1.PeerService/Take";
+
+/// The wire form of [`RefusalCause::NoPeerHandler`]. A response has no field for a cause, so members
+/// of all versions encode it as part of the message.
+pub(super) const NO_HANDLER: &str = "does not accept data from peers on this node";
+
+/// The wire form of [`RefusalCause::RingChanged`].
+pub(crate) const RING_CHANGED: &str = "the ring has changed since the request was routed";
+
+/// The wire form of [`RefusalCause::OtherConfiguration`].
+pub(crate) const OTHER_CONFIGURATION: &str = "the cluster nodes run different configurations";
 
 /// A shard of a client request, or a handoff, for another node.
 #[derive(Clone, Debug)]
@@ -340,8 +353,19 @@ fn refusal_from_code(code: Code, message: &str, delay: Option<Duration>) -> Refu
     Refusal {
         kind,
         reason: "owner",
+        cause: decode_cause(message),
         message: format!("the owning cluster node refused part of the request: {message}").into(),
     }
+}
+
+fn decode_cause(message: &str) -> Option<RefusalCause> {
+    [
+        (RING_CHANGED, RefusalCause::RingChanged),
+        (NO_HANDLER, RefusalCause::NoPeerHandler),
+        (OTHER_CONFIGURATION, RefusalCause::OtherConfiguration),
+    ]
+    .into_iter()
+    .find_map(|(text, cause)| message.contains(text).then_some(cause))
 }
 
 #[cfg(test)]
@@ -393,6 +417,36 @@ mod tests {
     }
 
     #[test]
+    fn causes_are_decoded_from_the_messages_of_all_versions() {
+        for (message, cause) in [
+            (
+                "a.b.c does not accept data from peers on this node",
+                Some(RefusalCause::NoPeerHandler),
+            ),
+            (
+                "the ring has changed since the request was routed",
+                Some(RefusalCause::RingChanged),
+            ),
+            (
+                "this node does not accept logs; the cluster nodes run different configurations",
+                Some(RefusalCause::OtherConfiguration),
+            ),
+            ("no", None),
+        ] {
+            let sent = Refusal::unavailable("peer", message);
+            let received = WireResponse::from(Err(sent)).read().unwrap_err();
+            assert_eq!((received.reason, received.cause), ("owner", cause));
+        }
+
+        // A node would otherwise withdraw from the ring because a peer is full.
+        let full = Refusal::caused_by(RefusalCause::WalFull, "full");
+        assert_eq!(
+            WireResponse::from(Err(full)).read().unwrap_err().cause,
+            None
+        );
+    }
+
+    #[test]
     fn each_request_has_its_own_response() {
         let ack = PeerAck {
             rejected: 2,
@@ -410,6 +464,7 @@ mod tests {
             Err(Refusal {
                 kind,
                 reason: "any",
+                cause: None,
                 message: "no".into(),
             })
         };

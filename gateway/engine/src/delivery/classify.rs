@@ -1,13 +1,14 @@
 //! Classifies the responses of OTLP backends, following the specification except as described here.
 //!
-//! OTLP lets a client drop data on 500, 408, `UNKNOWN` or `INTERNAL`. A gateway has acknowledged
-//! that data, and such errors are usually transient, so they are retried until the backend is seen
-//! to accept other data. Errors about the client (credentials, path, method, encoding) pause the
-//! destination. Only errors about the data are rejections. The errors of known backends are looked up
-//! in their models first; any other error never implies that data was stored.
+//! OTLP lets a client drop data on 500, 401, `UNKNOWN` or `INTERNAL`. A gateway has acknowledged
+//! that data, and such errors are usually transient or the operator's to fix, so they are retried
+//! with a [`RetryCause`] that has a patience. Only errors about the data are rejections. The errors
+//! of known backends are looked up in their models first; any other error never implies that data
+//! was stored.
 
 mod cortex;
 pub mod exemplars;
+pub mod html;
 mod loki;
 mod mimir;
 mod model;
@@ -26,8 +27,9 @@ use tonic::Code;
 
 use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::sanitize_message};
 use crate::{batch::Signal, net::client::RESPONSE_BYTES_MAX};
+use html::is_page;
 use model::{ErrorMeaning, find_error};
-use rejections::without_label_values;
+use rejections::{ValidItemsOutcome, without_label_values};
 
 /// The longest delay that a backend can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -46,8 +48,8 @@ const TOO_LARGE_WORDS: [&str; 6] = [
     "message too large",
 ];
 
-/// How much of a body is searched for an HTML tag.
-const PAGE_BYTES: usize = 4096;
+/// How the gRPC client reports a proxy's 413, for which gRPC has only `UNKNOWN`.
+const PROXY_TOO_LARGE_WORDS: &str = "server responded with HTTP 413 ";
 
 /// The phrase with which Grafana's backends report a missing tenant. Tempo uses a retryable code
 /// for it.
@@ -55,7 +57,7 @@ const NO_TENANT_WORDS: &str = "no org id";
 
 /// The body of the 400 with which Go servers reject plain HTTP on a TLS port. Other servers return
 /// an HTML page.
-const NO_TLS_WORDS: &[u8] = b"Client sent an HTTP request to an HTTPS server";
+pub const NO_TLS_WORDS: &[u8] = b"Client sent an HTTP request to an HTTPS server";
 
 /// Mimir's status for a request that was cancelled, by a proxy's timeout or by a component that
 /// shut down.
@@ -87,11 +89,14 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
     }
 
     match status.code() {
-        _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
+        _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::denied(message),
         Code::ResourceExhausted | Code::OutOfRange if after.is_none() && is_size(&error_text) => {
             DeliveryVerdict::TooLarge { message }
         }
         Code::Unknown | Code::Internal | Code::Unavailable if is_internal_size_error(error) => {
+            DeliveryVerdict::TooLarge { message }
+        }
+        Code::Unknown if error.starts_with(PROXY_TOO_LARGE_WORDS) => {
             DeliveryVerdict::TooLarge { message }
         }
         // OTLP defines RESOURCE_EXHAUSTED without RetryInfo as permanent, but Tempo can be
@@ -101,11 +106,14 @@ pub fn grpc(signal: impl Into<Signal>, result: Result<&[u8], &tonic::Status>) ->
         }
         Code::Unavailable => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
         Code::Cancelled | Code::DeadlineExceeded | Code::Aborted | Code::DataLoss => {
-            DeliveryVerdict::Unanswered { after, message }
+            DeliveryVerdict::retry(RetryCause::Unanswered, after, message)
         }
-        Code::Unknown | Code::Internal => DeliveryVerdict::Failed { after, message },
-        Code::Unauthenticated | Code::PermissionDenied | Code::NotFound | Code::Unimplemented => {
-            DeliveryVerdict::Pause { message }
+        Code::Unknown | Code::Internal => {
+            DeliveryVerdict::retry(RetryCause::Failed, after, message)
+        }
+        Code::PermissionDenied => DeliveryVerdict::retry(RetryCause::Forbidden, None, message),
+        Code::Unauthenticated | Code::NotFound | Code::Unimplemented => {
+            DeliveryVerdict::denied(message)
         }
         Code::InvalidArgument => unknown_rejection("invalid", message, error),
         Code::AlreadyExists | Code::FailedPrecondition | Code::Ok => {
@@ -128,7 +136,7 @@ fn to_http_status(code: Code) -> Option<u16> {
 
 /// A rejection that no model lists.
 fn unknown_rejection(reason: &'static str, message: String, error: &str) -> DeliveryVerdict {
-    DeliveryVerdict::Refused(Rejection {
+    DeliveryVerdict::Rejected(Rejection {
         reason,
         message,
         full_message: error.to_owned(),
@@ -171,19 +179,25 @@ fn http_failure(
     error: &str,
     meaning: Option<ErrorMeaning>,
 ) -> DeliveryVerdict {
-    let message = match sanitize_message(error).as_str() {
+    let is_page = is_page(headers, body);
+    let shown: &str = if is_page {
+        &html::page_text(body)
+    } else {
+        error
+    };
+    let message = match sanitize_message(shown).as_str() {
         "" => format!("HTTP status {status}"),
         error_text => format!("HTTP status {status}: {error_text}"),
     };
     let after = retry_after(headers, SystemTime::now());
     // A proxy's error page is not a response of the backend, whatever it contains.
-    if let Some(meaning) = meaning.filter(|_| !is_page(headers, body)) {
+    if let Some(meaning) = meaning.filter(|_| !is_page) {
         return meaning.to_verdict(after, message, error);
     }
 
     let error_text = sanitize_message(&without_label_values(error));
     match status.as_u16() {
-        _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::Pause { message },
+        _ if error_text.contains(NO_TENANT_WORDS) => DeliveryVerdict::denied(message),
         loki::BLOCKED => ErrorMeaning::Blocked.to_verdict(after, message, error),
         413 => DeliveryVerdict::TooLarge { message },
         400 if is_size(&error_text) => DeliveryVerdict::TooLarge { message },
@@ -191,29 +205,53 @@ fn http_failure(
         500 | 503 if is_internal_size_error(error) => DeliveryVerdict::TooLarge { message },
         408 | 425 | 429 => DeliveryVerdict::retry(RetryCause::Busy, after, message),
         503 => DeliveryVerdict::retry(RetryCause::Unavailable, after, message),
-        502 | 504 | CANCELED => DeliveryVerdict::Unanswered { after, message },
-        500 | 506..=599 => DeliveryVerdict::Failed { after, message },
+        502 | 504 | CANCELED => DeliveryVerdict::retry(RetryCause::Unanswered, after, message),
+        500 | 506..=599 => DeliveryVerdict::retry(RetryCause::Failed, after, message),
+        403 | 406 => DeliveryVerdict::retry(RetryCause::Forbidden, None, message),
         // Following a redirect would send data and credentials to an address that is not
         // configured.
-        300..=399 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
-            DeliveryVerdict::Pause { message }
-        }
-        _ if is_proxy_error(headers, body) => DeliveryVerdict::Pause { message },
+        300..=399
+        | 401
+        | 402
+        | 404
+        | 405
+        | 407
+        | 410
+        | 411
+        | 414
+        | 415
+        | 421
+        | 426
+        | 431
+        | 501
+        | 505 => DeliveryVerdict::denied(message),
+        _ if body.starts_with(NO_TLS_WORDS) => DeliveryVerdict::denied(message),
+        // A proxy that requires TLS or a client certificate, or a firewall that has read the data.
+        _ if is_page => DeliveryVerdict::retry(RetryCause::Forbidden, None, message),
         400 => unknown_rejection("invalid", message, error),
         _ => unknown_rejection("refused", message, error),
     }
 }
 
-/// Whether an error comes from a server or proxy that has not read the data, because it requires
-/// TLS, a client certificate or another host name.
-fn is_proxy_error(headers: &HeaderMap, body: &[u8]) -> bool {
-    is_page(headers, body) || body.starts_with(NO_TLS_WORDS)
+/// Adapts a verdict to a protocol whose senders retry every 5xx, so that such a response never makes
+/// a dead letter unless a model knows the error.
+pub fn retry_server_errors(status: StatusCode, mut verdict: DeliveryVerdict) -> DeliveryVerdict {
+    if status.is_server_error()
+        && let DeliveryVerdict::Retry { cause, .. } = &mut verdict
+    {
+        *cause = match *cause {
+            RetryCause::Failed => RetryCause::Unanswered,
+            RetryCause::Denied | RetryCause::Forbidden => RetryCause::Unavailable,
+            other => other,
+        };
+    }
+    verdict
 }
 
 fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVerdict {
     if is_page(headers, body) {
         let message = "the endpoint responded with a web page; it is not an OTLP server".to_owned();
-        return DeliveryVerdict::Pause { message };
+        return DeliveryVerdict::denied(message);
     }
     // Only a list of errors is this long. It is truncated, so any item may be among them.
     if body.len() >= RESPONSE_BYTES_MAX
@@ -223,10 +261,12 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
         )
     {
         let message = "the backend's report of rejected items is too large to read".to_owned();
-        return DeliveryVerdict::Partial {
-            rejected: u64::MAX,
+        return DeliveryVerdict::Rejected(Rejection {
+            reason: "partial_success",
             message,
-        };
+            valid_items: ValidItemsOutcome::Stored,
+            ..Rejection::default()
+        });
     }
 
     let partial = match content_type(headers) {
@@ -240,18 +280,10 @@ fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVer
     classify_success(signal, partial.unwrap_or_default())
 }
 
-/// Whether a response is a web page, such as a login page that returns 200 for every request. The
-/// content type alone is no evidence, because web frameworks set it by default.
-fn is_page(headers: &HeaderMap, body: &[u8]) -> bool {
-    let start = &body[..body.len().min(PAGE_BYTES)].to_ascii_lowercase();
-    let has = |tag: &[u8]| start.windows(tag.len()).any(|found| found == tag);
-    content_type(headers).starts_with("text/html") && (has(b"<html") || has(b"<!doctype"))
-}
-
 fn classify_success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict {
     let message = sanitize_message(&partial.message);
     match u64::try_from(partial.rejected) {
-        Ok(rejected) if rejected > 0 => DeliveryVerdict::Partial { rejected, message },
+        Ok(rejected) if rejected > 0 => DeliveryVerdict::partial_success(rejected, message),
         _ if message.is_empty() => DeliveryVerdict::Delivered,
         // Mimir does not count the points of every error, but it has rejected at least one.
         _ if matches!(
@@ -259,10 +291,7 @@ fn classify_success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict 
             Some((_, ErrorMeaning::Rejected(..)))
         ) =>
         {
-            DeliveryVerdict::Partial {
-                rejected: 1,
-                message,
-            }
+            DeliveryVerdict::partial_success(1, message)
         }
         _ => {
             tracing::warn!("backend accepted all data with a warning: {message}");
@@ -328,22 +357,25 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 mod tests {
     use bytes::Bytes;
 
-    use super::{rejections::ValidItemsOutcome, *};
+    use super::*;
     use crate::delivery::dead_letter::WORDS_BYTES_MAX;
 
-    fn verdict_name(verdict: &DeliveryVerdict) -> &'static str {
+    pub(super) fn verdict_name(verdict: &DeliveryVerdict) -> &'static str {
         match verdict {
             DeliveryVerdict::Delivered => "delivered",
-            DeliveryVerdict::Partial { .. } => "partial",
-            DeliveryVerdict::Dropped { reason, .. } => reason,
-            DeliveryVerdict::Retry { .. } => "retry",
-            DeliveryVerdict::Throttled { .. } => "throttled",
-            DeliveryVerdict::Unanswered { .. } => "unanswered",
-            DeliveryVerdict::Failed { .. } => "failed",
+            DeliveryVerdict::Retry { cause, .. } => match cause {
+                RetryCause::Unreachable | RetryCause::Busy | RetryCause::Unavailable => "retry",
+                RetryCause::Unready => "unready",
+                RetryCause::Throttled => "throttled",
+                RetryCause::Limited(_) => "limited",
+                RetryCause::Unanswered => "unanswered",
+                RetryCause::Failed => "failed",
+                RetryCause::Denied => "denied",
+                RetryCause::Forbidden => "forbidden",
+            },
             DeliveryVerdict::TooLarge { .. } => "too large",
-            DeliveryVerdict::Refused(Rejection { reason, .. }) => reason,
-            DeliveryVerdict::Pause { .. } => "pause",
-            DeliveryVerdict::Unready { .. } => "unready",
+            DeliveryVerdict::Dropped { reason, .. }
+            | DeliveryVerdict::Rejected(Rejection { reason, .. }) => reason,
             DeliveryVerdict::Itemized(_) => "itemized",
         }
     }
@@ -355,9 +387,9 @@ mod tests {
             (Code::Unknown, "", "failed"),
             (Code::InvalidArgument, "", "invalid"),
             (Code::DeadlineExceeded, "", "unanswered"),
-            (Code::NotFound, "", "pause"),
+            (Code::NotFound, "", "denied"),
             (Code::AlreadyExists, "", "refused"),
-            (Code::PermissionDenied, "", "pause"),
+            (Code::PermissionDenied, "", "forbidden"),
             (
                 Code::ResourceExhausted,
                 "ingestion rate limit exceeded",
@@ -366,11 +398,11 @@ mod tests {
             (Code::FailedPrecondition, "TRACE_TOO_LARGE", "refused"),
             (Code::Aborted, "", "unanswered"),
             (Code::OutOfRange, "", "retry"),
-            (Code::Unimplemented, "unknown service", "pause"),
+            (Code::Unimplemented, "unknown service", "denied"),
             (Code::Internal, "", "failed"),
             (Code::Unavailable, "", "retry"),
             (Code::DataLoss, "", "unanswered"),
-            (Code::Unauthenticated, "", "pause"),
+            (Code::Unauthenticated, "", "denied"),
             // Go, C++, Java, .NET, Rust.
             (
                 Code::ResourceExhausted,
@@ -461,7 +493,7 @@ mod tests {
                 "invalid",
             ),
             // A multi-tenant Tempo without the X-Scope-OrgID header.
-            (Code::Unavailable, "no org id", None, 503, "pause"),
+            (Code::Unavailable, "no org id", None, 503, "denied"),
         ] {
             let mut rpc_status = status::Status::new(code as i32, text);
             if let Some(delay) = delay {
@@ -476,10 +508,8 @@ mod tests {
                 assert_eq!(after, delay, "{text}");
             }
 
-            // Tempo's HTTP server maps this code to 500.
-            let over_http = if text == LARGE { "failed" } else { verdict };
             let actual = classify_response(http_status, "application/x-protobuf", details);
-            assert_eq!(verdict_name(&actual), over_http, "{text}");
+            assert_eq!(verdict_name(&actual), verdict, "{text}");
         }
     }
 
@@ -515,20 +545,12 @@ mod tests {
     }
 
     #[test]
-    fn request_above_loki_rate_limit_is_split() {
-        for (lines, bytes, expected) in [
-            (201, 380_007, "too large"),
-            (1, 380_007, "retry"),
-            (9, 9, "retry"),
-        ] {
-            let message = format!(
-                "ingestion rate limit exceeded for user a (limit: 104857 bytes/sec) while attempting to ingest \
-                 '{lines}' lines totaling '{bytes}' bytes, reduce log volume or contact your Loki administrator"
-            );
-            let status = StatusCode::TOO_MANY_REQUESTS;
-            let verdict = http(Signal::Logs, status, &HeaderMap::new(), message.as_bytes());
-            assert_eq!(verdict_name(&verdict), expected, "{message}");
-        }
+    fn proxy_page_is_shown_as_its_title() {
+        let page = "<html><head><title>502 Bad Gateway</title></head><body>nginx</body></html>";
+        assert_eq!(
+            classify_response(502, "text/html", page).message(),
+            "HTTP status 502 Bad Gateway: 502 Bad Gateway"
+        );
     }
 
     /// Loki reports this with a 2xx status by default.
@@ -538,7 +560,7 @@ mod tests {
             "ingestion blocked for user 'a' until '2030-01-01T00:00:00Z' with status code";
         const SOME: &str = "ingestion blocked for user 'a' (policy: 'b') until '2030-01-01T00:00:00Z' with \
                             status code";
-        for status in [260, 400, 403, 429] {
+        for status in [260, 400, 403] {
             let status = StatusCode::from_u16(status).unwrap();
             let judge =
                 |message: &str| http(Signal::Logs, status, &HeaderMap::new(), message.as_bytes());
@@ -546,7 +568,7 @@ mod tests {
                 panic!("{status}");
             };
             assert_eq!((items, reason), (u64::MAX, "blocked_ingestion"));
-            let DeliveryVerdict::Refused(refused) = judge(SOME) else {
+            let DeliveryVerdict::Rejected(refused) = judge(SOME) else {
                 panic!("{status}");
             };
             assert_eq!(
@@ -562,30 +584,31 @@ mod tests {
             (200, "delivered"),
             (202, "delivered"),
             (204, "delivered"),
-            (301, "pause"),
-            (304, "pause"),
-            (307, "pause"),
+            (301, "denied"),
+            (304, "denied"),
+            (307, "denied"),
             (400, "invalid"),
-            (401, "pause"),
-            (402, "pause"),
-            (403, "pause"),
-            (404, "pause"),
-            (405, "pause"),
-            (407, "pause"),
+            (401, "denied"),
+            (402, "denied"),
+            (403, "forbidden"),
+            (404, "denied"),
+            (405, "denied"),
+            (406, "forbidden"),
+            (407, "denied"),
             (408, "retry"),
             (409, "refused"),
-            (410, "pause"),
+            (410, "denied"),
             (413, "too large"),
-            (415, "pause"),
+            (415, "denied"),
             (418, "refused"),
-            (421, "pause"),
+            (421, "denied"),
             (422, "refused"),
             (425, "retry"),
             (429, "retry"),
-            (431, "pause"),
-            (501, "pause"),
+            (431, "denied"),
+            (501, "denied"),
             (503, "retry"),
-            (505, "pause"),
+            (505, "denied"),
         ];
         table.extend([499, 502, 504].map(|status| (status, "unanswered")));
         table.extend([500, 506, 507, 520, 524, 599].map(|status| (status, "failed")));
@@ -607,7 +630,7 @@ mod tests {
         assert_eq!(verdict_name(&actual), "too large");
 
         for (body, verdict) in [
-            ("<!DOCTYPE html><html>", "pause"),
+            ("<!DOCTYPE html><html>", "denied"),
             ("", "delivered"),
             ("ok", "delivered"),
         ] {
@@ -617,14 +640,14 @@ mod tests {
     }
 
     #[test]
-    fn proxy_errors_pause_instead_of_rejecting_data() {
+    fn proxy_errors_are_not_rejections() {
         const PAGE: &str =
             "<html>\r\n<head><title>400 The plain HTTP request was sent to HTTPS port</title>";
         const GO: &str = "Client sent an HTTP request to an HTTPS server.\n";
         for (status, content_type, body, verdict) in [
-            (400, "text/html", PAGE, "pause"),
-            (422, "text/html; charset=utf-8", PAGE, "pause"),
-            (400, "text/plain", GO, "pause"),
+            (400, "text/html", PAGE, "forbidden"),
+            (422, "text/html; charset=utf-8", PAGE, "forbidden"),
+            (400, "text/plain", GO, "denied"),
             (400, "text/plain", "<html> is an invalid label", "invalid"),
             (413, "text/html", PAGE, "too large"),
             (429, "text/html", PAGE, "retry"),
@@ -644,7 +667,7 @@ mod tests {
         let body = response.encode().slice(..RESPONSE_BYTES_MAX);
         assert_eq!(
             verdict_name(&classify_response(200, "application/x-protobuf", body)),
-            "partial"
+            "partial_success"
         );
     }
 
@@ -659,13 +682,7 @@ mod tests {
         };
 
         for (body, verdict) in [
-            (
-                encode(3, "no"),
-                DeliveryVerdict::Partial {
-                    rejected: 3,
-                    message: "no".into(),
-                },
-            ),
+            (encode(3, "no"), DeliveryVerdict::partial_success(3, "no")),
             (encode(0, "deprecated"), DeliveryVerdict::Delivered),
             (encode(-1, ""), DeliveryVerdict::Delivered),
             (Bytes::new(), DeliveryVerdict::Delivered),
@@ -679,16 +696,13 @@ mod tests {
         }
 
         let json = r#"{"partialSuccess":{"rejectedSpans":"2","errorMessage":"no"}}"#;
-        let verdict = DeliveryVerdict::Partial {
-            rejected: 2,
-            message: "no".into(),
-        };
+        let verdict = DeliveryVerdict::partial_success(2, "no");
         assert_eq!(classify_response(200, "application/json", json), verdict);
     }
 
     #[test]
     fn error_messages_are_truncated_and_escaped() {
-        let DeliveryVerdict::Refused(Rejection { message, .. }) = classify_response(
+        let DeliveryVerdict::Rejected(Rejection { message, .. }) = classify_response(
             400,
             "text/plain",
             format!("a\nb\x1b[31m{}", "x".repeat(9999)),
@@ -702,13 +716,13 @@ mod tests {
         assert!(message.len() < WORDS_BYTES_MAX + 50 && !message.contains('\x1b'));
         let status = status::Status::new(3, "bad span").encode();
         // Loki's content type.
-        let DeliveryVerdict::Refused(Rejection { message, .. }) =
+        let DeliveryVerdict::Rejected(Rejection { message, .. }) =
             classify_response(400, "application/octet-stream", &status)
         else {
             panic!()
         };
         assert_eq!(message, "HTTP status 400 Bad Request: bad span");
-        let DeliveryVerdict::Refused(Rejection { message, .. }) =
+        let DeliveryVerdict::Rejected(Rejection { message, .. }) =
             classify_response(400, "application/x-protobuf", status)
         else {
             panic!()
@@ -742,7 +756,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_label_value_does_not_pause_drop_or_split() {
+    fn quoted_label_value_does_not_deny_drop_or_split() {
         for value in [
             NO_TENANT_WORDS,
             "ingestion blocked for user",
@@ -756,7 +770,7 @@ mod tests {
                 body.as_bytes(),
             );
             assert!(
-                matches!(verdict, DeliveryVerdict::Refused(_)),
+                matches!(verdict, DeliveryVerdict::Rejected(_)),
                 "{verdict:?}"
             );
         }

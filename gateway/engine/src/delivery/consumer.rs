@@ -6,28 +6,30 @@
 //! flooded. If the failures continue, [probes](probe) check whether the data is the cause.
 //!
 //! Data that keeps failing is [parked](super::parking). Requests with rejected items are
-//! [bisected](super::bisect) in parallel with the rest.
+//! [halved](super::bisect). `docs/contributing/delivery.md` has the rules.
 
 pub(super) mod concurrency;
+mod dead_letters;
 mod decision;
 mod dispatcher;
-mod expiry;
+mod halving;
 pub(super) mod health;
 mod isolation;
 mod itemized;
 pub(super) mod link;
 mod log_times;
 pub(super) mod merged_request;
-pub(super) mod order;
+mod order;
 mod park;
 mod probe;
+mod rejection;
 mod request_builder;
 pub(super) mod request_limits;
 pub(super) mod request_sender;
 mod response;
 pub(super) mod retry;
 mod sizing;
-pub(super) mod task;
+mod task;
 mod time_order;
 
 use std::{
@@ -41,14 +43,15 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     dispatcher::{DispatchEnd, RequestDispatcher},
-    probe::BackendProber,
+    probe::{BackendProber, ProbeTiming},
     request_builder::{ReadError, read_pending},
     request_sender::RequestSender,
-    retry::{RetryState, RetryableFailure},
+    retry::{FailureScope, RetryState, RetryableFailure},
 };
 use super::{
     order::RecordOrder,
     pair::QueueSlot,
+    parking::patience,
     pauses::BlockedQueues,
     settings::{QueueSettings, RetryPolicy},
 };
@@ -96,7 +99,7 @@ impl QueueConsumer {
             biased;
             () = self.deliver(&stop).boxed() => {}
             // One client's failing data does not make the destination unhealthy.
-            () = self.report_stalls(&stall_key), if self.sender.level == 0 => {}
+            () = self.report_stalls(&stall_key), if !self.slot.location.is_parked() => {}
         }
         self.pauses.end(&self.ctx, &stall_key);
         self.ctx
@@ -153,12 +156,11 @@ impl QueueConsumer {
     }
 
     /// Whether a new consumer could take over without loss: the queue is empty, and this one has
-    /// recorded no rejected series and no slow link.
+    /// used no halvings and recorded no slow link.
     pub(super) fn is_replaceable(&self) -> bool {
         self.queue.pending_records() == 0
-            && self.sender.suspects().is_empty()
+            && self.sender.halving_budget.is_full()
             && self.sender.link.split_bytes().is_none()
-            && !self.sender.limits.sends_single_items()
     }
 
     /// Whether another queue has older data that must be delivered first.
@@ -194,16 +196,11 @@ impl QueueConsumer {
         state.failed(failure);
         let services = self.ctx.services();
         let (failures, failing_for) = state.failing();
-        let mut backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
-        let is_parked = self.sender.level > 0;
+        let backoff = failure.backoff(&self.retry, failures, services.shutdown().is_draining());
+        let backoff = backoff.min(self.backoff_max(failure, state));
+        let is_parked = self.slot.location.is_parked();
 
-        self.slot
-            .pair
-            .parked
-            .record_failure(self.slot.location.level());
-        if is_parked && failure.requested_delay().is_none() {
-            backoff = backoff.min(PARKED_BACKOFF_MAX);
-        }
+        self.slot.pair.parked.record_failure(self.slot.location);
         if let Some(order) = &self.order {
             order.record_failure(failures);
         }
@@ -227,19 +224,34 @@ impl QueueConsumer {
             message: message.clone(),
             since: SystemTime::now().checked_sub(failing_for),
             again: SystemTime::now() + backoff,
+            origin: failure.origin.clone(),
         };
         services
             .ledger()
             .record_failure(self.queue.name(), reported);
 
-        match &failure.fault {
+        match failure.health_message() {
             Some(_) if is_parked => {}
-            Some(fault) => self
-                .pauses
-                .begin(&self.ctx, self.queue.name(), fault.clone()),
+            Some(message) => self.pauses.begin(&self.ctx, self.queue.name(), message),
             None => self.drop_expired(state).await,
         }
         backoff
+    }
+
+    /// The limit on the configured backoff while other data waits for the outcome of the retries.
+    fn backoff_max(&self, failure: &RetryableFailure, state: &RetryState) -> Duration {
+        let QueueSlot { pair, location } = &self.slot;
+        let is_counting = |patience: &Duration| {
+            location.is_parked() && pair.parked.is_patience_running(*location)
+                || self.sender.payload_format.has_series()
+                    && !patience::is_used_up(*patience, state.failing())
+        };
+        match failure.cause.patience().filter(is_counting) {
+            _ if failure.requested_delay().is_some() => Duration::MAX,
+            Some(patience) => patience::backoff_max(patience),
+            None if location.is_parked() => PARKED_BACKOFF_MAX,
+            None => Duration::MAX,
+        }
     }
 
     /// Waits for the backoff, with at most one round of probes. A successful probe or a drain
@@ -256,19 +268,20 @@ impl QueueConsumer {
         let records = self.queue.pending_records();
         let shutdown = self.ctx.services().shutdown();
         let was_draining = shutdown.is_draining();
-        if failure.may_depend_on_data {
+        if failure.scope != FailureScope::Backend {
             self.sender.health.assume_outage();
+            if !self.slot.location.is_parked() {
+                self.slot.pair.parked.record_outage();
+            }
         }
 
-        let probes = failure.may_depend_on_data
-            && state.has_saved()
-            && BackendProber::is_warranted(failure, state);
-        let may_send_early = failure.requested_delay().is_none();
-        let probes_first = probes && (!may_send_early || prober.goes_first(state));
-        if probes && !probes_first && self.try_probe(prober, state, true).await {
+        let timing = BackendProber::is_warranted(failure, state).then(|| prober.timing(failure));
+        if timing == Some(ProbeTiming::AfterFailure) && self.try_probe(prober, state, failure).await
+        {
             return;
         }
 
+        let may_end_early = timing.is_some() && is_idle && failure.requested_delay().is_none();
         let new_data = async {
             while self.queue.pending_records() <= records {
                 sleep(POLL_INTERVAL).await;
@@ -278,10 +291,10 @@ impl QueueConsumer {
             biased;
             () = sleep_until(deadline) => {}
             () = shutdown.draining(), if !was_draining => {}
-            () = new_data, if probes && is_idle && may_send_early => prober.make_due(),
+            () = new_data, if may_end_early => prober.make_due(),
         }
-        if probes_first {
-            self.try_probe(prober, state, false).await;
+        if timing == Some(ProbeTiming::BeforeRetry) {
+            self.try_probe(prober, state, failure).await;
         }
     }
 
@@ -290,12 +303,12 @@ impl QueueConsumer {
         &self,
         prober: &mut BackendProber,
         state: &mut RetryState,
-        follows_failure: bool,
+        failure: &RetryableFailure,
     ) -> bool {
         if !prober.is_due(state) || self.is_paused(&self.ctx.services().ledger().paused_queues()) {
             return false;
         }
-        let is_accepted = self.probe(prober, state, follows_failure).boxed().await;
+        let is_accepted = self.probe(prober, state, failure).boxed().await;
         if is_accepted {
             self.report_success(state);
         }
@@ -306,7 +319,7 @@ impl QueueConsumer {
     fn report_success(&self, state: &mut RetryState) {
         if let Some(outage) = state.succeeded() {
             tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
-            self.slot.pair.parked.record_recovery(self.sender.level);
+            self.slot.pair.parked.record_recovery(self.slot.location);
             self.ctx
                 .services()
                 .ledger()
@@ -339,7 +352,7 @@ impl QueueConsumer {
             let items = progress.pending_items();
             tracing::error!(%component, items, reason, "data dropped");
             progress.drop_pending(reason);
-            self.complete(&request, &mut progress).await;
+            self.write_dead_letters(&request, &mut progress).await;
             self.acknowledge(&request, &progress);
         }
     }

@@ -25,8 +25,11 @@ pub struct DeadLetter {
     pub origin: u64,
     /// The number of its first item in that record.
     pub first: u64,
-    /// The number of log records, data points or spans.
+    /// The number of log records, data points or spans that the ledger counts as dead-lettered. For a
+    /// partly stored request, that is the backend's count, or all items if it gave none.
     pub items: u64,
+    /// Set if `frame` is a whole request of this many items, of which the backend stored a part.
+    pub request_items: Option<u64>,
     /// The reason in the ledger, such as `invalid` or `too_large`.
     pub reason: String,
     /// The backend's error message, on one line.
@@ -35,7 +38,7 @@ pub struct DeadLetter {
     pub refused_at: SystemTime,
     /// When it was accepted from its client.
     pub accepted_at: SystemTime,
-    /// The rejected items as a request body.
+    /// A request body with the rejected items.
     pub frame: OtlpFrame,
     /// The client headers that the destination forwards.
     pub metadata: RequestMetadata,
@@ -60,6 +63,7 @@ impl DeadLetter {
             origin: entry.position.sequence(),
             first: 0,
             items: entry.record.items,
+            request_items: None,
             reason: reason.to_owned(),
             message: message.to_owned(),
             refused_at: SystemTime::now(),
@@ -73,6 +77,11 @@ impl DeadLetter {
     /// The ID. Letters from before and after a crash can share one.
     pub fn id(&self) -> String {
         format!("{}-{}", self.origin, self.first)
+    }
+
+    /// The number of items in `frame`.
+    pub fn body_items(&self) -> u64 {
+        self.request_items.unwrap_or(self.items)
     }
 
     /// Equal only for copies of one letter. A request that is resent after a crash can lose other
@@ -107,6 +116,8 @@ impl DeadLetter {
             "signal": self.key.signal.as_str(),
             "tenant": self.key.tenant.as_str(),
             "items": self.items,
+            "partlyStored": self.request_items.is_some(),
+            "requestItems": self.body_items(),
             "bytes": self.frame.bytes.len(),
             "reason": self.reason,
             "message": self.message,
@@ -132,15 +143,17 @@ impl DeadLetter {
             reason: self.reason.clone(),
             message: sanitize_message(&self.message),
             refused_at_milliseconds: to_unix_milliseconds(self.refused_at),
+            request_items: self.request_items,
         });
-        self.record(&attributes, self.accepted_at)
+        self.record(&attributes, self.items, self.accepted_at)
     }
 
     /// The record with which the letter is replayed. It is timestamped now, so that a queue's age
     /// limit does not drop it.
     pub(super) fn revive(&self) -> wal::Record {
-        let attributes = RecordAttributes::new(&self.frame, &self.metadata, self.merging);
-        self.record(&attributes, SystemTime::now())
+        let mut attributes = RecordAttributes::new(&self.frame, &self.metadata, self.merging);
+        attributes.stored_before = self.body_items().saturating_sub(self.items);
+        self.record(&attributes, self.body_items(), SystemTime::now())
     }
 
     /// Decodes a WAL record.
@@ -161,6 +174,7 @@ impl DeadLetter {
             origin: letter.origin,
             first: letter.first,
             items: record.items,
+            request_items: letter.request_items,
             reason: letter.reason,
             message: letter.message,
             refused_at: UNIX_EPOCH + Duration::from_millis(letter.refused_at_milliseconds),
@@ -171,11 +185,16 @@ impl DeadLetter {
         })
     }
 
-    fn record(&self, attributes: &RecordAttributes, accepted_at: SystemTime) -> wal::Record {
+    fn record(
+        &self,
+        attributes: &RecordAttributes,
+        items: u64,
+        accepted_at: SystemTime,
+    ) -> wal::Record {
         wal::Record {
             payload: self.frame.bytes.clone(),
             attributes: prost::Message::encode_to_vec(attributes).into(),
-            items: self.items,
+            items,
             accepted_at,
         }
     }
@@ -220,6 +239,7 @@ mod tests {
             origin: 7,
             first: 2,
             items: 3,
+            request_items: None,
             reason: "invalid".to_owned(),
             message: "trace id is too short".to_owned(),
             refused_at: UNIX_EPOCH + Duration::from_millis(1_790_000_000_123),
@@ -257,6 +277,33 @@ mod tests {
             DeadLetter::decode(&revived).is_err(),
             "a replayed record is not a dead letter"
         );
+    }
+
+    #[test]
+    fn partly_stored_letter_counts_its_rejected_items_and_replays_all() {
+        for (request_items, replayed, stored_before) in
+            [(None, 3, 0), (Some(3), 3, 0), (Some(10), 10, 7)]
+        {
+            let letter = DeadLetter {
+                request_items,
+                ..sample_letter()
+            };
+            let encoded = letter.encode();
+            assert_eq!(encoded.items, 3);
+            assert_eq!(DeadLetter::decode(&encoded).unwrap(), letter);
+
+            let json = letter.to_json("x", false);
+            assert_eq!(json["items"], 3);
+            assert_eq!(json["partlyStored"], request_items.is_some());
+            assert_eq!(json["requestItems"].as_u64(), Some(replayed));
+
+            let revived = letter.revive();
+            assert_eq!(revived.items, replayed);
+            assert_eq!(
+                record::attributes(&revived).unwrap().stored_before,
+                stored_before
+            );
+        }
     }
 
     #[test]

@@ -97,7 +97,7 @@ impl RecordOrder {
             QueueScopes::from_name(&key.queue_name(&alias, QueueLocation::First))
         });
 
-        (!slot.location.is_failing()).then(|| Self {
+        (!slot.location.is_parked()).then(|| Self {
             cluster: cluster.clone(),
             scopes,
             aliases: aliases.collect(),
@@ -278,7 +278,7 @@ impl RecordOrder {
         let mut heads = Vec::new();
         for (location, head) in scanned {
             let is_other_source = location.is_inherited() || self.location.is_inherited();
-            if is_other_source && *location != self.location && !location.is_failing() {
+            if is_other_source && *location != self.location && !location.is_parked() {
                 // Two queues that alternate record by record cannot wait for each scan.
                 let oldest = pending.iter().find(|(other, _)| other == location);
                 let oldest = oldest.map_or(0, |(_, oldest)| unix_milliseconds(*oldest));

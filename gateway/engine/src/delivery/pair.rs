@@ -14,7 +14,10 @@
 //! [parked queues](super::parking).
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -22,7 +25,7 @@ use parking_lot::Mutex;
 
 use super::{
     order::PairOrder,
-    parking::{FIRST_LEVEL, ParkedQueues},
+    parking::{FIRST_PARKED, ParkedQueues},
     payload_format::{OvertakePolicy, PayloadFormat},
     sender::OpenedQueues,
     settings::{CatchUp, QueueSettings},
@@ -69,6 +72,8 @@ pub(super) struct QueuePair {
     pub(super) charge: QueueCharge,
     state: Mutex<PairState>,
     pub(super) parked: ParkedQueues,
+    /// Whether all parked queues in the WAL are in `parked`.
+    has_listed_parked: AtomicBool,
     pub(super) order: PairOrder,
     /// Notified when the second queue is opened.
     opened: Arc<OpenedQueues>,
@@ -87,6 +92,7 @@ struct PairState {
 }
 
 /// The queue of a pair that one consumer reads.
+#[derive(Clone)]
 pub(super) struct QueueSlot {
     pub(super) pair: Arc<QueuePair>,
     pub(super) location: QueueLocation,
@@ -180,6 +186,7 @@ impl QueuePair {
                 current,
             }),
             parked: ParkedQueues::new(payload_format),
+            has_listed_parked: AtomicBool::new(false),
             order: PairOrder::default(),
             opened,
             predecessors: Mutex::default(),
@@ -215,59 +222,84 @@ impl QueuePair {
         Ok(())
     }
 
-    /// Opens the parked queue of a level. Blocks if it must be created.
-    pub(super) fn open_parked(&self, wal: &wal::Wal, level: u64) -> Result<wal::Queue, wal::Error> {
-        if let Some(queue) = self.parked.queue(level) {
+    /// Opens a parked or waiting queue. Blocks if it must be created.
+    pub(super) fn open_parked(
+        &self,
+        wal: &wal::Wal,
+        location: QueueLocation,
+    ) -> Result<wal::Queue, wal::Error> {
+        if let Some(queue) = self.parked.queue(location) {
             return Ok(queue);
         }
-        if level != FIRST_LEVEL {
-            self.open_parked(wal, FIRST_LEVEL)?;
+        if location != FIRST_PARKED {
+            self.open_parked(wal, FIRST_PARKED)?;
         }
 
-        // A limit that refuses would let parked data block the queue that it has to leave.
-        let limits = match self.limits().policy {
-            wal::Policy::DropOldest => self.limits(),
-            wal::Policy::Refuse => wal::QueueLimits::default(),
+        let limits = if self.evicts() {
+            self.limits()
+        } else {
+            wal::QueueLimits::default()
         };
-        let location = QueueLocation::Parked(level);
         let queue = open_queue(wal, &self.component, &self.key, location, limits)?;
 
-        if self.parked.insert(level, queue.clone()) {
+        if self.parked.insert(location, queue.clone()) {
             self.opened.push((self.component.clone(), self.key.clone()));
         }
         Ok(queue)
     }
 
-    /// Whether the WAL has parked queues of this pair, which another instance may have created.
-    pub(super) fn has_parked_queues(&self, wal: &wal::Wal) -> bool {
-        let name = self
-            .key
-            .queue_name(&self.component, QueueLocation::Parked(FIRST_LEVEL));
+    /// The handle through which data is parked. Unless the queue makes space by evicting, no limit
+    /// applies: the data is in the WAL already, and would block the queue that it has to leave.
+    pub(super) fn for_parking(&self, queue: wal::Queue) -> wal::Queue {
+        if self.evicts() {
+            queue.for_transfer()
+        } else {
+            queue.unlimited()
+        }
+    }
+
+    fn evicts(&self) -> bool {
+        self.limits().policy == wal::Policy::DropOldest
+    }
+
+    /// Whether the WAL may have parked data that is not indexed. An earlier instance of the component
+    /// can park data until this one takes over its first queue.
+    pub(super) fn may_have_unindexed(&self, wal: &wal::Wal) -> bool {
+        if self.has_listed_parked.load(Ordering::Relaxed) {
+            return !self.parked.is_empty();
+        }
+        let name = self.key.queue_name(&self.component, FIRST_PARKED);
         wal.find_queue(&name).is_some()
     }
 
-    /// Opens and indexes all parked queues. Blocks.
-    pub(super) fn load_parked(&self, wal: &wal::Wal) -> Result<(), wal::Error> {
-        for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
-            let location = QueueLocation::from_queue_name(&stats.name);
-            if location.is_parked() && stats.name == self.key.queue_name(&self.component, location)
-            {
-                self.open_parked(wal, location.level())?;
+    /// Opens and indexes all parked queues, for the consumer of a queue. Blocks.
+    pub(super) fn load_parked(
+        &self,
+        wal: &wal::Wal,
+        consumer: QueueLocation,
+    ) -> Result<(), wal::Error> {
+        // This reads the statistics of every tenant's queues, so it must not be repeated.
+        if !self.has_listed_parked.load(Ordering::Relaxed) {
+            for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
+                let location = QueueLocation::from_queue_name(&stats.name);
+                if location.is_bypassed()
+                    && stats.name == self.key.queue_name(&self.component, location)
+                {
+                    self.open_parked(wal, location)?;
+                }
             }
+            let is_complete = !consumer.is_bypassed() && !consumer.is_inherited();
+            self.has_listed_parked
+                .fetch_or(is_complete, Ordering::Relaxed);
         }
         self.parked.index()
     }
 
-    /// Closes an inherited or parked queue that was removed from the WAL.
+    /// Closes an inherited, waiting or parked queue that was removed from the WAL.
     pub(super) fn close(&self, location: QueueLocation) {
-        match location {
-            QueueLocation::Parked(level) => self.parked.remove(level),
-            _ => self
-                .state
-                .lock()
-                .inherited
-                .retain(|(known, _)| *known != location),
-        }
+        self.parked.remove(location);
+        let mut state = self.state.lock();
+        state.inherited.retain(|(known, _)| *known != location);
     }
 
     /// The oldest record of each queue that was not filled by the same source as this one.
@@ -303,7 +335,7 @@ impl QueuePair {
     /// Parked data may never be delivered, so a successor waits for it only until it fails again.
     fn has_deliverable_data(&self) -> bool {
         let mut queues = self.queues().into_iter();
-        queues.any(|(location, queue)| !location.is_failing() && queue.pending_records() > 0)
+        queues.any(|(location, queue)| !location.is_parked() && queue.pending_records() > 0)
             || self.parked.has_deliverable()
     }
 
@@ -315,8 +347,7 @@ impl QueuePair {
 
     /// The open queues.
     pub(super) fn queues(&self) -> Vec<(QueueLocation, wal::Queue)> {
-        let parked = self.parked.queues().into_iter();
-        let parked = parked.map(|(level, queue)| (QueueLocation::Parked(level), queue));
+        let parked = self.parked.queues();
         let state = self.state.lock();
         let first = (QueueLocation::First, state.first.clone());
         let second = state.second.as_deref().cloned();
@@ -415,7 +446,9 @@ impl PairState {
         match location {
             QueueLocation::First => Some(&self.first),
             QueueLocation::Second => self.second.as_deref(),
-            QueueLocation::Inherited(_) | QueueLocation::Parked(_) => None,
+            QueueLocation::Inherited(_) | QueueLocation::Waiting(_) | QueueLocation::Parked(_) => {
+                None
+            }
         }
     }
 }

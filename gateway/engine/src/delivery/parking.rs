@@ -9,29 +9,27 @@
 //! Each level is an ordinary queue with its own consumer and backoff. One rule keeps the order: while
 //! a deeper level *holds* an origin (a series, stream or resource), newer items of that origin are
 //! appended to it instead of being sent. Which origins a level holds is derived from its records, so
-//! a crash needs no recovery beyond that of the WAL.
+//! a crash needs no recovery beyond that of the WAL. A record that is marked as passable holds none.
 //!
-//! Series that [wait for another node](super::order) are parked too. Their levels lie side by side
-//! between level 0 and level 1, and each origin is in at most one of them.
+//! Series that [wait for another node](super::order) are held in the same way. Their queues lie side by
+//! side between level 0 and level 1, and each origin is in at most one of them.
+
+pub(super) mod patience;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     time::{Duration, SystemTime},
 };
 
 use parking_lot::Mutex;
-use protos::Signal;
 use tokio::time::Instant;
 
+use self::patience::ParkedPatience;
 use super::{payload_format::PayloadFormat, record};
 use crate::batch::QueueLocation;
 
-/// The first level. Its queue exists whenever a deeper one does, so one lookup finds parked data.
-pub(super) const FIRST_LEVEL: u64 = 1;
-
-/// The first level that holds no log streams. A line that fails on its own goes there, so that the
-/// later lines of its stream can pass it.
-pub(super) const ITEM_LEVEL: u64 = 2;
+/// The first level. Its queue exists whenever a deeper or a waiting one does, so one lookup finds them.
+pub(super) const FIRST_PARKED: QueueLocation = QueueLocation::Parked(1);
 
 /// How far a backlog may get ahead of parked samples that are deliverable. Prometheus and Mimir
 /// reject a sample that is an hour behind the newest of any series.
@@ -43,15 +41,17 @@ const ORIGINS_MAX: usize = 1_000_000;
 /// The bytes that are read at a time to index a level.
 const INDEX_CHUNK_BYTES: usize = 1 << 20;
 
-/// The parked queues of one signal and tenant.
+/// The parked and waiting queues of one signal and tenant.
 #[derive(Debug)]
 pub(super) struct ParkedQueues {
     format: PayloadFormat,
-    levels: Mutex<BTreeMap<u64, ParkedLevel>>,
+    /// By depth.
+    levels: Mutex<Vec<ParkedLevel>>,
 }
 
 #[derive(Debug)]
 struct ParkedLevel {
+    location: QueueLocation,
     queue: wal::Queue,
     /// For each order key, a position after its last record.
     origin_ends: HashMap<u64, wal::Position>,
@@ -61,6 +61,7 @@ struct ParkedLevel {
     not_before: Option<Instant>,
     /// Whether its last attempt failed, and no outage has ended since.
     is_failing: bool,
+    patience: ParkedPatience,
 }
 
 impl ParkedLevel {
@@ -75,16 +76,20 @@ impl ParkedLevel {
             *known_end = end.max(*known_end);
         }
     }
-}
 
-/// Whether a level has older data than a queue, for the origins that both have. An inherited queue
-/// may hold the very data for which a level waits.
-fn is_below(level: u64, queue: QueueLocation) -> bool {
-    let parked = QueueLocation::Parked(level);
-    if parked.is_waiting() {
-        !queue.is_parked() && !queue.is_inherited()
-    } else {
-        parked.depth() > queue.depth()
+    /// Whether it has older data than a queue, for the origins that both have. An inherited queue may
+    /// hold the very data for which series wait.
+    fn is_below(&self, queue: QueueLocation) -> bool {
+        if self.location.is_waiting() {
+            !queue.is_bypassed() && !queue.is_inherited()
+        } else {
+            self.location.depth() > queue.depth()
+        }
+    }
+
+    /// Whether it has data that the backend is not known to fail on.
+    fn is_deliverable(&self) -> bool {
+        !self.is_failing && self.queue.pending_records() > 0
     }
 }
 
@@ -94,78 +99,87 @@ impl ParkedQueues {
         Self { format, levels }
     }
 
-    /// Adds the queue of a level, unless that level is open. Returns whether it did.
-    pub(super) fn insert(&self, level: u64, queue: wal::Queue) -> bool {
+    /// Runs a function on a level, if it is open.
+    fn with_level<T>(
+        &self,
+        location: QueueLocation,
+        function: impl FnOnce(&mut ParkedLevel) -> T,
+    ) -> Option<T> {
         let mut levels = self.levels.lock();
-        let is_new = !levels.contains_key(&level);
-        levels.entry(level).or_insert_with(|| ParkedLevel {
+        let level = levels.iter_mut().find(|level| level.location == location);
+        level.map(function)
+    }
+
+    /// Adds the queue of a level, unless that level is open. Returns whether it did.
+    pub(super) fn insert(&self, location: QueueLocation, queue: wal::Queue) -> bool {
+        let mut levels = self.levels.lock();
+        let Err(index) =
+            levels.binary_search_by_key(&location.depth(), |level| level.location.depth())
+        else {
+            return false;
+        };
+        let level = ParkedLevel {
+            location,
             queue,
             origin_ends: HashMap::new(),
             indexed_end: wal::Position::default(),
             not_before: None,
             is_failing: false,
-        });
-        is_new
+            patience: ParkedPatience::default(),
+        };
+        levels.insert(index, level);
+        true
     }
 
-    pub(super) fn remove(&self, level: u64) {
-        self.levels.lock().remove(&level);
-    }
-
-    pub(super) fn queue(&self, level: u64) -> Option<wal::Queue> {
+    pub(super) fn remove(&self, location: QueueLocation) {
         self.levels
             .lock()
-            .get(&level)
-            .map(|parked| parked.queue.clone())
+            .retain(|level| level.location != location);
     }
 
-    pub(super) fn queues(&self) -> Vec<(u64, wal::Queue)> {
+    pub(super) fn queue(&self, location: QueueLocation) -> Option<wal::Queue> {
+        self.with_level(location, |level| level.queue.clone())
+    }
+
+    pub(super) fn queues(&self) -> Vec<(QueueLocation, wal::Queue)> {
         let levels = self.levels.lock();
-        let queue = |(level, parked): (&u64, &ParkedLevel)| (*level, parked.queue.clone());
+        let queue = |level: &ParkedLevel| (level.location, level.queue.clone());
         levels.iter().map(queue).collect()
     }
 
-    /// Whether newer items must wait behind the items of their origin in this level.
-    fn keeps_order(&self, level: u64) -> bool {
-        match self.format {
-            PayloadFormat::Loki | PayloadFormat::Otlp(Signal::Logs) => level < ITEM_LEVEL,
-            format => format.has_series(),
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        let levels = self.levels.lock();
+        levels
+            .iter()
+            .all(|level| level.queue.pending_records() == 0)
     }
 
-    /// Whether a level below this one may hold any origin. Frees the origins of empty levels.
+    /// Whether a level below this queue may hold any origin. Frees the origins of empty levels.
     pub(super) fn holds_any(&self, below: QueueLocation) -> bool {
         let mut holds_any = false;
-        for (level, parked) in self
-            .levels
-            .lock()
-            .iter_mut()
-            .filter(|(level, _)| is_below(**level, below))
-        {
-            if parked.queue.pending_records() == 0 {
-                parked.origin_ends = HashMap::new();
-            } else {
-                holds_any |= self.keeps_order(*level);
+        let mut levels = self.levels.lock();
+        for level in levels.iter_mut().filter(|level| level.is_below(below)) {
+            if level.queue.pending_records() == 0 {
+                level.origin_ends = HashMap::new();
             }
+            holds_any |= !level.origin_ends.is_empty();
         }
         holds_any
     }
 
-    /// For each of these origins that a level below this one holds, the level with its newest data.
-    pub(super) fn holders(&self, below: QueueLocation, origins: &[u64]) -> HashMap<u64, u64> {
+    /// For each of these origins that a level below this queue holds, the level with its newest data.
+    pub(super) fn holders(
+        &self,
+        below: QueueLocation,
+        origins: &[u64],
+    ) -> HashMap<u64, QueueLocation> {
         let mut holders = HashMap::new();
         let levels = self.levels.lock();
-        let mut deeper: Vec<_> = levels
-            .iter()
-            .filter(|(level, _)| is_below(**level, below))
-            .collect();
-        deeper.sort_by_key(|(level, _)| QueueLocation::Parked(**level).depth());
-
-        for (level, parked) in deeper {
-            let first_pending = parked.queue.first_pending();
+        for level in levels.iter().filter(|level| level.is_below(below)) {
+            let first_pending = level.queue.first_pending();
             for origin in origins {
-                if parked.origin_ends.get(origin) > Some(&first_pending) {
-                    holders.entry(*origin).or_insert(*level);
+                if level.origin_ends.get(origin) > Some(&first_pending) {
+                    holders.entry(*origin).or_insert(level.location);
                 }
             }
         }
@@ -173,74 +187,69 @@ impl ParkedQueues {
     }
 
     /// Whether a level has space to index these origins.
-    pub(super) fn can_hold(&self, level: u64, mut origins: impl Iterator<Item = u64>) -> bool {
-        let mut levels = self.levels.lock();
-        let Some(parked) = levels.get_mut(&level) else {
-            return true;
-        };
-        // A wait ends by itself, and must not stop the series that have not moved.
-        if parked.origin_ends.len() < ORIGINS_MAX
-            || QueueLocation::Parked(level).is_waiting()
-            || origins.all(|origin| parked.origin_ends.contains_key(&origin))
-        {
-            return true;
-        }
+    pub(super) fn can_hold(
+        &self,
+        location: QueueLocation,
+        mut origins: impl Iterator<Item = u64>,
+    ) -> bool {
+        let has_space = self.with_level(location, |level| {
+            // A wait ends by itself, and must not stop the series that have not moved.
+            if level.origin_ends.len() < ORIGINS_MAX
+                || location.is_waiting()
+                || origins.all(|origin| level.origin_ends.contains_key(&origin))
+            {
+                return true;
+            }
 
-        let first_pending = parked.queue.first_pending();
-        parked.origin_ends.retain(|_, end| *end > first_pending);
-        parked.origin_ends.len() < ORIGINS_MAX
+            let first_pending = level.queue.first_pending();
+            level.origin_ends.retain(|_, end| *end > first_pending);
+            level.origin_ends.len() < ORIGINS_MAX
+        });
+        has_space.unwrap_or(true)
     }
 
     /// Whether a level has ordered data that the backend is not known to fail on.
     pub(super) fn has_deliverable(&self) -> bool {
-        self.levels.lock().iter().any(|(level, parked)| {
-            self.keeps_order(*level) && !parked.is_failing && parked.queue.pending_records() > 0
-        })
+        self.format.needs_order() && self.levels.lock().iter().any(ParkedLevel::is_deliverable)
     }
 
     /// Records that items of these origins were committed to a level.
-    pub(super) fn hold(&self, level: u64, origins: impl IntoIterator<Item = u64>) {
-        if self.keeps_order(level)
-            && let Some(parked) = self.levels.lock().get_mut(&level)
-        {
-            parked.add_origins(origins, parked.queue.end());
+    pub(super) fn hold(&self, location: QueueLocation, origins: impl IntoIterator<Item = u64>) {
+        if self.format.needs_order() {
+            self.with_level(location, |level| {
+                level.add_origins(origins, level.queue.end());
+            });
         }
     }
 
     /// Reads the origins of the records that an earlier run has parked. Blocks.
     pub(super) fn index(&self) -> Result<(), wal::Error> {
-        for (level, queue) in self.queues() {
+        for (location, queue) in self.queues() {
             let end = queue.end();
-            let indexed_end = || {
-                self.levels
-                    .lock()
-                    .get(&level)
-                    .map(|parked| parked.indexed_end)
-            };
+            let indexed_end = || self.with_level(location, |level| level.indexed_end);
 
-            while self.keeps_order(level)
+            while self.format.needs_order()
                 && queue.pending_records() > 0
                 && let Some(from) = indexed_end().filter(|from| *from < end)
             {
                 let (records, next) = queue.peek_with_positions(from, INDEX_CHUNK_BYTES)?;
                 for (position, record) in records {
-                    let origins = self.read_origins(&record);
+                    let origins = self.held_origins(&record);
                     let record_end = wal::Position::from_sequence(position.sequence() + 1);
-                    if let Some(parked) = self.levels.lock().get_mut(&level) {
-                        parked.add_origins(origins, record_end);
-                    }
+                    self.with_level(location, |level| level.add_origins(origins, record_end));
                 }
-                if let Some(parked) = self.levels.lock().get_mut(&level) {
-                    parked.indexed_end = parked.indexed_end.max(next.unwrap_or(end));
-                }
+                self.with_level(location, |level| {
+                    level.indexed_end = level.indexed_end.max(next.unwrap_or(end));
+                });
             }
         }
         Ok(())
     }
 
-    /// An unreadable record has no origins; it will not be sent.
-    fn read_origins(&self, record: &wal::Record) -> Vec<u64> {
+    /// An unreadable record holds no origins; it will not be sent.
+    fn held_origins(&self, record: &wal::Record) -> Vec<u64> {
         let stored = record::decode(record).ok();
+        let stored = stored.filter(|stored| !stored.is_passable);
         let body = stored.and_then(|stored| stored.plain().ok());
         let runs = body.map(|body| self.format.runs(&body)).unwrap_or_default();
         runs.iter()
@@ -249,34 +258,65 @@ impl ParkedQueues {
     }
 
     /// Delays the first attempt of an empty level. One with data has a backoff of its own.
-    pub(super) fn delay(&self, level: u64, delay: Duration) {
-        if let Some(parked) = self.levels.lock().get_mut(&level)
-            && parked.queue.pending_records() == 0
-        {
-            parked.not_before = Some(Instant::now() + delay);
-        }
+    pub(super) fn delay(&self, location: QueueLocation, delay: Duration) {
+        self.with_level(location, |level| {
+            if level.queue.pending_records() == 0 {
+                level.not_before = Some(Instant::now() + delay);
+            }
+        });
     }
 
     /// When the consumer of a level may make its next attempt, if it was delayed.
-    pub(super) fn not_before(&self, level: u64) -> Option<Instant> {
-        self.levels.lock().get(&level)?.not_before
+    pub(super) fn not_before(&self, location: QueueLocation) -> Option<Instant> {
+        self.with_level(location, |level| level.not_before)?
     }
 
-    pub(super) fn record_failure(&self, level: u64) {
-        if let Some(parked) = self.levels.lock().get_mut(&level) {
-            parked.is_failing = true;
+    pub(super) fn record_failure(&self, location: QueueLocation) {
+        self.with_level(location, |level| level.is_failing = true);
+    }
+
+    /// Records that a queue delivers again, in which case the deeper ones may do so too.
+    pub(super) fn record_recovery(&self, location: QueueLocation) {
+        for level in self.levels.lock().iter_mut() {
+            level.is_failing &= location.is_parked() && level.location.depth() < location.depth();
         }
     }
 
-    /// Records that a level delivers again, in which case the deeper ones may do so too.
-    pub(super) fn record_recovery(&self, level: u64) {
-        for (_, parked) in self.levels.lock().range_mut(level..) {
-            parked.is_failing = false;
+    /// Records that the backend accepted data, which vouches for the data that is parked now.
+    pub(super) fn record_accepted(&self) {
+        for level in self.levels.lock().iter_mut() {
+            level.patience.vouch(level.queue.pending_records());
         }
     }
 
-    /// Whether sending the backlog of a level's queue could make deliverable samples in a deeper
-    /// level too old for the backend. Current data never waits.
+    /// Records that data which is not parked fails too, so the failures say nothing about the data.
+    pub(super) fn record_outage(&self) {
+        for level in self.levels.lock().iter_mut() {
+            level.patience = ParkedPatience::default();
+        }
+    }
+
+    pub(super) fn restart_patience(&self, location: QueueLocation) {
+        self.with_level(location, |level| level.patience.restart());
+    }
+
+    /// Whether the failures of a level count towards its patience.
+    pub(super) fn is_patience_running(&self, location: QueueLocation) -> bool {
+        self.with_level(location, |level| level.patience.is_running()) == Some(true)
+    }
+
+    /// Records a failure of a level's record, and returns whether it counts as a rejection.
+    pub(super) fn runs_out_of_patience(
+        &self,
+        location: QueueLocation,
+        patience: Duration,
+        record: wal::Position,
+    ) -> bool {
+        self.with_level(location, |level| level.patience.runs_out(patience, record)) == Some(true)
+    }
+
+    /// Whether sending the backlog of a queue could make deliverable samples in a deeper level too old
+    /// for the backend. Current data never waits.
     pub(super) fn is_far_ahead(&self, location: QueueLocation, queue: &wal::Queue) -> bool {
         if !self.format.has_series() {
             return false;
@@ -285,11 +325,8 @@ impl ParkedQueues {
         let levels = self.levels.lock();
         let deliverable = levels
             .iter()
-            .filter(|(level, _)| is_below(**level, location))
-            .filter(|(_, parked)| !parked.is_failing && parked.queue.pending_records() > 0);
-        let oldest_parked = deliverable
-            .filter_map(|(_, parked)| parked.queue.oldest())
-            .min();
+            .filter(|level| level.is_below(location) && level.is_deliverable());
+        let oldest_parked = deliverable.filter_map(|level| level.queue.oldest()).min();
         oldest_parked.is_some_and(|oldest_parked| {
             queue.oldest().is_some_and(|oldest| {
                 oldest_parked + BACKLOG_LEAD_MAX < oldest
@@ -322,17 +359,17 @@ mod tests {
         .unwrap();
 
         let parked = ParkedQueues::new(PayloadFormat::Prometheus);
-        parked.insert(FIRST_LEVEL, queue.clone());
-        parked.hold(FIRST_LEVEL, 1..=ORIGINS_MAX as u64);
-        assert!(parked.can_hold(FIRST_LEVEL, 1..3));
-        assert!(!parked.can_hold(FIRST_LEVEL, 0..3));
+        parked.insert(FIRST_PARKED, queue.clone());
+        parked.hold(FIRST_PARKED, 1..=ORIGINS_MAX as u64);
+        assert!(parked.can_hold(FIRST_PARKED, 1..3));
+        assert!(!parked.can_hold(FIRST_PARKED, 0..3));
 
         let mut reader = queue.reader().unwrap();
         queue.ack(
             reader.next().await.unwrap().position,
             wal::Outcome::Delivered,
         );
-        assert!(parked.can_hold(FIRST_LEVEL, 0..3));
+        assert!(parked.can_hold(FIRST_PARKED, 0..3));
         wal.close();
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use protos::{Signal, SplitGranularity, loki, profiles, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::bisect::item_order::{ItemRun, SplitBoundary};
+use super::bisect::item_order::ItemRun;
 use crate::batch;
 use crate::batch::otlp_series;
 
@@ -110,6 +110,12 @@ impl PayloadFormat {
     /// Whether order matters.
     pub(super) fn is_ordered(self) -> bool {
         self.has_series() || self == Self::Loki
+    }
+
+    /// Whether newer items of an origin must wait while older ones are delayed. OTLP logs are sent
+    /// concurrently, but Loki rejects lines that are an hour behind their stream.
+    pub(super) fn needs_order(self) -> bool {
+        self.is_ordered() || self == Self::Otlp(Signal::Logs)
     }
 
     /// Whether a request may hold several records. Each OTLP profiles request has its own dictionary.
@@ -221,48 +227,28 @@ impl PayloadFormat {
 
     /// The items of a request, as runs of one origin.
     pub(super) fn runs(self, body: &Bytes) -> Vec<ItemRun> {
-        let run = |identity: &[u8], items, boundary| ItemRun {
+        let run = |identity: &[u8], items| ItemRun {
             identity: xxh64(identity, 0),
             items,
-            boundary,
         };
 
         match self {
             Self::Otlp(Signal::Metrics) => otlp_series::points(body)
-                .map(|(identity, _)| ItemRun {
-                    identity,
-                    items: 1,
-                    boundary: SplitBoundary::Origin,
+                .map(|(identity, _)| ItemRun { identity, items: 1 })
+                .collect(),
+            Self::Otlp(_) | Self::OtlpProfiles => protos::resources(body)
+                .map(|resource| {
+                    let entries = resource.scopes().flat_map(|scope| scope.entries());
+                    run(resource.identity(), entries.count() as u64)
                 })
                 .collect(),
-            Self::Otlp(_) | Self::OtlpProfiles => {
-                let mut runs = Vec::new();
-                for resource in protos::resources(body) {
-                    let mut boundary = SplitBoundary::Origin;
-                    for scope in resource.scopes() {
-                        let items = scope.entries().count() as u64;
-                        runs.push(run(resource.identity(), items, boundary));
-                        boundary = SplitBoundary::Part;
-                    }
-                }
-                runs
-            }
             Self::Prometheus => prometheus::series(body)
-                .map(|series| {
-                    run(
-                        series.labels().encoded(),
-                        series.items(),
-                        SplitBoundary::Origin,
-                    )
-                })
+                .map(|series| run(series.labels().encoded(), series.items()))
                 .collect(),
             Self::Loki => loki::streams(body)
-                .map(|stream| {
-                    let items = stream.entries().count() as u64;
-                    run(stream.labels(), items, SplitBoundary::Origin)
-                })
+                .map(|stream| run(stream.labels(), stream.entries().count() as u64))
                 .collect(),
-            Self::Profile => vec![run(b"", 1, SplitBoundary::Origin)],
+            Self::Profile => vec![run(b"", 1)],
         }
     }
 
@@ -406,15 +392,10 @@ mod tests {
     }
 
     #[test]
-    fn each_scope_is_a_run() {
+    fn each_resource_is_a_run() {
         let runs = FORM.runs(&logs_request(&[&[3, 1], &[2]]));
-        let found: Vec<_> = runs.iter().map(|run| (run.items, run.boundary)).collect();
-        let expected = [
-            (3, SplitBoundary::Origin),
-            (1, SplitBoundary::Part),
-            (2, SplitBoundary::Origin),
-        ];
-        assert_eq!(found, expected);
+        let items: Vec<u64> = runs.iter().map(|run| run.items).collect();
+        assert_eq!(items, [4, 2]);
     }
 
     #[test]

@@ -51,6 +51,12 @@ pub(super) struct RecordAttributes {
     /// Whether the data is the gateway's own telemetry.
     #[prost(bool, tag = "6")]
     own: bool,
+    /// Whether the record is parked, and newer items of its origins may pass it.
+    #[prost(bool, tag = "7")]
+    is_passable: bool,
+    /// For a replayed dead letter, the items that the backend stored the first time.
+    #[prost(uint64, tag = "8")]
+    pub(super) stored_before: u64,
     /// The [barrier](super::order) of a handed-off or moved record, in Unix milliseconds.
     #[prost(uint64, tag = "15")]
     barrier: u64,
@@ -78,6 +84,8 @@ pub(super) struct StoredDeadLetter {
     pub(super) message: String,
     #[prost(uint64, tag = "7")]
     pub(super) refused_at_milliseconds: u64,
+    #[prost(uint64, optional, tag = "8")]
+    pub(super) request_items: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -107,6 +115,8 @@ pub(crate) struct StoredRecord {
     pub(super) metadata: RequestMetadata,
     pub(super) merging: Option<MergeSettings>,
     pub(super) own: bool,
+    pub(super) is_passable: bool,
+    pub(super) stored_before: u64,
     pub(super) stamp: OrderStamp,
     log_origin: bytes::Bytes,
 }
@@ -155,6 +165,8 @@ impl RecordAttributes {
             }),
             letter: None,
             own: false,
+            is_passable: false,
+            stored_before: 0,
             barrier: 0,
             stamp: None,
             log_origin: bytes::Bytes::new(),
@@ -210,12 +222,12 @@ pub(super) fn attributes_for_transfer(
     source: QueueLocation,
     time: u64,
 ) -> bytes::Bytes {
-    if barrier(record) >= time && !source.is_parked() {
+    if barrier(record) >= time && !source.is_bypassed() {
         return record.attributes.clone();
     }
     let field = RecordAttributes {
         barrier: time,
-        stamp: source.is_parked().then(|| OrderStamp {
+        stamp: source.is_bypassed().then(|| OrderStamp {
             depth: source.depth(),
             ..OrderStamp::default()
         }),
@@ -273,6 +285,8 @@ pub(super) fn stored(
             wait_milliseconds: merging.wait_milliseconds,
         }),
         own: attributes.own,
+        is_passable: attributes.is_passable,
+        stored_before: attributes.stored_before,
         stamp: attributes.stamp.unwrap_or_default(),
         log_origin: attributes.log_origin,
     })
@@ -314,8 +328,14 @@ impl StoredRecord {
     }
 
     /// Encodes some of this record's items as a record with the same age and attributes.
-    pub(super) fn encode_part(&self, frame: &OtlpFrame, items: u64) -> wal::Record {
+    pub(super) fn encode_part(
+        &self,
+        frame: &OtlpFrame,
+        items: u64,
+        is_passable: bool,
+    ) -> wal::Record {
         let attributes = RecordAttributes {
+            is_passable,
             own: self.own,
             stamp: Some(self.stamp).filter(|stamp| stamp.writer != 0),
             log_origin: self.log_origin.clone(),

@@ -138,10 +138,14 @@ pub async fn dead_lettered(
     while let Some((component, letter)) = scan.next_letter().await? {
         let spans = letter.plain().map_or(0, |body| count_spans(&body, trace));
         if spans > 0 {
+            let message = match letter.request_items {
+                Some(_) => format!("{} (the request was partly stored)", letter.message),
+                None => letter.message,
+            };
             found.push(DeadLettered {
                 component,
                 spans,
-                message: letter.message,
+                message,
                 at: letter.refused_at,
             });
         }

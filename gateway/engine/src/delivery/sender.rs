@@ -16,14 +16,14 @@ use tokio::{sync::Semaphore, time::sleep};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
 
-use self::supervisor::ConsumerSupervisor;
 pub(crate) use self::supervisor::CROWDED_QUEUES;
+use self::supervisor::ConsumerSupervisor;
 pub(super) use self::supervisor::OpenedQueues;
 use super::{
     DeliverySettings, DeliveryVerdict, Destination, ExportRequest, OnFull, PayloadFamily,
     QueueSettings, Rejection,
     arrivals::DeliveryCounter,
-    bisect::rate_limiter::BisectionRateLimiter,
+    bisect::budget::HalvingBudget,
     consumer::{
         QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
         merged_request, request_limits::RequestLimits, request_sender::RequestSender,
@@ -39,7 +39,7 @@ use super::{
 use crate::{
     batch::{
         self, Batch, Codec, ConsumeFuture, Consumer, MergeSettings, OtlpFrame, Payload, QueueKey,
-        Refusal, RefusalKind, RequestMetadata, Signal, StagedWrites, Tenant,
+        Refusal, RefusalCause, RefusalKind, RequestMetadata, Signal, StagedWrites, Tenant,
     },
     boxed,
     graph::ComponentContext,
@@ -212,12 +212,10 @@ impl QueueSender {
     fn context(
         &self,
         key: &QueueKey,
-        queue: &wal::Queue,
+        slot: QueueSlot,
         limit: &Arc<AdaptiveConcurrency>,
         permits: QueuePermits,
-        bisection_limiter: &Arc<BisectionRateLimiter>,
     ) -> RequestSender {
-        let location = batch::QueueLocation::from_queue_name(queue.name());
         RequestSender {
             component: self.name(),
             payload_format: PayloadFormat::for_signal(self.family, key.signal),
@@ -226,16 +224,12 @@ impl QueueSender {
             destination: self.destination.clone(),
             codec: self.settings.codec,
             permits,
-            bisection_limiter: bisection_limiter.clone(),
-            suspects: Mutex::default(),
+            halving_budget: HalvingBudget::default(),
             context_keys: self.settings.context_keys.clone(),
             link: LinkWindow::new(self.destination.timeout()),
             health: BackendHealth::default(),
-            level: if location.is_failing() {
-                location.level()
-            } else {
-                0
-            },
+            slot,
+            wal: self.ctx.services().wal().clone(),
             limits: RequestLimits::new(self.settings.queue.as_ref()),
         }
     }
@@ -279,7 +273,7 @@ impl QueueSender {
                 continue;
             };
             let location = batch::QueueLocation::from_queue_name(&stats.name);
-            if location.is_inherited() || location.is_parked() {
+            if location.is_inherited() || location.is_bypassed() {
                 additional.push(((Arc::from(owner), key.clone()), location));
             }
 
@@ -306,9 +300,7 @@ impl QueueSender {
         for (pair_key, location) in additional {
             let pair = self.queues.lock().get(&pair_key).cloned();
             match pair {
-                Some(pair) if location.is_parked() => {
-                    drop(pair.open_parked(wal, location.level())?)
-                }
+                Some(pair) if location.is_bypassed() => drop(pair.open_parked(wal, location)?),
                 Some(pair) => pair.inherit(wal, location)?,
                 None => {}
             }
@@ -513,8 +505,7 @@ impl QueueSender {
 
     /// Sends a batch while the client waits, and returns the backend's response to it.
     async fn send_now(&self, batch: Batch, frame: OtlpFrame) -> Result<StagedWrites, Refusal> {
-        let unreadable =
-            |error: crate::batch::CodecError| Refusal::invalid("malformed", error.to_string());
+        let unreadable = |error: crate::batch::CodecError| Refusal::malformed(error.to_string());
         let frame = match &batch.payload {
             _ if frame.codec == self.settings.codec => frame,
             payload => {
@@ -563,24 +554,20 @@ impl QueueSender {
         tenant: &Tenant,
     ) -> Result<StagedWrites, Refusal> {
         let counter = DeliveryCounter::new(&self.ctx);
-        let retry_later = |after: Option<Duration>, message: String| {
-            let retry_after = after.unwrap_or(Refusal::RETRY_AFTER);
-            let kind = RefusalKind::Unavailable { retry_after };
-            Err(Refusal {
-                kind,
-                reason: "backend_unavailable",
-                message: message.into(),
-            })
-        };
 
         match verdict {
             DeliveryVerdict::Delivered => {
                 counter.delivered(signal, tenant, items);
                 Ok(StagedWrites::nothing())
             }
-            DeliveryVerdict::Partial { rejected, message } => {
+            DeliveryVerdict::Rejected(Rejection {
+                rejected: Some(rejected),
+                reason,
+                message,
+                ..
+            }) => {
                 let rejected = rejected.min(items);
-                counter.partly_delivered(signal, tenant, items, rejected, "partial_success");
+                counter.partly_delivered(signal, tenant, items, rejected, reason);
                 Ok(StagedWrites {
                     rejected,
                     rejection: Some(message),
@@ -599,12 +586,14 @@ impl QueueSender {
                 counter.partly_delivered(signal, tenant, items, dropped.min(items), reason);
                 Ok(StagedWrites::nothing())
             }
-            DeliveryVerdict::Retry { after, message, .. }
-            | DeliveryVerdict::Throttled { after, message }
-            | DeliveryVerdict::Unanswered { after, message }
-            | DeliveryVerdict::Failed { after, message } => retry_later(after, message),
-            DeliveryVerdict::Pause { message } | DeliveryVerdict::Unready { message } => {
-                retry_later(None, message)
+            DeliveryVerdict::Retry { after, message, .. } => {
+                let retry_after = after.unwrap_or(Refusal::RETRY_AFTER);
+                Err(Refusal {
+                    kind: RefusalKind::Unavailable { retry_after },
+                    reason: "backend_unavailable",
+                    cause: Some(RefusalCause::BackendUnavailable),
+                    message: message.into(),
+                })
             }
             DeliveryVerdict::TooLarge { message } => {
                 let kind = RefusalKind::TooLarge;
@@ -612,10 +601,11 @@ impl QueueSender {
                 Err(Refusal {
                     kind,
                     reason: "too_large",
+                    cause: None,
                     message,
                 })
             }
-            DeliveryVerdict::Refused(Rejection {
+            DeliveryVerdict::Rejected(Rejection {
                 reason, message, ..
             }) => Err(Refusal::invalid(reason, message)),
         }

@@ -114,10 +114,7 @@ impl Destination for ScriptedBackend {
             self.requests.lock().push(request);
 
             if breaks {
-                return DeliveryVerdict::Failed {
-                    after: None,
-                    message: "panic: out of range".into(),
-                };
+                return DeliveryVerdict::retry(RetryCause::Failed, None, "panic: out of range");
             }
             if repeated && let Some(verdict) = self.duplicate_verdict.clone() {
                 return verdict;
@@ -127,7 +124,7 @@ impl Destination for ScriptedBackend {
                 std::future::pending::<()>().await;
             }
             if is_bad {
-                return DeliveryVerdict::refused("invalid", "something in it\nis bad");
+                return DeliveryVerdict::rejected("invalid", "something in it\nis bad");
             }
             if refused {
                 return busy_verdict();
@@ -505,13 +502,10 @@ fn delivered_parts_are_not_resent() {
 #[test]
 fn rejections_are_counted_by_reason() {
     clock::run(async {
-        let invalid = || DeliveryVerdict::refused("invalid", "bad");
+        let invalid = || DeliveryVerdict::rejected("invalid", "bad");
         let backend = ScriptedBackend::with_verdicts([
             invalid(),
-            DeliveryVerdict::Partial {
-                rejected: 1,
-                message: "one is bad".into(),
-            },
+            DeliveryVerdict::partial_success(1, "one is bad"),
             DeliveryVerdict::TooLarge {
                 message: "too large".into(),
             },
@@ -536,11 +530,59 @@ fn rejections_are_counted_by_reason() {
         ];
         assert_eq!(dropped, expected);
 
-        let dead_items = DeadLetters::new(rig.services.wal().clone()).items();
+        let letters = DeadLetters::new(rig.services.wal().clone());
+        assert_eq!(letters.items()[0].1, 3, "the list agrees with the ledger");
+        let listed = letters.list(&DeadLetterSelection::default()).await.unwrap();
+        let partly_stored = &listed[0].letters[1];
         assert_eq!(
-            dead_items[0].1, 5,
-            "the partly rejected request is kept whole"
+            (partly_stored.items, partly_stored.request_items),
+            (1, Some(3))
         );
+        assert_eq!(numbers_in(&partly_stored.plain().unwrap()), [0, 1, 2]);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn replay_of_a_partly_stored_request_counts_only_its_rejected_items() {
+    clock::run(async {
+        // The backend also rejects the repeats of the 97 items that it has stored.
+        let backend = ScriptedBackend::with_verdicts([
+            DeliveryVerdict::partial_success(3, "too old"),
+            DeliveryVerdict::partial_success(100, "out of order"),
+        ]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("", logs(0..100), 100).await.unwrap();
+        rig.run();
+        rig.drained("").await;
+
+        let letters = DeadLetters::new(rig.services.wal().clone());
+        let all = DeadLetterSelection::default();
+        assert_eq!(letters.replay(&all).await.unwrap().items, 3);
+        let stats = rig.drained("").await;
+        assert_eq!(stats.dropped["dead_lettered:partial_success"], 6);
+        assert_eq!(letters.items()[0].1, 3);
+        assert_eq!(backend.attempts().len(), 2);
+        rig.end().await;
+    });
+}
+
+#[test]
+fn record_of_only_invalid_items_costs_no_more_than_the_budget() {
+    clock::run(async {
+        let backend = Arc::new(ScriptedBackend {
+            bad: (0..1000).collect(),
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        rig.submit("", logs(0..1000), 1000).await.unwrap();
+        rig.submit("", logs([1000]), 1).await.unwrap();
+        rig.run();
+
+        let stats = rig.drained("").await;
+        assert_eq!(stats.dropped["dead_lettered:invalid"], 1000);
+        assert_eq!(backend.taken(), [1000]);
+        assert_eq!(backend.attempts().len(), 3 + 2 * 32);
         rig.end().await;
     });
 }
@@ -569,16 +611,17 @@ fn invalid_data_of_one_client_does_not_affect_others() {
             .map(|(_, numbers)| numbers)
             .collect();
         let expected = [
-            // All four records, then the first two, then the first, ...
             vec![0, 1, 2, 10, 11, 12, 20, 21, 22, 30, 31, 32],
+            // Halves between records, ...
             vec![0, 1, 2, 10, 11, 12],
             vec![0, 1, 2],
-            // ... then the items of the second, which must be invalid, and then the rest.
+            vec![10, 11, 12],
+            // ... and then within the one that fails alone.
             vec![10],
+            vec![11, 12],
             vec![11],
             vec![12],
-            vec![20, 21, 22],
-            vec![30, 31, 32],
+            vec![20, 21, 22, 30, 31, 32],
         ];
         assert_eq!(attempts, expected);
         rig.end().await;
@@ -709,12 +752,13 @@ fn removed_dead_letters_stay_removed() {
 #[test]
 fn bisection_resumes_after_a_retryable_failure() {
     clock::run(async {
-        let invalid = || DeliveryVerdict::refused("invalid", "bad");
+        let invalid = || DeliveryVerdict::rejected("invalid", "bad");
         // The request is rejected. Its first half is accepted; the second is retried and then rejected.
         let backend = ScriptedBackend::with_verdicts([
             invalid(),
             DeliveryVerdict::Delivered,
             busy_verdict(),
+            invalid(),
             invalid(),
             invalid(),
         ]);
@@ -725,7 +769,7 @@ fn bisection_resumes_after_a_retryable_failure() {
         let dead = stats.dropped.get("dead_lettered:invalid");
         assert_eq!((stats.delivered, dead), (2, Some(&2)));
         let attempts: Vec<_> = backend.attempts().into_iter().map(|(_, n)| n).collect();
-        let expected = [vec![0, 1, 2, 3], vec![0, 1], vec![2], vec![2], vec![3]];
+        let expected = [&[0, 1, 2, 3][..], &[0, 1], &[2, 3], &[2, 3], &[2], &[3]];
         assert_eq!(attempts, expected);
         rig.end().await;
     });
@@ -734,12 +778,9 @@ fn bisection_resumes_after_a_retryable_failure() {
 #[test]
 fn throttled_stream_does_not_delay_others() {
     clock::run(async {
-        let throttled = || DeliveryVerdict::Throttled {
-            after: Some(Duration::from_secs(10)),
-            message: "one stream gets too much".into(),
-        };
-        // Once on the main path and once off it.
-        let backend = ScriptedBackend::with_verdicts([throttled(), throttled()]);
+        let delay = Some(Duration::from_secs(10));
+        let throttled = DeliveryVerdict::retry(RetryCause::Throttled, delay, "too many lines");
+        let backend = ScriptedBackend::with_verdicts([throttled]);
         let mut rig = DeliveryFixture::new(&backend, settings());
         clock::wait_for(rig.services.wal());
         rig.run();
@@ -772,9 +813,7 @@ fn throttled_stream_does_not_delay_others() {
 #[test]
 fn invalid_credentials_never_drop_data() {
     clock::run(async {
-        let refused = || DeliveryVerdict::Pause {
-            message: "who are you?".into(),
-        };
+        let refused = || DeliveryVerdict::denied("who are you?");
         let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(refused).take(10));
         let mut bounded = settings();
         bounded.retry.max_elapsed = Some(Duration::from_secs(60));
@@ -899,7 +938,7 @@ fn without_a_queue_the_client_gets_the_backend_response() {
         let backend = ScriptedBackend::with_verdicts([
             DeliveryVerdict::Delivered,
             DeliveryVerdict::retry(RetryCause::Busy, Some(wait), "busy"),
-            DeliveryVerdict::refused("invalid", "bad"),
+            DeliveryVerdict::rejected("invalid", "bad"),
         ]);
         let mut direct = settings();
         direct.queue = None;

@@ -110,7 +110,7 @@ impl UplinkPermit<'_> {
         let Some(turn) = self.turn else { return };
         if verdict.has_response() {
             turn.completed(self.plain_bytes);
-        } else if matches!(verdict, DeliveryVerdict::Unanswered { .. }) {
+        } else if verdict.retry_cause() == Some(RetryCause::Unanswered) {
             turn.timed_out();
         }
     }
@@ -303,8 +303,13 @@ impl Uplink {
         }
 
         let is_unread = matches!(
-            verdict,
-            DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. }
+            verdict.retry_cause(),
+            Some(
+                RetryCause::Unreachable
+                    | RetryCause::Busy
+                    | RetryCause::Unavailable
+                    | RetryCause::Unanswered
+            )
         );
         if encoding == UplinkEncoding::Configured
             || is_unread

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use super::{ComponentContext, ComponentPort};
-use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites};
+use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, StagedWrites};
 
 /// The consumers of an output.
 #[derive(Clone, Debug, Default)]
@@ -78,7 +78,7 @@ fn combine_results(
         }
         // A branch that leads nowhere must not block the others.
         (Err(refusal), result) | (result, Err(refusal))
-            if refusal.reason == Refusal::NO_CONSUMER =>
+            if refusal.has_cause(RefusalCause::NoConsumer) =>
         {
             result
         }

@@ -22,7 +22,7 @@ use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
 use crate::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites},
     services::Services,
     telemetry::MetricsRegistry,
     trace_tracker::TraceTracker,
@@ -158,7 +158,7 @@ impl ComponentPort {
         if !self.has_logged_dead_end.swap(true, Ordering::Relaxed) {
             tracing::error!(component = %self.id, "{message}");
         }
-        Err(Refusal::unavailable(Refusal::NO_CONSUMER, message))
+        Err(Refusal::caused_by(RefusalCause::NoConsumer, message))
     }
 
     fn drop_without_output(&self, batch: &Batch) -> StagedWrites {

@@ -247,7 +247,7 @@ impl InputBacklog {
     async fn stage(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
         // Stored uncompressed, because the worker reads it more than once.
         let plain = batch.payload.otlp()?.bytes();
-        let plain = plain.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let plain = plain.map_err(|error| Refusal::malformed(error.to_string()))?;
         let signal = batch.signal();
         let items = batch.items();
         self.stage_as(signal, &batch.context, plain, items).await

@@ -10,7 +10,7 @@ use super::dedup;
 use crate::{
     batch::{
         Batch, CommitEffects, Consumer, DroppedItems, OnFull, Payload, QueueKey, Refusal,
-        RefusalKind, Signal, StagedWrites, Tenant,
+        RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
     },
     delivery::batch_of,
     graph::ComponentContext,
@@ -41,9 +41,6 @@ pub struct AcceptedBatch {
 }
 
 impl AcceptedBatch {
-    /// The reason of the refusal that [`AcceptedBatch::within_limits`] returns.
-    pub const OVER_LIMIT: &str = "over_limit";
-
     /// The result of a batch of which `rejected` items were rejected.
     pub fn new(rejected: u64, message: Option<String>) -> Self {
         Self {
@@ -80,8 +77,8 @@ impl AcceptedBatch {
     /// If a limit rejected items. The error is permanent, because the other items are stored.
     pub fn within_limits(self) -> Result<(), Refusal> {
         match self.message {
-            Some(message) if self.is_over_limit => Err(Refusal::invalid(
-                Self::OVER_LIMIT,
+            Some(message) if self.is_over_limit => Err(Refusal::caused_by(
+                RefusalCause::OverLimit,
                 format!("partial write: {message}"),
             )),
             _ => Ok(()),
@@ -615,10 +612,11 @@ fn commit_refusal(error: wal::CommitError) -> Refusal {
         wal::CommitError::TooLarge { .. } => Refusal {
             kind: RefusalKind::TooLarge,
             reason: "too_large",
+            cause: None,
             message: message.into(),
         },
         wal::CommitError::QueueFull { .. } => Refusal::unavailable("queue_full", message),
-        wal::CommitError::LogFull => Refusal::unavailable("log_full", message),
+        wal::CommitError::LogFull => Refusal::caused_by(RefusalCause::WalFull, message),
         wal::CommitError::DiskFull => Refusal::unavailable("disk_full", message),
         wal::CommitError::Unavailable(_) | wal::CommitError::QueueRemoved { .. } => {
             Refusal::unavailable("log_unavailable", message)

@@ -14,11 +14,12 @@ use super::{AcceptedBatch, Intake};
 use crate::{
     batch::{
         Batch, BatchContext, Codec, Consumer, MemoryReservation, OtlpPayload, Payload, Refusal,
-        Signal, offload,
+        RefusalCause, Signal, offload,
     },
     cluster::{
-        ClusterNode, HandlerGuard, KeyTenure, NO_HANDLER, OwnershipLease, OwnershipSnapshot,
-        PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, Ring, Workload,
+        ClusterNode, HandlerGuard, KeyTenure, OTHER_CONFIGURATION, OwnershipLease,
+        OwnershipSnapshot, PeerAck, PeerError, PeerFuture, PeerHandler, PeerRequest, RING_CHANGED,
+        Ring, Workload,
     },
     graph::{ComponentContext, ComponentError},
     tenancy::TenantGuard,
@@ -26,10 +27,6 @@ use crate::{
 
 /// How long a shard whose owner is unreachable waits for the ring to change. The client waits too.
 const RING_CHANGE_WAIT: Duration = Duration::from_secs(2);
-
-/// Peers recognise these refusals by their text.
-const RING_CHANGED: &str = "the ring has changed since the request was routed";
-const OTHER_CONFIGURATION: &str = "the cluster nodes run different configurations";
 
 /// Splits one kind of payload by owner and serialises it for peers.
 pub trait ShardFormat: Send + Sync + 'static {
@@ -227,7 +224,7 @@ impl ShardRouter {
             self.cluster.report_wal_full(
                 result
                     .as_ref()
-                    .is_err_and(|refusal| refusal.reason == "log_full"),
+                    .is_err_and(|refusal| refusal.has_cause(RefusalCause::WalFull)),
             );
         }
         result
@@ -285,8 +282,9 @@ impl ShardRouter {
             Err(failure) => failure,
         };
         let is_outdated = |refusal: &Refusal| {
-            refusal.message.contains(RING_CHANGED)
-                || refusal.message.contains(NO_HANDLER) && owners.has_changed().unwrap_or_default()
+            refusal.has_cause(RefusalCause::RingChanged)
+                || refusal.has_cause(RefusalCause::NoPeerHandler)
+                    && owners.has_changed().unwrap_or_default()
         };
 
         let reason: &str = match &failure {
@@ -341,8 +339,8 @@ impl ShardRouter {
         };
 
         let items = shard.items();
-        let lacks_component =
-            refusal.message.contains(NO_HANDLER) || refusal.message.contains(OTHER_CONFIGURATION);
+        let lacks_component = refusal.has_cause(RefusalCause::NoPeerHandler)
+            || refusal.has_cause(RefusalCause::OtherConfiguration);
         let may_fail_over = !self.format.is_ordered(shard.signal())
             || (lacks_component && self.cluster.runs_other_configuration(owner));
         if refusal.is_retryable() && may_fail_over {
@@ -396,13 +394,16 @@ impl ShardRouter {
         let signal = request.signal;
         if !self.signals.contains(&signal) {
             let message = format!("this node does not accept {signal}; {OTHER_CONFIGURATION}");
-            return Err(Refusal::unavailable("no_consumer", message));
+            return Err(Refusal::caused_by(
+                RefusalCause::OtherConfiguration,
+                message,
+            ));
         }
 
         if let Some(ring) = request.ring
             && !self.cluster.wait_for_handover_to(ring).await
         {
-            return Err(Refusal::unavailable("peer", RING_CHANGED));
+            return Err(Refusal::caused_by(RefusalCause::RingChanged, RING_CHANGED));
         }
 
         // The peer has validated the request, so a failure here is not the client's fault.

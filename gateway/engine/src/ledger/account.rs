@@ -5,10 +5,10 @@ use std::{cmp::Ordering, collections::BTreeMap, time::SystemTime};
 use tokio::time::Instant;
 
 use super::{
-    DeliveryRate, Ledger, LedgerLabels, ManualPause, QueueLabels, RetryableFailure, forecast,
-    rates::DeliveredTotals,
+    DeliveryRate, Ledger, LedgerLabels, ManualPause, ParkedData, QueueLabels, RetryableFailure,
+    forecast, rates::DeliveredTotals,
 };
-use crate::batch::{QueueKey, QueueLocation, Signal, Tenant};
+use crate::batch::{QueueKey, QueueLocation, Signal, Tenant, shared_log::UnreadData};
 
 /// The outcomes of the items that a component received.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,8 +54,10 @@ pub struct QueueBacklog {
     pub seconds_to_full: f64,
     /// Set if an operator has paused delivery.
     pub pause: Option<ManualPause>,
-    /// The failure that is currently delaying delivery.
+    /// The failure that is currently delaying the data that is not parked.
     pub last_failure: Option<RetryableFailure>,
+    /// The part of the pending data that is parked.
+    pub parked: Option<ParkedData>,
 }
 
 impl LedgerAccount {
@@ -115,7 +117,12 @@ impl Ledger {
     /// All accounts, sorted by component.
     pub fn accounts(&self) -> Vec<LedgerAccount> {
         let retiring = self.shared.retiring();
-        let queues = self.shared.queues(&retiring);
+        let mut parked = BTreeMap::new();
+        let queues = self
+            .shared
+            .queues(&retiring, UnreadData::add_to_totals, |labels, stats| {
+                self.shared.add_parked(&mut parked, labels, stats);
+            });
         let rows = self.shared.rows(&queues);
         drop(retiring);
 
@@ -169,6 +176,7 @@ impl Ledger {
                 };
                 account.backlog = Some(QueueBacklog {
                     speed: self.shared.rates.rate_at(now, labels, delivered),
+                    parked: parked.remove(labels),
                     ..self.backlog(labels, stats, time_to_full)
                 });
             }
@@ -196,10 +204,11 @@ impl Ledger {
             seconds_to_full,
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),
+            parked: None,
         }
     }
 
-    /// The current failure of any queue of a signal and tenant.
+    /// The current failure of any queue of a signal and tenant, except the parked ones.
     fn last_failure(&self, labels: &QueueLabels) -> Option<RetryableFailure> {
         if self.shared.failures.is_empty() {
             return None;
@@ -213,7 +222,7 @@ impl Ledger {
             QueueLocation::First,
             QueueLocation::Second,
             QueueLocation::Inherited(0),
-            QueueLocation::Parked(0),
+            QueueLocation::Waiting(0),
         ]
         .into_iter()
         .find_map(|location| {
@@ -229,6 +238,58 @@ mod tests {
 
     use super::*;
     use crate::ledger::ItemOutcome;
+
+    #[tokio::test]
+    async fn parked_data_is_reported_apart_from_other_failures() {
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        let ledger = Ledger::default();
+        ledger.follow(wal.clone());
+        let key = QueueKey {
+            signal: Signal::Metrics,
+            tenant: Tenant::new("t").unwrap(),
+        };
+        let name = |location| key.queue_name("a.b.c", location);
+        for (location, items) in [
+            (QueueLocation::First, 1),
+            (QueueLocation::Waiting(5), 2),
+            (QueueLocation::Parked(1), 4),
+            (QueueLocation::Parked(2), 8),
+        ] {
+            let queue = wal
+                .queue(&name(location), wal::QueueLimits::default())
+                .unwrap();
+            let record = wal::Record {
+                payload: "x".into(),
+                attributes: "".into(),
+                items,
+                accepted_at: SystemTime::now(),
+            };
+            let append = wal::Append {
+                queues: (&queue).into(),
+                record,
+            };
+            wal.commit(vec![append]).await.unwrap();
+        }
+
+        let failure = RetryableFailure {
+            message: "shard is down".to_owned(),
+            since: None,
+            again: SystemTime::now(),
+            origin: Some("{job=\"a\"}".to_owned()),
+        };
+        ledger.record_failure(&name(QueueLocation::Parked(2)), failure.clone());
+        ledger.clear_failure(&name(QueueLocation::Parked(1)));
+
+        let backlog = ledger.accounts().remove(0).backlog.unwrap();
+        assert_eq!((backlog.items, backlog.last_failure), (15, None));
+        let expected = ParkedData {
+            items: 12,
+            failure: Some(failure),
+        };
+        assert_eq!(backlog.parked, Some(expected));
+        wal.close();
+    }
 
     #[tokio::test]
     async fn account_includes_queue_state() {
@@ -267,6 +328,7 @@ mod tests {
             message: "busy".to_owned(),
             since: None,
             again: SystemTime::now(),
+            origin: None,
         };
         ledger.record_failure("a.b.c/logs/t", failure.clone());
 

@@ -1,4 +1,4 @@
-//! Exposes how much of the queued data is parked.
+//! Reports how much of the queued data is parked.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,17 +7,42 @@ use prometheus_client::{
     metrics::{MetricType, gauge::ConstGauge},
 };
 
-use super::{LedgerState, QueueLabels};
+use super::{LedgerState, QueueLabels, RetryableFailure};
 use crate::batch::{QueueKey, QueueLocation};
 
+/// Queued data that is retried separately, because the backend keeps failing on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ParkedData {
+    /// The number of items.
+    pub items: u64,
+    /// The failure of one of the parked queues. There is none before the first retry.
+    pub failure: Option<RetryableFailure>,
+}
+
 impl LedgerState {
+    /// Adds a queue to the parked data of its account, if it holds any.
+    pub(super) fn add_parked(
+        &self,
+        accounts: &mut BTreeMap<QueueLabels, ParkedData>,
+        labels: &QueueLabels,
+        stats: &wal::QueueStats,
+    ) {
+        if stats.items > 0 && QueueLocation::from_queue_name(&stats.name).is_parked() {
+            let parked = accounts.entry(labels.clone()).or_default();
+            parked.items += stats.items;
+            if parked.failure.is_none() {
+                parked.failure = self.failures.get(&stats.name);
+            }
+        }
+    }
+
     pub(super) fn encode_parked(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         self.encode_items(
             encoder,
             "corten_queue_parked_items",
             "Number of queued items that are retried separately, because the backend keeps failing \
              on them while it accepts other data",
-            QueueLocation::is_failing,
+            QueueLocation::is_parked,
         )?;
         self.encode_items(
             encoder,

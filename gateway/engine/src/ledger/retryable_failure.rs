@@ -16,6 +16,8 @@ pub struct RetryableFailure {
     pub since: Option<SystemTime>,
     /// When the next retry is due.
     pub again: SystemTime,
+    /// The first series, stream or resource of the failing request, if the queue is parked.
+    pub origin: Option<String>,
 }
 
 /// The failures by queue name.
@@ -33,12 +35,14 @@ impl RetryableFailures {
 }
 
 /// The inherited queues of a signal and tenant share one entry, so that it can be found by name, and
-/// so do the parked queues.
+/// so do the waiting queues.
 fn failure_key(queue: &str) -> String {
     let shared = match QueueLocation::from_queue_name(queue) {
         QueueLocation::Inherited(_) => QueueLocation::Inherited(0),
-        QueueLocation::Parked(_) => QueueLocation::Parked(0),
-        QueueLocation::First | QueueLocation::Second => return queue.to_owned(),
+        QueueLocation::Waiting(_) => QueueLocation::Waiting(0),
+        QueueLocation::First | QueueLocation::Second | QueueLocation::Parked(_) => {
+            return queue.to_owned();
+        }
     };
     match QueueKey::parse(queue) {
         Some((owner, key)) => key.queue_name(owner, shared),

@@ -127,11 +127,11 @@ pub async fn read_message<B: Body<Data = Bytes> + Unpin>(
         Ok(message) if !message.compressed => Ok((Codec::Identity, message.bytes)),
         Ok(_) if codec == Codec::Identity => {
             let text = "message is compressed, but grpc-encoding is not set";
-            Err(Refusal::invalid("malformed", text))
+            Err(Refusal::malformed(text))
         }
         Ok(message) => Ok((codec, message.bytes)),
         Err(GrpcError::Body(error)) => Err(reservation.read_failed(error, limit)),
-        Err(error) => Err(Refusal::invalid("malformed", error.to_string())),
+        Err(error) => Err(Refusal::malformed(error.to_string())),
     }
 }
 

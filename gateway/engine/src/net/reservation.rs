@@ -122,7 +122,7 @@ impl RequestReservation {
             match translator(&Budget { heap, ..limits }) {
                 Ok(translated) => return Ok(translated),
                 Err(error) if !error.is_memory_limit() => {
-                    return Err(Refusal::invalid("malformed", error.to_string()));
+                    return Err(Refusal::malformed(error.to_string()));
                 }
                 Err(_) if heap < heap_max => heap = (2 * heap).min(heap_max),
                 Err(_) => {
@@ -162,7 +162,7 @@ impl RequestReservation {
             "memory budget is used up: the request needs {wanted} bytes, and {free} are available \
              to its tenant"
         );
-        Refusal::unavailable("memory", message)
+        Refusal::out_of_memory(message)
     }
 
     /// Lowers a size limit to the size of the budget, so that a body that can never fit is refused
@@ -200,7 +200,7 @@ impl RequestReservation {
     pub fn decompression_refusal(&self, error: &CodecError) -> Refusal {
         match error {
             CodecError::TooLarge { .. } => too_large(error.to_string()),
-            CodecError::Corrupt { .. } => Refusal::invalid("malformed", error.to_string()),
+            CodecError::Corrupt { .. } => Refusal::malformed(error.to_string()),
             CodecError::Exhausted(exhausted) => self.no_memory(*exhausted),
         }
     }
@@ -210,6 +210,7 @@ fn too_large(message: String) -> Refusal {
     Refusal {
         kind: RefusalKind::TooLarge,
         reason: "too_large",
+        cause: None,
         message: message.into(),
     }
 }

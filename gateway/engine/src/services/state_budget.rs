@@ -140,6 +140,7 @@ impl StateBudget {
                 retry_after: RETRY_AFTER,
             },
             reason: "state_memory",
+            cause: None,
             message: message.into(),
         })
     }

@@ -148,6 +148,7 @@ impl TenantGuard {
                     retry_after: Refusal::RETRY_AFTER,
                 },
                 reason: "state_memory",
+                cause: None,
                 message: message.into(),
             });
         }

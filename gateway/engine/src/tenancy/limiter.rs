@@ -148,6 +148,7 @@ impl TenantLimiter {
                 retry_after: Refusal::RETRY_AFTER,
             },
             reason: "queue_bytes",
+            cause: None,
             message: message.into(),
         })
     }

@@ -72,6 +72,7 @@ impl TenantPolicy {
         Err(Refusal {
             kind,
             reason: "tenant",
+            cause: None,
             message: message.into(),
         })
     }

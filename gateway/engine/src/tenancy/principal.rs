@@ -71,6 +71,7 @@ impl Principal {
         Err(Refusal {
             kind,
             reason: "tenant",
+            cause: None,
             message: message.into(),
         })
     }

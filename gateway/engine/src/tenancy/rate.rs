@@ -138,6 +138,7 @@ impl RateBucket {
         Refusal {
             kind: RefusalKind::Throttled { retry_after },
             reason: key.unit.limit_name(),
+            cause: None,
             message: message.into(),
         }
     }

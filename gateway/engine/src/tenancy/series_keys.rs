@@ -34,7 +34,7 @@ pub(super) fn classify(
         }
         Payload::Otlp(otlp) => {
             let body = otlp.bytes();
-            let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
             for resource in protos::resources(&body) {
                 let identity = otlp_series::hash_resource(resource);
                 let shared: Vec<_> = resource.attributes().map(hash_attribute).collect();

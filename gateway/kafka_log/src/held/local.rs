@@ -12,7 +12,7 @@ use crate::{copies, cursor::QueueHash, envelope::unix_milliseconds};
 pub(super) fn record_id(queue: &str, record: &wal::Record) -> u64 {
     let fields = [
         QueueKey::parse(queue).map_or(0, |(_, key)| QueueHash::from_key(&key).0),
-        QueueLocation::from_queue_name(queue).level(),
+        QueueLocation::from_queue_name(queue).stored_level(),
         unix_milliseconds(record.accepted_at),
         xxh64(&record.attributes, 0),
     ];

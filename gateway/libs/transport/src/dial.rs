@@ -22,7 +22,8 @@ use hyper_util::{
     rt::TokioIo,
 };
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, InvalidMessage, pki_types::ServerName,
+    AlertDescription, CertificateError, ClientConfig, InvalidMessage,
+    pki_types::{ServerName, UnixTime},
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader, BufWriter, ReadBuf},
@@ -430,6 +431,20 @@ async fn encrypt(
 pub fn explain_handshake_error(error: &io::Error) -> String {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     let advice = match cause {
+        Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
+            not_after,
+            ..
+        })) => {
+            let date = format_date(*not_after);
+            return format!("invalid peer certificate: certificate expired on {date}");
+        }
+        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
+            not_before,
+            ..
+        })) => {
+            let date = format_date(*not_before);
+            return format!("invalid peer certificate: certificate not valid before {date}");
+        }
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
             ": the server certificate is signed by an unknown CA; set ca_file"
         }
@@ -453,6 +468,13 @@ pub fn explain_handshake_error(error: &io::Error) -> String {
         _ => "",
     };
     format!("{error}{advice}")
+}
+
+/// Formats a time as certificates show it, in place of the Unix seconds in rustls's messages.
+fn format_date(time: UnixTime) -> String {
+    let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
+    x509_parser::time::ASN1Time::from_timestamp(seconds)
+        .map_or_else(|_| format!("Unix time {seconds}"), |date| date.to_string())
 }
 
 /// Formats an error with its chain of causes. A connector's own message is only "tcp connect
@@ -549,6 +571,20 @@ impl AsyncWrite for DialedStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn expired_certificate_is_shown_with_its_date() {
+        let at = |seconds| UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
+        let expired = rustls::Error::from(CertificateError::ExpiredContext {
+            time: at(1_800_000_000),
+            not_after: at(1_768_435_200),
+        });
+        let message = explain_handshake_error(&io::Error::other(expired));
+        assert!(
+            message.contains("expired on Jan 15 00:00:00 2026"),
+            "{message}"
+        );
+    }
 
     #[test]
     fn handshake_failure_names_unsupported_cipher_suites() {

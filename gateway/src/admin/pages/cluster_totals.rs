@@ -22,6 +22,7 @@ pub(super) fn sum_nodes(
             for problem in node
                 .pipeline_problems
                 .iter_mut()
+                .chain(&mut node.parked)
                 .chain(&mut node.losses)
                 .chain(&mut node.refusals)
                 .chain(&mut node.targets_down)
@@ -57,6 +58,7 @@ pub(super) fn sum_nodes(
 
 fn add_node(total: &mut OverviewPage, node: OverviewPage) {
     total.pipeline_problems.extend(node.pipeline_problems);
+    total.parked.extend(node.parked);
     total.targets_down.extend(node.targets_down);
     total.losses.extend(node.losses);
     total.refusals.extend(node.refusals);
@@ -184,6 +186,12 @@ pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<Queu
         sum.paused = sum.paused.take().or(queue.paused);
         let failures = sum.setback.take().into_iter().chain(queue.setback);
         sum.setback = failures.max_by_key(|failure| failure.again);
+        if let Some(parked) = queue.parked {
+            match &mut sum.parked {
+                Some(sum) => sum.items += parked.items,
+                None => sum.parked = Some(parked),
+            }
+        }
     }
     let rows = totals
         .into_iter()

@@ -47,8 +47,8 @@ pub(super) async fn page(request: PageRequest, Query(query): Query<LetterQuery>)
         return request.missing("This dead letter was replayed or deleted.");
     };
     let text = match describe_items(&query.component, letter) {
-        Some(text) if letter.items > SHOWN => {
-            format!("{text}\nShowing {SHOWN} of {} items.", letter.items)
+        Some(text) if letter.body_items() > SHOWN => {
+            format!("{text}\nShowing {SHOWN} of {} items.", letter.body_items())
         }
         Some(text) => text,
         None => NOT_DECODED.to_owned(),
@@ -95,7 +95,7 @@ fn describe_items(destination: &str, letter: &DeadLetter) -> Option<String> {
         "otelcol" if letter.key.signal == Signal::Profiles => {
             let first = protos::profiles::select(&body, |item| item < SHOWN);
             Payload::from(OtlpProfilesPayload::plain(
-                letter.items.min(SHOWN),
+                letter.body_items().min(SHOWN),
                 first.into(),
             ))
         }

@@ -13,7 +13,9 @@ use ui::{
     SignalFlow, TimeSeries,
 };
 
-use super::{PageRequest, StallReason, cluster_totals, component_id, display_state};
+use super::{
+    PageRequest, StallReason, cluster_totals, component_id, display_state, parked::describe_parked,
+};
 use crate::{
     admin::{
         peer_queries::{PeerQuery, query_selected},
@@ -44,7 +46,7 @@ const FAILURE_RATE_ROWS: usize = 12;
 /// of an average that includes the time before the outage.
 const STALL_ROWS: usize = 4;
 
-/// The most losses, and the most refusals, that one node lists.
+/// The most losses, refusals and accounts with parked data that one node lists, of each.
 const INCIDENTS_MAX: usize = 20;
 
 pub(super) async fn page(request: PageRequest, Query(selection): Query<PageSelection>) -> Response {
@@ -99,6 +101,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
             .map(describe_refusal)
             .collect(),
         pipeline_problems: pipeline_problems(app, &views, &accounts),
+        parked: parked_data(&accounts),
         targets_down: targets_down(app).await,
         components: views.len(),
         members: cluster_status.map(|cluster_status| {
@@ -227,6 +230,24 @@ fn pipeline_problems(
     pipeline_problems.extend(paused_destinations(app, accounts));
     pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
     pipeline_problems
+}
+
+/// Returns the accounts with the most parked items.
+fn parked_data(accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
+    let mut all: Vec<_> = accounts
+        .iter()
+        .filter_map(|account| Some((account, account.backlog.as_ref()?.parked.as_ref()?)))
+        .collect();
+    all.sort_by_key(|(_, parked)| std::cmp::Reverse(parked.items));
+    all.into_iter()
+        .take(INCIDENTS_MAX)
+        .map(|(account, parked)| HealthProblem {
+            state: DisplayState::Waiting,
+            component: Some(component_id(&account.component).to_owned()),
+            message: describe_parked(account, parked),
+            since: parked.failure.as_ref().and_then(|failure| failure.since),
+        })
+        .collect()
 }
 
 async fn targets_down(app: &App) -> Vec<HealthProblem> {

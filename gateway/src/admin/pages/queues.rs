@@ -9,7 +9,10 @@ use axum::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use ui::{CompletedAction, DeadLetterRow, PageSelection, QueueRow, QueuesPage, RetryableFailure};
+use ui::{
+    CompletedAction, DeadLetterRow, PageSelection, ParkedSummary, QueueRow, QueuesPage,
+    RetryableFailure,
+};
 
 use super::{PageRequest, cluster_totals::sum_queues};
 use crate::{
@@ -116,6 +119,9 @@ pub(in crate::admin) async fn cluster_queues(
             for failure in queues.iter_mut().filter_map(|queue| queue.setback.as_mut()) {
                 failure.message = format!("{name}: {}", failure.message);
             }
+            for parked in queues.iter_mut().filter_map(|queue| queue.parked.as_mut()) {
+                parked.message = format!("{name}: {}", parked.message);
+            }
         }
     }
     sum_queues(members.into_values().flatten())
@@ -133,6 +139,11 @@ fn sort_queues(queues: &mut [QueueRow]) {
 }
 
 fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
+    let parked = account.backlog.as_ref()?.parked.as_ref();
+    let parked = parked.map(|parked| ParkedSummary {
+        items: parked.items,
+        message: super::parked::describe_parked(&account, parked),
+    });
     let QueueBacklog {
         items,
         bytes,
@@ -164,6 +175,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         paused: pause.map(|pause| (pause.name, pause.since)),
         can_be_paused: false,
         setback: failure,
+        parked,
     })
 }
 
@@ -180,6 +192,7 @@ fn newest_letters(stats: DeadLetterStats) -> impl Iterator<Item = DeadLetterRow>
             signal: letter.key.signal.to_string(),
             tenant: letter.key.tenant.to_string(),
             items: letter.items,
+            request_items: letter.request_items,
             bytes: letter.frame.bytes.len() as u64,
             words: redact::text(&letter.message).into_owned(),
             reason: letter.reason,

@@ -240,27 +240,24 @@ impl RemoteWriteEndpoint {
                         }
                         ResponseClass::Known(verdict) => match verdict {
                             DeliveryVerdict::Delivered
-                            | DeliveryVerdict::Partial { .. }
                             | DeliveryVerdict::Itemized(_)
                             | DeliveryVerdict::Dropped { .. } => return Ok(SendOutcome::Taken),
                             DeliveryVerdict::TooLarge { message } => {
                                 return Ok(SendOutcome::TooLarge(message));
                             }
-                            DeliveryVerdict::Refused(mut refused) => {
+                            DeliveryVerdict::Rejected(mut refused) => {
                                 if !has_exemplars {
                                     // The first request has stored the valid samples.
                                     refused.valid_items = ValidItemsOutcome::Stored;
                                 }
                                 return Ok(SendOutcome::Refused(refused));
                             }
-                            DeliveryVerdict::Pause { message }
-                            | DeliveryVerdict::Unready { message } => {
+                            DeliveryVerdict::Retry { cause, message, .. }
+                                if cause.needs_operator() =>
+                            {
                                 return Err(self.rejection_error(&message));
                             }
-                            DeliveryVerdict::Retry { after, message, .. }
-                            | DeliveryVerdict::Throttled { after, message }
-                            | DeliveryVerdict::Unanswered { after, message }
-                            | DeliveryVerdict::Failed { after, message } => (after, message),
+                            DeliveryVerdict::Retry { after, message, .. } => (after, message),
                         },
                     }
                 }

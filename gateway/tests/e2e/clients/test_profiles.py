@@ -150,11 +150,8 @@ class ProfilesTest(ProcessTest):
         node, names = Node(self, self.exporters), [f"a/{n}" for n in range(12)]
         self.backend.rejected, self.backend.bytes_max = b"a/old", 8000
         self.assertEqual(node.send(*names[:5], "a/old", *names[5:]), 200)
-        # Pyroscope may have stored part of the rejected request, so only a replay resends it, one profile at a time.
-        self.wait_until(lambda: node.ledger('"delivered"') == 20 and node.ledger('"unconfirmed"') == 6)
-        node.command("dead-letters", "replay", "--tenant=a")
-        self.expect(names)
-        self.wait_until(lambda: node.ledger("not_in_ingestion_window") == 2)
+        # Pyroscope may have stored part of the rejected request, so only a replay resends it.
+        self.wait_until(lambda: node.ledger('"delivered"') == 20 and node.ledger("not_in_ingestion_window") == 6)
         self.backend.rejected = b"nothing"
         node.command("dead-letters", "replay", "--tenant=a")
         self.expect([*names, "a/old"])

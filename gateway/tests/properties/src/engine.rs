@@ -11,10 +11,7 @@ use futures::{FutureExt, stream};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame};
 use http_body_util::StreamBody;
-use protos::{
-    Signal, loki,
-    prometheus::{LabelSet, SeriesWriter},
-};
+use protos::{Signal, loki};
 
 const LIMIT: u64 = 64;
 
@@ -101,17 +98,12 @@ pub fn check_backend_errors(input: &[u8]) -> u64 {
         assert!(!causes.is_empty() && reasons.len() == causes.len());
     }
 
-    let mut named_items = 0;
-    for (format, body) in [
-        (PayloadFormat::Loki, build_loki_request()),
-        (PayloadFormat::Prometheus, build_write_request()),
-    ] {
-        let items = RejectionRules::read(format, &message).matching_items(format, &body);
-        assert!(items.is_sorted_by(|first, second| first < second));
-        assert!(items.iter().all(|item| *item < ITEM_SECONDS.len() as u64));
-        named_items += items.len() as u64;
-    }
-    named_items
+    let format = PayloadFormat::Loki;
+    let items =
+        RejectionRules::read(format, &message).matching_items(format, &build_loki_request());
+    assert!(items.is_sorted_by(|first, second| first < second));
+    assert!(items.iter().all(|item| *item < ITEM_SECONDS.len() as u64));
+    items.len() as u64
 }
 
 fn build_loki_request() -> Bytes {
@@ -121,20 +113,6 @@ fn build_loki_request() -> Bytes {
     }
     writer.end_stream(r#"{job="a"}"#);
     writer.finish().0.into()
-}
-
-fn build_write_request() -> Bytes {
-    let mut labels = LabelSet::new();
-    labels.push("__name__", "up");
-    labels.push("job", "a");
-    let mut encoded = Vec::new();
-    labels.encode(&mut encoded).expect("the labels are valid");
-
-    let mut writer = SeriesWriter::new();
-    for second in ITEM_SECONDS {
-        writer.sample(&encoded, 1.0, second * 1000, None);
-    }
-    writer.take().0.into()
 }
 
 #[cfg(test)]

@@ -122,6 +122,7 @@ impl TenantMapping {
             return Err(Refusal {
                 kind: RefusalKind::Denied,
                 reason: "tenant",
+                cause: None,
                 message: message.into(),
             });
         }

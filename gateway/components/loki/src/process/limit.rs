@@ -210,6 +210,7 @@ impl BlockingLimit {
                 return Err(Refusal {
                     kind: RefusalKind::Throttled { retry_after: wait },
                     reason: "rate_limited",
+                    cause: None,
                     message: "stage.limit rate exceeded".into(),
                 });
             }

@@ -28,10 +28,9 @@ use bytes::Bytes;
 use engine::{
     batch::{
         Batch, BatchContext, Codec, CodecError, Labels, LokiEntry, LokiPayload, Payload, Refusal,
-        Signal,
+        RefusalCause, Signal,
     },
     graph::{self, ComponentContext, ComponentError, TenantRole},
-    ingest::AcceptedBatch,
     net::{
         credential::is_right,
         reservation::RequestReservation,
@@ -234,7 +233,7 @@ fn build_response(id: &str, refusal: Option<&Refusal>) -> HttpResponse {
     if let Some(refusal) = refusal {
         body["errorMessage"] = refusal.message.as_ref().into();
         set_retry_after(&mut response, refusal);
-        if refusal.reason == AcceptedBatch::OVER_LIMIT {
+        if refusal.has_cause(RefusalCause::OverLimit) {
             // Firehose retries every other error, which would duplicate the stored records.
             *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
         }
@@ -265,7 +264,7 @@ impl FirehoseService {
                 .map_err(refused)?;
         }
         let request: FirehoseRequest<'_> = serde_json::from_str(&body)
-            .map_err(|error| refused(Refusal::invalid("malformed", error.to_string())))?;
+            .map_err(|error| refused(Refusal::malformed(error.to_string())))?;
 
         let (lines, undecoded) = self
             .lines(headers, &request, &mut reservation)

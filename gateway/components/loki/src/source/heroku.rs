@@ -249,7 +249,7 @@ impl DrainService {
         match first_error {
             Some(error) if lines.is_empty() => {
                 self.errors.inc();
-                Err(Refusal::invalid("malformed", error))
+                Err(Refusal::malformed(error))
             }
             _ => Ok((LokiPayload::gather(lines), malformed)),
         }

@@ -55,9 +55,7 @@ impl LokiBackend {
         let url = match self.pusher.url() {
             Ok(url) => url.clone(),
             Err(error) => {
-                return DeliveryVerdict::Pause {
-                    message: error.to_string(),
-                };
+                return DeliveryVerdict::denied(error.to_string());
             }
         };
 
@@ -89,10 +87,7 @@ impl LokiBackend {
                 let age = age.unwrap_or_default();
                 self.metrics.sent(tenant, bytes, request.items, age);
             }
-            DeliveryVerdict::Retry { .. }
-            | DeliveryVerdict::Throttled { .. }
-            | DeliveryVerdict::Unanswered { .. }
-            | DeliveryVerdict::Failed { .. } => {
+            DeliveryVerdict::Retry { cause, .. } if !cause.needs_operator() => {
                 self.metrics.retried(tenant);
             }
             _ => {}
@@ -136,15 +131,16 @@ fn classify_response(
 ) -> DeliveryVerdict {
     let verdict = classify::http(Signal::Logs, status, headers, body);
     match (status.as_u16(), verdict) {
-        (
-            429,
-            DeliveryVerdict::Retry { message, .. } | DeliveryVerdict::Throttled { message, .. },
-        ) if !retries_429 => DeliveryVerdict::Dropped {
-            items,
-            reason: "rate_limited",
-            message,
-        },
-        (_, verdict) => verdict,
+        (429, DeliveryVerdict::Retry { cause, message, .. })
+            if !retries_429 && !cause.needs_operator() =>
+        {
+            DeliveryVerdict::Dropped {
+                items,
+                reason: "rate_limited",
+                message,
+            }
+        }
+        (_, verdict) => classify::retry_server_errors(status, verdict),
     }
 }
 
@@ -159,18 +155,12 @@ mod tests {
         let name = |status: u16, body: &str, retries| {
             let status = StatusCode::from_u16(status).unwrap();
             match classify_response(status, &HeaderMap::new(), body.as_bytes(), retries, 1) {
-                DeliveryVerdict::Delivered => "delivered",
-                DeliveryVerdict::Retry { .. } => "retry",
-                DeliveryVerdict::Throttled { .. } => "throttled",
-                DeliveryVerdict::Unanswered { .. } => "unanswered",
-                DeliveryVerdict::Failed { .. } => "failed",
-                DeliveryVerdict::TooLarge { .. } => "too large",
-                DeliveryVerdict::Refused(Rejection { reason, .. })
-                | DeliveryVerdict::Dropped { reason, .. } => reason,
-                DeliveryVerdict::Pause { .. } => "pause",
-                DeliveryVerdict::Unready { .. } => "unready",
-                DeliveryVerdict::Itemized(_) => "itemized",
-                DeliveryVerdict::Partial { .. } => "partial",
+                DeliveryVerdict::Delivered => "delivered".to_owned(),
+                DeliveryVerdict::Retry { cause, .. } => format!("{cause:?}"),
+                DeliveryVerdict::TooLarge { .. } => "too large".to_owned(),
+                DeliveryVerdict::Rejected(Rejection { reason, .. })
+                | DeliveryVerdict::Dropped { reason, .. } => reason.to_owned(),
+                DeliveryVerdict::Itemized(_) => "itemized".to_owned(),
             }
         };
 
@@ -205,17 +195,17 @@ mod tests {
             (
                 429,
                 "maximum active stream limit exceeded when",
-                "stream_limit",
+                "Limited(\"stream_limit\")",
             ),
-            (401, "no org id", "pause"),
-            (404, "", "pause"),
+            (401, "no org id", "Denied"),
+            (404, "", "Denied"),
             (413, "", "too large"),
-            (429, "Ingestion rate limit exceeded for user fake", "retry"),
+            (429, "Ingestion rate limit exceeded for user fake", "Busy"),
             (
                 429,
                 "entry with timestamp 2026-01-01 00:00:00 +0000 UTC ignored, reason: 'Per stream rate limit \
                  exceeded (limit: 3MB/sec) while attempting to ingest for stream '{a=\"b\"}' totaling 9B",
-                "throttled",
+                "Throttled",
             ),
             (
                 260,
@@ -227,12 +217,15 @@ mod tests {
                 "rpc error: received message larger than max (5 vs. 4)",
                 "too large",
             ),
-            (500, "empty ring", "failed"),
-            (503, "", "retry"),
+            (500, "empty ring", "Unanswered"),
+            (501, "", "Unavailable"),
+            (503, "", "Unavailable"),
         ] {
             assert_eq!(name(status, body, true), expected, "{status} {body}");
         }
-        assert_eq!(name(429, "", false), "rate_limited");
-        assert_eq!(name(503, "", false), "retry");
+        for body in ["", "maximum active stream limit exceeded when"] {
+            assert_eq!(name(429, body, false), "rate_limited");
+        }
+        assert_eq!(name(503, "", false), "Unavailable");
     }
 }

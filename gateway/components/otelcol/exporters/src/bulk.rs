@@ -10,7 +10,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use engine::{
-    delivery::DeliveryVerdict,
+    delivery::{DeliveryVerdict, RetryCause},
     graph::{ComponentContext, ComponentError},
 };
 use otelcol_shared::request::parse_url;
@@ -225,10 +225,7 @@ impl<M: DocumentMapping> RecordStore for BulkStore<M> {
         let parsed = serde_json::from_slice::<BulkResponse>(&response.body).ok();
         let Some(parsed) = parsed.filter(|parsed| parsed.items.len() == chunk.records.len()) else {
             let message = "the response has no status for each document; check that the endpoint is Elasticsearch or OpenSearch".to_owned();
-            return Err(DeliveryVerdict::Failed {
-                after: None,
-                message,
-            });
+            return Err(DeliveryVerdict::retry(RetryCause::Failed, None, message));
         };
 
         let mut has_stored = false;
@@ -254,7 +251,7 @@ impl<M: DocumentMapping> RecordStore for BulkStore<M> {
                 DocumentOutcome::IndexUnavailable(message)
                     if self.mapping.has_fixed_index(signal) =>
                 {
-                    outcomes.fail([record.item], DeliveryVerdict::Unready { message })
+                    outcomes.fail([record.item], DeliveryVerdict::unready(message))
                 }
                 DocumentOutcome::IndexUnavailable(message) => {
                     outcomes.fail([record.item], deferred(message))

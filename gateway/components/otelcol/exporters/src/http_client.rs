@@ -1,6 +1,7 @@
 //! Posts bodies with the settings of a `client` block.
 
 use std::{
+    borrow::Cow,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use engine::{
     batch::{Codec, offload},
-    delivery::{DeliveryVerdict, ExportRequest, classify},
+    delivery::{DeliveryVerdict, ExportRequest, RetryCause, classify},
     graph::ComponentError,
     net::{
         client::{BackendResponse, PooledClient, USER_AGENT},
@@ -152,7 +153,8 @@ impl PostClient {
                 .post_to(&url, user.as_ref(), request, headers.clone(), body.clone())
                 .await;
             index = (index + 1) % self.urls.len();
-            if index == first || !matches!(result, Err(DeliveryVerdict::Retry { .. })) {
+            let cause = result.as_ref().err().and_then(DeliveryVerdict::retry_cause);
+            if index == first || cause != Some(RetryCause::Unreachable) {
                 return result;
             }
         }
@@ -179,9 +181,7 @@ impl PostClient {
         mut headers: HeaderMap,
         body: Bytes,
     ) -> Result<BackendResponse, DeliveryVerdict> {
-        let unready = |error: ClientAuthError| DeliveryVerdict::Unready {
-            message: error.to_string(),
-        };
+        let unready = |error: ClientAuthError| DeliveryVerdict::unready(error.to_string());
         if let Some(auth) = &self.auth {
             auth.apply(&request.metadata, &mut headers)
                 .map_err(unready)?;
@@ -226,10 +226,14 @@ pub(crate) fn context_keys(block: &HttpClientBlock) -> Vec<String> {
     auth.map_or_else(Vec::new, |auth| auth.context_keys())
 }
 
-/// The status and the start of the body, on one line.
+/// The status and the start of the body, or the title of a web page, on one line.
 pub(crate) fn describe_response(response: &BackendResponse) -> String {
-    let start = &response.body[..response.body.len().min(ERROR_BYTES_MAX)];
-    let text = String::from_utf8_lossy(start).replace(char::is_control, " ");
+    let text = if is_page(response) {
+        classify::html::page_text(&response.body)
+    } else {
+        body_start(response).into_owned()
+    };
+    let text = text.replace(char::is_control, " ");
 
     match text.trim() {
         "" => format!("HTTP status {}", response.status),
@@ -237,42 +241,44 @@ pub(crate) fn describe_response(response: &BackendResponse) -> String {
     }
 }
 
-/// Whether a response comes from a login page, a proxy or a TLS port instead of the store's API.
-fn is_from_another_service(response: &BackendResponse) -> bool {
-    let start = &response.body[..response.body.len().min(ERROR_BYTES_MAX)];
-    let text = String::from_utf8_lossy(start).to_ascii_lowercase();
-    let text = text.trim_start_matches('\u{feff}').trim_start();
-    let is_page = text.starts_with('<') && (text.contains("<html") || text.contains("<!doctype"));
+fn body_start(response: &BackendResponse) -> Cow<'_, str> {
+    String::from_utf8_lossy(&response.body[..response.body.len().min(ERROR_BYTES_MAX)])
+}
 
-    is_page || text.starts_with("client sent an http request to an https server")
+/// Whether a response comes from a login page or a proxy instead of the store's API.
+fn is_page(response: &BackendResponse) -> bool {
+    let text = body_start(response).to_ascii_lowercase();
+    let text = text.trim_start_matches('\u{feff}').trim_start();
+    text.starts_with('<') && (text.contains("<html") || text.contains("<!doctype"))
 }
 
 /// Classifies a response by its status. Error messages have a meaning only to their own store.
 pub(crate) fn check_status(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
     if response.status.is_success() {
-        if is_from_another_service(response) {
+        if is_page(response) {
             let message =
                 "the endpoint responded with a web page; check its port and path".to_owned();
-            return Err(DeliveryVerdict::Pause { message });
+            return Err(DeliveryVerdict::denied(message));
         }
         return Ok(());
     }
 
     let message = describe_response(response);
+    let by_status = classify::http(Signal::Logs, response.status, &response.headers, &[]);
+    // The Collector's exporters for these stores retry a 5xx.
     Err(
-        match classify::http(Signal::Logs, response.status, &response.headers, &[]) {
-            DeliveryVerdict::Refused(_) if !is_from_another_service(response) => {
-                DeliveryVerdict::refused("invalid", message)
+        match classify::retry_server_errors(response.status, by_status) {
+            DeliveryVerdict::Rejected(_) if is_page(response) => {
+                DeliveryVerdict::retry(RetryCause::Forbidden, None, message)
+            }
+            DeliveryVerdict::Rejected(_) if !response.body.starts_with(classify::NO_TLS_WORDS) => {
+                DeliveryVerdict::rejected("invalid", message)
             }
             DeliveryVerdict::Retry { cause, after, .. } => {
                 DeliveryVerdict::retry(cause, after, message)
             }
-            DeliveryVerdict::Unanswered { after, .. } => {
-                DeliveryVerdict::Unanswered { after, message }
-            }
-            DeliveryVerdict::Failed { after, .. } => DeliveryVerdict::Failed { after, message },
             DeliveryVerdict::TooLarge { .. } => DeliveryVerdict::TooLarge { message },
-            _ => DeliveryVerdict::Pause { message },
+            _ => DeliveryVerdict::denied(message),
         },
     )
 }
@@ -280,9 +286,7 @@ pub(crate) fn check_status(response: &BackendResponse) -> Result<(), DeliveryVer
 /// Like [`check_status`], for an API whose client errors concern the request and never its data.
 pub(crate) fn check_request_status(response: &BackendResponse) -> Result<(), DeliveryVerdict> {
     check_status(response).map_err(|verdict| match verdict {
-        DeliveryVerdict::Refused(rejection) => DeliveryVerdict::Pause {
-            message: rejection.message,
-        },
+        DeliveryVerdict::Rejected(rejection) => DeliveryVerdict::denied(rejection.message),
         verdict => verdict,
     })
 }

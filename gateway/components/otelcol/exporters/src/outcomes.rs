@@ -43,8 +43,8 @@ impl AttemptOutcomes {
         self.verdict = Some(match (self.verdict.take(), verdict) {
             (None, verdict) => verdict,
             // A permanent verdict must not extend to items that only failed temporarily.
-            (Some(DeliveryVerdict::Refused(_)), verdict)
-            | (Some(verdict), DeliveryVerdict::Refused(_)) => verdict,
+            (Some(DeliveryVerdict::Rejected(_)), verdict)
+            | (Some(verdict), DeliveryVerdict::Rejected(_)) => verdict,
             (Some(first), verdict) if is_deferred(&first) && !is_deferred(&verdict) => verdict,
             (Some(first), _) => first,
         });
@@ -86,7 +86,7 @@ pub(crate) fn not_translated(refusal: Refusal) -> DeliveryVerdict {
     match refusal.kind {
         RefusalKind::TooLarge => DeliveryVerdict::TooLarge { message },
         _ if refusal.is_retryable() => busy(message),
-        _ => DeliveryVerdict::refused(refusal.reason, message),
+        _ => DeliveryVerdict::rejected(refusal.reason, message),
     }
 }
 
@@ -97,12 +97,9 @@ pub(crate) fn busy(error: impl ToString) -> DeliveryVerdict {
 
 /// The verdict for items that must wait for their index, table, bucket or file while others pass.
 pub(crate) fn deferred(message: impl Into<String>) -> DeliveryVerdict {
-    DeliveryVerdict::Throttled {
-        after: None,
-        message: message.into(),
-    }
+    DeliveryVerdict::retry(RetryCause::Throttled, None, message)
 }
 
 pub(crate) fn is_deferred(verdict: &DeliveryVerdict) -> bool {
-    matches!(verdict, DeliveryVerdict::Throttled { .. })
+    verdict.retry_cause() == Some(RetryCause::Throttled)
 }

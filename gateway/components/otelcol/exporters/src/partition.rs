@@ -55,7 +55,7 @@ pub(crate) fn string_attribute(resource: Resource<'_>, key: &str) -> Option<Stri
 pub(crate) fn otlp_json(signal: Signal, body: &[u8]) -> Result<Vec<u8>, DeliveryVerdict> {
     let json = protos::json::from_protobuf(signal, body);
     json.map(String::into_bytes).map_err(|error| {
-        DeliveryVerdict::refused(
+        DeliveryVerdict::rejected(
             "unreadable",
             format!("cannot encode the request as JSON: {error}"),
         )

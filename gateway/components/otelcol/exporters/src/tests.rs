@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use engine::{
     batch::{Codec, MemoryBudget, OtlpFrame, RequestMetadata, Tenant},
-    delivery::{DeliveryVerdict, Destination, ExportRequest},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, RetryCause},
     graph::ComponentContext,
     services::Services,
     telemetry::LogHandle,
@@ -314,10 +314,7 @@ async fn bulk_response_decides_each_document() {
     assert_eq!(item_outcomes(verdict), (vec![1], vec![2, 4]));
     let verdict =
         send_to_mock::<opensearch::Arguments>("", &response, logs_request("a", 6, &[])).await;
-    assert!(
-        matches!(verdict, DeliveryVerdict::Failed { .. }),
-        "{verdict:?}"
-    );
+    assert_eq!(verdict.retry_cause(), Some(RetryCause::Failed));
 }
 
 #[tokio::test]
@@ -541,10 +538,7 @@ async fn error_text_does_not_override_the_status() {
     ] {
         let verdict =
             send_to_mock::<opensearch::Arguments>("", &[(429, text.into())], span_request()).await;
-        assert!(
-            matches!(verdict, DeliveryVerdict::Retry { .. }),
-            "{verdict:?}"
-        );
+        assert_eq!(verdict.retry_cause(), Some(RetryCause::Busy));
         assert!(verdict.message().contains(text), "{verdict:?}");
     }
 }
@@ -711,8 +705,8 @@ async fn splunk_delivers_only_after_indexer_acknowledgement() {
         .await;
         assert_eq!(verdict == DeliveryVerdict::Delivered, is_delivered);
         assert_eq!(
-            matches!(verdict, DeliveryVerdict::Retry { .. }),
-            !is_delivered
+            verdict.retry_cause(),
+            (!is_delivered).then_some(RetryCause::Busy)
         );
     }
 }
@@ -729,10 +723,8 @@ async fn splunk_rejects_only_the_events_of_an_incorrect_index() {
     let records = ["a", "b", "a", "b"]
         .map(|index| json!({ "attributes": json_attributes(&[("com.splunk.index", index)]) }));
     let request = export_request(Signal::Logs, "a", json!(records));
-    assert!(matches!(
-        backend.send(request.clone()).await,
-        DeliveryVerdict::Retry { .. }
-    ));
+    let verdict = backend.send(request.clone()).await;
+    assert_eq!(verdict.retry_cause(), Some(RetryCause::Busy));
     assert_eq!(
         item_outcomes(backend.send(request).await),
         (vec![1, 3], vec![])

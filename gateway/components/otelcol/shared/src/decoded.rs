@@ -50,7 +50,7 @@ fn with_merged<'a, M: Message + Default>(
         memory.reserve(bytes)?;
         charged += bytes;
         let merged = message.merge(encoded);
-        merged.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        merged.map_err(|error| Refusal::malformed(error.to_string()))?;
     }
     convert(&message, memory)?;
     memory.release(charged);

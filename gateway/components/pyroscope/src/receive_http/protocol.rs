@@ -175,6 +175,7 @@ mod tests {
             let refusal = Refusal {
                 kind,
                 reason: "test",
+                cause: None,
                 message: "why".into(),
             };
 

@@ -88,8 +88,7 @@ struct PushReader<'m> {
 
 impl PushReader<'_> {
     fn protobuf(&mut self, request: &Bytes) -> Result<(), Refusal> {
-        protos::pyroscope::check(request)
-            .map_err(|reason| Refusal::invalid("malformed", reason))?;
+        protos::pyroscope::check(request).map_err(|reason| Refusal::malformed(reason))?;
         for series in protos::pyroscope::series(request) {
             for profile in series.profiles() {
                 let bytes = request.slice_ref(profile.bytes);
@@ -105,7 +104,7 @@ impl PushReader<'_> {
         self.hold(objects * JSON_BYTES + 2 * request.len() as u64)?;
         let request: JsonRequest = serde_json::from_slice(request).map_err(|error| {
             let message = format!("the push request is not valid Pyroscope JSON: {error}");
-            Refusal::invalid("malformed", message)
+            Refusal::malformed(message)
         })?;
         for JsonSeries { labels, samples } in request.series.unwrap_or_default() {
             let labels = labels.unwrap_or_default();
@@ -116,7 +115,7 @@ impl PushReader<'_> {
                     Ok(bytes) => self.add_profile(pairs(), &id, bytes.into())?,
                     Err(error) => {
                         let message = format!("the profile is not base64: {error}");
-                        let refusal = Refusal::invalid("malformed", message);
+                        let refusal = Refusal::malformed(message);
                         self.push.profiles.push(Err(refusal));
                     }
                 }

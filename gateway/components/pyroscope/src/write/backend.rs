@@ -76,13 +76,11 @@ impl PyroscopeBackend {
         let url = match self.pusher.url() {
             Ok(url) => join_url(url, path),
             Err(error) => {
-                return DeliveryVerdict::Pause {
-                    message: error.to_string(),
-                };
+                return DeliveryVerdict::denied(error.to_string());
             }
         };
         let Some(url) = url else {
-            return DeliveryVerdict::refused("invalid", format!("{path:?} is not a valid path"));
+            return DeliveryVerdict::rejected("invalid", format!("{path:?} is not a valid path"));
         };
 
         let mut content = HeaderMap::new();
@@ -128,9 +126,7 @@ impl PyroscopeBackend {
                 self.metrics.took(&format!("{kind}_endpoint"), took);
                 self.metrics.sent.add(request.items, bytes);
             }
-            DeliveryVerdict::Retry { .. }
-            | DeliveryVerdict::Unanswered { .. }
-            | DeliveryVerdict::Failed { .. } => {
+            DeliveryVerdict::Retry { cause, .. } if !cause.needs_operator() => {
                 self.metrics.retries.inc();
             }
             _ => {}
@@ -200,8 +196,10 @@ fn classify_response(
     };
 
     match verdict {
-        DeliveryVerdict::Retry { message, .. }
-            if status == StatusCode::TOO_MANY_REQUESTS && !retries_429 =>
+        DeliveryVerdict::Retry { cause, message, .. }
+            if status == StatusCode::TOO_MANY_REQUESTS
+                && !retries_429
+                && !cause.needs_operator() =>
         {
             DeliveryVerdict::Dropped {
                 items: 1,
@@ -209,12 +207,12 @@ fn classify_response(
                 message,
             }
         }
-        DeliveryVerdict::Refused(Rejection { message, .. })
+        DeliveryVerdict::Rejected(Rejection { message, .. })
             if status == StatusCode::UNPROCESSABLE_ENTITY =>
         {
-            classify::pyroscope::server_error(None, message)
+            classify::pyroscope::server_error(None, &message)
         }
-        verdict => verdict,
+        verdict => classify::retry_server_errors(status, verdict),
     }
 }
 
@@ -245,28 +243,17 @@ fn grpc_code(name: &str) -> Option<Code> {
 mod tests {
     use super::*;
 
-    fn verdict_name(
-        status: u16,
-        content_type: &str,
-        body: &str,
-        retries_429: bool,
-    ) -> &'static str {
+    fn verdict_name(status: u16, content_type: &str, body: &str, retries_429: bool) -> String {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
         let status = StatusCode::from_u16(status).unwrap();
         match classify_response(status, &headers, body.as_bytes(), retries_429) {
-            DeliveryVerdict::Delivered => "delivered",
-            DeliveryVerdict::Retry { .. } => "retry",
-            DeliveryVerdict::Throttled { .. } => "throttled",
-            DeliveryVerdict::Unanswered { .. } => "unanswered",
-            DeliveryVerdict::Failed { .. } => "failed",
-            DeliveryVerdict::TooLarge { .. } => "too large",
-            DeliveryVerdict::Refused(Rejection { reason, .. })
-            | DeliveryVerdict::Dropped { reason, .. } => reason,
-            DeliveryVerdict::Pause { .. } => "pause",
-            DeliveryVerdict::Partial { .. } => "partial",
-            DeliveryVerdict::Unready { .. } => "unready",
-            DeliveryVerdict::Itemized(_) => "itemized",
+            DeliveryVerdict::Delivered => "delivered".to_owned(),
+            DeliveryVerdict::Retry { cause, .. } => format!("{cause:?}"),
+            DeliveryVerdict::TooLarge { .. } => "too large".to_owned(),
+            DeliveryVerdict::Rejected(Rejection { reason, .. })
+            | DeliveryVerdict::Dropped { reason, .. } => reason.to_owned(),
+            DeliveryVerdict::Itemized(_) => "itemized".to_owned(),
         }
     }
 
@@ -277,9 +264,11 @@ mod tests {
             |code: &str, message: &str| format!(r#"{{"code":"{code}","message":"{message}"}}"#);
         let window = "push series with index 0 and id x failed: profile with labels '{}' is outside of \
                       ingestion window (profile timestamp: 2026-01-01)";
+        let series = "resource_exhausted: Maximum active series limit exceeded (9/9)";
+        let limited = "Limited(\"series_limit\")";
         for (status, kind, body, expected) in [
             (200, "application/proto", String::new(), "delivered"),
-            (200, "text/html", "<html>".to_owned(), "pause"),
+            (200, "text/html", "<html>".to_owned(), "Denied"),
             (
                 400,
                 JSON,
@@ -298,17 +287,22 @@ mod tests {
                 fault("unknown", window),
                 "not_in_ingestion_window",
             ),
-            (500, JSON, fault("unknown", "empty ring"), "failed"),
-            (500, JSON, fault("internal", "oops"), "failed"),
-            (503, JSON, fault("unavailable", "no ingester"), "retry"),
+            (500, JSON, fault("unknown", "empty ring"), "Unanswered"),
+            (500, JSON, fault("internal", "oops"), "Unanswered"),
+            (
+                503,
+                JSON,
+                fault("unavailable", "no ingester"),
+                "Unavailable",
+            ),
             (
                 429,
                 JSON,
                 fault("resource_exhausted", "push rate limit (1 MB) exceeded"),
-                "retry",
+                "Busy",
             ),
-            (401, JSON, fault("unauthenticated", "no org id"), "pause"),
-            (404, "text/plain", "404 page not found".to_owned(), "pause"),
+            (401, JSON, fault("unauthenticated", "no org id"), "Denied"),
+            (404, "text/plain", "404 page not found".to_owned(), "Denied"),
             // Errors from /ingest, whose code only repeats the HTTP status.
             (
                 400,
@@ -320,7 +314,7 @@ mod tests {
                 408,
                 JSON,
                 fault("unknown", "error reading request body"),
-                "retry",
+                "Busy",
             ),
             (
                 413,
@@ -328,7 +322,7 @@ mod tests {
                 fault("unknown", "request body too large"),
                 "too large",
             ),
-            (422, JSON, fault("unknown", "no healthy ingester"), "failed"),
+            (422, JSON, fault("unknown", "no healthy ingester"), "Failed"),
             (
                 422,
                 JSON,
@@ -345,9 +339,11 @@ mod tests {
                 422,
                 JSON,
                 fault("unknown", "resource_exhausted: push rate limit"),
-                "retry",
+                "Busy",
             ),
-            (502, "text/html", "<html>".to_owned(), "unanswered"),
+            (429, JSON, fault("resource_exhausted", series), limited),
+            (422, JSON, fault("unknown", series), limited),
+            (502, "text/html", "<html>".to_owned(), "Unanswered"),
         ] {
             assert_eq!(
                 verdict_name(status, kind, &body, true),
@@ -358,7 +354,7 @@ mod tests {
 
         let limited = fault("resource_exhausted", "push rate limit exceeded");
         assert_eq!(verdict_name(429, JSON, &limited, false), "rate_limited");
-        assert_eq!(verdict_name(503, JSON, "", false), "retry");
+        assert_eq!(verdict_name(503, JSON, "", false), "Unavailable");
     }
 
     #[test]

@@ -277,9 +277,7 @@ pub async fn no_response(client: &HttpClient, error: RequestError) -> DeliveryVe
     match (client.check_credentials().await, error) {
         (Ok(()), RequestError::NoResponse(error)) => DeliveryVerdict::no_response(&error),
         (Ok(()), error) => DeliveryVerdict::unanswered(error.to_string()),
-        (Err(error), _) => DeliveryVerdict::Unready {
-            message: error.to_string(),
-        },
+        (Err(error), _) => DeliveryVerdict::unready(error.to_string()),
     }
 }
 

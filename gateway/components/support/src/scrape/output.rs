@@ -63,7 +63,7 @@ impl ScrapeOutput {
         let reservation = self
             .memory
             .reserve(bytes)
-            .map_err(|exhausted| Refusal::unavailable("memory", exhausted.to_string()))?;
+            .map_err(|exhausted| Refusal::out_of_memory(exhausted.to_string()))?;
         let batch = Batch {
             context: BatchContext {
                 reservation: Some(Arc::new(reservation)),

@@ -105,7 +105,7 @@ impl QueueHead {
             accepted,
             scope,
             // Failing data must not stop the writer's other series.
-            writer: if location.is_failing() {
+            writer: if location.is_parked() {
                 0
             } else {
                 stamp.writer

@@ -92,13 +92,13 @@ impl BacklogScanner {
         let mut queues = Vec::new();
 
         // Records move to deeper queues during the scan, so those are listed and read later.
-        for is_parked in [false, true] {
+        for is_bypassed in [false, true] {
             let names = wal
                 .iter_queues()
-                .filter(|stats| is_parked || stats.records > 0)
+                .filter(|stats| is_bypassed || stats.records > 0)
                 .map(|stats| stats.name);
             let mut names: Vec<String> = names
-                .filter(|name| QueueLocation::from_queue_name(name).is_parked() == is_parked)
+                .filter(|name| QueueLocation::from_queue_name(name).is_bypassed() == is_bypassed)
                 .collect();
             names.sort_by_key(|name| QueueLocation::from_queue_name(name).depth());
 
@@ -177,7 +177,7 @@ impl QueueProgress {
 
 fn is_awaited(queue: &wal::Queue, location: QueueLocation) -> bool {
     queue.oldest().is_some_and(|oldest| {
-        !location.is_failing() || oldest.elapsed().unwrap_or_default() < FAILING_AGE_MAX
+        !location.is_parked() || oldest.elapsed().unwrap_or_default() < FAILING_AGE_MAX
     })
 }
 

@@ -5,8 +5,8 @@ use prost::Message;
 
 use super::{ComponentTransfer, StateChunk};
 use crate::{
-    batch::{Signal, Tenant},
-    cluster::{PeerError, PeerRequest, handlers::NO_HANDLER},
+    batch::{RefusalCause, Signal, Tenant},
+    cluster::{PeerError, PeerRequest},
 };
 
 /// The message of the response to a poll, while the export is not finished.
@@ -57,5 +57,5 @@ impl ComponentTransfer {
 
 /// Whether the member lacks the component, or runs a version that does not transfer state.
 pub(super) fn is_unsupported(error: &PeerError) -> bool {
-    matches!(error, PeerError::Refused(refusal) if refusal.message.contains(NO_HANDLER))
+    matches!(error, PeerError::Refused(refusal) if refusal.has_cause(RefusalCause::NoPeerHandler))
 }

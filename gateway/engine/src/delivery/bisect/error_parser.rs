@@ -4,7 +4,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use protos::{Signal, Span, loki, prometheus};
+use protos::{Signal, Span, loki};
 
 use crate::delivery::{classify::rejections::look_up, payload_format::PayloadFormat};
 
@@ -33,9 +33,6 @@ enum RejectionRule<'w> {
     Behind(&'w str, u64),
     /// Loki: the line is in this stream.
     Stream(&'w str),
-    /// Mimir and Cortex: the sample has this timestamp in milliseconds, and the text starts with
-    /// its series.
-    Sample(u64, &'w str),
 }
 
 impl<'w> RejectionRules<'w> {
@@ -52,22 +49,8 @@ impl<'w> RejectionRules<'w> {
                 rules.extend(mentioned.map(|(_, rule)| rule));
             }
             Signal::Logs => parse_loki_rules(message, &mut rules),
-            Signal::Metrics => {
-                for (before, between) in [
-                    ("affected sample has timestamp ", " and is from series "),
-                    ("err: out of order sample. timestamp=", ", series="),
-                    ("err: out of bounds. timestamp=", ", series="),
-                    ("err: too old sample. timestamp=", ", series="),
-                ] {
-                    for (_, after) in split_at_matches(message, before) {
-                        if let Some((time, series)) = after.split_once(between)
-                            && let Some(time) = parse_unix_milliseconds(time)
-                        {
-                            rules.push(RejectionRule::Sample(time, series.trim()));
-                        }
-                    }
-                }
-            }
+            // These backends name only the first of the samples that they reject.
+            Signal::Metrics => {}
         }
 
         Self { rules }
@@ -122,36 +105,10 @@ impl<'w> RejectionRules<'w> {
                     }
                 }
             }
-            PayloadFormat::Prometheus => {
-                for series in prometheus::series(body) {
-                    // Go formats a series with the metric name either before the braces or within
-                    // them.
-                    let mut formatted: Option<[String; 2]> = None;
-                    let mut has_labels = |text: &str| {
-                        let formatted =
-                            formatted.get_or_insert_with(|| format_series(series.labels()));
-                        formatted.iter().any(|formatted| {
-                            let rest = text.strip_prefix(formatted.as_str());
-                            rest.is_some_and(|rest| !rest.starts_with(is_in_name))
-                        })
-                    };
-
-                    let times = series.samples().map(|sample| sample.timestamp);
-                    let times: Vec<i64> = times.collect();
-                    let histograms = series.items() - times.len() as u64;
-                    for time in times {
-                        let is_match = self.rules.iter().any(|rule| match rule {
-                            RejectionRule::Sample(at, text) => {
-                                u64::try_from(time) == Ok(*at) && has_labels(text)
-                            }
-                            _ => false,
-                        });
-                        record_match(is_match);
-                    }
-                    (0..histograms).for_each(|_| record_match(false));
-                }
-            }
-            PayloadFormat::Otlp(_) | PayloadFormat::OtlpProfiles | PayloadFormat::Profile => {}
+            PayloadFormat::Otlp(_)
+            | PayloadFormat::Prometheus
+            | PayloadFormat::OtlpProfiles
+            | PayloadFormat::Profile => {}
         }
 
         items
@@ -278,40 +235,8 @@ fn parse_unix_seconds(text: &str) -> Option<u64> {
     )
 }
 
-fn parse_unix_milliseconds(text: &str) -> Option<u64> {
-    let since = parse_timestamp(text)?.duration_since(UNIX_EPOCH).ok()?;
-    u64::try_from(since.as_millis()).ok()
-}
-
-/// Whether this character continues a metric name or a series.
-fn is_in_name(letter: char) -> bool {
-    letter.is_alphanumeric() || matches!(letter, '_' | ':' | '{')
-}
-
-/// Formats a series as Go does: `{__name__="up", job="a"}`, and `up{job="a"}` since 2024.
-fn format_series(labels: prometheus::Labels<'_>) -> [String; 2] {
-    let mut all = Vec::new();
-    let mut others = Vec::new();
-    for (name, value) in labels.iter() {
-        let pair = format!("{name}={value:?}");
-        if name != "__name__" {
-            others.push(pair.clone());
-        }
-        all.push(pair);
-    }
-    let name = labels.get("__name__");
-    let within = format!("{{{}}}", all.join(", "));
-    if others.is_empty() {
-        [within, name.to_owned()]
-    } else {
-        [within, format!("{name}{{{}}}", others.join(", "))]
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use protos::prometheus::{LabelSet, SeriesWriter};
-
     use super::*;
 
     #[test]
@@ -381,39 +306,6 @@ mod tests {
         assert_eq!(split_by_reason(Signal::Logs, message), expected);
         let other: Vec<(Option<&'static str>, String)> = vec![(None, "no".to_owned())];
         assert_eq!(split_by_reason(Signal::Logs, "no"), other);
-    }
-
-    #[test]
-    fn finds_sample_named_by_mimir_and_cortex() {
-        let mut writer = SeriesWriter::new();
-        for job in ["a", "b"] {
-            let mut labels = LabelSet::new();
-            labels.push("__name__", "up");
-            labels.push("job", job);
-            let mut encoded = Vec::new();
-            labels.encode(&mut encoded).unwrap();
-            for time in [1000, 2000] {
-                writer.sample(&encoded, 1.0, time, None);
-            }
-        }
-        let body = writer.take().0.into();
-        for series in [r#"{__name__="up", job="b"}"#, r#"up{job="b"}"#] {
-            for message in [
-                "user=a: ... (err-mimir-sample-out-of-order). The affected sample has timestamp \
-                 1970-01-01T00:00:02Z and is from series ",
-                "user=a: err: out of order sample. timestamp=1970-01-01T00:00:02Z, series=",
-                "user=a: err: out of bounds. timestamp=1970-01-01T00:00:02Z, \
-                 tsdbHeadMaxTimestamp=1970-01-02T00:00:00Z, series=",
-            ] {
-                let message = format!("{message}{series}");
-                let rules = RejectionRules::read(PayloadFormat::Prometheus, &message);
-                assert_eq!(
-                    rules.matching_items(PayloadFormat::Prometheus, &body),
-                    [3],
-                    "{message}"
-                );
-            }
-        }
     }
 
     #[test]

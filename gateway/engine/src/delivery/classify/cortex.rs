@@ -11,7 +11,7 @@ use super::{
     rejections::{
         OUT_OF_ORDER,
         RejectionCause::{Expired, Item, Origin, Stale},
-        ValidItemsOutcome::{Refused, Stored},
+        ValidItemsOutcome::{RolledBack, Stored},
     },
 };
 
@@ -47,12 +47,12 @@ pub(super) static MODEL: BackendModel = BackendModel {
         ),
         rule(
             &[400],
-            Rejected("ha_cluster_limit", Refused, Origin),
+            Rejected("ha_cluster_limit", RolledBack, Origin),
             &["too many ha replicagroups"],
         ),
         rule(
             &[400],
-            Rejected("invalid", Refused, Origin),
+            Rejected("invalid", RolledBack, Origin),
             &["empty labels found"],
         ),
         rule(
@@ -98,15 +98,13 @@ pub(super) static MODEL: BackendModel = BackendModel {
         rule(
             &[400],
             Rejected(OUT_OF_ORDER, Stored, Expired),
-            &[
-                "err: out of bounds. timestamp=",
-                "err: too old sample. timestamp=",
-            ],
+            &["err: out of bounds. timestamp="],
         ),
         rule(
             &[400],
             Rejected(OUT_OF_ORDER, Stored, Stale),
             &[
+                "err: too old sample. timestamp=",
                 "err: out of order sample. timestamp=",
                 "err: duplicate sample for timestamp",
             ],

@@ -6,52 +6,52 @@
 use super::{
     model::{
         ANY_STATUS, BackendModel,
-        ErrorMeaning::{Blocked, Busy, Rejected, Throttled, TooLarge},
+        ErrorMeaning::{Blocked, Busy, Limited, Rejected, Throttled},
         rule,
     },
     rejections::{
         RejectionCause::{Item, Origin},
-        ValidItemsOutcome::{Refused, Stored},
+        ValidItemsOutcome::{RolledBack, Stored},
     },
 };
 
 pub(super) static MODEL: BackendModel = BackendModel {
     counts_stored_samples: false,
     rules: &[
+        rule(RETRYABLE, Throttled, &["ingestion blocked for user"]).when(names_policy),
+        rule(RETRYABLE, Busy, &["ingestion blocked for user"]),
         rule(
             ANY_STATUS,
             Rejected("blocked_ingestion", Stored, Origin),
             &["ingestion blocked for user"],
         )
-        .when(|message| message.contains("(policy: ")),
+        .when(names_policy),
         rule(ANY_STATUS, Blocked, &["ingestion blocked for user"]),
-        rule(
-            &[429],
-            TooLarge,
-            &["ingestion rate limit exceeded for user"],
-        )
-        .when(is_above_rate),
         rule(&[429], Busy, &["ingestion rate limit exceeded for user"]),
         rule(&[429], Throttled, &["per stream rate limit exceeded"]),
-        // The status is retryable, but the known streams are stored and the new ones fail every time.
         rule(
-            &[400, 429],
+            &[429],
+            Limited("stream_limit"),
+            &["active stream limit exceeded"],
+        ),
+        rule(
+            &[400],
             Rejected("stream_limit", Stored, Origin),
             &["active stream limit exceeded"],
         ),
         rule(
             &[400],
-            Rejected("invalid_labels", Refused, Origin),
+            Rejected("invalid_labels", RolledBack, Origin),
             &[
                 "couldn't parse labels",
                 "must not contain the reserved labels",
             ],
         ),
-        // Over the push API this error has status 500, which is retried.
+        // Over the push API, Loki returns 500 for these on every retry.
         rule(
-            &[400],
-            Rejected("invalid_labels", Refused, Item),
-            &["normalization for label name"],
+            &[400, 500],
+            Rejected("invalid_labels", RolledBack, Item),
+            &["normalization for label name", "label name is empty"],
         ),
         rule(
             &[400],
@@ -129,15 +129,10 @@ pub(super) static MODEL: BackendModel = BackendModel {
 /// The default status for lines that Loki discards because an operator has blocked ingestion.
 pub(super) const BLOCKED: u16 = 260;
 
-/// Whether a request is larger than the tenant's limit per second. Loki does not report the burst,
-/// and a smaller request succeeds sooner.
-fn is_above_rate(message: &str) -> bool {
-    let number_after = |prefix: &str| -> Option<u64> {
-        let (_, rest) = message.split_once(prefix)?;
-        let digits = rest.split(|digit: char| !digit.is_ascii_digit()).next()?;
-        digits.parse().ok()
-    };
-    number_after("attempting to ingest '").is_some_and(|lines| lines > 1)
-        && number_after("(limit: ")
-            .is_some_and(|limit| number_after("lines totaling '") > Some(limit))
+/// The statuses with which an operator makes clients keep their data while ingestion is blocked.
+const RETRYABLE: &[u16] = &[408, 429, 500, 502, 503, 504, 507, 529];
+
+/// Whether only the streams of one policy are blocked.
+fn names_policy(message: &str) -> bool {
+    message.contains("(policy: ")
 }

@@ -12,7 +12,7 @@ use super::{
     rejections::{
         OUT_OF_ORDER,
         RejectionCause::{Expired, Item, Origin, Stale},
-        ValidItemsOutcome::{Refused, Stored},
+        ValidItemsOutcome::{RolledBack, Stored},
     },
 };
 
@@ -72,7 +72,7 @@ pub(super) static MODEL: BackendModel = BackendModel {
         ),
         rule(
             &[400],
-            Rejected("ha_cluster_limit", Refused, Origin),
+            Rejected("ha_cluster_limit", RolledBack, Origin),
             &["(err-mimir-tenant-too-many-ha-clusters)"],
         ),
         // The status is retryable, but the known series are stored and the new ones fail every time.
@@ -89,6 +89,13 @@ pub(super) static MODEL: BackendModel = BackendModel {
                 "(err-mimir-max-series-per-metric)",
             ],
         ),
+        // With an out-of-order window, a series that has no newer sample accepts the timestamp.
+        rule(
+            &[400],
+            Rejected(OUT_OF_ORDER, Stored, Stale),
+            &["(err-mimir-sample-timestamp-too-old)"],
+        )
+        .when(|message| message.contains("more recent timestamp")),
         rule(
             &[400],
             Rejected(OUT_OF_ORDER, Stored, Expired),

@@ -50,6 +50,8 @@ pub(super) enum ErrorMeaning {
     Busy,
     /// Some streams are over their rate limit. The others are stored.
     Throttled,
+    /// New streams or series are over a limit, with this reason in the ledger. Known ones are stored.
+    Limited(&'static str),
     /// Part of the request may be stored, and a retry can store the rest.
     Interrupted,
     /// Only a smaller request can succeed.
@@ -80,13 +82,18 @@ impl ErrorRule {
 
     fn matches(&self, status: Option<u16>, message: &str) -> bool {
         let has_status = |status| self.statuses == ANY_STATUS || self.statuses.contains(&status);
-        status.is_none_or(has_status)
+        let is_rejection = matches!(
+            self.meaning,
+            ErrorMeaning::Rejected(..) | ErrorMeaning::Ancillary
+        );
+        status.map_or(is_rejection, has_status)
             && self.phrases.iter().any(|phrase| message.contains(phrase))
             && (self.condition)(message)
     }
 }
 
-/// Finds the backend that returns this error, and its meaning. `None` matches any status.
+/// Finds the backend that returns this error, and its meaning. Without a status, only
+/// rejections are considered.
 pub(super) fn find_error(
     signal: Signal,
     status: Option<u16>,
@@ -150,11 +157,14 @@ impl ErrorMeaning {
                     full_message: error.to_owned(),
                     ..Rejection::default()
                 };
-                DeliveryVerdict::Refused(rejection.known(self.to_rejection()))
+                DeliveryVerdict::Rejected(rejection.known(self.to_rejection()))
             }
             Self::Busy => DeliveryVerdict::retry(RetryCause::Busy, after, message),
-            Self::Throttled => DeliveryVerdict::Throttled { after, message },
-            Self::Interrupted => DeliveryVerdict::Unanswered { after, message },
+            Self::Throttled => DeliveryVerdict::retry(RetryCause::Throttled, after, message),
+            Self::Limited(reason) => {
+                DeliveryVerdict::retry(RetryCause::Limited(reason), after, message)
+            }
+            Self::Interrupted => DeliveryVerdict::retry(RetryCause::Unanswered, after, message),
             Self::TooLarge => DeliveryVerdict::TooLarge { message },
             Self::Deduplicated => drop_all(DEDUPLICATED, String::new()),
             Self::Blocked => drop_all("blocked_ingestion", message),

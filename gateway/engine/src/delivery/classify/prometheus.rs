@@ -1,7 +1,8 @@
 //! The write errors of Prometheus 2 and 3: `storage/remote` and `model/histogram`.
 //!
 //! With remote write 1.0 and OTLP, any error rolls the request back. With remote write 2.0, a 400
-//! lists every error, and the headers count the samples that were stored.
+//! lists every error, and the headers count the samples that were stored. Depending on the version
+//! and the protocol, Prometheus returns 500 for an error that recurs on every retry.
 
 use super::{
     model::{
@@ -12,45 +13,51 @@ use super::{
     rejections::{
         OUT_OF_ORDER,
         RejectionCause::{Expired, Item, Origin, Stale},
-        ValidItemsOutcome::Refused,
+        ValidItemsOutcome::RolledBack,
     },
 };
+
+/// A sample is "too old" only for a series that has a newer one.
+const STALE_ERRORS: &[&str] = &[
+    "out of order sample",
+    "duplicate sample for timestamp",
+    "too old sample",
+];
 
 pub(super) static MODEL: BackendModel = BackendModel {
     counts_stored_samples: true,
     rules: &[
         rule(
             &[400],
-            Rejected(OUT_OF_ORDER, Refused, Expired),
-            &["out of bounds", "too old sample"],
+            Rejected(OUT_OF_ORDER, RolledBack, Expired),
+            &["out of bounds"],
         )
-        .when(has_age_error),
+        .when(has_expired_sample),
         rule(
-            &[400],
-            Rejected("too_far_in_future", Refused, Item),
+            &[500],
+            Rejected(OUT_OF_ORDER, RolledBack, Expired),
+            &["out of bounds"],
+        )
+        .when(|message| has_expired_sample(message) && has_only_timestamp_errors(message)),
+        rule(
+            &[400, 500],
+            Rejected("too_far_in_future", RolledBack, Item),
             &["out of bounds: timestamp is too far in the future"],
         ),
         rule(
             &[400],
-            Rejected(OUT_OF_ORDER, Refused, Stale),
-            &["out of order sample", "duplicate sample for timestamp"],
+            Rejected(OUT_OF_ORDER, RolledBack, Stale),
+            STALE_ERRORS,
         ),
-        // Version 2, and the OTLP handler of version 3, return 500 for these on every retry.
         rule(
             &[500],
-            Rejected(OUT_OF_ORDER, Refused, Expired),
-            &["too old sample", "out of bounds"],
+            Rejected(OUT_OF_ORDER, RolledBack, Stale),
+            STALE_ERRORS,
         )
-        .when(|message| split_errors(message).all(is_age_error)),
-        rule(
-            &[500],
-            Rejected(OUT_OF_ORDER, Refused, Stale),
-            &["out of order sample", "duplicate sample for timestamp"],
-        )
-        .when(|message| split_errors(message).all(is_order_error)),
+        .when(has_only_timestamp_errors),
         rule(
             &[400],
-            Rejected("invalid", Refused, Origin),
+            Rejected("invalid", RolledBack, Origin),
             &[
                 "invalid metric name or labels, got",
                 "invalid labels for series, labels",
@@ -58,8 +65,8 @@ pub(super) static MODEL: BackendModel = BackendModel {
             ],
         ),
         rule(
-            &[400],
-            Rejected("invalid", Refused, Item),
+            &[400, 500],
+            Rejected("invalid", RolledBack, Item),
             &[
                 "histogram's observation count",
                 "histogram has a bucket whose observation count is negative",
@@ -70,19 +77,30 @@ pub(super) static MODEL: BackendModel = BackendModel {
                 "histogram with exponential schema must not have custom bounds",
                 "histogram has an invalid schema",
                 "histogram has an unknown schema",
+                "unsupported exemplar value type",
             ],
         ),
-        // Prometheus returns the errors of its OTLP translator with 500, which is retried. Mimir
-        // returns them with 400 if the request has no valid metric.
+        // The errors of the OTLP translator. Mimir returns them too, if no metric is valid.
         rule(
-            &[400],
-            Rejected("invalid", Refused, Origin),
+            &[400, 500],
+            Rejected("invalid", RolledBack, Origin),
             &[
                 "invalid temporality and type combination",
                 "empty data points. ",
                 "unsupported metric type",
                 "cannot convert exponential to native histogram",
+                "label name is empty",
+                "contains only underscores",
+                "normalization for label name",
+                "normalization for metric",
+                "empty labelset: invalid sample",
+                "is not unique: invalid sample",
             ],
+        ),
+        rule(
+            &[500],
+            Rejected("unsupported", RolledBack, Origin),
+            &["native histograms are disabled"],
         ),
         rule(
             &[400],
@@ -107,19 +125,16 @@ fn split_errors(message: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether any error is about age. A proxy may have prefixed it.
-fn has_age_error(message: &str) -> bool {
-    let mut causes = split_errors(message).filter_map(|error| error.rsplit(": ").next());
-    causes.any(is_age_error)
+/// Whether any sample is older than the head block. A proxy may have prefixed the error.
+fn has_expired_sample(message: &str) -> bool {
+    split_errors(message).any(|error| error.rsplit(": ").next() == Some("out of bounds"))
 }
 
-fn is_age_error(error: &str) -> bool {
-    matches!(error, "out of bounds" | "too old sample")
-}
-
-fn is_order_error(error: &str) -> bool {
-    matches!(
-        error,
-        "out of order sample" | "duplicate sample for timestamp"
-    )
+/// Whether a message has nothing else, such as another backend's transient error.
+fn has_only_timestamp_errors(message: &str) -> bool {
+    split_errors(message).all(|error| {
+        error == "out of bounds"
+            || error.starts_with("overrides not allowed: ")
+            || STALE_ERRORS.iter().any(|stale| error.starts_with(stale))
+    })
 }

@@ -3,35 +3,47 @@
 //! Pyroscope attempts every profile of a request, and never deduplicates. Depending on the API and
 //! the version, it returns the same error with 400, 422 or 500.
 
+mod itemize;
+
 use std::time::Duration;
+
+pub use itemize::{itemize_grpc, itemize_http};
 
 use super::{
     model::{
         BackendModel,
-        ErrorMeaning::{Busy, Interrupted, Rejected},
+        ErrorMeaning::{Busy, Interrupted, Limited, Rejected},
         find_error, rule,
     },
     rejections::{
         RejectionCause::Item,
-        ValidItemsOutcome::{Refused, Stored},
+        ValidItemsOutcome::{RolledBack, Stored},
     },
 };
-use crate::{batch::Signal, delivery::DeliveryVerdict};
+use crate::{
+    batch::Signal,
+    delivery::{DeliveryVerdict, RetryCause, dead_letter::sanitize_message},
+};
 
 pub(super) static MODEL: BackendModel = BackendModel {
     counts_stored_samples: false,
     rules: &[
+        rule(
+            &[422, 429, 500],
+            Limited("series_limit"),
+            &["active series limit exceeded"],
+        ),
         rule(&[429, 500], Busy, &["resource_exhausted: "]),
         rule(&[500], Interrupted, &["push series with index"]).when(has_retryable_failure),
         // These two are found before any profile is stored.
         rule(
             &[400, 422, 500],
-            Rejected("profile_size_limit", Refused, Item),
+            Rejected("profile_size_limit", RolledBack, Item),
             &["batched profile payload size exceeds limit"],
         ),
         rule(
             &[400, 422, 500],
-            Rejected("malformed_profile", Refused, Item),
+            Rejected("malformed_profile", RolledBack, Item),
             &[
                 "failed to convert otel profile",
                 "missing profile metadata dictionary",
@@ -111,9 +123,10 @@ fn has_retryable_failure(message: &str) -> bool {
 }
 
 /// Classifies a status that Pyroscope returns alike for outages, invalid profiles and rate limits.
-pub fn server_error(after: Option<Duration>, message: String) -> DeliveryVerdict {
-    match find_error(Signal::Profiles, Some(500), &message) {
-        Some((_, meaning)) => meaning.to_verdict(after, message.clone(), &message),
-        None => DeliveryVerdict::Failed { after, message },
+pub fn server_error(after: Option<Duration>, error: &str) -> DeliveryVerdict {
+    let message = sanitize_message(error);
+    match find_error(Signal::Profiles, Some(500), error) {
+        Some((_, meaning)) => meaning.to_verdict(after, message, error),
+        None => DeliveryVerdict::retry(RetryCause::Failed, after, message),
     }
 }

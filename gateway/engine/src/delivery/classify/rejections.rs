@@ -1,9 +1,8 @@
 //! What a backend does with a request in which it rejects some items.
 //!
-//! Two facts determine the cost of a rejection. If the backend stores the valid items, they need
-//! not be resent, and only the rejected ones must be found. And Prometheus's storage rejects a
-//! repeat of all but the newest sample of a series, so such a rejection of a retry does not show
-//! that the samples are missing.
+//! Two facts determine the cost of a rejection. If the backend stores the valid items, nothing is
+//! resent. And Prometheus's storage rejects a repeat of all but the newest sample of a series, so
+//! such a rejection of a retry does not show that the samples are missing.
 
 use protos::Signal;
 
@@ -22,7 +21,7 @@ pub enum ValidItemsOutcome {
     /// They are stored.
     Stored,
     /// The request was rolled back.
-    Refused,
+    RolledBack,
     /// Unknown. They must be resent, and may then be duplicates.
     #[default]
     Unknown,
@@ -38,7 +37,7 @@ pub enum RejectionCause {
     Origin,
     /// Its timestamp. The backend already has the item, or a newer one of the same series.
     Stale,
-    /// Its age. The backend rejects all samples that are this old, whatever their series.
+    /// Its age. The backend rejects all samples with this timestamp, whatever their series.
     Expired,
 }
 

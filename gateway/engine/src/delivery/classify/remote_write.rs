@@ -1,6 +1,6 @@
 //! Classifies the responses to remote write 1.0 and 2.0.
 //!
-//! The specification drops data on 4xx. Corten instead pauses the destination for errors about the
+//! The specification drops data on 4xx. Corten instead retries errors about the
 //! client (credentials, path, message type), as for OTLP. After a 400, the error message tells what
 //! happened to the rest of the request (see [`super::rejections`]).
 
@@ -12,6 +12,7 @@ use super::{
     ERROR_BYTES_MAX, http_failure, is_deduplicated, is_page,
     model::{BackendModel, ErrorMeaning, find_error},
     rejections::ValidItemsOutcome,
+    retry_server_errors,
 };
 use crate::{
     batch::Signal,
@@ -74,15 +75,14 @@ impl WriteResponse {
         let (model, meaning) = find_error(Signal::Metrics, Some(status), &error).unzip();
 
         let verdict = match http_failure(self.status, &self.headers, &self.body, &error, meaning) {
-            DeliveryVerdict::Refused(rejection) => {
+            DeliveryVerdict::Rejected(rejection) => {
                 return self.classify_rejection(rejection, model, meaning);
             }
-            DeliveryVerdict::Pause { message } if status == 415 && self.sent == Version::V2 => {
+            DeliveryVerdict::Retry { message, .. } if status == 415 && self.sent == Version::V2 => {
                 return ResponseClass::UnknownMessage { message };
             }
-            DeliveryVerdict::Retry { message, .. }
-            | DeliveryVerdict::Unanswered { message, .. }
-                if status == 429 && !self.retries_429 =>
+            DeliveryVerdict::Retry { cause, message, .. }
+                if status == 429 && !self.retries_429 && !cause.needs_operator() =>
             {
                 DeliveryVerdict::Dropped {
                     items: self.items,
@@ -98,10 +98,7 @@ impl WriteResponse {
                 message,
             },
             // Unlike OTLP, remote write requires a retry of every 5xx.
-            DeliveryVerdict::Failed { after, message } => {
-                DeliveryVerdict::Unanswered { after, message }
-            }
-            verdict => verdict,
+            verdict => retry_server_errors(self.status, verdict),
         };
         ResponseClass::Known(verdict)
     }
@@ -109,9 +106,7 @@ impl WriteResponse {
     fn success(&self) -> ResponseClass {
         if is_page(&self.headers, &self.body) {
             let message = "the endpoint responded with a web page; it does not accept remote write";
-            return ResponseClass::Known(DeliveryVerdict::Pause {
-                message: message.to_owned(),
-            });
+            return ResponseClass::Known(DeliveryVerdict::denied(message));
         }
         if self.sent == Version::V1 {
             return ResponseClass::Known(DeliveryVerdict::Delivered);
@@ -127,10 +122,10 @@ impl WriteResponse {
         ResponseClass::Known(match self.items.saturating_sub(written) {
             0 => DeliveryVerdict::Delivered,
             // An endpoint that deduplicates replicas reports fewer samples too.
-            rejected => DeliveryVerdict::Partial {
+            rejected => DeliveryVerdict::partial_success(
                 rejected,
-                message: "the endpoint reports fewer written samples than were sent".to_owned(),
-            },
+                "the endpoint reports fewer written samples than were sent",
+            ),
         })
     }
 
@@ -148,7 +143,7 @@ impl WriteResponse {
         }
     }
 
-    /// Adds the written count to a rejection, if the count can be trusted.
+    /// Adds the number of rejected samples to a rejection, if the written count can be trusted.
     fn classify_rejection(
         &self,
         mut rejection: Rejection,
@@ -165,7 +160,7 @@ impl WriteResponse {
 
         match written {
             Some(count) if count < self.items => {
-                rejection.stored = Some(count);
+                rejection.rejected = Some(self.items - count);
                 rejection.valid_items = ValidItemsOutcome::Stored;
             }
             Some(_) if is_ancillary => return ResponseClass::Known(DeliveryVerdict::Delivered),
@@ -177,13 +172,14 @@ impl WriteResponse {
             // A count of all samples contradicts an error about one of them.
             _ => {}
         }
-        ResponseClass::Known(DeliveryVerdict::Refused(rejection))
+        ResponseClass::Known(DeliveryVerdict::Rejected(rejection))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::delivery::classify::tests::verdict_name;
 
     fn write_response(status: u16, body: &'static str) -> WriteResponse {
         WriteResponse {
@@ -200,18 +196,7 @@ mod tests {
         match class {
             ResponseClass::UnknownMessage { .. } => "unknown message",
             ResponseClass::ExemplarRejected { .. } => "exemplar",
-            ResponseClass::Known(DeliveryVerdict::Delivered) => "delivered",
-            ResponseClass::Known(DeliveryVerdict::Partial { .. }) => "partial",
-            ResponseClass::Known(DeliveryVerdict::Dropped { reason, .. }) => reason,
-            ResponseClass::Known(DeliveryVerdict::Retry { .. }) => "retry",
-            ResponseClass::Known(DeliveryVerdict::Throttled { .. }) => "throttled",
-            ResponseClass::Known(DeliveryVerdict::Unanswered { .. }) => "unanswered",
-            ResponseClass::Known(DeliveryVerdict::Failed { .. }) => "failed",
-            ResponseClass::Known(DeliveryVerdict::TooLarge { .. }) => "too large",
-            ResponseClass::Known(DeliveryVerdict::Refused(Rejection { reason, .. })) => reason,
-            ResponseClass::Known(DeliveryVerdict::Pause { .. }) => "pause",
-            ResponseClass::Known(DeliveryVerdict::Unready { .. }) => "unready",
-            ResponseClass::Known(DeliveryVerdict::Itemized(_)) => "itemized",
+            ResponseClass::Known(verdict) => verdict_name(verdict),
         }
     }
 
@@ -230,12 +215,23 @@ mod tests {
         for status in 200..600 {
             let expected = match status {
                 200..300 => "delivered",
-                300..400 | 401..=407 | 410 | 411 | 414 | 415 | 421 | 426 | 431 | 501 | 505 => {
-                    "pause"
-                }
+                403 | 406 => "forbidden",
+                300..400
+                | 401
+                | 402
+                | 404
+                | 405
+                | 407
+                | 410
+                | 411
+                | 414
+                | 415
+                | 421
+                | 426
+                | 431 => "denied",
                 400 => "invalid",
                 413 => "too large",
-                408 | 425 | 429 | 503 => "retry",
+                408 | 425 | 429 | 501 | 503 | 505 => "retry",
                 499..600 => "unanswered",
                 _ => "refused",
             };
@@ -250,7 +246,7 @@ mod tests {
             (
                 "out of order sample",
                 "out_of_order",
-                ValidItemsOutcome::Refused,
+                ValidItemsOutcome::RolledBack,
             ),
             (
                 "failed pushing to ingester: the sample has been rejected because another sample \
@@ -284,21 +280,21 @@ mod tests {
         ] {
             let class = write_response(400, body).classify();
             assert_eq!(class_name(&class), expected, "{body}");
-            if let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = class {
+            if let ResponseClass::Known(DeliveryVerdict::Rejected(refused)) = class {
                 assert_eq!(refused.valid_items, rest, "{body}");
             }
         }
     }
 
     #[test]
-    fn proxy_errors_pause_instead_of_rejecting_data() {
+    fn proxy_errors_are_not_rejections() {
         let go = write_response(400, "Client sent an HTTP request to an HTTPS server.\n");
-        assert_eq!(class_name(&go.classify()), "pause");
+        assert_eq!(class_name(&go.classify()), "denied");
         let mut page = write_response(400, "<html><title>400 No required SSL certificate was sent");
         assert_eq!(class_name(&page.classify()), "invalid");
         let html = "text/html".parse().unwrap();
         page.headers.insert("content-type", html);
-        assert_eq!(class_name(&page.classify()), "pause");
+        assert_eq!(class_name(&page.classify()), "forbidden");
     }
 
     #[test]
@@ -344,12 +340,12 @@ mod tests {
         response.sent = Version::V2;
         let name = "x-prometheus-remote-write-samples-written";
         response.headers.insert(name, "4".parse().unwrap());
-        let ResponseClass::Known(DeliveryVerdict::Refused(refused)) = response.classify() else {
+        let ResponseClass::Known(DeliveryVerdict::Rejected(refused)) = response.classify() else {
             panic!("expected a rejection");
         };
         assert_eq!(
-            (refused.valid_items, refused.stored),
-            (ValidItemsOutcome::Stored, Some(4))
+            (refused.valid_items, refused.rejected),
+            (ValidItemsOutcome::Stored, Some(1))
         );
     }
 
@@ -378,9 +374,9 @@ mod tests {
                 &[("samples", "3"), ("histograms", "2"), ("exemplars", "9")],
                 "delivered",
             ),
-            (&[("samples", "3")], "partial"),
-            (&[("exemplars", "0")], "partial"),
-            (&[("samples", "nonsense")], "partial"),
+            (&[("samples", "3")], "partial_success"),
+            (&[("exemplars", "0")], "partial_success"),
+            (&[("samples", "nonsense")], "partial_success"),
         ] {
             let mut response = write_response(204, "");
             response.sent = Version::V2;
@@ -397,6 +393,6 @@ mod tests {
         let mut page = write_response(200, "<html><body>log in");
         page.headers
             .insert("content-type", "text/html".parse().unwrap());
-        assert_eq!(class_name(&page.classify()), "pause");
+        assert_eq!(class_name(&page.classify()), "denied");
     }
 }

@@ -8,7 +8,10 @@ use super::{
         ErrorMeaning::{Busy, Rejected, TooLarge},
         rule,
     },
-    rejections::{RejectionCause::Item, ValidItemsOutcome::Refused},
+    rejections::{
+        RejectionCause::Item,
+        ValidItemsOutcome::{RolledBack, Unknown},
+    },
 };
 
 pub(super) static MODEL: BackendModel = BackendModel {
@@ -20,9 +23,15 @@ pub(super) static MODEL: BackendModel = BackendModel {
         rule(&[429], Busy, &["rate_limited: "]),
         // Up to version 2. It passes within seconds, although OTLP defines its code as permanent.
         rule(&[400, 500], Busy, &["live_traces_exceeded"]),
+        // Up to version 2. Its HTTP server returns 500 for this on every retry.
+        rule(
+            &[400, 500],
+            Rejected("refused", Unknown, Item),
+            &["trace_too_large"],
+        ),
         rule(
             &[400],
-            Rejected("invalid", Refused, Item),
+            Rejected("invalid", RolledBack, Item),
             &["trace ids must be 128 bit", "span ids must be 64 bit"],
         ),
     ],

@@ -22,12 +22,13 @@ pub(super) static MODEL: BackendModel = BackendModel {
         rule(
             &[409],
             Rejected(OUT_OF_ORDER, Stored, Expired),
-            &[" samples: out of bounds", " samples: too old sample"],
+            &[" samples: out of bounds"],
         ),
         rule(
             &[409],
             Rejected(OUT_OF_ORDER, Stored, Stale),
             &[
+                " samples: too old sample",
                 " samples: out of order sample",
                 " samples: duplicate sample for timestamp",
             ],
@@ -57,7 +58,13 @@ pub(super) static MODEL: BackendModel = BackendModel {
         rule(
             &[500],
             Rejected(OUT_OF_ORDER, Unknown, Expired),
-            &[": out of bounds", ": too old sample"],
+            &[": out of bounds"],
+        )
+        .when(is_single_storage_error),
+        rule(
+            &[500],
+            Rejected(OUT_OF_ORDER, Unknown, Stale),
+            &[": too old sample"],
         )
         .when(is_single_storage_error),
     ],

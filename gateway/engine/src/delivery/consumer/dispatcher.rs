@@ -3,7 +3,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -11,11 +11,10 @@ use super::{
     POLL_INTERVAL, QueueConsumer,
     order::InFlightOrder,
     request_builder::{ReadError, RequestBuilder},
-    request_sender::UnfinishedReason,
     retry::{RetryState, RetryableFailure},
-    task::{OutgoingRequest, RequestTask, TaskKind, TaskResult},
+    task::{OutgoingRequest, TaskResult},
 };
-use crate::delivery::{bisect::queue::BisectionQueue, order::RecordOrder, permits::RequestPermit};
+use crate::delivery::{order::RecordOrder, permits::RequestPermit};
 
 /// How long requests in flight may take to finish when the consumer stops. The next consumer
 /// redelivers those that do not.
@@ -44,18 +43,15 @@ pub(super) enum DispatchEnd {
 
 pub(super) struct RequestDispatcher<'a> {
     consumer: &'a Arc<QueueConsumer>,
-    /// The requests on the main path, and their uncompressed size.
-    in_flight: FuturesUnordered<RequestTask>,
+    /// The requests in flight, and their uncompressed size.
+    in_flight: FuturesUnordered<BoxFuture<'static, TaskResult>>,
     in_flight_bytes: u64,
     /// Their ownership epoch. Concurrent requests park their series in any order, and peers rely on
     /// the first record of a parked queue having its lowest epoch.
     in_flight_epoch: u64,
-    bisections: BisectionQueue,
     order: InFlightOrder,
     /// The next request, while it waits for its turn.
     ready: Option<(OutgoingRequest, RequestPermit)>,
-    /// Whether that request waits for an earlier one with the same series or streams.
-    is_blocked: bool,
     /// When the last request started, and whether the response before it was fast.
     last_start: Instant,
     is_fast: bool,
@@ -80,10 +76,8 @@ impl<'a> RequestDispatcher<'a> {
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
             in_flight_epoch: 0,
-            bisections: BisectionQueue::new(),
             order: InFlightOrder::default(),
             ready: None,
-            is_blocked: false,
             last_start: Instant::now(),
             is_fast: false,
             end: None,
@@ -95,23 +89,15 @@ impl<'a> RequestDispatcher<'a> {
             let is_serial = dispatcher.is_serial();
             if dispatcher.end.is_none() {
                 dispatcher.start_ready(is_serial);
-                dispatcher.start_bisections();
             }
-            if dispatcher.end.is_some() {
-                dispatcher.bisections.end(consumer, state);
-                let is_idle =
-                    dispatcher.in_flight.is_empty() && dispatcher.bisections.running.is_empty();
-                if let Some(end) = dispatcher.end.take_if(|_| is_idle) {
-                    return end;
-                }
+            let is_idle = dispatcher.in_flight.is_empty();
+            if let Some(end) = dispatcher.end.take_if(|_| is_idle) {
+                return end;
             }
 
             let is_sending = dispatcher.end.is_none();
             let must_wait = consumer.must_wait();
             let may_read = is_sending && !must_wait && dispatcher.has_room();
-            let verified_by = dispatcher
-                .bisections
-                .wait_deadline(is_sending && dispatcher.is_blocked);
             let wake_at = [
                 must_wait.then(|| Instant::now() + POLL_INTERVAL),
                 (is_serial && dispatcher.ready.is_some())
@@ -124,14 +110,13 @@ impl<'a> RequestDispatcher<'a> {
                 Some(result) = dispatcher.in_flight.next() => {
                     builder.response_time = dispatcher.last_start.elapsed();
                     dispatcher.is_fast = builder.response_time < FAST_RESPONSE;
-                    dispatcher.main_task_ended(result, state);
+                    dispatcher.task_ended(result, state);
                     let is_due = backlog_checked.is_none_or(|at| at.elapsed() >= POLL_INTERVAL);
                     if dispatcher.end.is_none() && is_due {
                         backlog_checked = Some(Instant::now());
                         consumer.slot.redirect_fresh_data(&consumer.ctx).await;
                     }
                 }
-                Some(result) = dispatcher.bisections.running.next() => dispatcher.bisection_ended(result, state),
                 () = stop.cancelled() => {
                     let finished = timeout(STOP_GRACE, dispatcher.finish(state)).await;
                     return finished.map_or(DispatchEnd::Aborted, |()| DispatchEnd::Stopped);
@@ -139,11 +124,11 @@ impl<'a> RequestDispatcher<'a> {
                 () = &mut paused, if is_sending => dispatcher.end = Some(DispatchEnd::Paused),
                 built = builder.next_request(consumer, state), if may_read => match built {
                     Ok((request, progress, permit)) => {
-                        dispatcher.ready = Some((OutgoingRequest::new(request, progress), permit));
+                        let keys = request.keys();
+                        dispatcher.ready = Some((OutgoingRequest { request, progress, keys }, permit));
                     }
                     Err(error) => dispatcher.end = Some(DispatchEnd::Unreadable(error)),
                 },
-                () = sleep_until_some(verified_by) => dispatcher.bisections.interrupt_verifications(consumer),
                 () = sleep_until_some(wake_at) => {}
             }
         }
@@ -161,9 +146,7 @@ impl<'a> RequestDispatcher<'a> {
     fn has_room(&self) -> bool {
         let limit = &self.consumer.sender.limit;
         limit.in_use(self.in_flight.len());
-        self.ready.is_none()
-            && self.in_flight.len() < self.consumer.concurrency()
-            && self.bisections.has_room()
+        self.ready.is_none() && self.in_flight.len() < self.consumer.concurrency()
     }
 
     /// Starts the ready request, if it is its turn.
@@ -172,7 +155,6 @@ impl<'a> RequestDispatcher<'a> {
         let budget = self.consumer.ctx.services().memory().limit();
         let bytes_max = (budget / MEMORY_DIVISOR).max(IN_FLIGHT_BYTES_MIN);
 
-        self.is_blocked = false;
         let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();
             let must_be_alone = bytes > sender.in_flight_bytes_max().min(bytes_max)
@@ -186,13 +168,11 @@ impl<'a> RequestDispatcher<'a> {
                 return false;
             }
 
-            outgoing.split_off_suspects(sender);
             let is_backlog = |position| sender.health.was_delayed(position);
             if !self.in_flight.is_empty() && self.order.is_far_ahead(&outgoing.keys, is_backlog) {
                 return false;
             }
-            self.is_blocked = !self.order.is_free(&outgoing.keys);
-            !self.is_blocked
+            self.order.is_free(&outgoing.keys)
         };
 
         let Some((outgoing, permit)) = self.ready.take_if(may_start) else {
@@ -200,70 +180,35 @@ impl<'a> RequestDispatcher<'a> {
         };
         self.last_start = Instant::now();
         self.in_flight_epoch = outgoing.request.first().stamp.epoch;
-        outgoing.enter(&mut self.order);
-        if outgoing.progress.is_bisecting() {
-            self.bisections.push(outgoing);
-        } else {
-            self.in_flight_bytes += outgoing.request.plain_bytes();
-            self.in_flight
-                .push(self.consumer.spawn(outgoing, TaskKind::Send(permit)));
-        }
+        self.in_flight_bytes += outgoing.request.plain_bytes();
+        self.order
+            .enter(outgoing.request.first_position(), &outgoing.keys);
+        self.in_flight.push(self.consumer.spawn(outgoing, permit));
     }
 
-    fn start_bisections(&mut self) {
-        self.bisections.start(self.consumer, &self.order);
-        let is_idle = self.in_flight.is_empty() && self.ready.is_none();
-        self.bisections.conclude_deferred(self.consumer, is_idle);
-    }
+    /// Acknowledges a request that is done, or saves its progress for the retry.
+    fn task_ended(&mut self, (outgoing, result): TaskResult, state: &mut RetryState) {
+        let OutgoingRequest {
+            request,
+            progress,
+            keys,
+        } = outgoing;
+        self.in_flight_bytes -= request.plain_bytes();
+        self.order.leave(&keys);
+        if progress.reached_backend {
+            state.record_reached(request.last());
+        }
 
-    fn main_task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
-        self.in_flight_bytes -= result.outgoing.request.plain_bytes();
-        if !matches!(result.unfinished, Some(UnfinishedReason::Failed(_))) {
-            self.consumer.report_success(state);
-        }
-        self.task_ended(result, state);
-    }
-
-    fn bisection_ended(&mut self, result: TaskResult, state: &mut RetryState) {
-        self.bisections.release(&result.outgoing);
-        if matches!(result.unfinished, None | Some(UnfinishedReason::Deferred)) {
-            self.consumer.report_success(state);
-        }
-        self.task_ended(result, state);
-    }
-
-    /// Acknowledges a request that is done, or passes the rest of it on.
-    fn task_ended(&mut self, result: TaskResult, state: &mut RetryState) {
-        let TaskResult {
-            outgoing,
-            unfinished,
-        } = result;
-        let first = outgoing.request.first_position();
-        if outgoing.progress.reached_backend {
-            state.record_reached(outgoing.request.last());
-        }
-        let continues = matches!(unfinished, Some(UnfinishedReason::Bisect));
-        let format = self.consumer.sender.payload_format;
-        // Throttled lines are valid, but Loki rejects them once their stream is an hour ahead.
-        let keeps_order =
-            format.has_series() || format.is_ordered() && outgoing.progress.was_throttled;
-        if !continues || !keeps_order {
-            outgoing.leave(&mut self.order);
-        } else if !outgoing.has_regular_items() {
-            self.order.leave(&outgoing.keys);
-        }
-        match unfinished {
-            None => {
-                state.forget(first);
-                self.consumer
-                    .acknowledge(&outgoing.request, &outgoing.progress);
+        match result {
+            Ok(()) => {
+                self.consumer.report_success(state);
+                state.forget(request.first_position());
+                self.consumer.acknowledge(&request, &progress);
             }
-            Some(UnfinishedReason::Failed(failure)) => {
-                state.save(first, outgoing.progress);
+            Err(failure) => {
+                state.save(request.first_position(), progress);
                 self.fail(failure);
             }
-            Some(UnfinishedReason::Bisect) => self.bisections.push(outgoing),
-            Some(UnfinishedReason::Deferred) => self.bisections.defer(outgoing),
         }
     }
 
@@ -277,14 +222,8 @@ impl<'a> RequestDispatcher<'a> {
 
     /// Waits for the requests in flight.
     async fn finish(&mut self, state: &mut RetryState) {
-        loop {
-            self.bisections.end(self.consumer, state);
-            tokio::select! {
-                biased;
-                Some(result) = self.in_flight.next() => self.main_task_ended(result, state),
-                Some(result) = self.bisections.running.next() => self.bisection_ended(result, state),
-                else => return,
-            }
+        while let Some(result) = self.in_flight.next().await {
+            self.task_ended(result, state);
         }
     }
 }

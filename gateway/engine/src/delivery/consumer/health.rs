@@ -9,7 +9,7 @@ use tokio::time::Instant;
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5 * 60);
 
 /// Failures without a success in between, after which an outage is more likely than failing data.
-const OUTAGE_FAILURES: u32 = 128;
+const OUTAGE_FAILURES: u32 = 64;
 
 /// A backend rejects everything once it has rejected items of this many records, or this many
 /// items, without accepting anything in between.
@@ -29,10 +29,10 @@ struct HealthState {
     delayed_end: wal::Position,
     /// The records before this position waited through repeated failures.
     outage_end: wal::Position,
-    /// Since the last accepted request: failures, and what was rejected for an unknown reason.
+    /// Since the last accepted request: failures, and the items of each record that were rejected for
+    /// an unknown reason.
     failures: u32,
-    rejected_records: HashSet<wal::Position>,
-    rejected_items: u64,
+    rejected: Vec<(wal::Position, u64)>,
     last_error: Option<String>,
 }
 
@@ -42,9 +42,29 @@ struct PartialFailure {
     seen: Instant,
     /// The backend's count of accepted requests at that time.
     accepted: u64,
-    /// The request and the origin of the probe that the backend accepted.
-    probed_request: wal::Position,
-    probed_origin: u64,
+    /// The record of the probe that the backend accepted.
+    probed_record: wal::Position,
+    /// The origins whose older items the probe may have passed.
+    passed_origins: HashSet<u64>,
+}
+
+impl HealthState {
+    fn is_partly_failing(&self, record: wal::Position) -> bool {
+        self.partial_failure.as_ref().is_some_and(|evidence| {
+            record <= evidence.probed_record
+                || evidence.seen.elapsed() < EVIDENCE_LIFETIME && self.failures < OUTAGE_FAILURES
+        })
+    }
+
+    /// Renews the evidence of a partial failure, if the backend has accepted data since.
+    fn renew_evidence(&mut self) {
+        if let Some(evidence) = &mut self.partial_failure
+            && evidence.accepted < self.accepted
+        {
+            evidence.seen = Instant::now();
+            evidence.accepted = self.accepted;
+        }
+    }
 }
 
 impl BackendHealth {
@@ -63,25 +83,38 @@ impl BackendHealth {
         self.0.lock().last_error.clone()
     }
 
-    /// Whether the backend has rejected all recent data without a recognised reason.
-    pub(super) fn rejects_everything(&self) -> bool {
+    /// Whether the backend has rejected all recent data before this record, without a recognised
+    /// reason.
+    pub(super) fn rejects_everything(&self, record: wal::Position) -> bool {
         let state = self.0.lock();
-        state.rejected_records.len() >= REJECTED_RECORDS_MAX
-            || state.rejected_items >= REJECTED_ITEMS_MAX
+        let others = || state.rejected.iter().filter(|(other, _)| *other != record);
+        let is_much = others().count() >= REJECTED_RECORDS_MAX
+            || others().map(|(_, items)| items).sum::<u64>() >= REJECTED_ITEMS_MAX;
+        is_much && !state.is_partly_failing(record)
     }
 
-    /// Whether other data is likely to succeed although this request fails.
-    pub(super) fn is_partly_failing(&self, request: wal::Position) -> bool {
-        let state = self.0.lock();
-        state.partial_failure.as_ref().is_some_and(|evidence| {
-            request <= evidence.probed_request
-                || evidence.seen.elapsed() < EVIDENCE_LIFETIME && state.failures < OUTAGE_FAILURES
-        })
+    /// Whether other data is likely to succeed although this record fails.
+    pub(super) fn is_partly_failing(&self, record: wal::Position) -> bool {
+        self.0.lock().is_partly_failing(record)
     }
 
-    /// The origin of the probe that the backend accepted.
-    pub(super) fn probed_origin(&self) -> Option<u64> {
-        Some(self.0.lock().partial_failure.as_ref()?.probed_origin)
+    /// Whether the backend accepted a probe from this record or a later one.
+    pub(super) fn was_probed_after(&self, record: wal::Position) -> bool {
+        let state = self.0.lock();
+        let evidence = state.partial_failure.as_ref();
+        evidence.is_some_and(|evidence| record <= evidence.probed_record)
+    }
+
+    /// Whether the accepted probe may have passed older items of any of these origins.
+    pub(super) fn was_passed(&self, origins: &HashSet<u64>) -> bool {
+        let state = self.0.lock();
+        let evidence = state.partial_failure.as_ref();
+        evidence.is_some_and(|evidence| !evidence.passed_origins.is_disjoint(origins))
+    }
+
+    /// Whether the search for failing data has found valid data recently enough to continue.
+    pub(super) fn may_continue_search(&self) -> bool {
+        self.0.lock().failures < OUTAGE_FAILURES
     }
 
     /// Records an accepted request. If the same items had failed before, they were not the cause.
@@ -89,8 +122,7 @@ impl BackendHealth {
         let mut state = self.0.lock();
         state.accepted += 1;
         state.failures = 0;
-        state.rejected_items = 0;
-        state.rejected_records.clear();
+        state.rejected.clear();
         state.last_error = None;
         if had_failed {
             state.partial_failure = None;
@@ -111,31 +143,33 @@ impl BackendHealth {
     /// Records that items of a record were rejected for a reason that is not recognised.
     pub(super) fn record_rejected(&self, record: wal::Position, items: u64) {
         let mut state = self.0.lock();
-        state.rejected_records.insert(record);
-        state.rejected_items += items;
+        state.failures = state.failures.saturating_add(1);
+        state.renew_evidence();
+        let is_full = state.rejected.len() > REJECTED_RECORDS_MAX;
+        match state
+            .rejected
+            .iter_mut()
+            .find(|(other, _)| *other == record)
+        {
+            Some((_, rejected)) => *rejected += items,
+            None if is_full => {}
+            None => state.rejected.push((record, items)),
+        }
     }
 
     /// Records that the backend accepted a probe while other data was failing.
-    pub(super) fn record_probe(&self, probed_request: wal::Position, probed_origin: u64) {
-        self.record_accepted(false);
+    pub(super) fn record_probe(&self, probed_record: wal::Position, passed_origins: HashSet<u64>) {
         let mut state = self.0.lock();
         state.partial_failure = Some(PartialFailure {
             seen: Instant::now(),
             accepted: state.accepted,
-            probed_request,
-            probed_origin,
+            probed_record,
+            passed_origins,
         });
     }
 
-    /// Renews the evidence of a partial failure, if the backend has accepted data since.
     pub(super) fn record_parked(&self) {
-        let state = &mut *self.0.lock();
-        if let Some(evidence) = &mut state.partial_failure
-            && evidence.accepted < state.accepted
-        {
-            evidence.seen = Instant::now();
-            evidence.accepted = state.accepted;
-        }
+        self.0.lock().renew_evidence();
     }
 
     /// Records that the records before this position are waiting for an outage to end.
@@ -143,9 +177,7 @@ impl BackendHealth {
         self.0.lock().outage_end = end;
     }
 
-    /// Whether a retry that is rejected as out of order may never have been stored, because another
-    /// writer has overtaken it during an outage.
-    pub(super) fn may_be_overtaken(&self, record: wal::Position) -> bool {
+    pub(super) fn waited_through_outage(&self, record: wal::Position) -> bool {
         record < self.0.lock().outage_end
     }
 
@@ -154,7 +186,7 @@ impl BackendHealth {
         self.0.lock().delayed_end = end;
     }
 
-    /// Whether a record waited, which gives another writer time to send newer samples.
+    /// Whether a record is part of a backlog.
     pub(super) fn was_delayed(&self, record: wal::Position) -> bool {
         record < self.0.lock().delayed_end
     }

@@ -17,8 +17,8 @@ pub(super) fn apply_outcomes(
     progress: &mut RequestProgress,
     sub: &mut SubRequest,
 ) -> u64 {
-    let mut order = request.ensure_order(progress, Some(&*sub));
-    let sent = order.items(&sub.range);
+    let mut order = request.ensure_order(progress);
+    let sent = order.items(&sub.range).to_vec();
     let numbers = |indexes: &[u64]| -> HashSet<u64> {
         let numbers = indexes.iter().filter_map(|index| sent.get(*index as usize));
         numbers.copied().collect()
@@ -28,7 +28,7 @@ pub(super) fn apply_outcomes(
         let named = numbers(&rejected.indexes);
         let start = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| named.contains(&item));
         let message = rejected.message.as_deref().map(sanitize_message);
-        progress.lose_range(start..sub.range.end, rejected.reason, message);
+        progress.lose(start..sub.range.end, rejected.reason, message);
         sub.range.end = start;
     }
 
@@ -36,7 +36,6 @@ pub(super) fn apply_outcomes(
     let end = Arc::make_mut(&mut order).arrange(&sub.range, |item, _| !remaining.contains(&item));
     let delivered = sub.range.end - end;
     sub.range.end = end;
-    sub.has_rejected = false;
     progress.order = Some(order);
     progress.reached_backend |= delivered > 0;
     delivered

@@ -42,7 +42,7 @@ impl LogTimeRanges {
 }
 
 /// The timestamps of a request's lines by item number, in Unix nanoseconds. Empty for other signals.
-pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<u64> {
+pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<Option<u64>> {
     let mut timestamps = Vec::new();
     if request.payload_format.signal() != Signal::Logs {
         return timestamps;
@@ -52,13 +52,13 @@ pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<u64> {
         let body = record.plain().unwrap_or_default();
         if request.payload_format == PayloadFormat::Loki {
             let lines = loki::streams(&body).flat_map(|stream| stream.entries());
-            timestamps.extend(lines.map(|line| line.timestamp_nanoseconds().max(0) as u64));
+            timestamps.extend(lines.map(|line| Some(line.timestamp_nanoseconds().max(0) as u64)));
         } else {
             let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
             let lines = scopes.flat_map(|scope| scope.entries()).map(LogRecord::new);
-            timestamps.extend(lines.map(|line| record_timestamp(line).unwrap_or(u64::MAX)));
+            timestamps.extend(lines.map(record_timestamp));
         }
-        timestamps.resize(span.end as usize, u64::MAX);
+        timestamps.resize(span.end as usize, None);
     }
     timestamps
 }

@@ -16,9 +16,8 @@ use crate::{
     delivery::{
         bisect::{
             error_parser::RejectionRules,
-            item_order::{ItemOrder, ItemRun, SplitBoundary},
+            item_order::{ItemOrder, ItemRun},
             progress::RequestProgress,
-            sub_request::SubRequest,
         },
         ha_labels::{self, HaLabels},
         payload_format::{PayloadFormat, Sample, late_samples},
@@ -89,12 +88,6 @@ impl MergedRequest {
     pub(crate) fn spans_at(&self, position: wal::Position) -> Option<crate::batch::Batch> {
         let index = self.entries.iter().position(|entry| entry.0 == position)?;
         Some(self.records.get(index)?.to_spans())
-    }
-
-    /// The size in the WAL.
-    pub(crate) fn stored_bytes(&self) -> u64 {
-        let bytes = self.records.iter().map(|record| record.frame.bytes.len());
-        bytes.sum::<usize>() as u64
     }
 
     /// The first record, whose headers and batch settings apply to the request.
@@ -170,16 +163,15 @@ impl MergedRequest {
 
     /// Moves the samples that merging put out of order into a sub-request of their own. Prometheus
     /// discards them without an error if newer samples are in the same request.
-    pub(crate) fn split_off_late_samples(
-        &self,
-        progress: &mut RequestProgress,
-        sub: &mut SubRequest,
-    ) {
-        if !self.has_late_samples || sub.is_late || sub.state.is_verifying() {
+    pub(crate) fn split_off_late_samples(&self, progress: &mut RequestProgress) {
+        if !self.has_late_samples {
             return;
         }
-        self.ensure_order(progress, Some(sub));
-        progress.split_off_late(sub, &late_samples(&self.samples()));
+        self.ensure_order(progress);
+        let late = late_samples(&self.samples());
+        for part in progress.extract_pending(1, |item, _| late.contains(&item)) {
+            progress.put_back(part);
+        }
     }
 
     /// Adds a record that belonged to the request at its first attempt.
@@ -329,14 +321,10 @@ impl MergedRequest {
                 vec![ItemRun {
                     identity: 0,
                     items: record.items,
-                    boundary: SplitBoundary::Record,
                 }]
             })
         };
-        ItemOrder::new(
-            self.records.iter().map(runs),
-            self.payload_format.has_series(),
-        )
+        ItemOrder::new(self.records.iter().flat_map(runs))
     }
 
     /// The items that an error message identifies.
@@ -370,21 +358,12 @@ impl MergedRequest {
             .collect()
     }
 
-    /// Returns the item order of the request's progress, creating it at first use. `current` is a
-    /// sub-request that is not among the pending ones. Finished ranges keep their items.
-    pub(crate) fn ensure_order(
-        &self,
-        progress: &mut RequestProgress,
-        current: Option<&SubRequest>,
-    ) -> Arc<ItemOrder> {
-        if let Some(order) = &progress.order {
-            return order.clone();
-        }
-        let mut order = self.item_order();
-        for sub in progress.pending().chain(current) {
-            order.arrange(&sub.range, |_, _| false);
-        }
-        progress.order.insert(Arc::new(order)).clone()
+    /// Returns the item order of the request's progress, creating it at first use.
+    pub(crate) fn ensure_order(&self, progress: &mut RequestProgress) -> Arc<ItemOrder> {
+        let order = &mut progress.order;
+        order
+            .get_or_insert_with(|| self.item_order().into())
+            .clone()
     }
 
     /// The position of the record that holds an item.
@@ -393,22 +372,18 @@ impl MergedRequest {
         self.entries[index.unwrap_or(0)].0
     }
 
-    /// The number of the first item of the record at this position.
-    pub(super) fn first_item_of(&self, record: wal::Position) -> Option<u64> {
-        let index = self
-            .entries
-            .iter()
-            .position(|(position, _)| *position == record)?;
-        Some(self.entries[..index].iter().map(|(_, items)| items).sum())
+    /// The positions of the records, each with the range of its item numbers.
+    pub(super) fn positions(&self) -> impl Iterator<Item = (wal::Position, Range<u64>)> {
+        let positions = self.entries.iter().map(|(position, _)| *position);
+        positions.zip(self.spans().map(|(_, span)| span))
     }
 
-    /// The first item of a record that divides these ascending items, if they are in several records.
-    pub(super) fn record_boundary(&self, items: &[u64]) -> Option<u64> {
-        let spans = self
-            .spans()
-            .filter(|(_, span)| !items_within(items, span).is_empty());
-        let starts: Vec<u64> = spans.map(|(_, span)| span.start).collect();
-        (starts.len() > 1).then(|| starts[starts.len() / 2])
+    /// How many of these ascending items the backend stored before they were replayed.
+    pub(super) fn stored_before(&self, items: &[u64]) -> u64 {
+        self.spans()
+            .filter(|(record, span)| items_within(items, span).len() as u64 == record.items)
+            .map(|(record, _)| record.stored_before)
+            .sum()
     }
 
     /// For each record, the number of lost items by reason.

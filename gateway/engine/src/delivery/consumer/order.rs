@@ -40,12 +40,6 @@ impl InFlightOrder {
         !self.busy.iter().any(|(_, busy)| busy.intersects(keys))
     }
 
-    /// Whether no request in flight that starts before this position shares a key with these.
-    pub(crate) fn is_first(&self, position: wal::Position, keys: &OrderKeys) -> bool {
-        let mut before = self.busy.iter().filter(|(other, _)| *other < position);
-        !before.any(|(_, busy)| busy.intersects(keys))
-    }
-
     /// Whether these are OTLP logs that are much newer than a backlog request in flight. Other
     /// requests are not checked, so that they are forwarded without decompression.
     pub(crate) fn is_far_ahead(
@@ -78,22 +72,6 @@ impl OrderKeys {
             payload_format,
             frames,
             numbers,
-            log_times: OnceLock::new(),
-        }))
-    }
-
-    /// Keys that are already computed.
-    pub(crate) fn known(
-        payload_format: PayloadFormat,
-        numbers: impl IntoIterator<Item = u64>,
-    ) -> Self {
-        let mut numbers: Vec<u64> = numbers.into_iter().collect();
-        numbers.sort_unstable();
-        numbers.dedup();
-        Self(Arc::new(OrderState {
-            payload_format,
-            frames: Vec::new(),
-            numbers: numbers.into(),
             log_times: OnceLock::new(),
         }))
     }
@@ -186,11 +164,7 @@ mod tests {
         let other = keys_for(&["{c}"]);
         assert!(order.is_free(&other) && order.is_free(&keys_for(&[])));
         let both = keys_for(&["{c}", "{b}"]);
-        assert!(!order.is_free(&both) && !order.is_first(position_at(2), &both));
-        assert!(
-            order.is_first(position_at(1), &both),
-            "no earlier request conflicts"
-        );
+        assert!(!order.is_free(&both));
         order.enter(position_at(2), &other);
         order.leave(&first);
         assert!(order.is_free(&keys_for(&["{a}", "{b}"])) && !order.is_free(&keys_for(&["{c}"])));

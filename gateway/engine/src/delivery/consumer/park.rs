@@ -17,7 +17,7 @@ use crate::{
             item_order::ItemOrder,
             progress::{ParkScope, RequestProgress},
         },
-        parking::ITEM_LEVEL,
+        parking::FIRST_PARKED,
     },
 };
 
@@ -38,13 +38,14 @@ impl QueueConsumer {
     /// Opens and indexes the queues that an earlier run or configuration has parked data in.
     pub(super) async fn load_parked(&self) -> Result<(), wal::Error> {
         let wal = self.ctx.services().wal();
-        if !self.slot.pair.has_parked_queues(wal) {
+        if !self.slot.pair.may_have_unindexed(wal) {
             return Ok(());
         }
 
         let wal = wal.clone();
         let pair = self.slot.pair.clone();
-        let loaded = wal::spawn_blocking(move || pair.load_parked(&wal)).await;
+        let location = self.slot.location;
+        let loaded = wal::spawn_blocking(move || pair.load_parked(&wal, location)).await;
         loaded.unwrap_or(Err(wal::Error::Closed))
     }
 
@@ -54,7 +55,6 @@ impl QueueConsumer {
         &self,
         request: &MergedRequest,
         progress: &mut RequestProgress,
-        includes_suspects: bool,
     ) {
         let parked = &self.slot.pair.parked;
         let waiting = self.waiting_items(request);
@@ -73,12 +73,10 @@ impl QueueConsumer {
         let origins: Vec<u64> = origins.map(|origin| format.order_key(origin)).collect();
 
         let mut holders = parked.holders(self.slot.location, &origins);
-        holders.extend(waiting_levels(request, &order, waiting));
+        holders.extend(waiting_queues(request, &order, waiting));
         if !holders.is_empty() {
-            request.ensure_order(progress, None);
-            progress.park_origins(includes_suspects, |origin| {
-                holders.contains_key(&format.order_key(origin))
-            });
+            request.ensure_order(progress);
+            progress.park_origins(|origin| holders.contains_key(&format.order_key(origin)));
         }
     }
 
@@ -117,17 +115,22 @@ impl QueueConsumer {
         let cause = progress.end_parking(result.is_ok());
 
         if let Err(error) = result {
+            let message = format!("failed to park data that keeps failing or has to wait: {error}");
             return Err(RetryableFailure {
-                may_depend_on_data: cause.is_some(),
-                message: format!(
-                    "failed to park data that the backend keeps failing on: {error}; \
-                     `corten queue drop --parked` frees the space of parked data"
-                ),
-                ..RetryableFailure::default()
+                message,
+                ..cause.unwrap_or_else(|| RetryableFailure::local(""))
             });
         }
 
         if let Some(cause) = cause {
+            // The backend has accepted data that was behind these items.
+            if self
+                .sender
+                .health
+                .was_probed_after(request.first_position())
+            {
+                self.slot.pair.parked.record_accepted();
+            }
             let key = &self.sender.key;
             tracing::warn!(
                 component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
@@ -143,7 +146,7 @@ impl QueueConsumer {
         progress: &mut RequestProgress,
     ) -> Result<(), ParkError> {
         let parked = &self.slot.pair.parked;
-        let order = request.ensure_order(progress, None);
+        let order = request.ensure_order(progress);
         let origin_of = |item: &u64| request.payload_format.order_key(order.origin_of(*item));
 
         // The wait may have ended since the items were marked.
@@ -151,88 +154,86 @@ impl QueueConsumer {
             Some(_) => self.waiting_items(request),
             None => self.moved_items(request),
         };
-        let waiting = waiting_levels(request, &order, moved);
+        let waiting = waiting_queues(request, &order, moved);
 
-        let mut items_by_level: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        let next_level = match self.slot.location {
+            QueueLocation::Parked(level) => QueueLocation::Parked(level + 1),
+            _ => FIRST_PARKED,
+        };
+        let mut targets: BTreeMap<(u64, ParkScope), (QueueLocation, Vec<u64>)> = BTreeMap::new();
         for (sub, scope) in progress.parking() {
-            let next_level = match scope {
-                ParkScope::Origins => self.sender.level + 1,
-                ParkScope::Items => ITEM_LEVEL.max(self.sender.level + 1),
-            };
             let items = order.items(&sub.range);
             let origins: Vec<u64> = items.iter().map(origin_of).collect();
             let holders = parked.holders(self.slot.location, &origins);
-            for (item, origin) in items.into_iter().zip(origins) {
-                let level = match holders.get(&origin) {
-                    Some(level) if QueueLocation::Parked(*level).is_waiting() => *level,
-                    holder => waiting
-                        .get(&origin)
-                        .or(holder)
-                        .copied()
-                        .unwrap_or(next_level),
+            for (item, origin) in items.iter().zip(origins) {
+                let holder = holders.get(&origin);
+                let waits = holder.filter(|holder| holder.is_waiting());
+                let (location, scope) = match waits.or(waiting.get(&origin)).or(holder) {
+                    Some(location) => (*location, ParkScope::Origins),
+                    None => (next_level, *scope),
                 };
-                items_by_level.entry(level).or_default().push(item);
+                let target = targets.entry((location.depth(), scope));
+                target.or_insert((location, Vec::new())).1.push(*item);
             }
         }
 
         let mut appends = Vec::new();
-        for (level, items) in &mut items_by_level {
-            if !parked.can_hold(*level, items.iter().map(origin_of)) {
+        for ((_, scope), (location, items)) in &mut targets {
+            let is_passable = *scope == ParkScope::Items;
+            if !is_passable && !parked.can_hold(*location, items.iter().map(origin_of)) {
                 return Err(ParkError::TooManyOrigins);
             }
 
-            let queue = self.open_parked(*level).await?.for_transfer();
+            let queue = self.open_parked(*location).await?;
+            let queue = self.slot.pair.for_parking(queue);
             if let Some(delay) = progress.park_cause.as_ref().and_then(|cause| cause.after) {
-                parked.delay(*level, delay);
+                parked.delay(*location, delay);
             }
 
-            items.sort();
+            items.sort_unstable();
             for (record, span) in request.spans() {
                 let items = items_within(items, &span);
                 if !items.is_empty() {
                     let frame = request.frame_with(items, record.frame.codec).await?;
                     appends.push(wal::Append {
                         queues: (&queue).into(),
-                        record: record.encode_part(&frame, items.len() as u64),
+                        record: record.encode_part(&frame, items.len() as u64, is_passable),
                     });
                 }
             }
         }
         self.ctx.services().wal().commit(appends).await?;
 
-        for (level, items) in items_by_level {
-            parked.hold(level, items.iter().map(origin_of));
+        for ((_, scope), (location, items)) in targets {
+            if scope == ParkScope::Origins {
+                parked.hold(location, items.iter().map(origin_of));
+            }
         }
         Ok(())
     }
 
-    async fn open_parked(&self, level: u64) -> Result<wal::Queue, wal::Error> {
-        if let Some(queue) = self.slot.pair.parked.queue(level) {
+    async fn open_parked(&self, location: QueueLocation) -> Result<wal::Queue, wal::Error> {
+        if let Some(queue) = self.slot.pair.parked.queue(location) {
             return Ok(queue);
         }
 
         let wal = self.ctx.services().wal().clone();
         let pair = self.slot.pair.clone();
-        let opened = wal::spawn_blocking(move || pair.open_parked(&wal, level)).await;
+        let opened = wal::spawn_blocking(move || pair.open_parked(&wal, location)).await;
         opened.unwrap_or(Err(wal::Error::Closed))
     }
 }
 
-/// The level in which each origin of these items waits.
-fn waiting_levels(
+/// The queue in which each origin of these items waits.
+fn waiting_queues(
     request: &MergedRequest,
     order: &ItemOrder,
     items: Vec<(Range<u64>, u64)>,
-) -> HashMap<u64, u64> {
-    let mut levels = HashMap::new();
+) -> HashMap<u64, QueueLocation> {
+    let key_of = |item| request.payload_format.order_key(order.origin_of(item));
+    let mut queues = HashMap::new();
     for (range, epoch) in items {
-        let level = QueueLocation::waiting(epoch).level();
-        levels.extend(range.map(|item| {
-            (
-                request.payload_format.order_key(order.origin_of(item)),
-                level,
-            )
-        }));
+        queues.extend(range.map(|item| (key_of(item), QueueLocation::Waiting(epoch))));
     }
-    levels
+    queues
 }

@@ -1,58 +1,72 @@
-//! Tells failing data from a failing backend, by sending one other queued item as a probe.
+//! Tells failing data from a failing backend, by sending other queued data as a probe.
 //!
-//! Without probes, an outage would move the whole backlog to a parked queue. A successful probe only
-//! permits parking; it never causes a drop.
+//! Without probes, an outage would move the whole backlog to a parked queue.
 
 mod candidates;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{HashSet, VecDeque},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
-use self::candidates::{ProbeCandidate, ProbeCandidates};
+use self::candidates::{FRONT_RECORDS, ProbeCandidate, ProbeCandidates, ProbeKind};
 use super::{
-    QueueConsumer, STALL_TIMEOUT,
+    QueueConsumer,
     merged_request::MergedRequest,
-    request_sender::RequestBody,
-    retry::{RetryState, RetryableFailure},
+    request_sender::AttemptResult,
+    retry::{FailureScope, RetryState, RetryableFailure},
 };
 use crate::{
     batch::offload,
     delivery::{
-        DeliveryVerdict, bisect::progress::RequestProgress,
-        classify::rejections::ValidItemsOutcome, payload_format::PayloadFormat,
+        DeliveryVerdict, RetryCause, bisect::progress::RequestProgress,
+        classify::rejections::ValidItemsOutcome, parking::patience,
     },
 };
 
-/// Probing starts after this many failures and this much time, so a brief outage causes none.
-const FAILURES_MIN: u32 = 2;
+/// Probing starts after two failures and this much time, so a brief outage causes none.
 const FAILING_MIN: Duration = Duration::from_secs(2);
 
 /// Rounds are a quarter of the outage apart, within these limits, and at most one per backoff.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 
-/// The probes of one round in a parked queue, where most data is known to fail.
-const PARKED_PROBES: usize = 16;
+/// The most probes of one kind in a round. In a parked queue most data is known to fail, and a
+/// round has as many as the front has records.
+const PROBES_MAX: usize = 3;
 
-/// The probes of one round once backoffs are long, so that an unlucky choice does not cost minutes.
-const LONG_BACKOFF_PROBES: usize = 4;
-
-/// Successive rounds read from 1 MiB to 32 MiB further into the queue.
-const SCAN_BYTES_MIN: u64 = 1 << 20;
-const SCAN_DOUBLINGS_MAX: u32 = 5;
-
-/// How long requests must have failed before some probes precede the retry.
-const LONG_FAILURE: Duration = Duration::from_secs(10);
+/// How much further each round reads into the queue.
+const SCAN_BYTES: u64 = 4 << 20;
 
 /// The probes of one run of failures.
 #[derive(Debug, Default)]
 pub(super) struct BackendProber {
-    rounds: u32,
+    rounds: usize,
     last_round: Option<Instant>,
-    /// Whether the last probe found the backend unreachable.
-    was_unreachable: bool,
+    /// For how long requests had failed when probes last overtook older samples.
+    overtook_after: Duration,
     candidates: ProbeCandidates,
+}
+
+/// When a round of probes is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProbeTiming {
+    /// Directly after a failure, when an outage is unlikely to have ended since.
+    AfterFailure,
+    /// After the backoff, during which an outage usually ends.
+    BeforeRetry,
+}
+
+/// What a probe showed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ProbeResult {
+    Accepted,
+    /// It failed, and other data might not.
+    Failed,
+    /// It failed as any data would.
+    BackendFailed,
 }
 
 /// Reads a queue without dispatching its records.
@@ -66,7 +80,10 @@ impl BackendProber {
     /// Whether requests have failed for long enough to suspect their data.
     pub(super) fn is_warranted(failure: &RetryableFailure, state: &RetryState) -> bool {
         let (failures, failing_for) = state.failing();
-        failures >= FAILURES_MIN && (failure.fault.is_some() || failing_for >= FAILING_MIN)
+        failure.scope != FailureScope::Backend
+            && state.has_saved()
+            && failures > 1
+            && (failure.cause.needs_operator() || failing_for >= FAILING_MIN)
     }
 
     pub(super) fn is_due(&self, state: &RetryState) -> bool {
@@ -79,10 +96,30 @@ impl BackendProber {
         self.last_round = None;
     }
 
-    /// Whether the next probe should precede the retry. If the failing request crashes the backend,
-    /// a probe that follows it fails too.
-    pub(super) fn goes_first(&self, state: &RetryState) -> bool {
-        self.was_unreachable || self.rounds % 3 == 2 && state.failing().1 >= LONG_FAILURE
+    /// The timing of the next round. It alternates, because a probe that follows a request which
+    /// crashes the backend fails too. A plain sender would not wait for the delay that comes with an
+    /// error that it does not retry.
+    pub(super) fn timing(&self, failure: &RetryableFailure) -> ProbeTiming {
+        let may_crash = failure.cause.patience().is_none();
+        if may_crash && (failure.requested_delay().is_some() || !self.rounds.is_multiple_of(2)) {
+            ProbeTiming::BeforeRetry
+        } else {
+            ProbeTiming::AfterFailure
+        }
+    }
+
+    /// Whether this round may overtake older samples. That loses them if an outage ends just then,
+    /// so it happens rarely, and only after a plain sender would have dropped them.
+    fn may_overtake_samples(&mut self, failure: &RetryableFailure, state: &RetryState) -> bool {
+        let failing = state.failing();
+        let is_used_up = |patience| patience::is_used_up(patience, failing);
+        let may_overtake = failure.cause.patience().is_some_and(is_used_up)
+            && failing.1 >= 2 * self.overtook_after
+            && self.candidates.count(ProbeKind::Overtaking) > 0;
+        if may_overtake {
+            self.overtook_after = failing.1;
+        }
+        may_overtake
     }
 }
 
@@ -116,48 +153,48 @@ impl QueuePeeker {
 }
 
 impl QueueConsumer {
-    /// Sends a round of probes, and returns whether the backend processed one.
+    /// Sends a round of probes, and returns whether the backend accepted one.
     pub(super) async fn probe(
         &self,
         prober: &mut BackendProber,
         state: &mut RetryState,
-        follows_failure: bool,
+        failure: &RetryableFailure,
     ) -> bool {
+        let timing = prober.timing(failure);
         prober.last_round = Some(Instant::now());
-        self.find_candidates(prober, state).await;
         prober.rounds += 1;
+        self.find_candidates(prober, state).await;
 
-        let probes = if self.sender.level > 0 {
-            PARKED_PROBES
-        } else if state.failing().1 >= INTERVAL_MAX {
-            LONG_BACKOFF_PROBES
+        let format = self.sender.payload_format;
+        let probes = if self.slot.location.is_parked() {
+            FRONT_RECORDS
         } else {
-            1
+            prober.rounds.min(PROBES_MAX)
         };
-        // An outage usually ends during the backoff, so the request after it should keep the order.
-        let may_reorder = follows_failure
-            || self.sender.payload_format != PayloadFormat::Loki
-            || self.sender.level > 0
-            || state.failing().1 >= STALL_TIMEOUT;
+        let is_about_items = failure.scope == FailureScope::Items;
+        let overtaking = if !is_about_items {
+            0
+        } else if format.has_series() {
+            FRONT_RECORDS * usize::from(prober.may_overtake_samples(failure, state))
+        } else {
+            probes * usize::from(timing == ProbeTiming::AfterFailure || !format.is_ordered())
+        };
 
-        for _ in 0..probes {
-            let Some(candidate) = prober.candidates.pop(may_reorder) else {
-                break;
-            };
-            let Some(verdict) = self.send_probe(candidate, state).await else {
-                continue;
-            };
-            let is_known_rejection = matches!(&verdict, DeliveryVerdict::Refused(rejection) if rejection.valid_items != ValidItemsOutcome::Unknown);
-            if verdict.reached_storage() || is_known_rejection {
-                self.sender
-                    .health
-                    .record_probe(candidate.request, candidate.origin);
-                return true;
-            }
-
-            prober.was_unreachable = verdict.is_unreachable();
-            if !verdict.may_depend_on_data() {
-                break;
+        // The longer after the failure a probe overtakes older data, the likelier it ends an outage.
+        for (kind, probes) in [
+            (ProbeKind::OtherClient, probes),
+            (ProbeKind::Overtaking, overtaking),
+            (ProbeKind::Item, probes * usize::from(is_about_items)),
+        ] {
+            for _ in 0..probes.min(prober.candidates.count(kind)) {
+                let Some(candidate) = prober.candidates.next(kind) else {
+                    break;
+                };
+                match self.send_probe(kind, candidate, state).await {
+                    Some(ProbeResult::Accepted) => return true,
+                    Some(ProbeResult::BackendFailed) => return false,
+                    Some(ProbeResult::Failed) | None => {}
+                }
             }
         }
         false
@@ -166,27 +203,20 @@ impl QueueConsumer {
     /// Reads further into the queue.
     async fn find_candidates(&self, prober: &mut BackendProber, state: &RetryState) -> Option<()> {
         let _scanning = self.sender.permits.acquire_scan().await;
-        let mut peeker = QueuePeeker::new(&self.queue, prober.candidates.resume_scan());
-        let mut bytes_left = SCAN_BYTES_MIN << prober.rounds.min(SCAN_DOUBLINGS_MAX);
+        let mut peeker = QueuePeeker::new(&self.queue, prober.candidates.scan_position()?);
+        let is_parked = self.slot.location.is_parked();
+        let mut bytes = 0;
 
-        while bytes_left > 0 {
+        while bytes < SCAN_BYTES && prober.candidates.scan_position().is_some() {
             let first = peeker.next().await?;
-            let is_parked = self.sender.level > 0;
-            let format = self.sender.payload_format;
-            if self
-                .order
-                .as_ref()
-                .is_some_and(|order| order.must_wait(&first.record))
-                || !prober
-                    .candidates
-                    .may_scan(first.record.accepted_at, format, is_parked)
-            {
+            let order = self.order.as_ref();
+            if order.is_some_and(|order| order.must_wait(&first.record)) {
                 return None;
             }
 
             let (request, mut progress) = self.peek_request(&mut peeker, &first, state).await?;
-            self.divert_held_origins(&request, &mut progress, true);
-            bytes_left = bytes_left.saturating_sub(request.plain_bytes());
+            self.divert_held_origins(&request, &mut progress);
+            bytes += request.plain_bytes();
 
             let mut candidates = std::mem::take(&mut prober.candidates);
             let scanned = offload(request.plain_bytes() as usize, move || {
@@ -195,7 +225,6 @@ impl QueueConsumer {
             });
             prober.candidates = scanned.await.ok()?;
         }
-        prober.candidates.interrupt_scan();
         Some(())
     }
 
@@ -220,45 +249,83 @@ impl QueueConsumer {
         (request.items() == progress.request_items()).then(|| (request, progress.clone()))
     }
 
-    /// Sends one item. Returns `None` if it is no longer pending.
+    /// Sends a probe. Returns `None` if its data is no longer pending.
     async fn send_probe(
         &self,
+        kind: ProbeKind,
         candidate: ProbeCandidate,
         state: &mut RetryState,
-    ) -> Option<DeliveryVerdict> {
+    ) -> Option<ProbeResult> {
         let sender = &self.sender;
+        let format = sender.payload_format;
         let _permit = sender.permits.acquire().await;
 
-        let start = state.request_start(candidate.request);
-        let mut peeker = QueuePeeker::new(&self.queue, start);
+        let mut peeker = QueuePeeker::new(&self.queue, state.request_start(candidate.record));
         let first = peeker.next().await?;
-        let (request, mut progress) = self.peek_request(&mut peeker, &first, state).await?;
-        let item = request.first_item_of(candidate.request)? + candidate.item;
+        let (request, mut saved) = self.peek_request(&mut peeker, &first, state).await?;
+        let (_, span) = request
+            .positions()
+            .find(|(record, _)| *record == candidate.record)?;
+        let mut items = span.start + candidate.items.start..span.start + candidate.items.end;
+        request.ensure_order(&mut saved);
+        self.divert_held_origins(&request, &mut saved);
 
-        // An older item of the origin may have been parked since the scan.
-        let holders = self
-            .slot
-            .pair
-            .parked
-            .holders(self.slot.location, &[candidate.origin]);
-        request.ensure_order(&mut progress, None);
-        if !holders.is_empty() || !progress.remove_item(item) {
-            return None;
-        }
-
-        let body = RequestBody {
-            preceding: Vec::new(),
-            frame: request.frame_with(&[item], sender.codec).await.ok()?,
-            items: 1,
-            id: None,
+        let (mut progress, sub, response) = loop {
+            let mut progress = saved.clone();
+            let is_probed = |item, _| items.contains(&item);
+            let sub = progress.extract_pending(1, is_probed).pop()?;
+            match sender.attempt(&request, &progress, &sub).await {
+                AttemptResult::Sent(response) => break (progress, sub, response),
+                // A record above the size limit is represented by its first part.
+                AttemptResult::TooLarge(boundaries) => {
+                    let first_part = sub.range.start..*boundaries.first()?;
+                    items.end = progress.items(&first_part).last()? + 1;
+                }
+                AttemptResult::Unreadable(_) => return None,
+            }
         };
-        let verdict = sender.transmit(&request, body, (false, 0)).await.verdict;
 
-        // A rejection is handled when the item is sent with its request.
-        if verdict == DeliveryVerdict::Delivered {
+        let order = request.ensure_order(&mut progress);
+        let may_pass = kind == ProbeKind::Overtaking || !format.has_series();
+        let passed = order.origins(&sub.range).filter(|_| may_pass);
+        let passed: HashSet<u64> = passed.map(|origin| format.order_key(origin)).collect();
+
+        let is_stored = match &response.verdict {
+            DeliveryVerdict::Retry { cause, .. } => return Some(probe_failure(*cause)),
+            DeliveryVerdict::Itemized(outcomes)
+                if outcomes.remaining.len() as u64 == sub.items() =>
+            {
+                return Some(ProbeResult::Failed);
+            }
+            DeliveryVerdict::TooLarge { .. } => return Some(ProbeResult::Failed),
+            DeliveryVerdict::Rejected(rejection) => match rejection.valid_items {
+                ValidItemsOutcome::Unknown => return Some(ProbeResult::Failed),
+                // The backend works, and the rejection is handled when the data has its turn.
+                ValidItemsOutcome::RolledBack => false,
+                ValidItemsOutcome::Stored => true,
+            },
+            _ => true,
+        };
+
+        if is_stored {
+            // A failure of the remaining items recurs when they have their turn.
+            let _ = sender.handle_response(response, &request, &mut progress, sub);
             progress.last = Some(request.last());
+            state.record_reached(request.last());
             state.save(first.position, progress);
+        } else {
+            sender.record_accepted(&mut progress, false);
         }
-        Some(verdict)
+        sender.health.record_probe(candidate.record, passed);
+        Some(ProbeResult::Accepted)
+    }
+}
+
+fn probe_failure(cause: RetryCause) -> ProbeResult {
+    match cause {
+        RetryCause::Unready | RetryCause::Unreachable | RetryCause::Busy => {
+            ProbeResult::BackendFailed
+        }
+        _ => ProbeResult::Failed,
     }
 }

@@ -86,7 +86,7 @@ impl RequestBuilder {
                 // A shared log copies more of its backlog only after these records are delivered.
                 (None, Some(_)) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
                 // Parked records have already waited for a batch.
-                (None, Some(merging)) if !consumer.slot.location.is_parked() => {
+                (None, Some(merging)) if !consumer.slot.location.is_bypassed() => {
                     Instant::now() + Duration::from_millis(merging.wait_milliseconds)
                 }
                 (None, _) => self.due,
@@ -142,8 +142,9 @@ impl RequestBuilder {
             let queue = consumer.queue.name();
             order.wait_for_turn(queue, &first.record).await;
         }
-        if consumer.sender.level > 0
-            && let Some(deadline) = consumer.slot.pair.parked.not_before(consumer.sender.level)
+        let slot = &consumer.slot;
+        if slot.location.is_parked()
+            && let Some(deadline) = slot.pair.parked.not_before(slot.location)
         {
             sleep_until(deadline).await;
         }

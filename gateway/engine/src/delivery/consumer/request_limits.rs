@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{expiry::ExpiredBacklog, link::BYTES_MIN, merged_request::MergedRequest};
+use super::{link::BYTES_MIN, merged_request::MergedRequest};
 use crate::{
     batch::MergeSettings,
     delivery::{QueueSettings, payload_format::PayloadFormat},
@@ -18,14 +18,7 @@ const LEARNED_LIFETIME: Duration = Duration::from_secs(5 * 60);
 pub(crate) struct RequestLimits {
     merging: Option<MergeSettings>,
     configured_bytes: Option<u64>,
-    learned: Mutex<LearnedLimits>,
-    pub(super) expired_backlog: ExpiredBacklog,
-}
-
-#[derive(Debug, Default)]
-struct LearnedLimits {
-    bytes: Option<(u64, Instant)>,
-    single_items: Option<Instant>,
+    learned_bytes: Mutex<Option<(u64, Instant)>>,
 }
 
 impl RequestLimits {
@@ -33,17 +26,15 @@ impl RequestLimits {
         Self {
             merging: settings.and_then(|settings| settings.merging),
             configured_bytes: settings.and_then(|settings| settings.request_bytes_max),
-            learned: Mutex::default(),
-            expired_backlog: ExpiredBacklog::default(),
+            learned_bytes: Mutex::default(),
         }
     }
 
     /// The maximum uncompressed size.
     pub(super) fn bytes_max(&self) -> Option<u64> {
         let learned = self
-            .learned
+            .learned_bytes
             .lock()
-            .bytes
             .filter(|(_, since)| since.elapsed() < LEARNED_LIFETIME);
         learned
             .map(|(bytes, _)| bytes)
@@ -54,10 +45,6 @@ impl RequestLimits {
 
     /// The maximum number of items in each part of this request.
     pub(super) fn items_max(&self, request: &MergedRequest) -> Option<u64> {
-        if self.sends_single_items() {
-            return Some(1);
-        }
-
         // Remote write splits its requests when it queues them.
         if request.payload_format == PayloadFormat::Prometheus {
             return None;
@@ -70,20 +57,8 @@ impl RequestLimits {
             .min()
     }
 
-    pub(super) fn sends_single_items(&self) -> bool {
-        self.learned
-            .lock()
-            .single_items
-            .is_some_and(|since| since.elapsed() < LEARNED_LIFETIME)
-    }
-
     /// Limits the size after the backend found a request too large.
     pub(super) fn limit_bytes(&self, bytes: u64) {
-        self.learned.lock().bytes = Some((bytes.max(BYTES_MIN), Instant::now()));
-    }
-
-    /// Sends each item on its own, so that a rejection leaves no doubt about the others.
-    pub(super) fn limit_to_single_items(&self) {
-        self.learned.lock().single_items = Some(Instant::now());
+        *self.learned_bytes.lock() = Some((bytes.max(BYTES_MIN), Instant::now()));
     }
 }

@@ -3,18 +3,11 @@
 use std::{num::NonZeroU64, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{StreamExt, stream::FuturesUnordered};
-use parking_lot::{Mutex, MutexGuard};
-use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
+use futures::future::join_all;
 
 use super::{
-    concurrency::AdaptiveConcurrency,
-    health::BackendHealth,
-    link::LinkWindow,
-    merged_request::MergedRequest,
-    request_limits::RequestLimits,
-    response::{AttemptResponse, NextStep},
+    concurrency::AdaptiveConcurrency, halving::SecondHalf, health::BackendHealth, link::LinkWindow,
+    merged_request::MergedRequest, request_limits::RequestLimits, response::AttemptResponse,
     retry::RetryableFailure,
 };
 use crate::{
@@ -22,37 +15,17 @@ use crate::{
     delivery::{
         Destination, ExportRequest, Uplink,
         bisect::{
-            item_order::{ItemOrder, SplitBoundary},
+            budget::HalvingBudget,
             progress::RequestProgress,
-            rate_limiter::BisectionRateLimiter,
-            recently_rejected::RecentlyRejected,
-            sub_request::SubRequest,
+            sub_request::{SendState, SubRequest},
         },
         dedup,
+        pair::QueueSlot,
         payload_format::PayloadFormat,
         permits::QueuePermits,
-        settings::RetryPolicy,
         tenant_header,
     },
-    services::ShutdownState,
 };
-
-/// The most sub-requests that one bisection has in flight.
-const BISECTION_CONCURRENCY: u64 = 8;
-
-/// Pending items that justify one more concurrent sub-request.
-const ITEMS_PER_SUB_REQUEST: u64 = 64;
-
-/// Why a request has not completed.
-#[derive(Debug)]
-pub(super) enum UnfinishedReason {
-    /// The consumer must back off.
-    Failed(RetryableFailure),
-    /// The rest is for a bisection.
-    Bisect,
-    /// Its verification was interrupted for newer samples.
-    Deferred,
-}
 
 /// Sends the requests of one queue.
 pub(crate) struct RequestSender {
@@ -69,22 +42,15 @@ pub(crate) struct RequestSender {
     pub(crate) limit: Arc<AdaptiveConcurrency>,
     /// Limits the bytes in flight of this queue.
     pub(crate) link: LinkWindow,
-    pub(crate) bisection_limiter: Arc<BisectionRateLimiter>,
-    pub(crate) suspects: Mutex<RecentlyRejected>,
+    pub(crate) halving_budget: HalvingBudget,
     pub(crate) health: BackendHealth,
     pub(crate) limits: RequestLimits,
-    /// The queue's [level](crate::delivery::parking), which is 0 unless it is a parked queue.
-    pub(crate) level: u64,
-}
-
-/// The parts of a request's progress that an attempt needs while the progress is being changed.
-struct AttemptOptions {
-    order: Option<Arc<ItemOrder>>,
-    bytes_max: Option<NonZeroU64>,
+    pub(in crate::delivery) slot: QueueSlot,
+    pub(crate) wal: wal::Wal,
 }
 
 /// The result of an attempt.
-enum AttemptResult {
+pub(super) enum AttemptResult {
     Sent(AttemptResponse),
     /// It exceeds the size limit and can be split at these indexes.
     TooLarge(Vec<u64>),
@@ -92,160 +58,60 @@ enum AttemptResult {
 }
 
 /// The body of a sub-request.
-pub(super) struct RequestBody {
+struct RequestBody {
     /// Parts that precede the frame's bytes.
-    pub(super) preceding: Vec<Bytes>,
-    pub(super) frame: OtlpFrame,
-    pub(super) items: u64,
-    /// The ID by which a Corten receiver recognises a retry.
-    pub(super) id: Option<u64>,
-}
-
-impl AttemptOptions {
-    fn from_progress(progress: &RequestProgress) -> Self {
-        Self {
-            order: progress.order.clone(),
-            bytes_max: progress.bytes_max,
-        }
-    }
+    preceding: Vec<Bytes>,
+    frame: OtlpFrame,
 }
 
 impl RequestSender {
-    pub(super) fn suspects(&self) -> MutexGuard<'_, RecentlyRejected> {
-        self.suspects.lock()
-    }
-
-    /// Sends the sub-requests that are on the main path.
+    /// Sends the pending sub-requests.
+    ///
+    /// # Errors
+    /// Returns the failure if the consumer must back off.
     pub(super) async fn send(
         &self,
         request: &MergedRequest,
         progress: &mut RequestProgress,
-    ) -> Result<(), UnfinishedReason> {
-        while let Some(mut sub) = progress.next_main() {
-            request.split_off_late_samples(progress, &mut sub);
-            if progress.search_failures > 0 {
-                drop(self.bisection_limiter.turn().await);
-            }
-
-            let attempt = self
-                .attempt(request, &AttemptOptions::from_progress(progress), &sub)
-                .await;
-            if let AttemptResult::Sent(response) = &attempt
-                && response.verdict.has_response()
-            {
-                // The wait for a turn on the uplink is no sign of an overloaded backend.
-                let is_scheduled = self.uplink_is(Uplink::is_scheduled);
-                self.limit.answered(if is_scheduled {
-                    Duration::ZERO
-                } else {
-                    response.latency
-                });
-            }
-
-            if let NextStep::Failed(failure) | NextStep::Escalate(failure) =
-                self.apply(attempt, request, progress, sub)
-            {
-                return Err(UnfinishedReason::Failed(failure));
-            }
-        }
-
-        if progress.is_done() {
-            Ok(())
-        } else {
-            Err(UnfinishedReason::Bisect)
-        }
-    }
-
-    /// Delivers the valid items and finds the rejected ones. It backs off
-    /// by itself, unless a failure concerns the whole queue. Items may be left if `end` is cancelled.
-    pub(super) async fn bisect(
-        &self,
-        request: &MergedRequest,
-        progress: &mut RequestProgress,
-        (retry, shutdown): (&RetryPolicy, &ShutdownState),
-        end: &CancellationToken,
-    ) -> Result<(), UnfinishedReason> {
-        request.ensure_order(progress, None);
-        let mut attempts = FuturesUnordered::new();
-        let mut in_flight: Vec<SubRequest> = Vec::new();
-        let mut failures = 0;
-        let mut backoff: Option<Instant> = None;
-        let mut unfinished = UnfinishedReason::Bisect;
-
+    ) -> Result<(), RetryableFailure> {
         loop {
-            let concurrency = 1 + progress.pending_items() / ITEMS_PER_SUB_REQUEST;
-            while !end.is_cancelled()
-                && !matches!(unfinished, UnfinishedReason::Failed(_))
-                && backoff.is_none()
-                && (attempts.len() as u64) < concurrency.min(BISECTION_CONCURRENCY)
-                && let Some(sub) = progress.next_bisected(&in_flight)
-            {
-                in_flight.push(sub.clone());
-                let options = AttemptOptions::from_progress(progress);
-                attempts.push(async move {
-                    let _turn = self.bisection_limiter.turn().await;
-                    (self.attempt(request, &options, &sub).await, sub)
-                });
+            let wave = progress.next_wave(self.payload_format, self.limit.window());
+            if wave.is_empty() {
+                return Ok(());
             }
 
-            let Some((attempt, sub)) = attempts.next().await else {
-                let Some(until) = backoff.take().filter(|_| !end.is_cancelled()) else {
-                    break;
-                };
-                tokio::select! {
-                    biased;
-                    () = sleep_until(until) => {}
-                    () = end.cancelled() => {}
-                    () = shutdown.draining(), if !shutdown.is_draining() => {}
-                }
-                continue;
-            };
-
-            in_flight.retain(|other| other.range != sub.range);
-            match self.apply(attempt, request, progress, sub) {
-                NextStep::Advanced => failures = 0,
-                NextStep::Escalate(failure) => unfinished = UnfinishedReason::Failed(failure),
-                NextStep::Failed(failure) => {
-                    failures += 1;
-                    if let Some(reason) = retry.gives_up(progress.since) {
-                        progress.drop_pending(reason);
-                    }
-                    let delay = failure.backoff(retry, failures, shutdown.is_draining());
-                    backoff = Some(Instant::now() + delay);
-                }
+            let attempts = wave.iter().map(|sub| self.attempt(request, progress, sub));
+            let attempts = join_all(attempts).await;
+            let failures = attempts
+                .into_iter()
+                .zip(wave)
+                .filter_map(|(attempt, sub)| self.apply(attempt, request, progress, sub).err());
+            if let Some(failure) = failures.reduce(RetryableFailure::merge) {
+                return Err(failure);
             }
-        }
-
-        match unfinished {
-            UnfinishedReason::Failed(_) => Err(unfinished),
-            _ if progress.is_done() => Ok(()),
-            _ => Err(unfinished),
         }
     }
 
     /// Sends a sub-request once.
-    async fn attempt(
+    pub(super) async fn attempt(
         &self,
         request: &MergedRequest,
-        options: &AttemptOptions,
+        progress: &RequestProgress,
         sub: &SubRequest,
     ) -> AttemptResult {
-        match self.body(request, options, sub).await {
-            Ok(Ok(body)) => {
-                let retry = (sub.state.is_retry(), sub.retries);
-                AttemptResult::Sent(self.transmit(request, body, retry).await)
-            }
+        match self.body(request, progress, sub).await {
+            Ok(Ok(body)) => AttemptResult::Sent(self.transmit(request, body, sub).await),
             Ok(Err(boundaries)) => AttemptResult::TooLarge(boundaries),
             Err(error) => AttemptResult::Unreadable(error),
         }
     }
 
-    /// Sends a body with the headers of its request. `again` and `attempt` are those of [`ExportRequest`].
-    pub(super) async fn transmit(
+    /// Sends a body with the headers of its request.
+    async fn transmit(
         &self,
         request: &MergedRequest,
         body: RequestBody,
-        (again, attempt): (bool, u32),
+        sub: &SubRequest,
     ) -> AttemptResponse {
         let first = request.first();
         let preceding_bytes = body.preceding.iter().map(Bytes::len).sum::<usize>();
@@ -257,17 +123,22 @@ impl RequestSender {
             _ => first.metadata.clone(),
         };
 
+        // A Corten receiver recognises a retry by this ID.
+        let id = self
+            .uplink_is(Uplink::may_be_corten)
+            .then(|| dedup::request_id(&self.component, request.first_position(), &sub.range));
+
         let transfer = self.link.start(plain_bytes);
         let sent = self.destination.send(ExportRequest {
             signal: self.key.signal,
             frame: body.frame,
             preceding: body.preceding,
-            items: body.items,
+            items: sub.items(),
             tenant: self.key.tenant.clone(),
-            metadata: dedup::with_request_id(metadata, body.id),
+            metadata: dedup::with_request_id(metadata, id),
             accepted_at: first.accepted_at,
-            again,
-            attempt,
+            again: sub.state == SendState::MaybeStored,
+            attempt: sub.retries,
         });
         let verdict = sent.await;
 
@@ -290,7 +161,7 @@ impl RequestSender {
     async fn body(
         &self,
         request: &MergedRequest,
-        options: &AttemptOptions,
+        progress: &RequestProgress,
         sub: &SubRequest,
     ) -> Result<Result<RequestBody, Vec<u64>>, CodecError> {
         if let Some(items_max) = self
@@ -298,7 +169,7 @@ impl RequestSender {
             .items_max(request)
             .filter(|max| sub.items() > *max)
         {
-            if options.order.is_none() && sub.items() == request.items() {
+            if progress.order.is_none() && sub.items() == request.items() {
                 request.prepare_chunks(items_max)?;
             }
             return Ok(Err(sub
@@ -310,20 +181,10 @@ impl RequestSender {
         }
 
         let codec = self.body_codec();
-        let id = self
-            .uplink_is(Uplink::may_be_corten)
-            .then(|| dedup::request_id(&self.component, request.first_position(), &sub.range));
-        let body = |preceding, frame, items| {
-            Ok(Ok(RequestBody {
-                preceding,
-                frame,
-                items,
-                id,
-            }))
-        };
-        let Some(order) = &options.order else {
+        let body = |preceding, frame| Ok(Ok(RequestBody { preceding, frame }));
+        let Some(order) = &progress.order else {
             let may_exceed = |bytes_max: &NonZeroU64| request.plain_bytes() > bytes_max.get();
-            if let Some(bytes_max) = options.bytes_max.filter(may_exceed) {
+            if let Some(bytes_max) = progress.bytes_max.filter(may_exceed) {
                 let plain = request.body(&sub.range)?;
                 if plain.len() as u64 > bytes_max.get() {
                     let boundaries = request.split_points(&sub.range, &plain, bytes_max);
@@ -336,20 +197,17 @@ impl RequestSender {
                 && self.destination.takes_parts()
                 && let Some((preceding, last)) = request.parts()
             {
-                return body(preceding, last, sub.items());
+                return body(preceding, last);
             }
             let frame = request.frame_of(&sub.range, codec).await?;
-            return body(Vec::new(), frame, sub.items());
+            return body(Vec::new(), frame);
         };
-        let items = sub.items_to_send(order);
-        let frame = request.frame_with(&items, codec).await?;
+        let frame = request.frame_with(order.items(&sub.range), codec).await?;
         let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
-        if options.bytes_max.is_some_and(is_too_large)
-            && let Some(middle) = order.middle(&sub.range, SplitBoundary::Item)
-        {
-            return Ok(Err(vec![middle]));
+        if progress.bytes_max.is_some_and(is_too_large) && sub.items() > 1 {
+            return Ok(Err(vec![sub.range.start + sub.items() / 2]));
         }
-        body(Vec::new(), frame, items.len() as u64)
+        body(Vec::new(), frame)
     }
 
     fn apply(
@@ -358,23 +216,32 @@ impl RequestSender {
         request: &MergedRequest,
         progress: &mut RequestProgress,
         sub: SubRequest,
-    ) -> NextStep {
+    ) -> Result<(), RetryableFailure> {
         match attempt {
             AttemptResult::Sent(response) => {
+                // Neither a small part nor the wait for a turn on the uplink shows the backend's load.
+                if response.verdict.has_response() && !sub.is_half {
+                    let is_scheduled = self.uplink_is(Uplink::is_scheduled);
+                    self.limit.answered(if is_scheduled {
+                        Duration::ZERO
+                    } else {
+                        response.latency
+                    });
+                }
                 return self.handle_response(response, request, progress, sub);
             }
             AttemptResult::TooLarge(boundaries) => progress.split(&sub, &boundaries),
             AttemptResult::Unreadable(error) => {
-                let order = request.ensure_order(progress, Some(&sub));
-                if let Some(boundary) = order.middle(&sub.range, SplitBoundary::Record) {
-                    progress.split(&sub, &[boundary]);
+                let order = request.ensure_order(progress);
+                if let Some(half) = SecondHalf::by_record(request, order.items(&sub.range)) {
+                    half.split(progress, sub);
                 } else {
                     let component = &self.component;
                     tracing::error!(%component, "dropping an unreadable record: {error}");
-                    progress.lose(&sub, "unreadable", None);
+                    progress.lose(sub.range, "unreadable", None);
                 }
             }
         }
-        NextStep::Advanced
+        Ok(())
     }
 }

@@ -7,6 +7,7 @@ use transport::backoff::Backoff;
 
 use super::concurrency::AdaptiveConcurrency;
 use crate::delivery::{
+    RetryCause,
     bisect::{progress::RequestProgress, sub_request::SendState},
     settings::RetryPolicy,
 };
@@ -33,20 +34,30 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const RETRY_AFTER_JITTER: f64 = 0.1;
 
 /// Why a request must be retried.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetryableFailure {
+    pub(super) cause: RetryCause,
+    pub(super) scope: FailureScope,
     /// The delay that the backend requested.
-    pub(crate) after: Option<Duration>,
-    /// The component's health message, if only an operator can fix the cause.
-    pub(crate) fault: Option<String>,
-    /// Whether the request was not sent, because something is missing locally.
-    pub(crate) is_unready: bool,
-    /// Whether the data may be the cause.
-    pub(crate) may_depend_on_data: bool,
+    pub(super) after: Option<Duration>,
     /// Whether a backend that has accepted data is over its rate limit.
-    pub(crate) is_rate_limit: bool,
+    pub(super) is_rate_limit: bool,
+    pub(super) needs_smaller_request: bool,
     /// The backend's error message.
-    pub(crate) message: String,
+    pub(super) message: String,
+    /// For parked data, the series, stream or resource that failed.
+    pub(super) origin: Option<String>,
+}
+
+/// The smallest part of the data that a failure may concern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FailureScope {
+    /// Any other data would fail too.
+    Backend,
+    /// Other series, streams or resources might succeed.
+    Origins,
+    /// Any other item might succeed.
+    Items,
 }
 
 #[derive(Debug)]
@@ -64,15 +75,50 @@ pub(crate) struct RetryState {
 }
 
 impl RetryableFailure {
-    /// Combines the failures of concurrent requests. The longest requested delay applies.
+    /// A failure that has nothing to do with the backend.
+    pub(super) fn local(message: impl Into<String>) -> Self {
+        Self {
+            cause: RetryCause::Busy,
+            scope: FailureScope::Backend,
+            after: None,
+            is_rate_limit: false,
+            needs_smaller_request: false,
+            message: message.into(),
+            origin: None,
+        }
+    }
+
+    /// Combines the failures of concurrent requests. The longest requested delay applies, and a cause
+    /// that needs an operator is reported before any other.
     pub(super) fn merge(self, later: Self) -> Self {
         Self {
             after: self.after.max(later.after),
-            fault: self.fault.or(later.fault),
-            is_unready: self.is_unready && later.is_unready,
-            may_depend_on_data: self.may_depend_on_data && later.may_depend_on_data,
+            scope: self.scope.min(later.scope),
             is_rate_limit: self.is_rate_limit && later.is_rate_limit,
-            message: later.message,
+            ..if self.cause.needs_operator() {
+                self
+            } else {
+                later
+            }
+        }
+    }
+
+    /// The component's health message, if only an operator can fix the cause.
+    pub(super) fn health_message(&self) -> Option<String> {
+        let message = &self.message;
+        match self.cause {
+            RetryCause::Unready => Some(format!(
+                "cannot send: {message}; data stays queued until this is fixed"
+            )),
+            RetryCause::Denied => Some(format!(
+                "backend rejects all requests: {message}; delivery pauses until the credentials or \
+                 the endpoint are fixed"
+            )),
+            RetryCause::Forbidden => Some(format!(
+                "backend rejects all data: {message}; delivery pauses until it accepts some; \
+                 check the credentials and the endpoint"
+            )),
+            _ => None,
         }
     }
 
@@ -93,9 +139,9 @@ impl RetryableFailure {
             return after.mul_f64(jitter).max(BACKOFF_MIN);
         }
         let configured = retry.pause(failures, super::random_jitter());
-        let backoff = if self.is_unready {
+        let backoff = if self.cause == RetryCause::Unready {
             configured.min(UNREADY_BACKOFF_MAX)
-        } else if self.fault.is_some() {
+        } else if self.cause.needs_operator() {
             Backoff::new(PAUSED_BACKOFF_MIN, PAUSED_BACKOFF_MAX).base_delay(failures)
         } else if self.is_rate_limit {
             Backoff::new(RATE_LIMIT_BACKOFF_MIN, configured).base_delay(failures)
@@ -196,10 +242,10 @@ impl RetryState {
 
     pub(super) fn failed(&mut self, failure: &RetryableFailure) {
         self.limit
-            .failed(self.failures == 0 && failure.fault.is_none());
+            .failed(self.failures == 0 && !failure.cause.needs_operator());
         self.failures = self.failures.saturating_add(1);
         self.failing_since.get_or_insert_with(Instant::now);
-        if failure.fault.is_some() {
+        if failure.cause.needs_operator() {
             self.restart_deadlines();
         }
     }

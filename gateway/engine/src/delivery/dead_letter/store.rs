@@ -45,7 +45,7 @@ pub struct DeadLetterSelection {
 pub struct MovedTotals {
     /// The number of letters.
     pub letters: u64,
-    /// The number of items in them.
+    /// The number of dead-lettered items in them.
     pub items: u64,
 }
 
@@ -350,6 +350,7 @@ mod tests {
             origin,
             first: 0,
             items: 1,
+            request_items: None,
             reason: "invalid".to_owned(),
             message: "bad".to_owned(),
             refused_at: SystemTime::now(),

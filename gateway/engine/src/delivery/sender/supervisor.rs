@@ -27,10 +27,9 @@ use crate::{
     batch::{QueueKey, QueueLocation},
     delivery::{
         QueueSettings,
-        bisect::rate_limiter::BisectionRateLimiter,
         consumer::{QueueConsumer, concurrency::AdaptiveConcurrency},
         pair::{QueuePair, QueueSlot},
-        parking::FIRST_LEVEL,
+        parking::FIRST_PARKED,
         permits::DestinationPermits,
     },
 };
@@ -85,7 +84,6 @@ pub(super) struct ConsumerSupervisor<'a> {
     settings: QueueSettings,
     stop: CancellationToken,
     permits: Arc<DestinationPermits>,
-    bisection: Arc<BisectionRateLimiter>,
     /// All queues of a signal and a tenant go to the same backend, so they share one limit.
     limits: HashMap<QueueKey, Arc<AdaptiveConcurrency>>,
     running: HashMap<PairKey, RunningConsumers>,
@@ -151,7 +149,6 @@ impl<'a> ConsumerSupervisor<'a> {
             permits: DestinationPermits::new(settings.consumers),
             settings,
             stop: stop.clone(),
-            bisection: Arc::default(),
             limits: HashMap::new(),
             running: HashMap::new(),
             tasks: JoinSet::new(),
@@ -309,7 +306,7 @@ impl<'a> ConsumerSupervisor<'a> {
             )
         });
         // The failures of parked data must not lower the concurrency of other data.
-        let limit = if location.is_parked() {
+        let limit = if location.is_bypassed() {
             &Arc::new(AdaptiveConcurrency::without_metric(self.settings.consumers))
         } else {
             &*limit
@@ -317,13 +314,7 @@ impl<'a> ConsumerSupervisor<'a> {
 
         let queue = suspended.queue.clone();
         let slot = QueueSlot { pair, location };
-        let context = sender.context(
-            key,
-            &queue,
-            limit,
-            self.permits.for_queue(),
-            &self.bisection,
-        );
+        let context = sender.context(key, slot.clone(), limit, self.permits.for_queue());
         let consumer = sender.consumer(context, queue, slot, &self.settings, suspended.is_sparse);
         let supervised = supervise_consumer(Arc::new(consumer), stop, may_suspend);
         self.tasks
@@ -444,7 +435,7 @@ impl<'a> ConsumerSupervisor<'a> {
 
 /// Whether a queue is removed as soon as it is empty.
 fn is_temporary(location: QueueLocation) -> bool {
-    location.is_inherited() || location.level() > FIRST_LEVEL
+    location.is_inherited() || location.is_bypassed() && location != FIRST_PARKED
 }
 
 /// Runs a consumer until `stop` is cancelled. It gives up the queue while an operator's command

@@ -23,7 +23,7 @@ use super::{outage::until, *};
 use crate::{
     batch::QueueKey,
     delivery::{
-        PayloadFamily, Rejection,
+        PayloadFamily,
         classify::{
             self,
             remote_write::{ResponseClass, WriteResponse},
@@ -355,7 +355,7 @@ impl Destination for RuleBackend {
             }
             let response = model.ingest(&mut state, &items);
             if is_lost {
-                DeliveryVerdict::Unanswered { after, message }
+                DeliveryVerdict::unanswered(message)
             } else {
                 model.verdict(&items, response)
             }
@@ -543,14 +543,38 @@ impl GatewayRun {
     }
 }
 
-/// Delivers random requests with this many crashes. Returns the queue's counters, the items that
-/// were dead-lettered as rejected, the stored items and all items.
+/// The outcome of one scenario.
+struct ScenarioOutcome {
+    stats: wal::QueueStats,
+    /// The items in dead letters that hold only rejected items, and those in any dead letter.
+    rejected: BTreeSet<u32>,
+    kept: BTreeSet<u32>,
+    stored: BTreeSet<u32>,
+    all: All,
+    /// The items of the client requests that have an invalid item.
+    beside_invalid: BTreeSet<u32>,
+    requests: usize,
+}
+
+impl ScenarioOutcome {
+    /// The valid items that became dead letters with the invalid ones of their client's request. That
+    /// may happen only after the 32 halvings of the budget, with two requests each.
+    fn past_budget(&self) -> BTreeSet<u32> {
+        if self.requests > 2 * 32 {
+            &(&self.rejected & &self.beside_invalid) - &self.stored
+        } else {
+            BTreeSet::new()
+        }
+    }
+}
+
+/// Delivers random requests with this many crashes.
 async fn run_scenario(
     kind: BackendKind,
     seed: u64,
     failure_period: u32,
     crashes: u32,
-) -> (wal::QueueStats, BTreeSet<u32>, BTreeSet<u32>, All) {
+) -> ScenarioOutcome {
     let mut random = StdRng::seed_from_u64(seed);
     let requests = random_requests(kind, &mut random);
     let backend = RuleBackend::new(kind, &requests, failure_period, Duration::from_millis(2));
@@ -581,22 +605,35 @@ async fn run_scenario(
 
     let letters = DeadLetters::new(gateway.services.wal().clone());
     let destination = letters.list(&DeadLetterSelection::default()).await.unwrap();
-    let letters = destination.iter().flat_map(|listed| &listed.letters);
-    let letters = letters.filter(|letter| !["unconfirmed", "replayed"].contains(&&*letter.reason));
-    let dead = letters.flat_map(|letter| kind.numbers(&letter.plain().unwrap()));
-    let dead = dead.collect();
+    let letters = || destination.iter().flat_map(|listed| &listed.letters);
+    let numbers = |letter: &DeadLetter| kind.numbers(&letter.plain().unwrap());
+    let kept = letters().flat_map(numbers).collect();
+    let exact =
+        letters().filter(|letter| letter.request_items.is_none() && letter.reason != "replayed");
+    let rejected = exact.flat_map(numbers).collect();
     let stats = gateway.stats();
     let all = backend.1.clone();
     gateway.end().await;
 
     let state = backend.0.state.lock();
-    let requests_max = 40 + 12 * all.len();
+    let requests_max = 100 + 5 * requests.len();
     assert!(
         state.requests <= requests_max,
         "{kind:?} {seed}: {} requests",
         state.requests
     );
-    (stats, dead, state.stored.clone(), all)
+    let has_invalid =
+        |items: &&Vec<TestItem>| items.iter().any(|item| item.fault != ItemFault::None);
+    let beside_invalid = requests.iter().filter(has_invalid).flatten();
+    ScenarioOutcome {
+        beside_invalid: beside_invalid.map(|item| item.number).collect(),
+        requests: state.requests,
+        stats,
+        rejected,
+        kept,
+        stored: state.stored.clone(),
+        all,
+    }
 }
 
 fn items_with_fault(all: &All, is_bad: impl Fn(ItemFault) -> bool) -> BTreeSet<u32> {
@@ -609,18 +646,20 @@ fn valid_items_are_stored_and_invalid_ones_dead_lettered() {
     clock::run(async {
         for seed in 0..12 {
             for kind in BackendKind::ALL {
-                let (stats, dead, stored, all) = run_scenario(kind, seed, 0, 0).await;
-                let good = items_with_fault(&all, |fault| fault == ItemFault::None);
-                assert_eq!(stored, good, "{kind:?} {seed}");
-                let refused = items_with_fault(&all, |fault| fault != ItemFault::None);
-                assert_eq!(dead, refused, "{kind:?} {seed}: {stats:?}");
-                let dropped: u64 = stats.dropped.values().sum();
-                let expected = (good.len() as u64, refused.len() as u64);
-                assert_eq!(
-                    (stats.delivered, dropped),
-                    expected,
-                    "{kind:?} {seed}: {stats:?}"
-                );
+                let outcome = run_scenario(kind, seed, 0, 0).await;
+                let ScenarioOutcome { stats, all, .. } = &outcome;
+                let context = format!("{kind:?} {seed}: {stats:?}");
+                let good = items_with_fault(all, |fault| fault == ItemFault::None);
+                let bad = items_with_fault(all, |fault| fault != ItemFault::None);
+                assert!(outcome.kept.is_superset(&bad), "{context}");
+                assert_eq!(outcome.stored, &good - &outcome.past_budget(), "{context}");
+
+                // These two neither name nor count the samples that they reject.
+                if matches!(kind, BackendKind::Mimir | BackendKind::Thanos) {
+                    assert_eq!(stats.delivered, (all.len() - outcome.kept.len()) as u64);
+                } else {
+                    assert_eq!(stats.delivered, outcome.stored.len() as u64, "{context}");
+                }
             }
         }
     });
@@ -631,31 +670,13 @@ fn valid_items_survive_lost_responses_and_crashes() {
     clock::run(async {
         for seed in 100..106 {
             for kind in BackendKind::ALL {
-                let (stats, dead, stored, all) =
-                    run_scenario(kind, seed, 12, seed as u32 % 3).await;
-                let good = items_with_fault(&all, |fault| fault == ItemFault::None);
-                assert!(
-                    stored.is_superset(&good),
-                    "{kind:?} {seed}: {:?}",
-                    &good - &stored
-                );
-
-                // An out-of-order sample cannot be told from a duplicate.
-                let refused = items_with_fault(&all, |fault| {
-                    matches!(fault, ItemFault::Own | ItemFault::Series)
-                });
-                // Mimir's rejected items are unconfirmed if newer samples cannot wait for the
-                // bisection.
-                assert!(
-                    kind == BackendKind::Mimir || dead.is_superset(&refused),
-                    "{kind:?} {seed}: {:?}",
-                    &refused - &dead
-                );
-                assert!(
-                    dead.is_disjoint(&good),
-                    "{kind:?} {seed}: {:?}",
-                    &dead & &good
-                );
+                let outcome = run_scenario(kind, seed, 12, seed as u32 % 3).await;
+                let ScenarioOutcome { stats, all, .. } = &outcome;
+                let good = items_with_fault(all, |fault| fault == ItemFault::None);
+                let bad = items_with_fault(all, |fault| fault != ItemFault::None);
+                let expected = &good - &outcome.past_budget();
+                assert_eq!(&expected - &outcome.stored, [].into(), "{kind:?} {seed}");
+                assert_eq!(&bad - &outcome.kept, [].into(), "{kind:?} {seed}");
                 assert!(
                     stats.balances() && stats.items == 0,
                     "{kind:?} {seed}: {stats:?}"
@@ -755,65 +776,6 @@ fn backlog_outside_the_window_is_searched_only_once() {
     });
 }
 
-/// Leaves the first sample out of every request that has it, as `sample_age_limit` does.
-struct OmittingBackend(Arc<RuleBackend>);
-
-impl Destination for OmittingBackend {
-    fn send(&self, request: ExportRequest) -> SendFuture<'_> {
-        Box::pin(async move {
-            let plain = request
-                .frame
-                .codec
-                .decompress(&request.frame.bytes, 1 << 20);
-            let has_omitted_items = BackendKind::Mimir.numbers(&plain.unwrap()).contains(&1);
-            match self.0.send(request).await {
-                DeliveryVerdict::Refused(rejection) => DeliveryVerdict::Refused(Rejection {
-                    has_omitted_items,
-                    ..rejection
-                }),
-                verdict => verdict,
-            }
-        })
-    }
-}
-
-#[test]
-fn series_limit_hides_neither_late_nor_omitted_samples() {
-    let item = |number, series, time, fault| TestItem {
-        number,
-        series,
-        time,
-        fault,
-    };
-    let valid = ItemFault::None;
-    let limited = ItemFault::Series;
-    let requests = [
-        vec![
-            item(1, 1, 1000, valid),
-            item(2, 1, 2000, valid),
-            item(3, 2, 2000, limited),
-        ],
-        vec![item(4, 3, 3000, limited), item(5, 1, 1500, ItemFault::Late)],
-    ];
-
-    clock::run(async {
-        let rules = RuleBackend::new(BackendKind::Mimir, &requests, 0, Duration::ZERO);
-        let directory = tempfile::tempdir().unwrap();
-        let backend = Arc::new(OmittingBackend(rules));
-        let gateway = GatewayRun::with(directory.path(), BackendKind::Mimir, backend, settings());
-        for items in &requests {
-            gateway.ingest(items).await;
-            until("the queue is empty", || gateway.stats().items == 0).await;
-        }
-
-        let stats = gateway.stats();
-        gateway.end().await;
-        let dead = |reason| stats.dropped[&*format!("dead_lettered:{reason}")];
-        let dead = ["series_limit", "unconfirmed", "out_of_order"].map(dead);
-        assert_eq!((stats.delivered, dead), (1, [2, 1, 1]), "{stats:?}");
-    });
-}
-
 /// How long a backend with 30 ms latency takes to store the valid items of a backlog in which `bad`
 /// origins are always rejected.
 async fn time_backlog_delivery(kind: BackendKind, bad: u32) -> Duration {
@@ -862,14 +824,9 @@ async fn time_backlog_delivery(kind: BackendKind, bad: u32) -> Duration {
 }
 
 #[test]
-fn one_percent_rejected_items_barely_slow_delivery() {
+fn one_percent_rejected_items_barely_slow_a_backend_that_stores_the_rest_or_names_them() {
     clock::run(async {
-        for kind in [
-            BackendKind::Mimir,
-            BackendKind::Prometheus,
-            BackendKind::Loki,
-            BackendKind::Tempo,
-        ] {
+        for kind in [BackendKind::Mimir, BackendKind::Loki, BackendKind::Tempo] {
             let without = time_backlog_delivery(kind, 0).await;
             let with = time_backlog_delivery(kind, 2).await;
             println!("{kind:?}: {with:?}, and {without:?} without");
@@ -923,9 +880,8 @@ fn tenant_above_its_series_limit_does_not_lag() {
         assert!(lag < Duration::from_secs(5), "{lag:?}");
         assert_eq!(
             stats.dropped["dead_lettered:series_limit"],
-            8 * 20,
-            "{stats:?}"
+            8 * u64::from(SERIES)
         );
-        assert!(state.requests < 400, "{}", state.requests);
+        assert_eq!(state.requests, 8);
     });
 }

@@ -488,7 +488,7 @@ fn zero_retry_after_still_backs_off() {
 }
 
 #[test]
-fn failing_item_is_parked_and_the_others_delivered() {
+fn failing_item_is_parked_and_then_dead_lettered_while_the_others_are_delivered() {
     clock::run(async {
         for breaks in [vec![3], vec![2, 3], (0..4).collect()] {
             let backend = Arc::new(ScriptedBackend {
@@ -505,7 +505,7 @@ fn failing_item_is_parked_and_the_others_delivered() {
             }
 
             rig.run();
-            tokio::time::sleep(Duration::from_secs(120)).await;
+            tokio::time::sleep(Duration::from_secs(100)).await;
             let stats = rig.stats("a");
             let bad = breaks.len() as u64;
             assert_eq!(
@@ -518,6 +518,9 @@ fn failing_item_is_parked_and_the_others_delivered() {
             stored.sort_unstable();
             let good = (0..400).filter(|number| !breaks.contains(number));
             assert_eq!(stored, good.collect::<Vec<_>>());
+
+            let stats = rig.drained("a").await;
+            assert_eq!(stats.dropped["dead_lettered:failed"], bad, "{stats:?}");
             rig.end().await;
         }
     });
@@ -526,10 +529,7 @@ fn failing_item_is_parked_and_the_others_delivered() {
 #[test]
 fn backend_that_fails_everything_loses_nothing() {
     clock::run(async {
-        let failed = || DeliveryVerdict::Failed {
-            after: None,
-            message: "HTTP status 500".into(),
-        };
+        let failed = || DeliveryVerdict::retry(RetryCause::Failed, None, "HTTP status 500");
         let backend = ScriptedBackend::with_verdicts(std::iter::repeat_with(failed).take(40));
         let mut rig = DeliveryFixture::new(&backend, settings());
         for number in 0..30 {
@@ -550,7 +550,7 @@ fn duplicate_after_a_lost_response_is_kept_as_replayed() {
     clock::run(async {
         // The classification that a metrics backend's message would get.
         let stale = |message: &str| {
-            DeliveryVerdict::Refused(Rejection {
+            DeliveryVerdict::Rejected(Rejection {
                 reason: "invalid",
                 message: message.into(),
                 cause: if message.contains("order") {
@@ -561,10 +561,7 @@ fn duplicate_after_a_lost_response_is_kept_as_replayed() {
                 ..Rejection::default()
             })
         };
-        let no_response = || DeliveryVerdict::Unanswered {
-            after: None,
-            message: "no answer".into(),
-        };
+        let no_response = || DeliveryVerdict::retry(RetryCause::Unanswered, None, "no answer");
 
         for (message, outcome) in [
             ("out of order sample", "dead_lettered:replayed"),

@@ -6,13 +6,17 @@
 //! count (`10000`) or a range (`17..18`).
 
 mod backend;
+mod bad_data;
 mod cluster;
+mod comparison;
+mod delivery_rules;
 mod fan_out;
 mod gateway;
 mod invariants;
 mod parking;
+mod plain_sender;
 mod plan;
-mod reference;
+mod response;
 mod scenarios;
 mod stage;
 
@@ -30,14 +34,16 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
 use self::{
-    backend::{FailureMode, HA_REPLICAS, ModelBackend},
+    backend::{AGE_MAX, FailureMode, HA_REPLICAS, ModelBackend},
+    comparison::Comparison,
     gateway::SimulatedGateway,
-    plan::{EXPIRED_BEFORE, FaultKind, Plan},
+    plan::{FaultKind, Plan},
 };
 use super::clock;
 
 const DEFAULT_SEEDS: Range<u64> = 0..64;
 
+const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The default of `--storage.drain-timeout`.
@@ -46,14 +52,21 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the queues may take to drain once the faults have ended.
 const RECOVERY_MAX: Duration = Duration::from_secs(30 * 60);
 
+/// The first timestamp of current data, in milliseconds.
+const START_TIME: i64 = 100 * AGE_MAX;
+
 /// One run.
 struct Simulation {
     seed: u64,
     random: StdRng,
     plan: Plan,
     start: Instant,
-    /// The timestamp that the old backlog has reached.
-    backlog_time: i64,
+    /// The number of requests that the old backlog and the late site have submitted.
+    backlog_requests: i64,
+    site_requests: u32,
+    /// When the last restart or shortage ended, and the last outage of each destination.
+    disturbed_at: Instant,
+    outage_ends: Vec<Instant>,
     events: Vec<(Instant, String)>,
     backends: Vec<Arc<ModelBackend>>,
 }
@@ -72,11 +85,14 @@ impl Simulation {
         });
         Self {
             backends: backends.collect(),
+            outage_ends: vec![Instant::now(); plan.destinations.len()],
             seed,
             random,
             plan,
             start: Instant::now(),
-            backlog_time: 0,
+            backlog_requests: 0,
+            site_requests: 0,
+            disturbed_at: Instant::now(),
             events: Vec::new(),
         }
     }
@@ -89,7 +105,10 @@ impl Simulation {
             .map(|one| one.settings.clone());
         let destinations = self.backends.iter().cloned().zip(settings).collect();
         let mut gateway = SimulatedGateway::start(self.plan.pipeline, destinations);
-        gateway.time = 100 * EXPIRED_BEFORE;
+        gateway.time = START_TIME;
+        for tenant in 0..self.plan.tenants {
+            gateway.set_head(tenant, START_TIME);
+        }
         for _ in 0..self.random.random_range(10..50) {
             self.step(&mut gateway).await;
             // Short pauses let the next fault hit requests in flight.
@@ -100,11 +119,21 @@ impl Simulation {
             };
             sleep(Duration::from_millis(self.random.random_range(0..longest))).await;
         }
-        self.recover(&mut gateway).await;
+        self.end_faults(&mut gateway).await;
+        let mut comparisons = Vec::new();
+        for (index, outage_end) in self.outage_ends.iter().enumerate() {
+            let recovered_at = self.disturbed_at.max(*outage_end);
+            comparisons.push(Comparison::wait(&gateway, index, recovered_at).await);
+        }
+
+        self.drain(&gateway).await;
         for index in 0..self.backends.len() {
             invariants::check(&self.plan, &gateway, index).await;
         }
-        gateway.stop().await;
+        gateway.stop_corten().await;
+        for comparison in comparisons {
+            comparison.check().await;
+        }
     }
 
     /// The faults and all requests, by time.
@@ -135,6 +164,7 @@ impl Simulation {
                 self.record("reload");
                 gateway.stop_components().await;
                 gateway.start_components();
+                self.disturbed_at = Instant::now();
             }
             1 => {
                 self.terminate(gateway).await;
@@ -159,12 +189,31 @@ impl Simulation {
                 self.record(format!("tenant {tenant} submits poison: {ids:?}"));
             }
             25..35 if self.plan.has_old_backlog => {
-                std::mem::swap(&mut gateway.time, &mut self.backlog_time);
+                let now = gateway.time;
                 for _ in 0..3 {
+                    // The first five requests have expired, and the others are far from the cutoff.
+                    self.backlog_requests += 1;
+                    let age = match self.backlog_requests {
+                        ..=5 => 2 * AGE_MAX,
+                        _ => AGE_MAX / 3,
+                    };
+                    gateway.time = START_TIME - age + 1000 * self.backlog_requests;
                     let ids = gateway.submit(tenant, 30..34, |_| false).await;
                     self.record(format!("tenant {tenant} submits old samples: {ids:?}"));
                 }
-                std::mem::swap(&mut gateway.time, &mut self.backlog_time);
+                gateway.time = now;
+            }
+            45..55 if self.plan.has_late_site => {
+                let now = gateway.time;
+                for _ in 0..4 {
+                    // Requests are ten minutes apart, and a pod is replaced every hour.
+                    self.site_requests += 1;
+                    gateway.time = i64::from(self.site_requests) * AGE_MAX / 6;
+                    let series = [0, 1, 40 + self.site_requests / 6];
+                    let ids = gateway.submit(self.plan.tenants, series, |_| false).await;
+                    self.record(format!("the late site submits: {ids:?}"));
+                }
+                gateway.time = now;
             }
             35..45 if self.plan.has_ha_pair => {
                 for series in HA_REPLICAS.into_iter().rev() {
@@ -224,6 +273,7 @@ impl Simulation {
         let outage = (!is_down).then_some(failure);
         self.record(format!("outage of d{index}: {outage:?}"));
         self.backends[index].state().outage = outage;
+        self.outage_ends[index] = Instant::now();
     }
 
     /// Shuts down as on SIGTERM, which must flush everything if the backends accept it.
@@ -250,39 +300,29 @@ impl Simulation {
         let is_disk_full = self.plan.has_full_disk && !gateway.is_disk_full();
         self.record(format!("start; the disk is full: {is_disk_full}"));
         gateway.restart(is_disk_full);
+        self.disturbed_at = Instant::now();
     }
 
-    /// Ends all faults, and waits until all queues have drained.
-    async fn recover(&mut self, gateway: &mut SimulatedGateway) {
+    /// Ends all faults but the poison.
+    async fn end_faults(&mut self, gateway: &mut SimulatedGateway) {
         if gateway.is_disk_full() {
             gateway.stop_components().await;
             self.restart(gateway);
         }
         self.record("the faults end");
         gateway.free_wal();
-        for backend in &self.backends {
-            backend.state().outage = None;
+        if self.plan.has_shortage() {
+            self.disturbed_at = Instant::now();
         }
-
-        // Poison holds back only its own series, as long as there is space to park it.
-        let has_limits = self
-            .plan
-            .destinations
-            .iter()
-            .any(|one| one.on_full().is_some());
-        if !has_limits && !self.plan.has_shortage() {
-            for index in 0..self.backends.len() {
-                gateway
-                    .wait(RECOVERY_MAX, |gateway| gateway.held_back(index).is_empty())
-                    .await;
-                assert_eq!(
-                    gateway.held_back(index),
-                    [].into(),
-                    "held back at destination {index}"
-                );
+        for (backend, outage_end) in self.backends.iter().zip(&mut self.outage_ends) {
+            if backend.state().outage.take().is_some() {
+                *outage_end = Instant::now();
             }
         }
+    }
 
+    /// Empties the queues, so that the ledger can be checked. The comparisons are already taken.
+    async fn drain(&mut self, gateway: &SimulatedGateway) {
         self.record("the backends accept the poison");
         for backend in &self.backends {
             backend.repair();
@@ -376,28 +416,4 @@ fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
     });
     let failures = failures.into_inner();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
-/// In this run, the only series that work are in a request that is being verified.
-#[test]
-fn partly_rejected_request_supplies_probes() {
-    clock::run(async { Simulation::new(1256).run().await });
-}
-
-/// In this run, a sample fails on its own during an outage, and is parked behind poison.
-#[test]
-fn parked_item_is_probed_again_after_an_outage() {
-    clock::run(async { Simulation::new(4424).run().await });
-}
-
-/// In this run, a stateful stage merges the OTLP metrics of two HA replicas.
-#[test]
-fn merged_ha_replicas_are_separated() {
-    clock::run(async { Simulation::new(279).run().await });
-}
-
-/// In this run, only another part of a split request shows that its older samples were overtaken.
-#[test]
-fn overtaken_samples_of_a_split_request_are_kept() {
-    clock::run(async { Simulation::new(3063).run().await });
 }

@@ -68,7 +68,7 @@ async fn zstd_replaces_only_gzip_to_a_corten() {
 #[tokio::test]
 async fn rejection_of_negotiated_zstd_is_retried_with_gzip() {
     let uplink = test_uplink(true, Codec::Gzip);
-    let rejection = || DeliveryVerdict::refused("invalid", "400");
+    let rejection = || DeliveryVerdict::rejected("invalid", "400");
     exchange_request(&uplink, DeliveryVerdict::Delivered, CORTEN).await;
     assert_eq!(
         exchange_request(&uplink, rejection(), CORTEN).await,

@@ -220,7 +220,7 @@ impl PushService {
                 .bytes;
         }
 
-        let malformed = |error: ComponentError| Refusal::invalid("malformed", error.to_string());
+        let malformed = |error: ComponentError| Refusal::malformed(error.to_string());
         let mut invalid = None;
         if (format, is_json) == (PushFormat::Otlp, true) {
             let held = reservation.bytes();

@@ -121,7 +121,7 @@ impl PushService {
 
         let malformed = |why: String| {
             self.errors.inc();
-            refused(Refusal::invalid("malformed", why))
+            refused(Refusal::malformed(why))
         };
         let request = serde_json::from_slice::<PushRequest>(&body);
         let request = request.map_err(|error| malformed(error.to_string()))?;

@@ -1,6 +1,6 @@
 //! Classifies the result that a bulk response has for each document.
 
-use engine::delivery::DeliveryVerdict;
+use engine::delivery::{DeliveryVerdict, RetryCause};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -74,7 +74,7 @@ impl DocumentResult {
             (_, "cluster_block_exception")
                 if reason.starts_with("blocked by") && !reason.contains("/index ") =>
             {
-                DocumentOutcome::Failed(DeliveryVerdict::Unready { message })
+                DocumentOutcome::Failed(DeliveryVerdict::unready(message))
             }
             (403 | 404, _)
             | (
@@ -89,12 +89,10 @@ impl DocumentResult {
             // The shard limit, which affects only new indexes.
             (_, "validation_exception") => DocumentOutcome::IndexUnavailable(message),
             (400 | 413, _) => DocumentOutcome::Rejected(message),
-            (401, _) => DocumentOutcome::Failed(DeliveryVerdict::Pause { message }),
+            (401, _) => DocumentOutcome::Failed(DeliveryVerdict::denied(message)),
             (408 | 429 | 503, _) => DocumentOutcome::Failed(busy(message)),
-            _ => DocumentOutcome::Failed(DeliveryVerdict::Failed {
-                after: None,
-                message,
-            }),
+            (500.., _) => DocumentOutcome::Failed(DeliveryVerdict::unanswered(message)),
+            _ => DocumentOutcome::Failed(DeliveryVerdict::retry(RetryCause::Failed, None, message)),
         }
     }
 }

@@ -168,7 +168,7 @@ impl ObjectFormat {
                 }
                 Ok(lines)
             }
-            Self::Body => Err(DeliveryVerdict::refused(
+            Self::Body => Err(DeliveryVerdict::rejected(
                 "unsupported",
                 "marshaler \"body\" supports only logs",
             )),
@@ -352,9 +352,7 @@ impl S3Backend {
             covered.push((name.as_str(), value.to_str().unwrap_or_default()));
         }
         let signature = self.archive.signer.sign_put(&url, &covered, &body).await;
-        let mut headers = signature.map_err(|error| DeliveryVerdict::Unready {
-            message: error.to_string(),
-        })?;
+        let mut headers = signature.map_err(|error| DeliveryVerdict::unready(error.to_string()))?;
         headers.extend(self.headers.clone());
         headers.insert(
             "content-md5",

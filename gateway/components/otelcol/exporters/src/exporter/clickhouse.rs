@@ -34,7 +34,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Buf;
 use engine::{
-    delivery::{DeliveryVerdict, ExportRequest},
+    delivery::{DeliveryVerdict, ExportRequest, RetryCause},
     graph::{ComponentContext, ComponentError},
     net::client::BackendResponse,
 };
@@ -225,15 +225,25 @@ impl RecordStore for ClickhouseStore {
                 pending.extend([(table, second_half), (table, rows)]);
                 continue;
             }
+            let has_code = response.as_ref().ok().and_then(parse_error_code).is_some();
             match response.and_then(|response| check_response(&response)) {
                 Ok(()) => has_inserted = true,
+                // Metrics have several tables. Rows wait for a missing one, however long the others work.
+                Err(DeliveryVerdict::Retry {
+                    cause: RetryCause::Denied,
+                    message,
+                    ..
+                }) if has_code && chunk.request.signal.otlp() == Some(Signal::Metrics) => {
+                    let verdict = DeliveryVerdict::retry(RetryCause::Unavailable, None, message);
+                    outcomes.fail(rows.iter().map(|row| row.item), verdict);
+                }
                 // A fault of one table does not hold back the rows of the others.
                 Err(verdict)
                     if has_inserted
-                        || matches!(
-                            verdict,
-                            DeliveryVerdict::Pause { .. } | DeliveryVerdict::Failed { .. }
-                        ) =>
+                        || (has_code
+                            && verdict
+                                .retry_cause()
+                                .is_some_and(|cause| cause != RetryCause::Busy)) =>
                 {
                     outcomes.fail(rows.iter().map(|row| row.item), verdict);
                 }

@@ -267,6 +267,6 @@ pub(super) fn record_write_error(
         Some(_) if is_name_error || error.kind() == ErrorKind::PermissionDenied => {
             outcomes.fail(items, deferred(message))
         }
-        _ => outcomes.fail(items, DeliveryVerdict::Unready { message }),
+        _ => outcomes.fail(items, DeliveryVerdict::unready(message)),
     }
 }

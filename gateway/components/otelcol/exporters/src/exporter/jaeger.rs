@@ -143,9 +143,7 @@ impl RecordStore for JaegerStore {
             Ok(Ok(_)) => Ok(chunk.records.len()),
             Ok(Err(CallError::Status(status))) => Err(classify::grpc(Signal::Traces, Err(&status))),
             Ok(Err(CallError::NoAnswer(error))) => Err(DeliveryVerdict::no_response(&error)),
-            Err(error) => Err(DeliveryVerdict::Unready {
-                message: error.to_string(),
-            }),
+            Err(error) => Err(DeliveryVerdict::unready(error.to_string())),
         }
     }
 

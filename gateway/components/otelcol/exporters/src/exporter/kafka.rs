@@ -622,25 +622,26 @@ fn classify_error(error: &KafkaError, has_dynamic_topics: bool) -> DeliveryVerdi
         }
         // The records wait for the ACL without blocking other topics or becoming dead letters.
         ErrorCode::TopicAuthorizationFailed if has_dynamic_topics => {
-            DeliveryVerdict::Throttled { after, message }
+            DeliveryVerdict::retry(RetryCause::Throttled, after, message)
         }
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed
         | ErrorCode::Authentication
-        | ErrorCode::SaslAuthenticationFailed => DeliveryVerdict::Pause { message },
-        ErrorCode::InvalidTopic => DeliveryVerdict::refused("invalid_topic", message),
+        | ErrorCode::SaslAuthenticationFailed => DeliveryVerdict::denied(message),
+        ErrorCode::InvalidTopic => DeliveryVerdict::rejected("invalid_topic", message),
         ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => {
-            DeliveryVerdict::refused("invalid", message)
+            DeliveryVerdict::rejected("invalid", message)
         }
-        // One missing or failing topic must not block the others.
+        // One missing or failing topic must not block the others. Kafka defines these as retriable.
         ErrorCode::UnknownTopic
         | ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::PolicyViolation
-        | ErrorCode::InvalidMessage
-        | ErrorCode::Unknown => DeliveryVerdict::Failed { after, message },
+        | ErrorCode::InvalidMessage => DeliveryVerdict::unanswered(message),
+        ErrorCode::PolicyViolation | ErrorCode::Unknown => {
+            DeliveryVerdict::retry(RetryCause::Failed, after, message)
+        }
         // After other verdicts, the sender splits a request that keeps failing. Its records are
         // still in the producer, which only avoids duplicates if the retry has the same records.
-        _ if error.is_unreachable() => DeliveryVerdict::Unready { message },
+        _ if error.is_unreachable() => DeliveryVerdict::unready(message),
         _ => DeliveryVerdict::retry(RetryCause::Busy, after, message),
     }
 }
@@ -718,18 +719,20 @@ mod tests {
         let large = of(ErrorCode::MessageSizeTooLarge);
         assert!(matches!(large, DeliveryVerdict::TooLarge { .. }));
         let moved = of(ErrorCode::NotLeaderForPartition);
-        assert!(matches!(moved, DeliveryVerdict::Retry { .. }));
+        assert_eq!(moved.retry_cause(), Some(RetryCause::Busy));
+        let missing = of(ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(missing.retry_cause(), Some(RetryCause::Unanswered));
         let denied = of(ErrorCode::TopicAuthorizationFailed);
-        assert!(matches!(denied, DeliveryVerdict::Pause { .. }));
+        assert_eq!(denied.retry_cause(), Some(RetryCause::Denied));
         let invalid = of(ErrorCode::InvalidRecord);
-        assert!(matches!(invalid, DeliveryVerdict::Refused(_)));
+        assert!(matches!(invalid, DeliveryVerdict::Rejected(_)));
         let timeout = of(ErrorCode::OperationTimedOut);
-        assert!(matches!(timeout, DeliveryVerdict::Unready { .. }));
+        assert_eq!(timeout.retry_cause(), Some(RetryCause::Unready));
         let one_of_many = classify_error(
             &KafkaError::new(ErrorCode::TopicAuthorizationFailed, ""),
             true,
         );
-        assert!(matches!(one_of_many, DeliveryVerdict::Throttled { .. }));
+        assert_eq!(one_of_many.retry_cause(), Some(RetryCause::Throttled));
     }
 
     #[test]

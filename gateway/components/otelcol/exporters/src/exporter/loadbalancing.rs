@@ -490,7 +490,7 @@ impl Component {
 
         let body = otlp
             .bytes()
-            .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            .map_err(|error| Refusal::malformed(error.to_string()))?;
         let parts = key.split(signal, &body, &pool.placement);
         let role = QueueRole::Share(self.ctx.id().clone());
         if let [part] = &parts[..] {

@@ -144,7 +144,7 @@ impl Consumer for Component {
             }
 
             let body = batch.payload.otlp()?.bytes();
-            let malformed = |reason: String| Refusal::invalid("malformed", reason);
+            let malformed = |reason: String| Refusal::malformed(reason);
             let body = body.map_err(|error| malformed(error.to_string()))?;
             let mut memory = self.ctx.working_memory(&batch);
             let (mut loki, failed) = translate_request(&body, now(), &mut memory)?;

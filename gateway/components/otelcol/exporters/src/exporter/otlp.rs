@@ -347,12 +347,11 @@ impl GrpcBackend {
         let mut headers = match self.request_headers(&request.metadata) {
             Ok(headers) => headers,
             Err(error) => {
-                return DeliveryVerdict::Unready {
-                    message: error.to_string(),
-                };
+                return DeliveryVerdict::unready(error.to_string());
             }
         };
 
+        let profiles = (signal == Signal::Profiles).then(|| request.frame.clone());
         let encoding = self.uplink.prepare(&mut request, &mut headers).await;
         let parts = request.preceding.iter().chain([&request.frame.bytes]);
         let call = OutgoingCall {
@@ -367,7 +366,13 @@ impl GrpcBackend {
             self.report_rejection(result.as_ref().err());
             let verdict = match result {
                 Ok(message) => classify::grpc(signal, Ok(&message)),
-                Err(CallError::Status(status)) => classify::grpc(signal, Err(&status)),
+                Err(CallError::Status(status)) => {
+                    let verdict = classify::grpc(signal, Err(&status));
+                    match &profiles {
+                        Some(sent) => classify::pyroscope::itemize_grpc(verdict, &status, sent),
+                        None => verdict,
+                    }
+                }
                 Err(CallError::NoAnswer(error)) => DeliveryVerdict::no_response(&error),
             };
             UplinkResponse { verdict, features }

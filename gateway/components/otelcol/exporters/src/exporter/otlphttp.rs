@@ -311,18 +311,14 @@ impl OtlpHttpBackend {
         let signal = request.signal;
         let url = match &self.urls[signal as usize] {
             Ok(url) => url.clone(),
-            Err(message) => {
-                let message = message.clone();
-                return DeliveryVerdict::Pause { message };
-            }
+            Err(message) => return DeliveryVerdict::denied(message),
         };
 
         let mut headers = self.headers.clone();
         if let Some(auth) = &self.auth
             && let Err(error) = auth.apply(&request.metadata, &mut headers)
         {
-            let message = error.to_string();
-            return DeliveryVerdict::Unready { message };
+            return DeliveryVerdict::unready(error.to_string());
         }
         if let Some(user) = &self.users[signal as usize]
             && !headers.contains_key(AUTHORIZATION)
@@ -330,6 +326,7 @@ impl OtlpHttpBackend {
             headers.insert(AUTHORIZATION, user.clone());
         }
 
+        let profiles = (signal == Signal::Profiles).then(|| request.frame.clone());
         let encoding = self.uplink.prepare(&mut request, &mut headers).await;
         request.frame = match self.format.convert(signal, request.frame).await {
             Ok(frame) => frame,
@@ -340,8 +337,7 @@ impl OtlpHttpBackend {
             match signer.sign(&url, &headers, &request.frame.bytes).await {
                 Ok(signature) => headers.extend(signature),
                 Err(error) => {
-                    let message = error.to_string();
-                    return DeliveryVerdict::Unready { message };
+                    return DeliveryVerdict::unready(error.to_string());
                 }
             }
         }
@@ -360,15 +356,15 @@ impl OtlpHttpBackend {
             }
 
             match result {
-                Ok(response) => UplinkResponse {
-                    verdict: classify::http(
-                        signal,
-                        response.status,
-                        &response.headers,
-                        &response.body,
-                    ),
-                    features: ReceiverFeatures::parse(&response.headers),
-                },
+                Ok(response) => {
+                    let (status, body) = (response.status, &response.body);
+                    let mut verdict = classify::http(signal, status, &response.headers, body);
+                    if let Some(sent) = &profiles {
+                        verdict = classify::pyroscope::itemize_http(verdict, status, body, sent);
+                    }
+                    let features = ReceiverFeatures::parse(&response.headers);
+                    UplinkResponse { verdict, features }
+                }
                 Err(error) => UplinkResponse {
                     verdict: DeliveryVerdict::no_response(&error),
                     features: None,
@@ -424,7 +420,7 @@ impl BodyFormat {
         let bytes = frame.bytes.len();
         match offload(bytes, move || self.encode(signal, &frame)).await {
             Ok(Ok(frame)) => Ok(frame),
-            Ok(Err(message)) => Err(DeliveryVerdict::refused("unreadable", message)),
+            Ok(Err(message)) => Err(DeliveryVerdict::rejected("unreadable", message)),
             // The process is shutting down; the next run sends the request.
             Err(error) => Err(DeliveryVerdict::retry(
                 RetryCause::Busy,

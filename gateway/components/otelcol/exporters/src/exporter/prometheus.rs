@@ -286,7 +286,7 @@ impl Component {
     ) -> Result<(Converted, CacheTransaction<'_>), Refusal> {
         let bytes = otlp
             .bytes()
-            .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            .map_err(|error| Refusal::malformed(error.to_string()))?;
         let mut limit = (USUAL_GROWTH * bytes.len()).min(FIRST_OUTPUT_BYTES_MAX);
         let mut charge = BufferCharge::default();
         let limit_max = (memory.bytes_max() / BufferCharge::FACTOR).min(OUTPUT_BYTES_MAX);
@@ -318,6 +318,7 @@ impl Component {
                     return Err(Refusal {
                         kind: RefusalKind::TooLarge,
                         reason: "too_large",
+                        cause: None,
                         message: too_large.to_string().into(),
                     });
                 }

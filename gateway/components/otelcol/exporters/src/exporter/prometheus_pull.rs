@@ -195,7 +195,7 @@ impl Component {
             return Ok(staged);
         }
         let body = batch.payload.otlp()?.bytes();
-        let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
         let arguments = self.arguments.clone();
         let memory = self.ctx.working_memory(&batch);
         let owner = tenant.clone();

@@ -173,9 +173,7 @@ pub(crate) struct S3LogStore {
 }
 
 fn unready_verdict(error: impl ToString) -> DeliveryVerdict {
-    DeliveryVerdict::Unready {
-        message: error.to_string(),
-    }
+    DeliveryVerdict::unready(error.to_string())
 }
 
 impl S3LogStore {
@@ -186,7 +184,7 @@ impl S3LogStore {
             &[],
         );
         url.map_err(|error| {
-            DeliveryVerdict::refused("invalid", format!("invalid object key: {error}"))
+            DeliveryVerdict::rejected("invalid", format!("invalid object key: {error}"))
         })
     }
 

@@ -203,7 +203,7 @@ impl SplunkStore {
             };
             let message = format!("{message} {index:?}");
             if index == self.arguments.splunk.index {
-                outcomes.fail(item_indices(events), DeliveryVerdict::Pause { message });
+                outcomes.fail(item_indices(events), DeliveryVerdict::denied(message));
                 return Ok(events.len());
             }
             for (item, _) in events {
@@ -214,15 +214,15 @@ impl SplunkStore {
 
         let accepted = match invalid_event.filter(|_| is_rejected) {
             _ if is_rejected && CONFIGURATION_ERRORS.contains(&code) => {
-                return Err(DeliveryVerdict::Pause { message });
+                return Err(DeliveryVerdict::denied(message));
             }
             Some(event) if event < events.len() && EVENT_ERRORS.contains(&code) => {
                 outcomes.reject(events[event].0, "invalid", Some(&message));
                 event
             }
-            Some(_) => return Err(DeliveryVerdict::refused("invalid", message)),
+            Some(_) => return Err(DeliveryVerdict::rejected("invalid", message)),
             None if is_rejected && EVENT_ERRORS.contains(&code) => {
-                return Err(DeliveryVerdict::refused("invalid", message));
+                return Err(DeliveryVerdict::rejected("invalid", message));
             }
             None => check_request_status(&response).map(|()| events.len())?,
         };

@@ -20,12 +20,14 @@ fn name_outcome(verdict: &DeliveryVerdict) -> &'static str {
             Some(rejected) => rejected.reason,
             None => name_outcome(&outcomes.verdict),
         },
-        DeliveryVerdict::Refused(_) => "bisect",
+        DeliveryVerdict::Rejected(_) => "bisect",
         DeliveryVerdict::TooLarge { .. } => "split",
-        DeliveryVerdict::Throttled { .. } => "defer",
-        DeliveryVerdict::Retry { .. } => "retry",
-        DeliveryVerdict::Unanswered { .. } | DeliveryVerdict::Failed { .. } => "unknown",
-        DeliveryVerdict::Pause { .. } | DeliveryVerdict::Unready { .. } => "pause",
+        DeliveryVerdict::Retry { cause, .. } => match cause {
+            RetryCause::Throttled => "defer",
+            _ if cause.needs_operator() => "pause",
+            _ if cause.may_have_stored() => "unknown",
+            _ => "retry",
+        },
         _ => panic!("{verdict:?}"),
     }
 }

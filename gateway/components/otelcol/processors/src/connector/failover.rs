@@ -39,7 +39,7 @@ use std::{
 };
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, QueueKey, Refusal, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, QueueKey, Refusal, RefusalCause, StagedWrites},
     delivery::{
         QueueAdmin, QueueContents, QueueOperation, QueueSelector, RetryPolicy, exporter_type,
     },
@@ -305,7 +305,7 @@ impl Component {
             match self.attempt(&slot, batch.clone()).await {
                 Ok(staged) if self.admits(&staged) => return Ok(staged),
                 Ok(_) => first_queued = first_queued.or(Some(level)),
-                Err(error) if error.reason == "backend_unavailable" => {
+                Err(error) if error.has_cause(RefusalCause::BackendUnavailable) => {
                     tracing::warn!(component = %self.ctx.id(), level = index, %signal, "failing over: {error}");
                     self.state().refusals.insert(slot, Instant::now());
                     refusal = Some(error);

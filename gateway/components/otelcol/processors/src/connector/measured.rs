@@ -134,7 +134,7 @@ impl<A: MeasuredArguments> Component<A> {
         }
 
         let body = otlp.bytes();
-        let body = body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+        let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
         batch.context.source_hash ^= xxh3_64(&body);
 
         let settings = self.settings.clone();

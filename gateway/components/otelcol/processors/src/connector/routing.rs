@@ -163,8 +163,7 @@ impl RoutingTable {
                 RouteCondition::Always | RouteCondition::Header(_) => (rest.clone(), None),
                 RouteCondition::Ottl(filter) => {
                     let body = rest.payload.otlp()?.bytes();
-                    let body =
-                        body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+                    let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
                     let mut memory = self.ctx.working_memory(&rest);
                     memory.reserve(body.len())?;
                     let split = filter.partition(&body, &client, &mut report);

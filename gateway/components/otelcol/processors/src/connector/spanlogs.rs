@@ -189,7 +189,7 @@ impl Component {
             );
             return Err(Refusal::invalid("unsupported", message));
         }
-        let malformed = |error: String| Refusal::invalid("malformed", error);
+        let malformed = |error: String| Refusal::malformed(error);
         let body = batch.payload.otlp()?.bytes();
         let body = body.map_err(|error| malformed(error.to_string()))?;
         let mut memory = self.ctx.working_memory(&batch);

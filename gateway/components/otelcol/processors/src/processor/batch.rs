@@ -226,6 +226,7 @@ impl MetadataCombinations {
             return Err(Refusal {
                 kind: RefusalKind::Invalid,
                 reason: "metadata_cardinality",
+                cause: None,
                 message: format!(
                     "more than {} distinct metadata combinations; see \
                      metadata_cardinality_limit",

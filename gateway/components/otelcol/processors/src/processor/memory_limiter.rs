@@ -25,7 +25,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind},
+    batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalCause, RefusalKind},
     graph::{self, ComponentContext, ComponentError},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
@@ -293,6 +293,7 @@ fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result
         return Err(Refusal {
             kind: RefusalKind::TooLarge,
             reason: "too_large",
+            cause: None,
             message: message.into(),
         });
     }
@@ -303,6 +304,7 @@ fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result
     Err(Refusal {
         kind,
         reason: "memory",
+        cause: Some(RefusalCause::Memory),
         message: message.into(),
     })
 }

@@ -40,7 +40,8 @@ use std::{
 use bytes::Bytes;
 use engine::{
     batch::{
-        self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal, Signal,
+        self, Batch, BatchContext, Labels, LokiEntry, LokiPayload, OtlpPayload, Refusal,
+        RefusalCause, Signal,
     },
     graph::{self, ComponentContext, ComponentError, Fanout, TenantRole},
     ingest::AcceptedBatch,
@@ -419,7 +420,9 @@ impl FaroService {
         let spans = spans.map(|spans| spans_of(spans, &mut reservation));
         let (spans, invalid_spans) = match spans.transpose() {
             Ok(spans) => spans.unwrap_or_default(),
-            Err(refusal) if refusal.reason == MALFORMED && lines.entries() > 0 => (None, 1),
+            Err(refusal) if refusal.has_cause(RefusalCause::Malformed) && lines.entries() > 0 => {
+                (None, 1)
+            }
             Err(refusal) => return Err(refused(refusal)),
         };
 
@@ -538,7 +541,7 @@ fn too_many() -> HttpResponse {
 const MALFORMED: &str = "malformed";
 
 fn malformed_refusal(error: &serde_json::Error) -> Refusal {
-    Refusal::invalid(MALFORMED, error.to_string())
+    Refusal::malformed(error.to_string())
 }
 
 fn parse_payload(body: &str) -> Result<FaroPayload<'_>, Refusal> {
@@ -557,7 +560,7 @@ fn spans_of(
 ) -> Result<(Option<OtlpPayload>, u64), Refusal> {
     let signal = protos::Signal::Traces;
     let budget = Budget::default();
-    let invalid = |why: String| Refusal::invalid(MALFORMED, why);
+    let invalid = |why: String| Refusal::malformed(why);
     let json = traces.get().as_bytes();
     let protos::Translated { body, dropped, .. } = reservation.translate(json.len(), |budget| {
         Ok(protos::json::translate(signal, json, budget)?)

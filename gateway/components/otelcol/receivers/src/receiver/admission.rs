@@ -224,7 +224,7 @@ impl IncomingRequest {
         let (counts, rewritten) = match signal.otlp() {
             Some(signal) => {
                 let accepted = protos::accept(signal, &plain, &budget)
-                    .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+                    .map_err(|error| Refusal::malformed(error.to_string()))?;
                 if let Some(reason) = accepted.reason {
                     let (items, _) = rejected.get_or_insert_with(|| (0, reason.to_string()));
                     *items += accepted.rejected;
@@ -295,8 +295,8 @@ fn accept_profiles(
     plain_max: u64,
     reservation: &mut RequestReservation,
 ) -> Result<(Counts, Option<Vec<u8>>), Refusal> {
-    let counts = profiles::check(plain, budget)
-        .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+    let counts =
+        profiles::check(plain, budget).map_err(|error| Refusal::malformed(error.to_string()))?;
     if !profiles::has_string_references(plain) {
         return Ok((counts, None));
     }

@@ -19,7 +19,7 @@
 use std::sync::{Arc, OnceLock};
 
 use engine::{
-    batch::{Refusal, RefusalKind},
+    batch::{Refusal, RefusalCause, RefusalKind},
     ingest::AcceptedBatch,
     net::{
         response::{HttpResponse, only_post, plain, refuse},
@@ -146,12 +146,12 @@ impl InfluxWriteHandler {
             (Ok(()), None) => plain(StatusCode::NO_CONTENT, ""),
             (Ok(()), Some(why)) => {
                 let why = format!("partial write: unable to parse: {why}");
-                let refusal = Refusal::invalid("malformed", why);
+                let refusal = Refusal::malformed(why);
                 error_response(refuse(&refusal), &refusal.message)
             }
             (Err(refusal), _) => {
                 let start = match refusal.kind {
-                    RefusalKind::Invalid if refusal.reason != AcceptedBatch::OVER_LIMIT => {
+                    RefusalKind::Invalid if !refusal.has_cause(RefusalCause::OverLimit) => {
                         "unable to parse: "
                     }
                     _ => "",

@@ -599,7 +599,7 @@ impl RecordForwarder {
         };
         let budget = Budget::for_bodies(translated.body.len() as u64);
         let accepted = protos::accept(self.signal, &translated.body, &budget)
-            .map_err(|error| batch::Refusal::invalid("malformed", error.to_string()))?;
+            .map_err(|error| batch::Refusal::malformed(error.to_string()))?;
         self.check_header_copies(record, accepted.counts.resources)?;
         let invalid = translated.dropped + accepted.rejected;
         self.admission

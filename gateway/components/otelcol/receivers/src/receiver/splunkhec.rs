@@ -24,8 +24,7 @@ use std::sync::{
 };
 
 use engine::{
-    batch::{Refusal, RefusalKind},
-    ingest::AcceptedBatch,
+    batch::{Refusal, RefusalCause, RefusalKind},
     net::{
         response::{HttpResponse, plain, set_retry_after},
         url::query_pairs,
@@ -241,7 +240,7 @@ impl RouteHandler for HecHandler {
                     event,
                 )
             }
-            (Err(refusal), None) if refusal.reason == AcceptedBatch::OVER_LIMIT => {
+            (Err(refusal), None) if refusal.has_cause(RefusalCause::OverLimit) => {
                 hec_response(StatusCode::BAD_REQUEST, &refusal.message, 6, None)
             }
             (Err(refusal), None) => refusal_response(&refusal),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use engine::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, MemoryReservation, Payload,
-        PrometheusPayload, Refusal, Signal, StagedWrites, Tenant,
+        PrometheusPayload, Refusal, RefusalCause, Signal, StagedWrites, Tenant,
     },
     cluster::{ClusterNode, PeerAck, PeerFuture, PeerHandler, PeerRequest},
     graph::ComponentContext,
@@ -50,7 +50,7 @@ impl EntryQueues {
     /// Unless a full owner withdraws, its entries fill the outboxes of all other nodes. It returns
     /// when its WAL has shrunk.
     pub(super) fn withdraw_if_full(&self, refusal: &Refusal) {
-        if refusal.reason == "log_full" {
+        if refusal.has_cause(RefusalCause::WalFull) {
             self.cluster.report_wal_full(true);
         }
     }

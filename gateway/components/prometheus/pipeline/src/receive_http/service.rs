@@ -158,7 +158,7 @@ impl RemoteWriteService {
             reservation.reserve(2 * resolved_size(&plain))?;
         }
         let mut accepted = accept(version, &plain, &Budget::default())
-            .map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            .map_err(|error| Refusal::malformed(error.to_string()))?;
 
         let latest = clock::milliseconds() + AHEAD_MILLISECONDS;
         if let Some(left) = up_to(accepted.body.as_deref().unwrap_or(&plain), latest) {
@@ -348,6 +348,7 @@ mod tests {
             let response = refusal_response(&Refusal {
                 kind,
                 reason: "test",
+                cause: None,
                 message: "why".into(),
             });
             let after = response.headers().get(RETRY_AFTER);

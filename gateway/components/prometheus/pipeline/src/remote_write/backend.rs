@@ -130,7 +130,7 @@ impl RemoteWriteBackend {
         loop {
             let encoded = match self.encode(version, &request).await {
                 Ok(encoded) => encoded,
-                Err(message) => return DeliveryVerdict::refused("unreadable", message),
+                Err(message) => return DeliveryVerdict::rejected("unreadable", message),
             };
             let verdict = match (self.exchange(&encoded, &request).await, version) {
                 (ResponseClass::Known(verdict), _) => verdict,
@@ -139,7 +139,7 @@ impl RemoteWriteBackend {
                     self.confirm_samples(&encoded, &request).await
                 }
                 (ResponseClass::UnknownMessage { message }, Version::V1) => {
-                    DeliveryVerdict::Pause { message }
+                    DeliveryVerdict::denied(message)
                 }
                 (ResponseClass::UnknownMessage { message }, Version::V2) => {
                     tracing::warn!(
@@ -188,19 +188,20 @@ impl RemoteWriteBackend {
             ..*sent
         };
         match self.exchange(&newest, request).await {
-            // The first request has stored the valid samples.
-            ResponseClass::Known(DeliveryVerdict::Refused(rejection)) => {
-                DeliveryVerdict::Refused(Rejection {
+            // The first request has stored the valid samples, and this count covers only the newest.
+            ResponseClass::Known(DeliveryVerdict::Rejected(rejection)) => {
+                DeliveryVerdict::Rejected(Rejection {
                     valid_items: ValidItemsOutcome::Stored,
+                    rejected: None,
                     ..rejection
                 })
             }
             ResponseClass::Known(verdict) => verdict,
             // The request has no exemplars, so the message only mentions the word.
             ResponseClass::ExemplarRejected { message } => {
-                DeliveryVerdict::refused("invalid", message)
+                DeliveryVerdict::rejected("invalid", message)
             }
-            ResponseClass::UnknownMessage { message } => DeliveryVerdict::Pause { message },
+            ResponseClass::UnknownMessage { message } => DeliveryVerdict::denied(message),
         }
     }
 
@@ -253,7 +254,7 @@ impl RemoteWriteBackend {
             Ok(headers) => headers,
             Err(error) => {
                 let message = error.to_string();
-                return ResponseClass::Known(DeliveryVerdict::Pause { message });
+                return ResponseClass::Known(DeliveryVerdict::denied(message));
             }
         };
 
@@ -337,7 +338,9 @@ impl RemoteWriteBackend {
     fn count(&self, encoded: &EncodedRequest, verdict: &DeliveryVerdict) {
         match verdict {
             DeliveryVerdict::Delivered
-            | DeliveryVerdict::Partial { .. }
+            | DeliveryVerdict::Rejected(Rejection {
+                rejected: Some(_), ..
+            })
             | DeliveryVerdict::Dropped {
                 reason: DEDUPLICATED,
                 ..
@@ -346,7 +349,7 @@ impl RemoteWriteBackend {
                 self.metrics.bytes.inc_by(encoded.body.len() as u64);
                 raise_timestamp(&self.metrics.highest_sent, encoded.latest);
             }
-            DeliveryVerdict::Retry { .. } | DeliveryVerdict::Unanswered { .. } => {
+            DeliveryVerdict::Retry { cause, .. } if !cause.needs_operator() => {
                 self.metrics.retried.add(encoded.written);
             }
             _ => {}
@@ -369,10 +372,6 @@ impl RemoteWriteBackend {
                 reason,
                 message: String::new(),
             },
-            DeliveryVerdict::Partial { rejected, message } => DeliveryVerdict::Partial {
-                rejected: rejected.saturating_add(omitted),
-                message,
-            },
             DeliveryVerdict::Dropped {
                 items,
                 reason,
@@ -382,11 +381,15 @@ impl RemoteWriteBackend {
                 reason,
                 message,
             },
-            DeliveryVerdict::Refused(rejection) => {
-                return DeliveryVerdict::Refused(Rejection {
-                    has_omitted_items: true,
+            DeliveryVerdict::Rejected(rejection)
+                if rejection.valid_items == ValidItemsOutcome::Stored =>
+            {
+                DeliveryVerdict::Rejected(Rejection {
+                    rejected: rejection
+                        .rejected
+                        .map(|count| count.saturating_add(omitted)),
                     ..rejection
-                });
+                })
             }
             other => return other,
         };

@@ -1,22 +1,19 @@
 //! The items of a request that leave it for a parked queue.
 
 use super::RequestProgress;
-use crate::delivery::{
-    bisect::sub_request::{SendRoute, SubRequest},
-    consumer::retry::RetryableFailure,
-};
+use crate::delivery::{bisect::sub_request::SubRequest, consumer::retry::RetryableFailure};
 
 /// The outcome of items that another queue of their destination has accepted. The WAL subtracts them
 /// from the accepted items, so the ledger counts them once.
 pub(crate) const REQUEUED: &str = "requeued";
 
 /// What is failing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ParkScope {
+    /// Only these items. They are parked before any newer ones of their origins.
+    Items,
     /// Whole series, streams or resources, whose newer items must wait too.
     Origins,
-    /// Only these items.
-    Items,
 }
 
 impl RequestProgress {
@@ -26,13 +23,8 @@ impl RequestProgress {
     }
 
     /// Marks all pending items of some origins for parking.
-    pub(crate) fn park_origins(
-        &mut self,
-        includes_suspects: bool,
-        is_parked: impl Fn(u64) -> bool,
-    ) {
-        let is_selected = |sub: &SubRequest| includes_suspects || sub.route != SendRoute::Suspect;
-        for part in self.extract_pending(is_selected, |_, origin| is_parked(origin)) {
+    pub(crate) fn park_origins(&mut self, is_parked: impl Fn(u64) -> bool) {
+        for part in self.extract_pending(usize::MAX, |_, origin| is_parked(origin)) {
             self.park(part, ParkScope::Origins);
         }
     }
@@ -45,17 +37,12 @@ impl RequestProgress {
     /// Removes the marked items from the request if they were committed, and otherwise makes them
     /// pending again. Returns the failure for which they were marked, if any.
     pub(crate) fn end_parking(&mut self, is_committed: bool) -> Option<RetryableFailure> {
-        let is_bisecting = self.pending().any(|sub| sub.route == SendRoute::Bisect);
         for (sub, _) in std::mem::take(&mut self.parking) {
             if is_committed {
-                self.lose_range(sub.range, REQUEUED, None);
+                self.lose(sub.range, REQUEUED, None);
             } else {
                 self.put_back(sub);
             }
-        }
-
-        if is_bisecting {
-            self.leave_main_path();
         }
         self.park_cause.take()
     }

@@ -19,8 +19,8 @@ impl RequestProgress {
         }
 
         let boundary = Arc::make_mut(order).arrange(&sub.range, is_match);
-        let matching = sub.rearranged_part(boundary..sub.range.end);
-        *sub = sub.rearranged_part(sub.range.start..boundary);
+        let matching = sub.part(boundary..sub.range.end);
+        *sub = sub.part(sub.range.start..boundary);
         Some(matching)
     }
 
@@ -34,15 +34,15 @@ impl RequestProgress {
         }
     }
 
-    /// Removes the matching items from the selected pending sub-requests, and returns them.
+    /// Removes the matching items from at most `limit` pending sub-requests, and returns them.
     pub(crate) fn extract_pending(
         &mut self,
-        is_selected: impl Fn(&SubRequest) -> bool,
+        limit: usize,
         is_match: impl Fn(u64, u64) -> bool,
     ) -> Vec<SubRequest> {
         let mut extracted = Vec::new();
         for mut sub in std::mem::take(&mut self.pending) {
-            if is_selected(&sub) {
+            if extracted.len() < limit {
                 extracted.extend(self.split_off(&mut sub, &is_match));
             }
             if sub.items() > 0 {

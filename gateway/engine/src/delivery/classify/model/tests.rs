@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(6);
 
 fn describe_verdict(verdict: &DeliveryVerdict) -> String {
     match verdict {
-        DeliveryVerdict::Refused(rejection) => {
+        DeliveryVerdict::Rejected(rejection) => {
             format!(
                 "{} {:?} {:?}",
                 rejection.reason, rejection.valid_items, rejection.cause
@@ -34,24 +34,21 @@ fn describe_verdict(verdict: &DeliveryVerdict) -> String {
             (*reason).to_owned()
         }
         DeliveryVerdict::Retry {
+            cause: RetryCause::Denied,
+            ..
+        } => "Denied".to_owned(),
+        DeliveryVerdict::Retry {
+            cause: RetryCause::Failed | RetryCause::Unanswered,
+            after: Some(RETRY_AFTER),
+            ..
+        } => "Interrupted".to_owned(),
+        DeliveryVerdict::Retry {
             cause,
             after: Some(RETRY_AFTER),
             ..
         } => format!("{cause:?}"),
-        DeliveryVerdict::Throttled {
-            after: Some(RETRY_AFTER),
-            ..
-        } => "Throttled".to_owned(),
-        DeliveryVerdict::Failed {
-            after: Some(RETRY_AFTER),
-            ..
-        }
-        | DeliveryVerdict::Unanswered {
-            after: Some(RETRY_AFTER),
-            ..
-        } => "Interrupted".to_owned(),
         DeliveryVerdict::TooLarge { .. } => "TooLarge".to_owned(),
-        DeliveryVerdict::Pause { .. } => "Pause".to_owned(),
+
         other => format!("{other:?}"),
     }
 }
@@ -59,7 +56,7 @@ fn describe_verdict(verdict: &DeliveryVerdict) -> String {
 fn build_headers(status: u16, content_type: &'static str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
-    if status == 429 || status >= 500 {
+    if matches!(status, 422 | 429 | 500..) {
         headers.insert(header::RETRY_AFTER, RETRY_AFTER.as_secs().into());
     }
     headers
@@ -150,21 +147,21 @@ fn check_model(model: &BackendModel, signal: Signal, responses: &str) {
 
 #[test]
 fn written_count_is_used_only_if_it_agrees_with_the_error() {
-    for (status, message, written, stored) in [
-        (400, "out of bounds for series {a=\"b\"}", 4, Some(4)),
-        (400, "out of bounds for series {a=\"b\"}", 0, Some(0)),
+    for (status, message, written, rejected) in [
+        (400, "out of bounds for series {a=\"b\"}", 4, Some(6)),
+        (400, "out of bounds for series {a=\"b\"}", 0, Some(SAMPLES)),
         (400, "out of bounds for series {a=\"b\"}", SAMPLES, None),
         (500, "too old sample", 0, None),
         (400, "(err-mimir-sample-out-of-order)", 4, None),
-        (400, "unknown error", 4, Some(4)),
+        (400, "unknown error", 4, Some(6)),
         (400, "unknown error", 0, None),
         (400, "unknown error", SAMPLES, None),
     ] {
         let class = classify_write(status, message, Some(written));
-        let ResponseClass::Known(DeliveryVerdict::Refused(rejection)) = class else {
+        let ResponseClass::Known(DeliveryVerdict::Rejected(rejection)) = class else {
             panic!("{class:?}");
         };
-        assert_eq!(rejection.stored, stored, "{message}, written {written}");
+        assert_eq!(rejection.rejected, rejected, "{message}, written {written}");
     }
 }
 
@@ -175,10 +172,10 @@ fn partial_success_without_a_count_is_not_delivered() {
         message: "its timestamp is too old (err-mimir-sample-timestamp-too-old)".to_owned(),
     };
     let verdict = classify::grpc(Signal::Metrics, Ok(&response.encode()));
-    assert!(matches!(
+    assert_eq!(
         verdict,
-        DeliveryVerdict::Partial { rejected: 1, .. }
-    ));
+        DeliveryVerdict::partial_success(1, response.message)
+    );
 }
 
 #[test]

@@ -1,109 +1,101 @@
-//! Chooses the items that can serve as probes.
+//! Chooses the queued data that can serve as probes.
 //!
-//! A probe that succeeds because an outage has just ended must not make older data undeliverable. A
-//! sample therefore qualifies only as the oldest of its series, and a log line only if it is close to
-//! the oldest of its stream.
+//! A probe that succeeds because an outage has just ended must not make older data undeliverable.
 
 use std::{
-    collections::HashMap,
-    time::{Duration, SystemTime},
+    collections::{HashSet, VecDeque},
+    ops::Range,
+    time::Duration,
 };
 
-use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::delivery::{
     bisect::progress::RequestProgress,
-    consumer::{log_times::line_timestamps, merged_request::MergedRequest},
-    payload_format::PayloadFormat,
+    consumer::{
+        log_times::line_timestamps,
+        merged_request::{MergedRequest, items_within},
+    },
 };
 
-/// How far a probe may be ahead of pending data. Backends accept data that is up to an hour behind.
+/// How far a probe's timestamps may be ahead of pending data. Backends accept data that is up to an
+/// hour behind.
 const LEAD_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// A later line may still pass this many lines that are known to fail. Otherwise one bad line would
-/// stop a quiet stream permanently.
-const FAILING_LINES_MAX: u64 = 16;
-
-/// The candidates of one request that are not the oldest item of their origin.
-const LATER_ITEMS_PER_REQUEST: usize = 4;
-
-/// After this many probes, an item that has failed on its own is a candidate again. Only the first
-/// failed request is retried, so nothing else would notice that a later one has recovered.
-const RETEST_AFTER_PROBES: u64 = 64;
+/// The records at the front of the queue, from which single items may be taken, and which may
+/// overtake older samples.
+pub(super) const FRONT_RECORDS: usize = 8;
 
 /// These limit the memory of a failing queue to a few megabytes.
-const CANDIDATES_MAX: usize = 4096;
+const CANDIDATES_MAX: usize = 1024;
 const ORIGINS_MAX: usize = 100_000;
 
-/// How often a complete scan is repeated, because an item that has failed may succeed by now.
-const RESCAN_INTERVAL: Duration = Duration::from_secs(10 * 60);
-
-/// An item that can serve as a probe.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ProbeCandidate {
-    /// The first record of its request, and its number counted from there.
-    pub(super) request: wal::Position,
-    pub(super) item: u64,
-    /// The order key of its series, stream or resource.
-    pub(super) origin: u64,
-    /// Whether it is a line that would pass older lines of its stream.
-    reorders: bool,
+/// What a probe can show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProbeKind {
+    /// A record that shares no origin with older ones shows that only some clients fail.
+    OtherClient,
+    /// One item shows that only a part of a record fails.
+    Item,
+    /// A record that overtakes older data of its origins shows that only some records fail.
+    Overtaking,
 }
 
-/// The untried candidates in the part of a queue that has been scanned.
+/// Data that can serve as a probe.
+#[derive(Clone, Debug)]
+pub(super) struct ProbeCandidate {
+    pub(super) record: wal::Position,
+    /// The items, counted from the start of the record.
+    pub(super) items: Range<u64>,
+}
+
+/// The candidates in the part of a queue that has been scanned, oldest first. They are tried in turn,
+/// because data that has failed may succeed later.
 #[derive(Debug, Default)]
 pub(super) struct ProbeCandidates {
-    untried: Vec<ProbeCandidate>,
-    /// The oldest timestamp and the number of pending items of each origin.
-    origins: HashMap<u64, (u64, u64)>,
+    other_clients: VecDeque<ProbeCandidate>,
+    items: VecDeque<ProbeCandidate>,
+    overtaking: VecDeque<ProbeCandidate>,
+    /// The order keys and the oldest timestamp of the pending items.
+    origins: HashSet<u64>,
+    oldest: Option<Duration>,
+    /// The records with pending items, and the number of the next one to add to `overtaking`.
+    records: usize,
+    next_overtaking: usize,
     scan_position: wal::Position,
-    scan_started: Option<Instant>,
-    is_scan_interrupted: bool,
-    oldest_accepted: Option<SystemTime>,
-    popped: u64,
-    /// The state of a generator that is the same in every run, so that a simulation is repeatable.
-    random_state: u64,
 }
 
 impl ProbeCandidates {
-    /// The position at which the scan continues.
-    pub(super) fn resume_scan(&mut self) -> wal::Position {
-        let is_complete = !std::mem::take(&mut self.is_scan_interrupted);
-        let is_outdated = self
-            .scan_started
-            .is_none_or(|start| start.elapsed() >= RESCAN_INTERVAL);
-        if is_complete && (is_outdated || self.untried.is_empty()) {
-            *self = Self {
-                scan_started: Some(Instant::now()),
-                popped: self.popped,
-                random_state: self.random_state,
-                ..Self::default()
-            };
+    /// The position at which the scan continues, unless it has found enough.
+    pub(super) fn scan_position(&self) -> Option<wal::Position> {
+        let has_room =
+            self.origins.len() < ORIGINS_MAX && self.other_clients.len() < CANDIDATES_MAX;
+        has_room.then_some(self.scan_position)
+    }
+
+    /// The number of candidates of a kind.
+    pub(super) fn count(&mut self, kind: ProbeKind) -> usize {
+        self.list(kind).len()
+    }
+
+    /// The candidate of a kind whose turn it is.
+    pub(super) fn next(&mut self, kind: ProbeKind) -> Option<ProbeCandidate> {
+        let list = self.list(kind);
+        let candidate = list.pop_front()?;
+        list.push_back(candidate.clone());
+        Some(candidate)
+    }
+
+    fn list(&mut self, kind: ProbeKind) -> &mut VecDeque<ProbeCandidate> {
+        match kind {
+            ProbeKind::OtherClient => &mut self.other_clients,
+            ProbeKind::Item => &mut self.items,
+            ProbeKind::Overtaking => &mut self.overtaking,
         }
-        self.scan_position
     }
 
-    /// Records that the scan stopped before the end of the queue.
-    pub(super) fn interrupt_scan(&mut self) {
-        self.is_scan_interrupted = true;
-    }
-
-    /// Whether the scan may include a record that was accepted at this time. A sample that is far
-    /// ahead makes the backlog of every series too old, unless newer samples are passing it anyway.
-    pub(super) fn may_scan(
-        &mut self,
-        accepted: SystemTime,
-        format: PayloadFormat,
-        is_parked: bool,
-    ) -> bool {
-        let is_near = accepted <= *self.oldest_accepted.get_or_insert(accepted) + LEAD_MAX;
-        let is_only_origin_failing = self.origins.len() <= 1;
-        self.origins.len() < ORIGINS_MAX
-            && (is_near || is_parked || is_only_origin_failing || !format.has_series())
-    }
-
-    /// Adds the candidates of the next request.
+    /// Adds the candidates of the next request. Newer data passes a queue that `is_parked` anyway, so
+    /// its probes need not be near the front.
     pub(super) fn scan(
         &mut self,
         request: &MergedRequest,
@@ -111,95 +103,86 @@ impl ProbeCandidates {
         is_parked: bool,
     ) {
         let format = request.payload_format;
-        let order = request.ensure_order(progress, None);
-        let timestamps = line_timestamps(request);
-        let mut later_items = Vec::new();
-        let mut oldest_items = Vec::new();
-        let is_retried = self.origins.is_empty();
+        let order = request.ensure_order(progress);
+        let key_of = |item: &u64| format.order_key(order.origin_of(*item));
+        let timestamps = item_timestamps(request);
+        let time_of = |item: &u64| timestamps.get(*item as usize).copied().flatten();
 
-        // Later samples must not pass those that are about to be parked.
-        for (sub, _) in progress.parking().iter().filter(|_| format.has_series()) {
-            for origin in order.origins(&sub.range) {
-                self.origins.entry(format.order_key(origin)).or_default().1 += 1;
-            }
+        // Later items must not pass those that are about to be parked.
+        for (sub, _) in progress.parking() {
+            self.origins
+                .extend(order.items(&sub.range).iter().map(key_of));
         }
+        let pending = progress.pending().flat_map(|sub| order.items(&sub.range));
+        let mut pending: Vec<u64> = pending.copied().collect();
+        pending.sort_unstable();
+        // The retry tests these items, so a probe of exactly them would add nothing.
+        let retried = progress.pending().next().filter(|_| self.records == 0);
+        let retried = retried.map_or(&[][..], |sub| order.items(&sub.range));
 
-        for sub in progress.pending() {
-            let has_failed_alone = sub.items() == 1
-                && (sub.retries > 0 || sub.failures > 0)
-                && (is_retried || self.popped < RETEST_AFTER_PROBES);
+        for (record, span) in request.positions() {
+            let items = items_within(&pending, &span);
+            if items.is_empty() {
+                continue;
+            }
+            self.records += 1;
+            let oldest = items.iter().filter_map(time_of).chain(self.oldest).min();
+            self.oldest = oldest;
+            let is_near = |item: &u64| time_of(item) <= oldest.map(|oldest| oldest + LEAD_MAX);
+            // A sample that is far ahead makes the backlog of every series too old, and a line that of
+            // its own stream.
+            let may_lead = |item: &u64| is_parked || !format.has_series() || is_near(item);
+            let is_front = self.records <= FRONT_RECORDS;
 
-            for item in order.items(&sub.range) {
-                let origin = format.order_key(order.origin_of(item));
-                let time = timestamps.get(item as usize).copied().unwrap_or_default();
-                let failing_lines_max = match self.origins.len() {
-                    _ if is_parked => FAILING_LINES_MAX,
-                    1 => 1,
-                    _ => 0,
-                };
-                let (oldest, older_items) = self.origins.entry(origin).or_insert((time, 0));
-                *oldest = time.min(*oldest);
+            let whole = ProbeCandidate {
+                record,
+                items: 0..span.end - span.start,
+            };
+            let is_other_client = items
+                .iter()
+                .all(|item| !self.origins.contains(&key_of(item)));
+            let may_overtake = is_front || !format.has_series() && items.iter().all(is_near);
+            let is_harmless = is_other_client && items.iter().all(may_lead);
+            let is_new = items != retried;
+            if is_new && is_harmless {
+                self.other_clients.push_back(whole);
+            } else if is_new && may_overtake && self.records >= self.next_overtaking {
+                // The gaps grow, so that a long run of bad records takes few probes to pass.
+                self.next_overtaking = self.records + self.records / FRONT_RECORDS + 1;
+                self.overtaking.push_back(whole);
+            }
 
-                let may_overtake = !format.has_series()
-                    && (Duration::from_nanos(time - *oldest) <= LEAD_MAX
-                        || *older_items <= failing_lines_max);
-                let request = request.first_position();
-                let candidate = ProbeCandidate {
-                    request,
-                    item,
-                    origin,
-                    reorders: format.is_ordered() && *older_items > 0,
-                };
-                if !has_failed_alone && *older_items == 0 {
-                    oldest_items.push(candidate);
-                } else if !has_failed_alone && may_overtake {
-                    later_items.push(candidate);
+            let mut single_items = Vec::new();
+            for item in items {
+                let is_oldest = self.origins.insert(key_of(item));
+                let may_pass = !format.is_ordered() && is_front && is_near(item);
+                if items.len() > 1
+                    && (is_front || is_parked)
+                    && (is_oldest || may_pass)
+                    && may_lead(item)
+                {
+                    single_items.push(item - span.start);
                 }
-                *older_items += 1;
             }
-        }
-
-        for _ in 0..LATER_ITEMS_PER_REQUEST.min(later_items.len()) {
-            let index = self.random_index(later_items.len());
-            self.push(later_items.swap_remove(index));
-        }
-        for candidate in oldest_items {
-            self.push(candidate);
+            // Neighbouring items tend to fail alike.
+            single_items.sort_by_key(|item| xxh3_64(&item.to_le_bytes()));
+            single_items.truncate(CANDIDATES_MAX / FRONT_RECORDS);
+            single_items.truncate(CANDIDATES_MAX - self.items.len());
+            self.items
+                .extend(single_items.into_iter().map(|item| ProbeCandidate {
+                    record,
+                    items: item..item + 1,
+                }));
         }
         self.scan_position = wal::Position::from_sequence(request.last().sequence() + 1);
     }
+}
 
-    /// Alternates between the newest candidate, which is furthest from the failing data, and an
-    /// arbitrary one.
-    pub(super) fn pop(&mut self, may_reorder: bool) -> Option<ProbeCandidate> {
-        if !may_reorder {
-            let index = self
-                .untried
-                .iter()
-                .rposition(|candidate| !candidate.reorders)?;
-            return Some(self.untried.remove(index));
-        }
-
-        let newest = self.untried.len().checked_sub(1)?;
-        let index = if self.popped.is_multiple_of(2) {
-            newest
-        } else {
-            self.random_index(newest + 1)
-        };
-        self.popped += 1;
-        Some(self.untried.remove(index))
-    }
-
-    fn push(&mut self, candidate: ProbeCandidate) {
-        if self.untried.len() >= CANDIDATES_MAX {
-            let index = self.random_index(self.untried.len());
-            self.untried.swap_remove(index);
-        }
-        self.untried.push(candidate);
-    }
-
-    fn random_index(&mut self, length: usize) -> usize {
-        self.random_state = xxh3_64(&self.random_state.to_le_bytes());
-        self.random_state as usize % length
-    }
+/// The timestamps of a request's samples or lines by item number, as times since the Unix epoch.
+fn item_timestamps(request: &MergedRequest) -> Vec<Option<Duration>> {
+    let samples = request.samples().into_iter();
+    let samples = samples.map(|sample| Some(Duration::from_millis(sample.time.max(0) as u64)));
+    let lines = line_timestamps(request).into_iter();
+    let lines = lines.map(|time| time.map(Duration::from_nanos));
+    samples.chain(lines).collect()
 }

@@ -1,5 +1,5 @@
-//! Model backends with the rules of Mimir, Prometheus, Loki and Tempo on order, duplicates and
-//! limits.
+//! Model backends with the rules of Mimir, Prometheus, Loki, Tempo and Pyroscope on order, age,
+//! duplicates and limits.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -8,33 +8,44 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use parking_lot::{Mutex, MutexGuard};
 use protos::{
-    Signal, Span, loki,
-    otlp::{ExportTraceServiceRequest, Message, trace::v1 as trace},
-    prometheus::{self, LabelSet, SeriesWriter, Version},
-};
-use tokio::time::Instant;
-
-use super::clock;
-use crate::batch::otlp_series;
-use crate::delivery::{
-    DeliveryVerdict, Destination, ExportRequest, PayloadFamily, SendFuture,
-    classify::{
-        self,
-        remote_write::{ResponseClass, WriteResponse},
+    Span, loki,
+    otlp::{
+        ExportTraceServiceRequest, Message,
+        common::v1::{AnyValue, KeyValue, any_value},
+        resource::v1::Resource,
+        trace::v1 as trace,
     },
+    prometheus::{self, LabelSet, SeriesWriter},
+    pyroscope,
+    response::PartialSuccess,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{clock, response::ModelResponse};
+use crate::{
+    batch::{Signal, otlp_series},
+    delivery::{DeliveryVerdict, Destination, ExportRequest, PayloadFamily, SendFuture},
 };
 
 const MIMIR_RATE_LIMIT: &str = "the request has been rejected because the tenant exceeded the \
                                 ingestion rate limit (err-mimir-tenant-max-ingestion-rate)";
 const NO_QUORUM: &str = "at least 2 live replicas required, could only find 1";
+const DELTAS: &str = "invalid temporality and type combination for metric \"load\"";
+const EMPTY_PROFILE: &str =
+    "push series with index 0 and id x failed: invalid_argument: empty profile";
+const PROFILE_SERIES_LIMIT: &str = "push series with index 0 and id x failed: resource_exhausted: \
+                                    Maximum active series limit exceeded (9/9)";
+
+/// How far a sample may be behind the newest one of its tenant, in milliseconds.
+pub(super) const AGE_MAX: i64 = 3_600_000;
 
 /// The series of the elected and the standby replica of an HA pair.
 pub(super) const HA_REPLICAS: [Range<u32>; 2] = [400_000..400_002, 400_002..400_004];
 
-/// A sample, line or span. Its ID is unique and is the only thing that a backend decodes.
+/// A sample, line, span or profile. Its ID is unique and is the only thing that a backend decodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SimulatedItem {
     pub(super) id: u32,
@@ -58,9 +69,11 @@ impl SimulatedItem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackendProtocol {
     RemoteWrite,
+    RemoteWrite2,
     OtlpMetrics,
     Loki,
     OtlpTraces,
+    Pyroscope,
 }
 
 /// How a backend fails a request.
@@ -69,6 +82,15 @@ pub(super) enum FailureMode {
     ConnectionRefused,
     ConnectionReset,
     Status(u16),
+    /// One request in three gets this status.
+    Flaky(u16),
+    /// 503 with `Retry-After`.
+    RetryAfter,
+    /// A proxy's error page with status 400.
+    ProxyPage,
+    /// A permanent error with status 500: Prometheus's for deltas, or Pyroscope's for an empty
+    /// profile.
+    KnownError,
     /// Requests with any of a quarter of the series get 500.
     ShardDown,
     /// The per-stream rate limit of Loki.
@@ -77,27 +99,27 @@ pub(super) enum FailureMode {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BackendBehaviour {
-    /// Whether an out-of-order sample fails the whole request, as in Prometheus. Mimir stores the
-    /// other samples.
+    /// Whether an out-of-order sample fails the whole request, as in Prometheus before remote write
+    /// 2.0. Mimir stores the other samples.
     pub(super) rolls_back: bool,
+    /// Whether Mimir reports rejected OTLP data points with status 200 and their number.
+    pub(super) has_partial_success: bool,
     pub(super) on_poison: FailureMode,
     /// The share of responses that are lost after the request was stored.
     pub(super) lost_responses: f64,
     pub(super) latency: Duration,
     /// A request with more items gets 413.
     pub(super) items_max: Option<usize>,
-    /// The first series that is rejected permanently: by the series limit of Mimir, the stream limit
+    /// The first series that is rejected: by the series limit of Mimir or Pyroscope, the stream limit
     /// of Loki or the ID check of Tempo. Prometheus has no such limit.
     pub(super) series_max: Option<u32>,
-    /// Samples with an earlier timestamp are too old.
-    pub(super) expired_before: i64,
     /// Items per second, and the burst.
     pub(super) rate_limit: Option<(f64, f64)>,
 }
 
 pub(super) struct ModelBackend {
-    protocol: BackendProtocol,
-    behaviour: BackendBehaviour,
+    pub(super) protocol: BackendProtocol,
+    pub(super) behaviour: BackendBehaviour,
     seed: u64,
     state: Mutex<BackendState>,
 }
@@ -108,43 +130,68 @@ pub(super) struct BackendState {
     pub(super) outage: Option<FailureMode>,
     /// The newest timestamp of each tenant's series.
     pub(super) newest: HashMap<(usize, u32), i64>,
+    /// The newest timestamp of each tenant, which determines its age cutoff.
+    pub(super) heads: HashMap<usize, i64>,
+    /// The current value of [`BackendBehaviour::series_max`].
+    pub(super) series_max: Option<u32>,
     /// When each item was first stored.
     pub(super) stored: BTreeMap<u32, Instant>,
-    /// Items that met an outage with a permanent status, or that another writer overtook.
+    /// Items that met an outage with a permanent status, that another writer overtook, or that were
+    /// too old when they were generated.
     pub(super) rejected_by_timing: BTreeSet<u32>,
     /// The used part of the rate limit's burst, and when it was computed.
     burst_used: (f64, Instant),
-    /// The time, items and result of every request.
+    /// Whether a request has failed with an error that is not known to be permanent.
+    pub(super) has_failed: bool,
+    /// The number of requests.
+    pub(super) received: usize,
+    /// The time, items and result of every request from Corten.
     pub(super) requests: Vec<(Instant, Vec<u32>, DeliveryVerdict)>,
 }
 
 impl BackendProtocol {
-    pub(super) const ALL: [Self; 4] = [
+    pub(super) const ALL: [Self; 6] = [
         Self::RemoteWrite,
+        Self::RemoteWrite2,
         Self::OtlpMetrics,
         Self::Loki,
         Self::OtlpTraces,
+        Self::Pyroscope,
     ];
 
     pub(super) fn family(self) -> PayloadFamily {
         match self {
-            Self::RemoteWrite => PayloadFamily::Prometheus,
+            Self::RemoteWrite | Self::RemoteWrite2 => PayloadFamily::Prometheus,
             Self::Loki => PayloadFamily::Loki,
             Self::OtlpMetrics | Self::OtlpTraces => PayloadFamily::Otlp,
+            Self::Pyroscope => PayloadFamily::Pyroscope,
         }
     }
 
     pub(super) fn signal(self) -> Signal {
         match self {
-            Self::RemoteWrite | Self::OtlpMetrics => Signal::Metrics,
+            Self::RemoteWrite | Self::RemoteWrite2 | Self::OtlpMetrics => Signal::Metrics,
             Self::Loki => Signal::Logs,
             Self::OtlpTraces => Signal::Traces,
+            Self::Pyroscope => Signal::Profiles,
+        }
+    }
+
+    pub(super) fn has_series(self) -> bool {
+        self.signal() == Signal::Metrics
+    }
+
+    /// The series, stream or resource of an item. Ten series of spans share a resource.
+    pub(super) fn origin(self, item: &SimulatedItem) -> (usize, u32) {
+        match self {
+            Self::OtlpTraces => (item.tenant, item.series / 10),
+            _ => (item.tenant, item.series),
         }
     }
 
     pub(super) fn encode(self, items: &[SimulatedItem]) -> Bytes {
         match self {
-            Self::RemoteWrite => {
+            Self::RemoteWrite | Self::RemoteWrite2 => {
                 let mut writer = SeriesWriter::new();
                 for item in items {
                     let mut labels = LabelSet::new();
@@ -189,16 +236,39 @@ impl BackendProtocol {
                     span_id: u64::from(item.id).to_le_bytes().to_vec(),
                     ..Default::default()
                 };
-                let resource_spans = vec![trace::ResourceSpans {
-                    scope_spans: vec![trace::ScopeSpans {
-                        spans: items.iter().map(span).collect(),
+                let resource = |items: &[SimulatedItem]| {
+                    let name = any_value::Value::StringValue(self.origin(&items[0]).1.to_string());
+                    let mut attribute = KeyValue::default();
+                    "service.name".clone_into(&mut attribute.key);
+                    attribute.value = Some(AnyValue { value: Some(name) });
+                    trace::ResourceSpans {
+                        resource: Some(Resource {
+                            attributes: vec![attribute],
+                            ..Default::default()
+                        }),
+                        scope_spans: vec![trace::ScopeSpans {
+                            spans: items.iter().map(span).collect(),
+                            ..Default::default()
+                        }],
                         ..Default::default()
-                    }],
-                    ..Default::default()
-                }];
+                    }
+                };
+                let resources = items.chunk_by(|one, other| self.origin(one) == self.origin(other));
+                let resource_spans = resources.map(resource).collect();
                 ExportTraceServiceRequest { resource_spans }
                     .encode_to_vec()
                     .into()
+            }
+            Self::Pyroscope => {
+                let push = |item: &SimulatedItem| {
+                    let series = item.series.to_string();
+                    let profile = pyroscope::Profile {
+                        id: "",
+                        bytes: &item.id.to_le_bytes(),
+                    };
+                    pyroscope::write([("service_name", &*series)].into_iter(), &profile)
+                };
+                items.iter().flat_map(push).collect::<Vec<u8>>().into()
             }
         }
     }
@@ -206,7 +276,7 @@ impl BackendProtocol {
     /// The IDs of the items in a request.
     pub(super) fn decode(self, body: &Bytes) -> Vec<u32> {
         match self {
-            Self::RemoteWrite => {
+            Self::RemoteWrite | Self::RemoteWrite2 => {
                 let samples = prometheus::series(body).flat_map(|series| series.samples());
                 samples.map(|sample| sample.value as u32).collect()
             }
@@ -224,6 +294,10 @@ impl BackendProtocol {
                     u64::from_le_bytes(Span::new(span).span_id().try_into().unwrap()) as u32
                 })
                 .collect(),
+            Self::Pyroscope => pyroscope::series(body)
+                .flat_map(pyroscope::Series::profiles)
+                .map(|profile| u32::from_le_bytes(profile.bytes.try_into().unwrap()))
+                .collect(),
         }
     }
 }
@@ -234,9 +308,13 @@ impl ModelBackend {
             items: Vec::new(),
             outage: None,
             newest: HashMap::new(),
+            heads: HashMap::new(),
+            series_max: behaviour.series_max,
             stored: BTreeMap::new(),
             rejected_by_timing: BTreeSet::new(),
             burst_used: (0.0, Instant::now()),
+            has_failed: false,
+            received: 0,
             requests: Vec::new(),
         };
         Self {
@@ -251,16 +329,20 @@ impl ModelBackend {
         self.state.lock()
     }
 
-    /// A backend with the same permanent rules and no data.
+    /// A backend with the same rules and no data.
     pub(super) fn empty_copy(&self) -> Self {
-        let behaviour = BackendBehaviour {
-            lost_responses: 0.0,
-            rate_limit: None,
-            ..self.behaviour
-        };
-        let copy = Self::new(self.protocol, behaviour, self.seed);
-        copy.state().items.clone_from(&self.state().items);
-        copy
+        Self::new(self.protocol, self.behaviour, self.seed)
+    }
+
+    /// Registers items that a client has generated.
+    pub(super) fn add_items(&self, items: &[SimulatedItem]) {
+        let mut state = self.state();
+        state.items.extend(items);
+        for item in items {
+            if self.is_expired(&state, item) {
+                state.rejected_by_timing.insert(item.id);
+            }
+        }
     }
 
     /// Ends the outage, and accepts the poison items from now on.
@@ -272,8 +354,40 @@ impl ModelBackend {
         }
     }
 
+    /// The response of a failure.
+    pub(super) fn failure(&self, failure: FailureMode) -> ModelResponse {
+        match failure {
+            FailureMode::ConnectionRefused => ModelResponse::ConnectionRefused,
+            FailureMode::ConnectionReset => ModelResponse::ConnectionReset,
+            FailureMode::Status(status) | FailureMode::Flaky(status) => {
+                ModelResponse::new(status, "no")
+            }
+            FailureMode::RetryAfter => ModelResponse::new(503, "no").with_header(RETRY_AFTER, 5),
+            FailureMode::ProxyPage => ModelResponse::new(400, "<html>400 Bad Request</html>")
+                .with_header(CONTENT_TYPE, "text/html"),
+            FailureMode::KnownError if self.protocol.has_series() => {
+                ModelResponse::new(500, DELTAS)
+            }
+            FailureMode::KnownError => ModelResponse::new(500, EMPTY_PROFILE),
+            FailureMode::ShardDown => self.retryable(500, NO_QUORUM),
+            FailureMode::StreamThrottled => {
+                ModelResponse::new(429, "Per stream rate limit exceeded")
+            }
+        }
+    }
+
+    /// An error to which Mimir adds `Retry-After`.
+    fn retryable(&self, status: u16, message: &'static str) -> ModelResponse {
+        let response = ModelResponse::new(status, message);
+        if self.protocol.has_series() && !self.behaviour.rolls_back {
+            response.with_header(RETRY_AFTER, 2)
+        } else {
+            response
+        }
+    }
+
     /// Charges a request to the rate limit, and returns the response if it exceeds that.
-    fn limit_rate(&self, state: &mut BackendState, items: usize) -> Option<DeliveryVerdict> {
+    fn limit_rate(&self, state: &mut BackendState, items: usize) -> Option<ModelResponse> {
         let (rate, burst) = self.behaviour.rate_limit?;
         let (used, since) = state.burst_used;
         let used = (used - rate * since.elapsed().as_secs_f64()).max(0.0) + items as f64;
@@ -284,75 +398,80 @@ impl ModelBackend {
 
         let message = match self.protocol.signal() {
             _ if items as f64 > burst => {
-                return Some(self.respond(413, "request body too large", items));
+                return Some(ModelResponse::new(413, "request body too large"));
             }
             Signal::Metrics => MIMIR_RATE_LIMIT,
             Signal::Logs => "ingestion rate limit exceeded for user a (limit: 4194304 bytes/sec)",
             Signal::Traces => "RATE_LIMITED: ingestion rate limit exceeded while adding 42 bytes",
+            Signal::Profiles => "resource_exhausted: push rate limit (4.0 MiB) exceeded",
         };
-        Some(self.respond(429, message, items))
+        state.has_failed = true;
+        Some(self.retryable(429, message))
     }
 
-    /// The status and message with which a limit rejects this item, if one does.
-    pub(super) fn limit(&self, item: &SimulatedItem) -> Option<(u16, &'static str)> {
-        if item.time < self.behaviour.expired_before {
-            return Some(if self.behaviour.rolls_back {
-                (400, "out of bounds")
-            } else {
-                (400, "rejected (err-mimir-sample-timestamp-too-old)")
-            });
-        }
+    fn is_expired(&self, state: &BackendState, item: &SimulatedItem) -> bool {
+        let head = state.heads.get(&item.tenant);
+        self.protocol.has_series() && head.is_some_and(|head| item.time < head - AGE_MAX)
+    }
 
-        let series_max = self.behaviour.series_max?;
+    /// The status and message with which a limit on series rejects this item, if one does.
+    pub(super) fn limit(
+        &self,
+        state: &BackendState,
+        item: &SimulatedItem,
+    ) -> Option<(u16, &'static str)> {
         match self.protocol {
-            _ if item.series < series_max => None,
+            _ if item.series < state.series_max? => None,
             BackendProtocol::OtlpTraces => Some((400, "trace ids must be 128 bit")),
             BackendProtocol::Loki => Some((429, "Maximum active stream limit exceeded")),
+            BackendProtocol::Pyroscope => Some((429, PROFILE_SERIES_LIMIT)),
             _ if self.behaviour.rolls_back => None,
             _ => Some((400, "limit exceeded (err-mimir-max-series-per-user)")),
         }
     }
 
-    pub(super) fn receive(&self, ids: &[u32]) -> DeliveryVerdict {
+    /// Processes a request after a varying delay, so that concurrent requests overtake each other.
+    /// `convert` runs at that time, even if the sender is killed before the response arrives.
+    pub(super) async fn exchange<T>(
+        &self,
+        ids: &[u32],
+        convert: impl FnOnce(ModelResponse) -> T,
+    ) -> T {
+        let latency = self.behaviour.latency;
+        let delay = latency.mul_f64(clock::random((self.seed, "delay", ids)));
+        sleep(delay).await;
+        let response = convert(self.receive(ids));
+        sleep(latency - delay).await;
+        response
+    }
+
+    fn receive(&self, ids: &[u32]) -> ModelResponse {
         let mut state = self.state();
+        state.received += 1;
         let items: Vec<SimulatedItem> = ids.iter().map(|id| state.items[*id as usize]).collect();
-        let has_poison = items.iter().any(|item| item.is_poison);
-        let has_first_shard = items.iter().any(|item| item.series % 4 == 0);
         if state.outage == Some(FailureMode::Status(400)) {
             state.rejected_by_timing.extend(ids);
         }
 
-        match state
-            .outage
-            .filter(|outage| *outage != FailureMode::ShardDown || has_first_shard)
-            .or(has_poison.then_some(self.behaviour.on_poison))
-        {
-            Some(FailureMode::ConnectionRefused) => {
-                return DeliveryVerdict::retry(
-                    crate::delivery::RetryCause::Unreachable,
-                    None,
-                    "connection refused",
-                );
-            }
-            Some(FailureMode::ConnectionReset) => {
-                return DeliveryVerdict::unanswered("connection reset");
-            }
-            Some(FailureMode::Status(status)) => return self.respond(status, "no", items.len()),
-            Some(FailureMode::ShardDown) => return self.respond(500, NO_QUORUM, items.len()),
-            Some(FailureMode::StreamThrottled) => {
-                return self.respond(429, "Per stream rate limit exceeded", items.len());
-            }
-            None => {}
+        let outage = state.outage.filter(|outage| match outage {
+            FailureMode::ShardDown => items.iter().any(|item| item.series % 4 == 0),
+            FailureMode::Flaky(_) => clock::random((self.seed, "flaky", ids)) < 1.0 / 3.0,
+            _ => true,
+        });
+        let has_poison = items.iter().any(|item| item.is_poison);
+        if let Some(failure) = outage.or(has_poison.then_some(self.behaviour.on_poison)) {
+            state.has_failed |= failure != FailureMode::KnownError;
+            return self.failure(failure);
         }
-        if let Some(verdict) = self.limit_rate(&mut state, items.len()) {
-            return verdict;
+        if let Some(response) = self.limit_rate(&mut state, items.len()) {
+            return response;
         }
         if self
             .behaviour
             .items_max
             .is_some_and(|max| items.len() > max)
         {
-            return self.respond(413, "request body too large", items.len());
+            return ModelResponse::new(413, "request body too large");
         }
         // Mimir discards a request that starts with the standby. That replica's own samples count as
         // stored, because the elected one has the same.
@@ -361,75 +480,94 @@ impl ModelBackend {
             for item in items.iter().filter(is_standby) {
                 state.stored.entry(item.id).or_insert_with(Instant::now);
             }
-            return self.respond(202, "", items.len());
+            return self.with_written(ModelResponse::new(202, ""), items.len());
         }
 
-        // How far an item may be behind its series. A repeat of the newest one is always accepted.
-        let (window, too_old, rolls_back) = match self.protocol {
-            BackendProtocol::OtlpTraces => (i64::MAX, "", true),
-            BackendProtocol::Loki => (3_600_000, "entry too far behind", false),
-            _ if self.behaviour.rolls_back => (0, "out of order sample", true),
-            _ => (0, "rejected (err-mimir-sample-out-of-order)", false),
-        };
-        // Only the first error is reported.
-        let mut newest = state.newest.clone();
-        let mut valid = Vec::new();
-        let mut error = None;
-        for item in &items {
-            let newest = newest
-                .entry((item.tenant, item.series))
-                .or_insert(item.time);
-            let order_error = (*newest - item.time > window).then_some((400, too_old));
-            if let Some(rejection) = self.limit(item).or(order_error) {
-                // Prometheus silently discards samples that are out of order within the request.
-                let stored = state.newest.get(&(item.tenant, item.series));
-                if !(rolls_back && window == 0)
-                    || self.limit(item).is_some()
-                    || stored.is_some_and(|stored| item.time < *stored)
-                {
-                    error.get_or_insert(rejection);
-                }
-            } else {
-                *newest = item.time.max(*newest);
-                valid.push(item.id);
-            }
-        }
-        if error.is_none() || !rolls_back {
-            state.newest = newest;
-            for id in valid {
-                state.stored.entry(id).or_insert_with(Instant::now);
-            }
-        }
+        let errors = self.store(&mut state, &items);
         if clock::random((self.seed, "loss", ids)) < self.behaviour.lost_responses {
-            return DeliveryVerdict::unanswered("connection reset");
+            state.has_failed = true;
+            return ModelResponse::ConnectionReset;
         }
-        let (status, message) = error.unwrap_or((200, ""));
-        self.respond(status, message, items.len())
+
+        // Only the first error is reported.
+        let (status, message) = errors.first().copied().unwrap_or((200, ""));
+        state.has_failed |= status == 429;
+        if self.protocol == BackendProtocol::OtlpMetrics
+            && self.behaviour.has_partial_success
+            && !self.behaviour.rolls_back
+        {
+            let partial = PartialSuccess {
+                rejected: errors.len() as i64,
+                message: message.to_owned(),
+            };
+            return ModelResponse::new(200, partial.encode())
+                .with_header(CONTENT_TYPE, "application/x-protobuf");
+        }
+        self.with_written(
+            ModelResponse::new(status, message),
+            items.len() - errors.len(),
+        )
     }
 
-    /// Classifies a response as the protocol's exporter does.
-    fn respond(&self, status: u16, body: &'static str, items: usize) -> DeliveryVerdict {
-        let status = StatusCode::from_u16(status).unwrap();
-        let mut headers = HeaderMap::new();
-        let is_mimir = self.protocol.signal() == Signal::Metrics && !self.behaviour.rolls_back;
-        if is_mimir && [MIMIR_RATE_LIMIT, NO_QUORUM].contains(&body) {
-            headers.insert(http::header::RETRY_AFTER, 2.into());
+    /// Stores the valid items unless the request is rolled back, and returns the others' errors.
+    fn store(&self, state: &mut BackendState, items: &[SimulatedItem]) -> Vec<(u16, &'static str)> {
+        let is_prometheus = self.protocol.has_series() && self.behaviour.rolls_back;
+        let rolls_back = match self.protocol {
+            BackendProtocol::OtlpTraces => true,
+            BackendProtocol::RemoteWrite2 => false,
+            _ => is_prometheus,
+        };
+        // How far an item may be behind its series. A repeat of the newest one is always accepted.
+        let (window, out_of_order) = match self.protocol {
+            BackendProtocol::OtlpTraces | BackendProtocol::Pyroscope => (i64::MAX, ""),
+            BackendProtocol::Loki => (3_600_000, "entry too far behind"),
+            _ if is_prometheus => (0, "out of order sample"),
+            _ => (0, "rejected (err-mimir-sample-out-of-order)"),
+        };
+        let too_old = if is_prometheus {
+            "out of bounds"
+        } else {
+            "rejected (err-mimir-sample-timestamp-too-old)"
+        };
+
+        let mut newest = HashMap::new();
+        let mut valid = Vec::new();
+        let mut errors = Vec::new();
+        for item in items {
+            let series = (item.tenant, item.series);
+            let stored = state.newest.get(&series).copied().unwrap_or(item.time);
+            let newest = newest.entry(series).or_insert(stored);
+            if self.is_expired(state, item) {
+                errors.push((400, too_old));
+            } else if let Some(error) = self.limit(state, item) {
+                errors.push(error);
+            } else if *newest - item.time <= window {
+                *newest = item.time.max(*newest);
+                valid.push(item);
+            } else if !is_prometheus || item.time < stored {
+                // Prometheus silently discards samples that are out of order within the request.
+                errors.push((400, out_of_order));
+            }
         }
 
-        if self.protocol != BackendProtocol::RemoteWrite {
-            return classify::http(self.protocol.signal(), status, &headers, body.as_bytes());
+        if errors.is_empty() || !rolls_back {
+            for item in valid {
+                let series = (item.tenant, item.series);
+                state.newest.insert(series, newest[&series]);
+                let head = state.heads.entry(item.tenant).or_insert(item.time);
+                *head = item.time.max(*head);
+                state.stored.entry(item.id).or_insert_with(Instant::now);
+            }
         }
-        let response = WriteResponse {
-            sent: Version::V1,
-            items: items as u64,
-            status,
-            headers,
-            body: body.into(),
-            retries_429: true,
-        };
-        match response.classify() {
-            ResponseClass::Known(verdict) => verdict,
-            other => panic!("{other:?} for remote write 1.0"),
+        errors
+    }
+
+    /// Adds the header with which remote write 2.0 counts the stored samples.
+    fn with_written(&self, response: ModelResponse, samples: usize) -> ModelResponse {
+        if self.protocol == BackendProtocol::RemoteWrite2 {
+            response.with_header("x-prometheus-remote-write-samples-written", samples)
+        } else {
+            response
         }
     }
 }
@@ -441,17 +579,14 @@ impl Destination for ModelBackend {
             let plain = frame.codec.decompress(&frame.bytes, frame.plain_length);
             let ids = self.protocol.decode(&plain.unwrap());
             assert_eq!(ids.len() as u64, request.items);
-            // The delay varies, so that concurrent requests overtake each other.
-            let delay = self
-                .behaviour
-                .latency
-                .mul_f64(clock::random((self.seed, "delay", &ids)));
-            tokio::time::sleep(delay).await;
-            let verdict = self.receive(&ids);
-            let request = (Instant::now(), ids, verdict.clone());
-            self.state().requests.push(request);
-            tokio::time::sleep(self.behaviour.latency - delay).await;
-            verdict
+
+            let classify = |response: ModelResponse| {
+                let verdict = response.into_verdict(self.protocol, request.items);
+                let logged = (Instant::now(), ids.clone(), verdict.clone());
+                self.state().requests.push(logged);
+                verdict
+            };
+            self.exchange(&ids, classify).await
         })
     }
 }

@@ -69,12 +69,12 @@ impl ClusterSimulation {
     async fn run(plan: ClusterPlan) -> Self {
         let behaviour = BackendBehaviour {
             rolls_back: plan.is_prometheus,
+            has_partial_success: false,
             on_poison: FailureMode::ConnectionReset,
             lost_responses: 0.0,
             latency: Duration::from_millis(20),
             items_max: None,
             series_max: None,
-            expired_before: 0,
             rate_limit: None,
         };
         let mut simulation = Self {

@@ -7,13 +7,14 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protos::pyroscope;
 use tokio::time::Instant;
 
-use super::backend::BackendProtocol;
+use super::{backend::BackendProtocol, plain_sender::PlainSender};
 use crate::{
     batch::{
         Batch, BatchContext, ConsumeFuture, Consumer, OtlpPayload, Payload, PrometheusPayload,
-        QueueKey, Refusal, StagedWrites, Tenant,
+        QueueKey, Refusal, RequestMetadata, StagedWrites, Tenant,
     },
     delivery::{HaLabels, QueueSender},
     ingest::Intake,
@@ -27,6 +28,9 @@ pub(super) const MISS_REASONS: [&str; 2] = ["queue_full", "log_full"];
 pub(super) struct FanOut {
     pub(super) protocol: BackendProtocol,
     pub(super) senders: Vec<Arc<QueueSender>>,
+    pub(super) plain_senders: Vec<Arc<PlainSender>>,
+    /// Whether a stateful stage has merged the requests of a tenant's clients.
+    pub(super) is_merged: bool,
     pub(super) services: Services,
     pub(super) history: SharedHistory,
 }
@@ -36,6 +40,8 @@ pub(super) struct FanOut {
 pub(super) struct History {
     /// When each item was last committed.
     pub(super) committed: HashMap<u32, Instant>,
+    /// The items of each committed record.
+    pub(super) records: Vec<Vec<u32>>,
     /// The items that the ledger counted as missed, by destination.
     pub(super) missed: HashMap<usize, BTreeSet<u32>>,
 }
@@ -44,12 +50,14 @@ pub(super) type SharedHistory = Arc<Mutex<History>>;
 
 /// Wraps a request of any protocol. Nothing between the source and the senders decodes it.
 pub(super) fn batch(protocol: BackendProtocol, tenant: Tenant, items: u64, body: Bytes) -> Batch {
+    // OTLP payloads have no signal for profiles, so those are wrapped as traces.
+    let signal = protocol.signal().otlp().unwrap_or(protos::Signal::Traces);
     Batch {
         context: BatchContext {
             tenant,
             ..BatchContext::default()
         },
-        payload: Payload::Otlp(OtlpPayload::plain(protocol.signal(), items, body)),
+        payload: Payload::Otlp(OtlpPayload::plain(signal, items, body)),
     }
 }
 
@@ -73,18 +81,29 @@ impl FanOut {
                 history.missed.entry(index).or_default().extend(&ids);
             }
         }
+
+        let is_profiles = self.protocol == BackendProtocol::Pyroscope;
+        for record in ids.chunks(if is_profiles { 1 } else { ids.len() }) {
+            history.records.push(record.to_vec());
+            for sender in &self.plain_senders {
+                // The first series of a request identifies its client.
+                let first = sender.backend.state().items[record[0] as usize];
+                let client = if self.is_merged { 0 } else { first.series };
+                sender.enqueue((first.tenant, client), record.to_vec());
+            }
+        }
         Ok(())
     }
 
     /// Stages a batch as the protocol's exporter does.
     async fn stage(&self, sender: &QueueSender, batch: &Batch) -> Result<StagedWrites, Refusal> {
         let key = QueueKey {
-            signal: batch.signal(),
+            signal: self.protocol.signal(),
             tenant: batch.context.tenant.clone(),
         };
         match self.protocol {
             BackendProtocol::OtlpMetrics => sender.consume(batch.clone()).await,
-            BackendProtocol::RemoteWrite => {
+            BackendProtocol::RemoteWrite | BackendProtocol::RemoteWrite2 => {
                 let request =
                     PrometheusPayload::new(body(batch), protos::prometheus::Written::default());
                 let mut staged = StagedWrites::nothing();
@@ -93,6 +112,23 @@ impl FanOut {
                     staged.add_part(
                         sender
                             .stage_body(key.clone(), part.body().clone(), items)
+                            .await?,
+                    );
+                }
+                Ok(staged)
+            }
+            BackendProtocol::Pyroscope => {
+                let mut staged = StagedWrites::nothing();
+                let headers = RequestMetadata::default();
+                let body = body(batch);
+                let push = |series: pyroscope::Series<'_>| {
+                    pyroscope::write(series.labels(), &series.profiles().next().unwrap())
+                };
+                let pushes: Vec<Vec<u8>> = pyroscope::series(&body).map(push).collect();
+                for push in pushes {
+                    staged.merge(
+                        sender
+                            .stage_alone(key.clone(), push.into(), &headers)
                             .await?,
                     );
                 }

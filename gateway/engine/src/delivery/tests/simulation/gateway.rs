@@ -16,11 +16,14 @@ use super::{
     backend::{BackendProtocol, ModelBackend, SimulatedItem},
     clock,
     fan_out::{FanOut, MISS_REASONS, SharedHistory, batch},
+    plain_sender::PlainSender,
     stage::{Holding, Stage},
 };
 use crate::{
     batch::{MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
-    delivery::{BlockedQueues, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender},
+    delivery::{
+        BlockedQueues, DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender,
+    },
     graph::ComponentContext,
     ingest::Intake,
     services::Services,
@@ -45,8 +48,8 @@ pub(super) struct SimulatedGateway {
     pub(super) destinations: Vec<(Arc<ModelBackend>, DeliverySettings)>,
     /// The IDs of the items that were acknowledged to their client.
     pub(super) acknowledged: BTreeSet<u32>,
-    /// The acknowledged client requests, in order.
-    pub(super) requests: Vec<Vec<u32>>,
+    /// The oracle of each destination, which receives the same records.
+    pub(super) plain_senders: Vec<Arc<PlainSender>>,
     pub(super) history: SharedHistory,
     pub(super) services: Services,
     pub(super) pauses: Arc<BlockedQueues>,
@@ -132,11 +135,7 @@ pub(super) fn name(destination: usize) -> String {
     format!("otelcol.exporter.d{destination}")
 }
 
-pub(super) async fn dead_letters(
-    services: &Services,
-    protocol: BackendProtocol,
-    destination: usize,
-) -> BTreeSet<u32> {
+pub(super) async fn list_dead_letters(services: &Services, destination: usize) -> Vec<DeadLetter> {
     let selection = DeadLetterSelection {
         component: Some(name(destination)),
         ..DeadLetterSelection::default()
@@ -145,6 +144,15 @@ pub(super) async fn dead_letters(
         .list(&selection)
         .await;
     let letters = listed.unwrap().into_iter().flat_map(|entry| entry.letters);
+    letters.collect()
+}
+
+pub(super) async fn dead_letters(
+    services: &Services,
+    protocol: BackendProtocol,
+    destination: usize,
+) -> BTreeSet<u32> {
+    let letters = list_dead_letters(services, destination).await.into_iter();
     letters
         .flat_map(|letter| protocol.decode(&letter.plain().unwrap()))
         .collect()
@@ -160,11 +168,14 @@ impl SimulatedGateway {
             budget_bytes: pipeline.wal_budget,
             ..wal_options(directory.path())
         };
+        let plain_senders = destinations
+            .iter()
+            .map(|(backend, settings)| Arc::new(PlainSender::new(backend, settings.retry.clone())));
         let mut gateway = Self {
             pipeline,
+            plain_senders: plain_senders.collect(),
             destinations,
             acknowledged: BTreeSet::new(),
-            requests: Vec::new(),
             history: SharedHistory::default(),
             services: open(&options),
             pauses: Arc::default(),
@@ -200,6 +211,8 @@ impl SimulatedGateway {
         let fan_out = Arc::new(FanOut {
             protocol,
             senders,
+            plain_senders: self.plain_senders.clone(),
+            is_merged: self.pipeline.stage.is_some(),
             services: self.services.clone(),
             history: self.history.clone(),
         });
@@ -285,7 +298,15 @@ impl SimulatedGateway {
         }
     }
 
-    pub(super) async fn stop(mut self) {
+    pub(super) async fn stop(self) {
+        for sender in &self.plain_senders {
+            sender.stop();
+        }
+        self.stop_corten().await;
+    }
+
+    /// Stops the gateway, and leaves the plain senders running.
+    pub(super) async fn stop_corten(mut self) {
         self.stop_components().await;
         self.services.wal().clone().abort();
     }
@@ -308,8 +329,8 @@ impl SimulatedGateway {
             is_poison: is_poison(series),
         };
         let items: Vec<SimulatedItem> = (first..).zip(series).map(item).collect();
-        for (backend, _) in &self.destinations {
-            backend.state().items.extend(&items);
+        for backend in (0..self.destinations.len()).flat_map(|index| self.backends(index)) {
+            backend.add_items(&items);
         }
 
         let protocol = self.pipeline.protocol;
@@ -336,23 +357,48 @@ impl SimulatedGateway {
 
         let ids: Vec<u32> = items.iter().map(|item| item.id).collect();
         self.acknowledged.extend(&ids);
-        self.requests.push(ids.clone());
         Some(ids)
+    }
+
+    /// A destination's backend, and the copy that its plain sender uses.
+    fn backends(&self, destination: usize) -> [&ModelBackend; 2] {
+        [
+            &self.destinations[destination].0,
+            &self.plain_senders[destination].backend,
+        ]
+    }
+
+    /// Makes all backends behave as if they had stored a sample of this tenant at this time.
+    pub(super) fn set_head(&self, tenant: usize, time: i64) {
+        for backend in (0..self.destinations.len()).flat_map(|index| self.backends(index)) {
+            backend.state().heads.insert(tenant, time);
+        }
+    }
+
+    /// Records that these items follow newer ones of their series, so that no sender can store them.
+    pub(super) fn expect_rejection(&self, ids: &[u32]) {
+        for (backend, _) in &self.destinations {
+            backend.state().rejected_by_timing.extend(ids);
+        }
     }
 
     /// Makes a destination's backend reject everything submitted so far for a tenant's series, as if
     /// another node had sent newer samples.
     pub(super) fn overtake(&self, destination: usize, tenant: usize, series: u32) {
-        let newer = (0..series).map(|series| ((tenant, series), self.time + 1));
-        let state = &mut *self.destinations[destination].0.state();
-        state.newest.extend(newer);
+        for backend in self.backends(destination) {
+            let newer = (0..series).map(|series| ((tenant, series), self.time + 1));
+            let state = &mut *backend.state();
+            state.newest.extend(newer);
 
-        let overtaken = state.items.iter().filter(|item| {
-            item.tenant == tenant && item.series < series && !state.stored.contains_key(&item.id)
-        });
-        state
-            .rejected_by_timing
-            .extend(overtaken.map(|item| item.id));
+            let overtaken = state.items.iter().filter(|item| {
+                item.tenant == tenant
+                    && item.series < series
+                    && !state.stored.contains_key(&item.id)
+            });
+            state
+                .rejected_by_timing
+                .extend(overtaken.map(|item| item.id));
+        }
     }
 
     pub(super) fn totals(&self, destination: usize) -> QueueTotals {
@@ -406,6 +452,11 @@ impl SimulatedGateway {
         queues.all(|queue| queue.items == 0 || QueueKey::parse(&queue.name).is_none())
     }
 
+    /// Whether the stateful stage has forwarded all acknowledged items.
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.history.lock().committed.len() == self.acknowledged.len()
+    }
+
     /// The IDs of the items in a destination's dead letters.
     pub(super) async fn dead_letters(&self, destination: usize) -> BTreeSet<u32> {
         dead_letters(&self.services, self.pipeline.protocol, destination).await
@@ -417,7 +468,9 @@ impl SimulatedGateway {
         let state = backend.state();
         let is_missing = |id: &u32| {
             let item = &state.items[*id as usize];
-            !state.stored.contains_key(id) && !item.is_poison && backend.limit(item).is_none()
+            !state.stored.contains_key(id)
+                && !item.is_poison
+                && backend.limit(&state, item).is_none()
         };
         self.acknowledged
             .iter()
@@ -426,23 +479,50 @@ impl SimulatedGateway {
             .collect()
     }
 
-    /// The missing items that the backend would accept now, and that follow no poison sample of their
-    /// own series.
-    pub(super) fn held_back(&self, destination: usize) -> BTreeSet<u32> {
-        let mut missing = self.missing(destination);
+    /// The items that reached a destination's queue, except those that no sender could store by
+    /// then.
+    pub(super) fn deliverable(&self, destination: usize) -> BTreeSet<u32> {
+        let history = self.history.lock();
+        let missed = history.missed.get(&destination);
         let state = self.destinations[destination].0.state();
-        let has_series = self.pipeline.protocol.signal() == protos::Signal::Metrics;
+        let is_deliverable = |id: &u32| {
+            !state.rejected_by_timing.contains(id) && missed.is_none_or(|ids| !ids.contains(id))
+        };
+        let committed = history.committed.keys().copied();
+        committed.filter(is_deliverable).collect()
+    }
 
-        let mut failing_series = BTreeSet::new();
-        for item in &state.items {
-            if item.is_poison && has_series {
-                failing_series.insert((item.tenant, item.series));
+    /// The poison items, and the later items of their origins.
+    pub(super) fn behind_poison(&self, destination: usize) -> BTreeSet<u32> {
+        let state = self.destinations[destination].0.state();
+        let mut failing_origins = BTreeSet::new();
+        let is_behind = |item: &&SimulatedItem| {
+            let origin = self.pipeline.protocol.origin(item);
+            if item.is_poison {
+                failing_origins.insert(origin);
             }
-            if failing_series.contains(&(item.tenant, item.series))
-                || state.rejected_by_timing.contains(&item.id)
-            {
-                missing.remove(&item.id);
-            }
+            failing_origins.contains(&origin)
+        };
+        let behind = state.items.iter().filter(is_behind);
+        behind.map(|item| item.id).collect()
+    }
+
+    /// The missing items that must be stored while the backend still fails the poison.
+    ///
+    /// Poison may cost its own record. It may hold back its series only if a plain sender would
+    /// retry it indefinitely.
+    pub(super) fn held_back(&self, destination: usize) -> BTreeSet<u32> {
+        let mut missing = &self.missing(destination) & &self.deliverable(destination);
+        if self.plain_senders[destination].retries_poison_indefinitely() {
+            missing = &missing - &self.behind_poison(destination);
+        }
+
+        let history = self.history.lock();
+        let state = self.destinations[destination].0.state();
+        let is_poison = |id: &u32| state.items[*id as usize].is_poison;
+        let records = history.records.iter();
+        for id in records.filter(|ids| ids.iter().any(is_poison)).flatten() {
+            missing.remove(id);
         }
         missing
     }

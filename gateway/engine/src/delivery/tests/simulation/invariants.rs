@@ -1,13 +1,9 @@
 //! The invariants that hold for each destination once its queues have drained.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
-use super::{gateway::SimulatedGateway, plan::Plan, reference};
+use super::{comparison::LAG_MAX, gateway::SimulatedGateway, plan::Plan};
 use crate::delivery::OnFull;
-
-/// The longest time from the commit of an item until a healthy backend has stored it. It includes
-/// a reload, which waits for the requests of the other destinations.
-const LAG_MAX: Duration = Duration::from_secs(15);
 
 pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize) {
     let destination = &plan.destinations[index];
@@ -57,16 +53,6 @@ pub(super) async fn check(plan: &Plan, gateway: &SimulatedGateway, index: usize)
         ledger.contains(&(stored.len() as u64)),
         "the ledger differs from the {} stored items; {context}",
         stored.len()
-    );
-
-    // Whatever the faults, the backend has everything that a plain sender would have stored, and the
-    // valid items of requests that such a sender loses whole.
-    let backend = &gateway.destinations[index].0;
-    let expected = &reference::stored_items(backend, &gateway.requests) | &gateway.held_back(index);
-    let absent = &(&expected - &missed) - &stored;
-    assert!(
-        absent.len() as u64 <= evicted && absent.is_disjoint(&dead_letters),
-        "valid items are not stored: {absent:?}; {context}"
     );
 
     // The lag of a healthy destination does not depend on the others.

@@ -5,19 +5,17 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    MINUTE,
-    backend::{BackendBehaviour, BackendProtocol, FailureMode},
+    MINUTE, SECOND,
+    backend::{AGE_MAX, BackendBehaviour, BackendProtocol, FailureMode},
     clock,
     gateway::SimulatedGateway,
     plan::AMBIGUOUS,
-    scenarios::{METRICS, MIMIR, drain, start},
+    scenarios::{METRICS, MIMIR, PROMETHEUS, drain, start},
 };
 use crate::{
     batch::QueueLocation,
     delivery::{QueueAdmin, QueueOperation, QueueSelector, QueueSize},
 };
-
-const SECOND: Duration = Duration::from_secs(1);
 
 fn parked_items(gateway: &SimulatedGateway) -> u64 {
     let queues = gateway.services.wal().iter_queues();
@@ -262,10 +260,10 @@ fn expired_backlog_is_set_aside_in_few_requests() {
             for rolls_back in [false, true] {
                 let behaviour = BackendBehaviour {
                     rolls_back,
-                    expired_before: 40_500,
                     ..MIMIR
                 };
                 let (mut gateway, backend) = start(protocol, behaviour, true);
+                gateway.set_head(0, 40_500 + AGE_MAX);
                 // Each of 32 targets is scraped at a time of its own.
                 for target in (0..32).cycle().take(96) {
                     gateway
@@ -276,7 +274,7 @@ fn expired_backlog_is_set_aside_in_few_requests() {
 
                 let requests = backend.state().requests.len();
                 assert!(requests <= 30, "{protocol:?} {rolls_back}: {requests}");
-                assert_eq!(gateway.missing(0), [].into());
+                assert_eq!(gateway.missing(0), (0..800).collect());
                 assert!(
                     gateway
                         .dead_letters(0)
@@ -293,11 +291,7 @@ fn expired_backlog_is_set_aside_in_few_requests() {
 #[test]
 fn overtaken_backlog_is_not_searched_sample_by_sample() {
     clock::run(async {
-        let prometheus = BackendBehaviour {
-            rolls_back: true,
-            ..MIMIR
-        };
-        let (mut gateway, backend) = start(BackendProtocol::RemoteWrite, prometheus, true);
+        let (mut gateway, backend) = start(BackendProtocol::RemoteWrite, PROMETHEUS, true);
         backend.state().outage = Some(FailureMode::ConnectionRefused);
         for _ in 0..5 {
             gateway.submit(0, 0..1000, |_| false).await;

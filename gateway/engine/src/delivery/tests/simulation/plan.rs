@@ -23,9 +23,6 @@ pub(super) const AMBIGUOUS: [FailureMode; 5] = [
     FailureMode::ConnectionReset,
 ];
 
-/// Current data has later timestamps than this, and an old backlog starts at 0.
-pub(super) const EXPIRED_BEFORE: i64 = 6000;
-
 /// The kind of fault that one destination has during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultKind {
@@ -47,6 +44,8 @@ pub(super) struct Plan {
     pub(super) has_bad_client: bool,
     /// Whether one more client sends a backlog of which the start has expired.
     pub(super) has_old_backlog: bool,
+    /// Whether the only client of one more tenant relays hours of samples in order.
+    pub(super) has_late_site: bool,
     /// Whether two more clients are the replicas of an HA pair.
     pub(super) has_ha_pair: bool,
     pub(super) has_kills: bool,
@@ -82,9 +81,9 @@ impl Plan {
 
         let has_kills = random.random_bool(0.3);
         let has_poison = random.random_bool(0.25);
-        let has_series = pipeline.protocol.signal() == protos::Signal::Metrics;
+        let has_series = pipeline.protocol.has_series();
         let destinations = (0..random.random_range(1..=3))
-            .map(|_| DestinationPlan::new(random, has_series))
+            .map(|_| DestinationPlan::new(random, pipeline.protocol))
             .collect();
 
         Self {
@@ -94,6 +93,7 @@ impl Plan {
             poison: if has_poison { 0.02 } else { 0.0 },
             has_bad_client: has_poison && random.random_bool(0.5),
             has_old_backlog: has_series && random.random_bool(0.25),
+            has_late_site: has_series && random.random_bool(0.3),
             has_ha_pair: has_series && seed.is_multiple_of(3),
             has_kills,
             has_full_disk: random.random_bool(0.1),
@@ -118,8 +118,9 @@ impl Plan {
 }
 
 impl DestinationPlan {
-    fn new(random: &mut StdRng, has_series: bool) -> Self {
-        let fault = match random.random_range(0..9) {
+    fn new(random: &mut StdRng, protocol: BackendProtocol) -> Self {
+        let has_series = protocol.has_series();
+        let fault = match random.random_range(0..11) {
             0 | 1 => FaultKind::None,
             2 => FaultKind::LostResponses,
             3 | 4 if has_series => FaultKind::Overtaken,
@@ -127,13 +128,26 @@ impl DestinationPlan {
             4 => FaultKind::Outages(FailureMode::Status(one_of(random, &[400, 429]))),
             5 => FaultKind::Outages(FailureMode::ConnectionRefused),
             6 => FaultKind::Outages(FailureMode::ShardDown),
+            7 => FaultKind::Outages(FailureMode::Flaky(one_of(random, &[401, 500, 503]))),
+            8 => FaultKind::Outages(FailureMode::RetryAfter),
             _ => FaultKind::Outages(one_of(random, &AMBIGUOUS)),
+        };
+
+        let has_known_error = matches!(
+            protocol,
+            BackendProtocol::OtlpMetrics | BackendProtocol::Pyroscope
+        );
+        let on_poison = match random.random_range(0..8) {
+            0 => FailureMode::ProxyPage,
+            1..4 if has_known_error => FailureMode::KnownError,
+            _ => one_of(random, &AMBIGUOUS),
         };
 
         let has_limit = random.random_bool(0.15);
         let behaviour = BackendBehaviour {
             rolls_back: random.random_bool(0.5),
-            on_poison: one_of(random, &AMBIGUOUS),
+            has_partial_success: random.random_bool(0.5),
+            on_poison,
             lost_responses: if fault == FaultKind::LostResponses {
                 0.1
             } else {
@@ -142,7 +156,6 @@ impl DestinationPlan {
             latency: Duration::from_millis(random.random_range(1..80)),
             items_max: random.random_bool(0.15).then(|| random.random_range(4..20)),
             series_max: has_limit.then(|| random.random_range(3..8)),
-            expired_before: if has_series { EXPIRED_BEFORE } else { 0 },
             rate_limit: random.random_bool(0.15).then_some((5.0, 20.0)),
         };
 

@@ -6,27 +6,36 @@ use tokio::time::sleep;
 
 use super::{
     MINUTE,
-    backend::{BackendBehaviour, BackendProtocol, FailureMode, ModelBackend},
+    backend::{BackendBehaviour, BackendProtocol, FailureMode, HA_REPLICAS, ModelBackend},
     clock,
     gateway::{Pipeline, SimulatedGateway},
+    stage::Holding,
 };
 use crate::{
     batch::MergeSettings,
     delivery::{QueueSettings, tests::settings},
 };
 
-pub(super) const METRICS: [BackendProtocol; 2] =
-    [BackendProtocol::RemoteWrite, BackendProtocol::OtlpMetrics];
+pub(super) const METRICS: [BackendProtocol; 3] = [
+    BackendProtocol::RemoteWrite,
+    BackendProtocol::RemoteWrite2,
+    BackendProtocol::OtlpMetrics,
+];
 
 pub(super) const MIMIR: BackendBehaviour = BackendBehaviour {
     rolls_back: false,
+    has_partial_success: false,
     on_poison: FailureMode::Status(500),
     lost_responses: 0.0,
     latency: Duration::from_millis(40),
     items_max: None,
     series_max: None,
-    expired_before: 0,
     rate_limit: None,
+};
+
+pub(super) const PROMETHEUS: BackendBehaviour = BackendBehaviour {
+    rolls_back: true,
+    ..MIMIR
 };
 
 /// A gateway with one destination, which sends each batch as a request unless it `merges`.
@@ -35,7 +44,15 @@ pub(super) fn start(
     behaviour: BackendBehaviour,
     merges: bool,
 ) -> (SimulatedGateway, Arc<ModelBackend>) {
-    let backend = Arc::new(ModelBackend::new(protocol, behaviour, 0));
+    start_pipeline(Pipeline::direct(protocol), behaviour, merges)
+}
+
+pub(super) fn start_pipeline(
+    pipeline: Pipeline,
+    behaviour: BackendBehaviour,
+    merges: bool,
+) -> (SimulatedGateway, Arc<ModelBackend>) {
+    let backend = Arc::new(ModelBackend::new(pipeline.protocol, behaviour, 0));
     let mut settings = settings();
     settings.retry.initial = Duration::from_millis(500);
     settings.queue = Some(QueueSettings {
@@ -43,10 +60,7 @@ pub(super) fn start(
         ..QueueSettings::default()
     });
     (
-        SimulatedGateway::start(
-            Pipeline::direct(protocol),
-            vec![(backend.clone(), settings)],
-        ),
+        SimulatedGateway::start(pipeline, vec![(backend.clone(), settings)]),
         backend,
     )
 }
@@ -220,7 +234,7 @@ fn drain_cancels_backoff_and_batch_wait() {
 #[test]
 fn partly_rejected_series_is_not_delivered_when_an_older_series_explains_the_error() {
     clock::run(async {
-        for (protocol, restarts) in METRICS.into_iter().zip([false, true]) {
+        for (protocol, restarts) in METRICS.into_iter().zip([false, false, true]) {
             let (mut gateway, backend) = start(protocol, MIMIR, true);
             // This request fails, so that the following ones are merged.
             backend.state().outage = Some(FailureMode::ConnectionRefused);
@@ -248,11 +262,7 @@ fn partly_rejected_series_is_not_delivered_when_an_older_series_explains_the_err
 fn older_samples_are_not_sent_in_one_request_with_newer_ones() {
     clock::run(async {
         for protocol in METRICS {
-            let prometheus = BackendBehaviour {
-                rolls_back: true,
-                ..MIMIR
-            };
-            let (mut gateway, backend) = start(protocol, prometheus, true);
+            let (mut gateway, backend) = start(protocol, PROMETHEUS, true);
             backend.state().outage = Some(FailureMode::ConnectionRefused);
             gateway.submit(0, [1], |_| false).await;
             sleep(Duration::from_millis(100)).await;
@@ -331,5 +341,27 @@ fn overtaken_samples_become_dead_letters_if_a_reload_interrupts_their_verificati
         drain(&gateway).await;
         assert_eq!(gateway.dead_letters(0).await, (0..8).collect());
         gateway.stop().await;
+    });
+}
+
+#[test]
+fn ha_replicas_that_a_stage_has_merged_are_separated() {
+    clock::run(async {
+        for protocol in METRICS {
+            let pipeline = Pipeline {
+                stage: Some(Holding {
+                    interval: Duration::from_secs(3),
+                    records_max: 8,
+                }),
+                ..Pipeline::direct(protocol)
+            };
+            let (mut gateway, _) = start_pipeline(pipeline, MIMIR, true);
+            for series in HA_REPLICAS.into_iter().rev() {
+                gateway.submit(0, series, |_| false).await;
+            }
+            sleep(MINUTE).await;
+            assert_eq!(gateway.missing(0), [].into(), "{protocol:?}");
+            gateway.stop().await;
+        }
     });
 }

@@ -1,6 +1,9 @@
 //! Classifies ClickHouse's errors by their code, because most have the status 500.
 
-use engine::{delivery::DeliveryVerdict, net::client::BackendResponse};
+use engine::{
+    delivery::{DeliveryVerdict, RetryCause},
+    net::client::BackendResponse,
+};
 
 use crate::{
     http_client::{check_request_status, describe_response},
@@ -36,17 +39,13 @@ pub(super) fn check_response(response: &BackendResponse) -> Result<(), DeliveryV
         // A timeout, an insert with an unknown status, or a failure of Keeper.
         159 | 209 | 319 | 999 => DeliveryVerdict::unanswered(message),
         // A missing table, a read-only user, a setting that the user may not change, or a privilege.
-        60 | 164 | 452 | ACCESS_DENIED => DeliveryVerdict::Pause { message },
+        60 | 164 | 452 | ACCESS_DENIED => DeliveryVerdict::denied(message),
         // A value that does not fit a column's type, a view or a constraint.
-        6 | 26 | 27 | 41 | 53 | 72 | 117 | 321 | 395 | 469 => DeliveryVerdict::Failed {
-            after: None,
-            message,
-        },
+        6 | 26 | 27 | 41 | 53 | 72 | 117 | 321 | 395 | 469 => {
+            DeliveryVerdict::retry(RetryCause::Failed, None, message)
+        }
         // With progress headers, the status precedes the error.
-        _ if response.status.is_success() => DeliveryVerdict::Failed {
-            after: None,
-            message,
-        },
+        _ if response.status.is_success() => DeliveryVerdict::unanswered(message),
         _ => return check_request_status(response),
     })
 }

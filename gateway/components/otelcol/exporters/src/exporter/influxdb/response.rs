@@ -58,7 +58,7 @@ pub(super) fn check_response(response: &BackendResponse) -> Result<(), WriteErro
                 message: error.to_owned(),
             }));
         }
-        400 | 500 if starts_with_any(&CONFIGURATION_ERRORS) => DeliveryVerdict::Pause { message },
+        400 | 500 if starts_with_any(&CONFIGURATION_ERRORS) => DeliveryVerdict::denied(message),
         500 if error.contains("cache-max-memory-size exceeded") => busy(message),
         _ => by_status,
     }))

@@ -135,7 +135,7 @@ impl RecordEncoder {
         let frame = &request.frame;
         let body = frame.codec.decompress(&frame.bytes, frame.plain_length);
         let body =
-            body.map_err(|error| DeliveryVerdict::refused("unreadable", error.to_string()))?;
+            body.map_err(|error| DeliveryVerdict::rejected("unreadable", error.to_string()))?;
         if matches!(
             route.partition,
             Some(PartitionKey::Trace | PartitionKey::JaegerTrace)
@@ -275,7 +275,7 @@ impl SignalRoute {
         body: Bytes,
         memory: &mut WorkingMemory,
     ) -> Result<Vec<Bytes>, DeliveryVerdict> {
-        let unreadable = |why: String| DeliveryVerdict::refused("unreadable", why);
+        let unreadable = |why: String| DeliveryVerdict::rejected("unreadable", why);
         match self.encoding {
             MessageEncoding::Protobuf => Ok(vec![body]),
             MessageEncoding::Json => {

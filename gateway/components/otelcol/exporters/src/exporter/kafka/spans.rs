@@ -68,7 +68,7 @@ impl SpanEncoding {
     ) -> Result<Vec<u8>, DeliveryVerdict> {
         let encoded = self
             .encode_span(span, context)
-            .map_err(|error| DeliveryVerdict::refused("invalid", error.to_string()))?;
+            .map_err(|error| DeliveryVerdict::rejected("invalid", error.to_string()))?;
         memory.reserve(2 * encoded.len()).map_err(not_translated)?;
         Ok(encoded)
     }

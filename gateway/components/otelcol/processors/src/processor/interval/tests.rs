@@ -176,6 +176,7 @@ impl Consumer for SingleItemLimit {
         Box::pin(std::future::ready(Err(Refusal {
             kind: RefusalKind::TooLarge,
             reason: "too_large",
+            cause: None,
             message: "more than one item".into(),
         })))
     }

@@ -13,7 +13,8 @@ use std::{
 use decoders::lumberjack::{FrameError, FrameReader, ack_frame};
 use engine::{
     batch::{
-        Batch, BatchContext, MemoryBudget, OtlpPayload, Payload, Refusal, RefusalKind, offload,
+        Batch, BatchContext, MemoryBudget, OtlpPayload, Payload, Refusal, RefusalCause,
+        RefusalKind, offload,
     },
     graph::{ComponentContext, ComponentError},
     ingest::Intake,
@@ -424,7 +425,7 @@ fn explain_blocked_client(refusal: &Refusal) -> Refusal {
 async fn back_off(refusal: Refusal) -> Result<(), Refusal> {
     match refusal.kind {
         RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }
-            if refusal.reason != "memory" =>
+            if !refusal.has_cause(RefusalCause::Memory) =>
         {
             sleep(retry_after).await;
             Ok(())
@@ -464,7 +465,7 @@ fn to_refusal(error: FrameError) -> Refusal {
     let message = error.to_string();
     match error {
         FrameError::Connection(_) => Refusal::unavailable("broken", message),
-        FrameError::Malformed(_) => Refusal::invalid("malformed", message),
+        FrameError::Malformed(_) => Refusal::malformed(message),
         FrameError::TooLarge => Refusal::invalid("too_large", message),
     }
 }

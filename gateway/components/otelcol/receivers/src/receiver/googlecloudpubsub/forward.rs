@@ -4,7 +4,7 @@ use std::{collections::HashMap, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cloud::google::pubsub::{PubsubMessage, ReceivedMessage};
-use engine::batch::{Codec, Refusal, RefusalKind, Signal, Tenant};
+use engine::batch::{Codec, Refusal, RefusalCause, RefusalKind, Signal, Tenant};
 use futures::{StreamExt, stream};
 use support::{identity::ClientIdentity, rate_limited_log::RateLimitedLog};
 use tokio::time::{Instant, sleep};
@@ -21,9 +21,6 @@ const CONCURRENCY: usize = 128;
 
 /// Minimum delay before a refused message is retried.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
-
-/// The ledger reason for a message that cannot be decoded.
-const MALFORMED: &str = "malformed";
 
 /// Forwards the messages of one subscription.
 #[derive(Debug)]
@@ -86,7 +83,7 @@ impl MessageForwarder {
             let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
                 refusal.kind
             else {
-                let is_dropped = self.drops_malformed && refusal.reason == MALFORMED;
+                let is_dropped = self.drops_malformed && refusal.has_cause(RefusalCause::Malformed);
                 let action = if is_dropped {
                     "dropping"
                 } else {
@@ -107,7 +104,7 @@ impl MessageForwarder {
         let tenant = Tenant::default();
         let Some(encoding) = MessageEncoding::detect(message, self.encoding) else {
             let why = "its attributes specify no known encoding; set encoding";
-            return Err(admission.refuse(Signal::Logs, &tenant, Refusal::invalid(MALFORMED, why)));
+            return Err(admission.refuse(Signal::Logs, &tenant, Refusal::malformed(why)));
         };
         let signal = encoding.signal();
         if let Some(why) = admission.refuse_unrouted(signal) {
@@ -129,7 +126,7 @@ impl MessageForwarder {
         reservation.reserve(message.data.len() as u64)?;
         let body = STANDARD
             .decode(&message.data)
-            .map_err(|_| Refusal::invalid(MALFORMED, "its data is not valid base64"))?;
+            .map_err(|_| Refusal::malformed("its data is not valid base64"))?;
         let compression = message.attributes.get("content-encoding");
         Ok(IncomingRequest {
             signal: encoding.signal(),

@@ -118,7 +118,7 @@ impl UdpAgentServer {
             ..Budget::default()
         };
         from_agent(self.protocol, datagram, &budget)
-            .map_err(|error| Refusal::invalid("malformed", error.to_string()))
+            .map_err(|error| Refusal::malformed(error.to_string()))
     }
 
     /// Retries until the spans are accepted or permanently rejected, because the client cannot

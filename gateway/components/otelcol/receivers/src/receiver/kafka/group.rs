@@ -72,8 +72,7 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
         Box::pin(async move {
             let otlp = batch.payload.otlp()?;
             let body = otlp.bytes();
-            let mut rest: Bytes =
-                body.map_err(|error| Refusal::invalid("malformed", error.to_string()))?;
+            let mut rest: Bytes = body.map_err(|error| Refusal::malformed(error.to_string()))?;
             let mut staged = StagedWrites::nothing();
             for part in &self.parts {
                 let request =
@@ -159,7 +158,7 @@ mod tests {
             Box::pin(async move {
                 let body = batch.payload.otlp()?.bytes().unwrap();
                 if body == "bad" {
-                    return Err(Refusal::invalid("malformed", "bad"));
+                    return Err(Refusal::malformed("bad"));
                 }
                 let offset = batch.context.metadata.values("kafka.offset").collect();
                 self.0.lock().push((offset, body));

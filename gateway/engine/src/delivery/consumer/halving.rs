@@ -1,0 +1,65 @@
+//! Chooses where to halve a sub-request that has bad items. Every choice keeps each origin in order.
+
+use std::collections::HashSet;
+
+use super::merged_request::MergedRequest;
+use crate::delivery::bisect::{progress::RequestProgress, sub_request::SubRequest};
+
+/// The second half of a sub-request, by item number.
+pub(super) struct SecondHalf(HashSet<u64>);
+
+impl SecondHalf {
+    /// Groups items by a key, and takes the groups that appear last. Returns `None` for one group.
+    pub(super) fn by_key(items: &[u64], key: impl Fn(u64) -> u64) -> Option<Self> {
+        let mut seen = HashSet::new();
+        let keys = items.iter().map(|item| key(*item));
+        let keys: Vec<u64> = keys.filter(|key| seen.insert(*key)).collect();
+        (keys.len() > 1).then(|| {
+            let later: HashSet<&u64> = keys[keys.len() / 2..].iter().collect();
+            Self::matching(items, |item| later.contains(&key(item)))
+        })
+    }
+
+    /// Takes the later records.
+    pub(super) fn by_record(request: &MergedRequest, items: &[u64]) -> Option<Self> {
+        let ends: Vec<u64> = request.spans().map(|(_, span)| span.end).collect();
+        Self::by_key(items, |item| {
+            ends.partition_point(|end| *end <= item) as u64
+        })
+    }
+
+    /// Takes the samples with the newer timestamps. Returns `None` if all have the same.
+    pub(super) fn by_time(request: &MergedRequest, items: &[u64]) -> Option<Self> {
+        let samples = request.samples();
+        let time = |item: u64| Some(samples.get(item as usize)?.time);
+        let mut times: Vec<Option<i64>> = items.iter().map(|item| time(*item)).collect();
+        times.sort_unstable();
+        times.dedup();
+        (times.len() > 1)
+            .then(|| Self::matching(items, |item| time(item) >= times[times.len() / 2]))
+    }
+
+    fn matching(items: &[u64], is_match: impl Fn(u64) -> bool) -> Self {
+        let items = items.iter().copied();
+        Self(items.filter(|item| is_match(*item)).collect())
+    }
+
+    /// Makes both halves pending. The request must have an item order.
+    pub(super) fn split(self, progress: &mut RequestProgress, mut sub: SubRequest) {
+        sub.is_half = true;
+        progress.split_by(sub, |item, _| self.0.contains(&item));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_with_one_key_stay_together() {
+        let items = [0, 1, 2, 3, 4, 5];
+        let half = SecondHalf::by_key(&items, |item| item % 3).unwrap();
+        assert_eq!(half.0, [1, 2, 4, 5].into());
+        assert!(SecondHalf::by_key(&items, |_| 7).is_none());
+    }
+}

@@ -1,0 +1,130 @@
+//! The oracle: a sender with one queue per client, which never merges or splits a request. It
+//! retries the statuses that the protocol retries, and drops the request after any other.
+//!
+//! It runs on the simulated clock, and sends to its own copy of the backend, which has the same
+//! outages. It uses none of Corten's classification.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    SECOND,
+    backend::{BackendProtocol, ModelBackend},
+    clock,
+    response::ModelResponse,
+};
+use crate::delivery::RetryPolicy;
+
+/// Alloy sends logs and profiles at most eleven times, and doubles its backoff.
+const ALLOY_RETRIES: u32 = 10;
+const ALLOY_BACKOFF_MIN: Duration = Duration::from_millis(500);
+
+/// Longer than Alloy's retries of all the requests of a run.
+const SETTLE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// A tenant, and a number that identifies one of its clients.
+pub(super) type ClientId = (usize, u32);
+
+pub(super) struct PlainSender {
+    pub(super) backend: ModelBackend,
+    /// The backend that Corten sends to.
+    original: Arc<ModelBackend>,
+    retry: RetryPolicy,
+    queues: Mutex<HashMap<ClientId, VecDeque<Vec<u32>>>>,
+}
+
+impl PlainSender {
+    pub(super) fn new(original: &Arc<ModelBackend>, retry: RetryPolicy) -> Self {
+        Self {
+            backend: original.empty_copy(),
+            original: original.clone(),
+            retry,
+            queues: Mutex::default(),
+        }
+    }
+
+    pub(super) fn enqueue(self: &Arc<Self>, client: ClientId, request: Vec<u32>) {
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(client).or_default();
+        if queue.is_empty() {
+            tokio::spawn(self.clone().drain(client));
+        }
+        queue.push_back(request);
+    }
+
+    /// Whether a request with poison blocks its queue indefinitely.
+    pub(super) fn retries_poison_indefinitely(&self) -> bool {
+        let response = self.backend.failure(self.backend.behaviour.on_poison);
+        self.backoff(&response, u32::MAX).is_some()
+    }
+
+    /// Waits until each queue is empty or blocked by poison, and then stops sending.
+    pub(super) async fn finish(&self) {
+        let is_settled = |queue: &VecDeque<Vec<u32>>| {
+            queue.front().is_none_or(|request| {
+                let items = &self.backend.state().items;
+                request.iter().any(|id| items[*id as usize].is_poison)
+                    && self.retries_poison_indefinitely()
+            })
+        };
+        let start = Instant::now();
+        while !self.queues.lock().values().all(is_settled) {
+            assert!(start.elapsed() < SETTLE_MAX, "the plain sender is stuck");
+            sleep(SECOND + start.elapsed() / 8).await;
+        }
+        self.stop();
+    }
+
+    /// Discards the queued requests, which ends the tasks.
+    pub(super) fn stop(&self) {
+        self.queues.lock().clear();
+    }
+
+    async fn drain(self: Arc<Self>, client: ClientId) {
+        let mut failures = 0;
+        while let Some(request) = self.oldest(client) {
+            let outage = self.original.state().outage;
+            self.backend.state().outage = outage;
+            failures += 1;
+            let backoff = |response| self.backoff(&response, failures);
+            if let Some(backoff) = self.backend.exchange(&request, backoff).await {
+                sleep(backoff).await;
+            } else if let Some(queue) = self.queues.lock().get_mut(&client) {
+                queue.pop_front();
+                failures = 0;
+            }
+        }
+    }
+
+    fn oldest(&self, client: ClientId) -> Option<Vec<u32>> {
+        self.queues.lock().get(&client)?.front().cloned()
+    }
+
+    /// The delay before the next attempt, or `None` if the request is finished.
+    fn backoff(&self, response: &ModelResponse, failures: u32) -> Option<Duration> {
+        use BackendProtocol::{Loki, OtlpMetrics, OtlpTraces, Pyroscope};
+        let protocol = self.backend.protocol;
+        let mut requested = None;
+        if let ModelResponse::Http(status, headers, _) = response {
+            match (protocol, status) {
+                (_, 429 | 502..=504) => {}
+                (OtlpMetrics | OtlpTraces, _) | (_, ..500) => return None,
+                _ => {}
+            }
+            let seconds = headers.get(http::header::RETRY_AFTER);
+            requested = seconds.map(|seconds| seconds.to_str().unwrap().parse().unwrap());
+        }
+
+        if matches!(protocol, Loki | Pyroscope) {
+            return (failures <= ALLOY_RETRIES).then(|| ALLOY_BACKOFF_MIN * (1 << (failures - 1)));
+        }
+        let configured = self.retry.pause(failures, clock::random("plain sender"));
+        Some(requested.map_or(configured, Duration::from_secs))
+    }
+}
