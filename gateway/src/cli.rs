@@ -149,8 +149,8 @@ pub enum Command {
     Cluster(ClusterCommandOptions),
     /// Inspect or repair the write-ahead log (WAL) of a stopped gateway
     Wal(WalOptions),
-    /// Run a crash demo: send load to mock backends, kill the gateway, and verify that no
-    /// acknowledged data is lost
+    /// Run three nodes that deliver four signals to stand-in backends, stop a backend, kill a node,
+    /// and verify that no acknowledged data is lost
     Demo(DemoOptions),
 }
 
@@ -516,21 +516,25 @@ pub struct FmtOptions {
 /// `corten demo`
 #[derive(Debug, Args)]
 pub struct DemoOptions {
-    /// How long the demo sends load
+    /// How long the demo sends load. On a slow host it takes longer
     #[arg(long, default_value = "60s", value_parser = duration)]
     pub duration: Duration,
 
-    /// Items per second that the demo sends for each signal
+    /// Log records, data points and spans that the demo sends per second, each. Defaults to 1000
     #[arg(long)]
     pub rate: Option<f64>,
 
-    /// Random seed for the timing of the injected faults
+    /// Random seed for the generated data
     #[arg(long)]
     pub seed: Option<u64>,
 
     /// Keep the gateway and the backends running afterwards for inspection
     #[arg(long)]
     pub keep: bool,
+
+    /// Also print the addresses, the counters each second, and the full counts of each backend
+    #[arg(long)]
+    pub verbose: bool,
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

@@ -1,6 +1,6 @@
-//! The demo: a gateway cluster between a load generator and two backends. Two nodes are killed, one
-//! joins and one backend has an outage, after which it rate-limits the backlog. At the end, all
-//! items are counted.
+//! A gateway cluster between a load generator and two backends. Two nodes are killed, one joins and
+//! one backend has an outage, after which it rate-limits the backlog. At the end, all items are
+//! counted.
 //!
 //! The traffic has all three signals from two tenants, over gRPC and HTTP, uncompressed and with
 //! gzip and zstd. Both backends must store every acknowledged item. One client sends through an
@@ -17,7 +17,6 @@ use crate::{
     backend::BackendFault,
     client::OtlpProtocol,
     cluster::ClusterLauncher,
-    error::ErrorContext,
     report::TestReport,
     scenario::{Scenario, print_progress},
     sut::SutAddresses,
@@ -66,38 +65,23 @@ const RECOVERY_SHARE: f64 = 0.68;
 /// Nodes at the start. One more joins later.
 const NODES: usize = 3;
 
-/// Settings for the demo.
+/// Settings for the scenario.
 #[derive(Clone, Debug)]
-pub struct DemoOptions {
+pub struct OutageOptions {
     /// The gateway's executable, which is started as `run <file>` with Alloy's flags.
     pub gateway: PathBuf,
     /// The total duration, if the gateway keeps up.
     pub duration: Duration,
-    /// Whether to leave everything running at the end until interrupted.
-    pub keep: bool,
     /// Items per second for each signal.
     pub rate: f64,
     /// The seed for generated data.
     pub seed: u64,
 }
 
-impl DemoOptions {
-    /// One minute at 3,000 items per second for each signal, which is a light load for a laptop.
-    pub fn new(gateway: PathBuf) -> Self {
-        Self {
-            gateway,
-            duration: Duration::from_secs(60),
-            keep: false,
-            rate: 3000.0,
-            seed: 1,
-        }
-    }
-}
-
-/// Runs the demo, and writes its progress and report to `progress`. An error means that it could
-/// not run. The report states whether the gateway passed.
+/// Runs the scenario, and writes its progress and report to `progress`. An error means that it
+/// could not run. The report states whether the gateway passed.
 pub async fn run(
-    options: &DemoOptions,
+    options: &OutageOptions,
     progress: &mut (dyn Write + Send),
 ) -> Result<TestReport, Error> {
     let destinations = [OtlpProtocol::Grpc, OtlpProtocol::Http];
@@ -153,19 +137,10 @@ pub async fn run(
             &format!("configuration and logs are in {}", directory.display()),
         )?;
     }
-    if options.keep {
-        print_progress(
-            progress,
-            &format!("\nleft running until interrupted (ctrl-c):\n{addresses}"),
-        )?;
-        tokio::signal::ctrl_c()
-            .await
-            .context(|| "wait for an interrupt".into())?;
-    }
     Ok(report)
 }
 
-fn build_scenario(options: &DemoOptions) -> Scenario {
+fn build_scenario(options: &OutageOptions) -> Scenario {
     let senders = SENDERS.map(|(protocol, tenant, encoding)| ClientProfile {
         protocol,
         tenant: Some(tenant.into()),
@@ -199,6 +174,6 @@ fn build_scenario(options: &DemoOptions) -> Scenario {
             (OtlpProtocol::Grpc, GRPC_EXPORTER.into()),
             (OtlpProtocol::Http, HTTP_EXPORTER.into()),
         ],
-        keep: options.keep,
+        keep: false,
     }
 }

@@ -96,6 +96,19 @@ impl DeliveredItems {
         Ok(delivery)
     }
 
+    /// Collects the items of a request in another protocol than OTLP. `None` is a corrupt item.
+    pub(crate) fn from_numbers(numbers: Vec<Option<ItemNumber>>) -> Self {
+        let mut delivery = Self::default();
+        for number in numbers {
+            delivery.items += 1;
+            match number {
+                Some(number) => delivery.push(number),
+                None => delivery.corrupted += 1,
+            }
+        }
+        delivery
+    }
+
     /// Removes and returns the last `count` intact items, for a partial success.
     pub(crate) fn split_off(&mut self, count: u64) -> Self {
         let mut rejected = Self::default();

@@ -1,10 +1,10 @@
-//! A minimal HTTP GET client for probes and metrics.
+//! A minimal HTTP client for probes, metrics and single pushes.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, header};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
@@ -28,7 +28,22 @@ pub async fn get_within(
     limit: Duration,
 ) -> Result<(u16, String), Error> {
     let operation = || format!("get http://{address}{path}");
-    timeout(limit, send_get(address, path))
+    timeout(limit, send(address, Request::get(path), Vec::new()))
+        .await
+        .context(operation)?
+        .context(operation)
+}
+
+/// Posts a body to `http://{address}{path}`, and returns the status and body of the response.
+pub(crate) async fn post(
+    address: &str,
+    path: &str,
+    content_type: &str,
+    body: Vec<u8>,
+) -> Result<(u16, String), Error> {
+    let operation = || format!("post to http://{address}{path}");
+    let request = Request::post(path).header(header::CONTENT_TYPE, content_type);
+    timeout(TIMEOUT, send(address, request, body))
         .await
         .context(operation)?
         .context(operation)
@@ -42,22 +57,28 @@ pub async fn metric(address: &str, name: &str) -> Result<f64, Error> {
             "http://{address}/metrics returned {status}"
         )));
     }
-    let lines = text.lines().filter_map(|line| line.strip_prefix(name));
-    let values = lines.filter(|rest| rest.starts_with([' ', '{']));
-    let values = values.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
-    Ok(values.sum())
+    Ok(sum_metric(&text, name))
 }
 
-async fn send_get(
+/// Returns the sum of all series of a metric on a metrics page.
+pub fn sum_metric(page: &str, name: &str) -> f64 {
+    let lines = page.lines().filter_map(|line| line.strip_prefix(name));
+    let values = lines.filter(|rest| rest.starts_with([' ', '{']));
+    let values = values.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
+    values.sum()
+}
+
+async fn send(
     address: &str,
-    path: &str,
+    request: http::request::Builder,
+    body: Vec<u8>,
 ) -> Result<(u16, String), Box<dyn std::error::Error + Send + Sync>> {
     let stream = TcpStream::connect(address).await?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get(path)
+    let request = request
         .header(header::HOST, address)
-        .body(Empty::<Bytes>::new())?;
+        .body(Full::<Bytes>::from(body))?;
     let task = tokio::spawn(connection);
     let response = async {
         let (head, body) = sender.send_request(request).await?.into_parts();

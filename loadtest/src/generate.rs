@@ -2,9 +2,10 @@
 //!
 //! Each profile has 64 distinct bodies. To send one, the generator copies it and writes each
 //! record's number, timestamp and checksum at precomputed offsets. Nothing is encoded under load,
-//! so a request costs one copy and one hash. [Realistic](RequestGenerator::realistic) requests are
-//! the exception.
+//! so a request costs one copy and one hash. [Realistic](RequestGenerator::realistic) requests and
+//! those of the demo are the exceptions.
 
+pub(crate) mod convertible;
 mod logs;
 mod points;
 mod realistic;
@@ -81,8 +82,14 @@ impl RequestProfile {
 /// A profile's bodies, ready to be numbered and sent.
 pub struct RequestGenerator {
     profile: RequestProfile,
-    /// `None` for realistic requests.
-    templates: Option<Vec<BodyTemplate>>,
+    source: BodySource,
+}
+
+enum BodySource {
+    Templates(Vec<BodyTemplate>),
+    Realistic,
+    /// Encodes a request from its first number and its time.
+    Convertible(fn(ItemNumber, u64) -> Vec<u8>),
 }
 
 impl RequestGenerator {
@@ -98,14 +105,35 @@ impl RequestGenerator {
         let items = profile.items.max(1);
         Self {
             profile: RequestProfile { items, ..profile },
-            templates: None,
+            source: BodySource::Realistic,
+        }
+    }
+
+    /// Creates a generator of log records that can be tracked after conversion to Loki entries.
+    pub(crate) fn convertible_logs() -> Self {
+        Self::convertible(Signal::Logs, convertible::encode_logs)
+    }
+
+    /// Creates a generator of data points that can be tracked after conversion to Prometheus
+    /// samples.
+    pub(crate) fn convertible_metrics() -> Self {
+        Self::convertible(Signal::Metrics, convertible::encode_metrics)
+    }
+
+    fn convertible(signal: Signal, encode: fn(ItemNumber, u64) -> Vec<u8>) -> Self {
+        Self {
+            profile: RequestProfile {
+                continues_series: true,
+                ..RequestProfile::new(signal, convertible::ITEMS as usize)
+            },
+            source: BodySource::Convertible(encode),
         }
     }
 
     /// Returns a generator with resources and series that only this stream uses, or `None` if
     /// streams can share this one. Two senders could not keep a shared series in order.
     pub fn for_stream(&self, stream: u32) -> Option<Self> {
-        let is_needed = self.templates.is_some()
+        let is_needed = matches!(self.source, BodySource::Templates(_))
             && self.profile.continues_series
             && self.profile.signal == Signal::Metrics;
         let seed = self.profile.seed ^ ((u64::from(stream) + 1) << 32);
@@ -127,7 +155,7 @@ impl RequestGenerator {
             .collect();
         Self {
             profile,
-            templates: Some(templates),
+            source: BodySource::Templates(templates),
         }
     }
 
@@ -139,8 +167,10 @@ impl RequestGenerator {
     /// Returns an encoded request, preceded by [`HEADROOM`] zero bytes. Its items are numbered from
     /// `first` and stamped with `time` (Unix nanoseconds). The result is deterministic.
     pub fn request(&self, first: ItemNumber, time: u64) -> Vec<u8> {
-        let Some(templates) = &self.templates else {
-            return realistic::encode_request(&self.profile, first, time);
+        let templates = match &self.source {
+            BodySource::Templates(templates) => templates,
+            BodySource::Realistic => return realistic::encode_request(&self.profile, first, time),
+            BodySource::Convertible(encode) => return encode(first, time),
         };
         let turn = first.sequence / self.profile.items as u64 + u64::from(first.stream);
         templates[(turn % templates.len() as u64) as usize].stamp(first, time)

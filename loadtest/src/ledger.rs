@@ -86,13 +86,17 @@ impl LedgerSnapshot {
     pub async fn read_all(addresses: impl IntoIterator<Item = String>) -> Result<Self, Error> {
         let mut all = Self::default();
         for address in addresses {
-            let ledger = Self::read(&address).await?;
-            all.destinations.extend(ledger.destinations);
-            for (key, account) in ledger.accounts {
-                all.accounts.entry(key).or_default().add(&account);
-            }
+            all.add(&Self::read(&address).await?);
         }
         Ok(all)
+    }
+
+    /// Adds the ledger of another node.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.destinations.extend(other.destinations.iter().cloned());
+        for (key, account) in &other.accounts {
+            self.accounts.entry(key.clone()).or_default().add(account);
+        }
     }
 
     /// Parses a metrics page in Prometheus or OpenMetrics text format.

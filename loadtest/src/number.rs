@@ -41,6 +41,17 @@ impl ItemNumber {
             sequence: whole as u64,
         }
     }
+
+    /// Formats the number as 32 hex digits.
+    pub(crate) fn to_hex(self) -> String {
+        format!("{:032x}", u128::from_be_bytes(self.to_bytes()))
+    }
+
+    /// Parses the result of [`ItemNumber::to_hex`].
+    pub(crate) fn from_hex(digits: &str) -> Option<Self> {
+        let mut bytes = [0; 16];
+        read_hex(digits.as_bytes(), &mut bytes).then(|| Self::from_bytes(bytes))
+    }
 }
 
 /// Writes `bytes` as lower-case hex into `out`, which is twice as long.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
-    Signal,
+    ItemKind,
     bitmap::Bitmap,
     delivery::DeliveredItems,
     number::ItemNumber,
@@ -32,14 +32,14 @@ pub struct DeliveryOracle {
 /// Items that arrived at a destination and belong to no stream.
 #[derive(Clone, Copy, Debug, Default)]
 struct UnknownItems {
-    invented: [u64; 3],
-    corrupted: [u64; 3],
+    invented: [u64; 4],
+    corrupted: [u64; 4],
     undecodable: u64,
 }
 
 /// One stream's account.
 struct StreamLedger {
-    signal: Signal,
+    signal: ItemKind,
     tenant: Option<String>,
     account: Mutex<StreamAccount>,
 }
@@ -106,14 +106,18 @@ impl DeliveryOracle {
     }
 
     /// Opens a stream of numbers for one worker that sends as `tenant`.
-    pub fn open_stream(self: &Arc<Self>, signal: Signal, tenant: Option<&str>) -> NumberStream {
+    pub fn open_stream(
+        self: &Arc<Self>,
+        signal: impl Into<ItemKind>,
+        tenant: Option<&str>,
+    ) -> NumberStream {
         let arrivals = self
             .names
             .iter()
             .map(|_| StreamArrivals::default())
             .collect();
         let ledger = Arc::new(StreamLedger {
-            signal,
+            signal: signal.into(),
             tenant: tenant.map(Into::into),
             account: Mutex::new(StreamAccount {
                 arrivals,
@@ -169,7 +173,7 @@ impl DeliveryOracle {
         }
         let strays = *self.destinations[index].lock();
         verdict.undecodable = strays.undecodable;
-        for signal in Signal::ALL {
+        for signal in ItemKind::ALL {
             let invented = strays.invented[signal as usize];
             let corrupted = strays.corrupted[signal as usize];
             if invented + corrupted > 0 {
@@ -277,8 +281,13 @@ impl DestinationHandle {
     }
 
     /// Records that the backend accepted these items for `tenant`.
-    pub fn accept(&self, signal: Signal, tenant: Option<&str>, delivery: &DeliveredItems) {
-        self.record(signal, delivery, |ledger, arrivals, first, count| {
+    pub fn accept(
+        &self,
+        signal: impl Into<ItemKind>,
+        tenant: Option<&str>,
+        delivery: &DeliveredItems,
+    ) {
+        self.record(signal.into(), delivery, |ledger, arrivals, first, count| {
             let fresh = arrivals.seen.insert(first, count);
             arrivals.duplicates += count - fresh;
             if first < arrivals.next {
@@ -292,8 +301,8 @@ impl DestinationHandle {
     }
 
     /// Records that the backend rejected these items permanently.
-    pub fn refuse(&self, signal: Signal, delivery: &DeliveredItems) {
-        self.record(signal, delivery, |_, arrivals, first, count| {
+    pub fn refuse(&self, signal: impl Into<ItemKind>, delivery: &DeliveredItems) {
+        self.record(signal.into(), delivery, |_, arrivals, first, count| {
             arrivals.excused.insert(first, count);
         });
     }
@@ -305,7 +314,7 @@ impl DestinationHandle {
 
     fn record(
         &self,
-        signal: Signal,
+        signal: ItemKind,
         delivery: &DeliveredItems,
         enter: impl Fn(&StreamLedger, &mut StreamArrivals, u64, u64),
     ) {
@@ -337,7 +346,7 @@ impl DestinationHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::SequenceRun;
+    use crate::{Signal, delivery::SequenceRun};
 
     fn build_delivery(runs: &[(ItemNumber, u64)]) -> DeliveredItems {
         let runs: Vec<SequenceRun> = runs

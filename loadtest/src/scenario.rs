@@ -163,7 +163,7 @@ impl Scenario {
         {
             for verdict in &verdicts {
                 rows.push(ReportRow {
-                    signal: *signal,
+                    signal: (*signal).into(),
                     destination: verdict.destination.clone(),
                     sent: test_bed.gauge(*signal).sent(),
                     refusal: test_bed.gauge(*signal).refusal().map(String::from),

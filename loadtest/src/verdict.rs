@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{Signal, oracle::OutcomeCounts};
+use crate::{ItemKind, Signal, oracle::OutcomeCounts};
 
 /// The minimum number of acknowledged items for a meaningful verdict.
 pub const ACKED_MIN: u64 = 100;
@@ -13,7 +13,7 @@ pub struct DeliveryVerdict {
     /// The destination.
     pub destination: String,
     /// A row for each signal and tenant.
-    pub rows: BTreeMap<(Signal, Option<String>), OutcomeCounts>,
+    pub rows: BTreeMap<(ItemKind, Option<String>), OutcomeCounts>,
     /// Requests that the destination could not decode.
     pub undecodable: u64,
 }
@@ -27,7 +27,7 @@ impl DeliveryVerdict {
         }
     }
 
-    pub(crate) fn add(&mut self, signal: Signal, tenant: Option<&str>, counts: &OutcomeCounts) {
+    pub(crate) fn add(&mut self, signal: ItemKind, tenant: Option<&str>, counts: &OutcomeCounts) {
         self.rows
             .entry((signal, tenant.map(Into::into)))
             .or_default()
@@ -41,7 +41,7 @@ impl DeliveryVerdict {
 
     /// Sums all tenants of one signal.
     pub fn of_signal(&self, signal: Signal) -> OutcomeCounts {
-        self.sum(|row| row == signal)
+        self.sum(|row| row == ItemKind::from(signal))
     }
 
     /// Returns whether no item is missing, corrupted, unexpected or under the wrong tenant.
@@ -60,7 +60,7 @@ impl DeliveryVerdict {
         })
     }
 
-    fn sum(&self, wanted: impl Fn(Signal) -> bool) -> OutcomeCounts {
+    fn sum(&self, wanted: impl Fn(ItemKind) -> bool) -> OutcomeCounts {
         let mut total = OutcomeCounts::default();
         for ((signal, _), counts) in &self.rows {
             if wanted(*signal) {

@@ -1,7 +1,7 @@
-//! `corten demo`: runs this binary between a load generator and mock backends, then prints the
-//! delivery totals.
+//! `corten demo`: runs a cluster of this binary between clients and stand-in backends, then prints
+//! the delivery totals.
 
-use std::process::ExitCode;
+use std::{io::IsTerminal, process::ExitCode};
 
 use super::fail;
 use crate::cli::DemoOptions;
@@ -20,9 +20,11 @@ pub fn demo(options: DemoOptions) -> ExitCode {
         Err(error) => return fail(format!("cannot start the async runtime: {error}")),
     };
 
-    let mut demo = loadtest::cluster_outage::DemoOptions::new(gateway);
+    let mut demo = loadtest::demo::DemoOptions::new(gateway);
     demo.duration = options.duration;
     demo.keep = options.keep;
+    demo.verbose = options.verbose;
+    demo.is_terminal = std::io::stdout().is_terminal();
     if let Some(rate) = options.rate {
         demo.rate = rate;
     }
@@ -30,7 +32,7 @@ pub fn demo(options: DemoOptions) -> ExitCode {
         demo.seed = seed;
     }
 
-    match runtime.block_on(loadtest::cluster_outage::run(&demo, &mut std::io::stdout())) {
+    match runtime.block_on(loadtest::demo::run(&demo, &mut std::io::stdout())) {
         Ok(report) if report.passed() => ExitCode::SUCCESS,
         Ok(report) => fail(report.failures().join("\n")),
         Err(error) => fail(error),

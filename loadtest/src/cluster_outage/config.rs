@@ -1,4 +1,4 @@
-//! The gateway's configuration for the demo.
+//! The gateway's configuration for the failure scenarios.
 
 use crate::sut::SutAddresses;
 

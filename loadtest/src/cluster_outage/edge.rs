@@ -1,4 +1,4 @@
-//! The demo's edge node, which queues one client's data and forwards it to the cluster.
+//! The scenario's edge node, which queues one client's data and forwards it to the cluster.
 
 use std::{net::SocketAddr, path::Path};
 

@@ -605,7 +605,7 @@ fn config_file(directory: &Path, host: u8) -> PathBuf {
     directory.join(format!("config-{host}.alloy"))
 }
 
-/// Writes a node's configuration: the demo pipeline plus scrape targets.
+/// Writes a node's configuration: the OTLP pipeline plus scrape targets.
 fn write_config(
     directory: &Path,
     host: u8,

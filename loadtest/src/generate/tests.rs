@@ -82,13 +82,10 @@ fn bodies_are_deterministic_distinct_and_canonical() {
                 body,
                 "{signal}: differs from prost's encoding"
             );
-            assert!(
-                seen.insert(
-                    one.templates.as_ref().unwrap()[((turn + 9) % 64) as usize]
-                        .bytes
-                        .clone()
-                )
-            );
+            let BodySource::Templates(templates) = &one.source else {
+                panic!("the generator has no templates");
+            };
+            assert!(seen.insert(templates[((turn + 9) % 64) as usize].bytes.clone()));
         }
     }
 }

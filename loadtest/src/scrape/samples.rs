@@ -7,46 +7,17 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use prost::Message;
 
-use crate::{compress, sink::RequestCounts};
+use crate::{
+    protocols::remote_write::{Series, WriteRequest},
+    sink::RequestCounts,
+};
 
 /// The prefix of the targets' metric names. Series that a system adds are not counted.
-const PREFIX: &str = "load_";
+pub(crate) const TARGET_PREFIX: &str = "load_";
 
 /// The Prometheus staleness marker.
 const ENDED: u64 = 0x7ff0_0000_0000_0002;
-
-/// The fields of `prometheus.WriteRequest` that are needed for counting.
-#[derive(Clone, PartialEq, Message)]
-struct WriteRequest {
-    #[prost(message, repeated, tag = "1")]
-    series: Vec<Series>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Series {
-    #[prost(message, repeated, tag = "1")]
-    labels: Vec<Label>,
-    #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
-}
-
-#[derive(Clone, PartialEq, Eq, Hash, Message)]
-struct Label {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    value: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Sample {
-    #[prost(double, tag = "1")]
-    value: f64,
-    #[prost(int64, tag = "2")]
-    timestamp: i64,
-}
 
 /// The newest sample of each series of the targets.
 #[derive(Default)]
@@ -69,11 +40,10 @@ impl SeriesStorage {
     /// Stores the samples that are newer than the last of their series. A repeat of the last sample
     /// is ignored. Returns `None` if the request is malformed.
     pub(crate) fn append(&self, body: &[u8]) -> Option<RequestCounts> {
-        let plain = compress::decompress_snappy(body)?;
-        let request = WriteRequest::decode(&plain[..]).ok()?;
+        let request = WriteRequest::read(body)?;
         let of_targets = |series: &&Series| {
-            let name = series.labels.iter().find(|label| label.name == "__name__");
-            name.is_some_and(|name| name.value.starts_with(PREFIX))
+            let name = series.label("__name__");
+            name.is_some_and(|name| name.starts_with(TARGET_PREFIX))
         };
         let mut newest = self.newest.lock();
         let mut counts = RequestCounts::default();
@@ -103,7 +73,10 @@ impl SeriesStorage {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
+    use crate::protocols::{Label, remote_write::Sample};
 
     /// Returns the numbers of stored samples, staleness markers and rejected samples.
     fn append_series(storage: &SeriesStorage, series: &[(&str, &[(i64, f64)])]) -> (u64, u64, u64) {

@@ -5,7 +5,18 @@ use std::fmt::Write;
 use prost::Message;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{BodyEncoding, Error, compress, sink::RequestCounts};
+use crate::{
+    BodyEncoding, Error,
+    protocols::{
+        Label,
+        loki::{LogEntry, LogStream, PushRequest, Timestamp},
+        pyroscope::{
+            PprofFunction, PprofLine, PprofLocation, PprofProfile, PprofSample, ProfilePushRequest,
+            ProfileSeries, RawProfile, ValueType,
+        },
+    },
+    sink::RequestCounts,
+};
 
 /// Lines per push request: about 1 MiB, as agents send.
 pub(super) const LINES_OF_REQUEST: usize = 6000;
@@ -14,132 +25,6 @@ pub(super) const LINES_OF_REQUEST: usize = 6000;
 const STACKS: u64 = 300;
 const DEPTH: u64 = 20;
 const FUNCTIONS: u64 = 1200;
-
-/// The required fields of `logproto.PushRequest`.
-#[derive(Clone, PartialEq, Message)]
-struct PushRequest {
-    #[prost(message, repeated, tag = "1")]
-    streams: Vec<LogStream>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct LogStream {
-    #[prost(string, tag = "1")]
-    labels: String,
-    #[prost(message, repeated, tag = "2")]
-    entries: Vec<LogEntry>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct LogEntry {
-    #[prost(message, optional, tag = "1")]
-    timestamp: Option<Timestamp>,
-    #[prost(string, tag = "2")]
-    line: String,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct Timestamp {
-    #[prost(int64, tag = "1")]
-    seconds: i64,
-    #[prost(int32, tag = "2")]
-    nanos: i32,
-}
-
-/// `push.v1.PushRequest`.
-#[derive(Clone, PartialEq, Message)]
-struct ProfilePushRequest {
-    #[prost(message, repeated, tag = "1")]
-    series: Vec<ProfileSeries>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ProfileSeries {
-    #[prost(message, repeated, tag = "1")]
-    labels: Vec<Label>,
-    #[prost(message, repeated, tag = "2")]
-    samples: Vec<RawProfile>,
-}
-
-#[derive(Clone, PartialEq, Eq, Message)]
-struct Label {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    value: String,
-}
-
-#[derive(Clone, PartialEq, Eq, Message)]
-struct RawProfile {
-    #[prost(bytes = "vec", tag = "1")]
-    pprof: Vec<u8>,
-}
-
-/// The generated fields of `perftools.profiles.Profile`.
-#[derive(Clone, PartialEq, Message)]
-struct PprofProfile {
-    #[prost(message, repeated, tag = "1")]
-    kinds: Vec<ValueType>,
-    #[prost(message, repeated, tag = "2")]
-    samples: Vec<PprofSample>,
-    #[prost(message, repeated, tag = "4")]
-    locations: Vec<PprofLocation>,
-    #[prost(message, repeated, tag = "5")]
-    functions: Vec<PprofFunction>,
-    #[prost(string, repeated, tag = "6")]
-    texts: Vec<String>,
-    #[prost(int64, tag = "9")]
-    time_nanos: i64,
-    #[prost(int64, tag = "10")]
-    duration_nanos: i64,
-    #[prost(message, optional, tag = "11")]
-    period_kind: Option<ValueType>,
-    #[prost(int64, tag = "12")]
-    period: i64,
-}
-
-/// A type and its unit.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct ValueType {
-    #[prost(int64, tag = "1")]
-    kind: i64,
-    #[prost(int64, tag = "2")]
-    unit: i64,
-}
-
-#[derive(Clone, PartialEq, Eq, Message)]
-struct PprofSample {
-    #[prost(uint64, repeated, tag = "1")]
-    locations: Vec<u64>,
-    #[prost(int64, repeated, tag = "2")]
-    values: Vec<i64>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PprofLocation {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(uint64, tag = "3")]
-    address: u64,
-    #[prost(message, repeated, tag = "4")]
-    lines: Vec<PprofLine>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct PprofLine {
-    #[prost(uint64, tag = "1")]
-    function: u64,
-    #[prost(int64, tag = "2")]
-    line: i64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct PprofFunction {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(int64, tag = "2")]
-    name: i64,
-}
 
 /// An endless, deterministic sequence of request log lines.
 pub(super) struct LogLineGenerator(StdRng);
@@ -200,7 +85,7 @@ pub(super) fn push_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
 
 /// Counts the lines of a push request.
 pub(super) fn count_lines(body: &[u8]) -> Option<RequestCounts> {
-    let request = PushRequest::decode(&compress::decompress_snappy(body)?[..]).ok()?;
+    let request = PushRequest::read(body)?;
     let lines = request.streams.iter().map(|stream| stream.entries.len());
     Some(item_counts(lines.sum()))
 }
@@ -254,14 +139,10 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
     };
     let plain = profile.encode_to_vec();
 
-    let label = |name: &str, value: String| Label {
-        name: name.to_owned(),
-        value,
-    };
     let series = ProfileSeries {
         labels: vec![
-            label("__name__", "process_cpu".to_owned()),
-            label("service_name", format!("load-{}", seed % 100)),
+            Label::new("__name__", "process_cpu"),
+            Label::new("service_name", &format!("load-{}", seed % 100)),
         ],
         samples: vec![RawProfile {
             pprof: BodyEncoding::Gzip.compress(&plain)?,
@@ -273,15 +154,9 @@ pub(super) fn profile_request(seed: u64) -> Result<(Vec<u8>, u64), Error> {
     Ok((request.encode_to_vec(), plain.len() as u64))
 }
 
-/// Counts the profiles of a push request. Gzip is detected by its magic bytes, which no valid
-/// message starts with.
+/// Counts the profiles of a push request.
 pub(super) fn count_profiles(body: &[u8]) -> Option<RequestCounts> {
-    let encoding = if body.starts_with(&[0x1f, 0x8b]) {
-        BodyEncoding::Gzip
-    } else {
-        BodyEncoding::Identity
-    };
-    let request = ProfilePushRequest::decode(&encoding.decompress(body).ok()?[..]).ok()?;
+    let request = ProfilePushRequest::read(body)?;
     let profiles = request.series.iter().map(|series| series.samples.len());
     Some(item_counts(profiles.sum()))
 }
