@@ -10,6 +10,7 @@ mod convert;
 mod convert_behaviour;
 mod converted_pipelines;
 mod converted_series;
+mod deployments;
 mod failover;
 mod filebeat;
 mod fluentd;

@@ -1,0 +1,228 @@
+//! Runs `examples/deployment` as an edge agent, a gateway tier and a hybrid, with all signals.
+
+use std::{collections::HashMap, fs, io::Read, path::Path, process::Command, sync::Arc};
+
+use axum::{Router, body::Bytes};
+use http::{HeaderMap, Method, Uri};
+use parking_lot::Mutex;
+use serde_json::json;
+use tempfile::TempDir;
+use test_support::{Gateway, capture, free_address, free_port, http_request, wait_until};
+
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
+
+/// The variables that name the backends, with the path that each gets on the mock.
+const BACKEND_URLS: [(&str, &str); 6] = [
+    ("REMOTE_WRITE_URL", "/mimir/push"),
+    ("LOKI_PUSH_URL", "/loki/push"),
+    ("PYROSCOPE_URL", "/pyroscope"),
+    ("OTLP_METRICS_URL", "/mimir"),
+    ("OTLP_LOGS_URL", "/loki"),
+    ("OTLP_TRACES_URL", "/tempo"),
+];
+
+/// A request that a backend must receive: its path, its tenant, and a string in its body.
+type ExpectedRequest = (&'static str, &'static str, &'static str);
+
+const FROM_APPLICATIONS: [ExpectedRequest; 4] = [
+    ("/mimir/v1/metrics", "shop", "orders_open"),
+    ("/loki/v1/logs", "shop", "order paid"),
+    ("/tempo/v1/traces", "shop", "pay order"),
+    ("/pyroscope/ingest", "shop", "main;pay"),
+];
+
+const FROM_HOST: [ExpectedRequest; 2] = [
+    ("/mimir/push", "", "node_memory_MemTotal_bytes"),
+    ("/loki/push", "", "host booted"),
+];
+
+const FROM_TARGETS: [ExpectedRequest; 1] = [("/mimir/push", "", "listed-target")];
+
+/// A directory with certificates and a log file, and one mock for all backends.
+struct Site {
+    directory: TempDir,
+    backend: String,
+    /// The path, tenant and decompressed body of each request to the mock.
+    received: Arc<Mutex<Vec<(String, String, String)>>>,
+}
+
+/// A running example.
+struct ExampleNode {
+    gateway: Gateway,
+    /// The ports that replace those of the example.
+    ports: HashMap<&'static str, String>,
+}
+
+impl Site {
+    async fn start() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let mut script = Command::new(format!("{EXAMPLES}/edge/certificates.sh"));
+        let (status, output) = capture(script.current_dir(directory.path()));
+        assert!(status.success(), "{output}");
+        fs::write(directory.path().join("boot.log"), "host booted\n").unwrap();
+
+        let received = Arc::<Mutex<Vec<_>>>::default();
+        let requests = Arc::clone(&received);
+        let record = move |uri: Uri, headers: HeaderMap, body: Bytes| async move {
+            let tenant = headers.get("x-scope-orgid");
+            let tenant = tenant.map_or("", |value| value.to_str().unwrap());
+            let request = (uri.path().to_owned(), tenant.to_owned(), decompress(&body));
+            requests.lock().push(request);
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let backend = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async { axum::serve(listener, Router::new().fallback(record)).await });
+        Self {
+            directory,
+            backend,
+            received,
+        }
+    }
+
+    fn backend_urls(&self) -> Vec<(String, String)> {
+        let url =
+            |(name, path): (&str, &str)| (name.into(), format!("http://{}{path}", self.backend));
+        BACKEND_URLS.map(url).into()
+    }
+
+    /// Reads an example. Only its ports and paths change, and it listens only on loopback.
+    fn read_example(&self, file: &str, ports: &HashMap<&str, String>) -> String {
+        let text = fs::read_to_string(format!("{EXAMPLES}/deployment/{file}")).unwrap();
+        let is_end = |character: char| !character.is_ascii_digit();
+        let pieces = text.split_inclusive(is_end).map(|piece| {
+            let (number, rest) = piece.split_at(piece.find(is_end).unwrap_or(piece.len()));
+            ports.get(number).map_or(number, String::as_str).to_owned() + rest
+        });
+        let directory = self.directory.path().display();
+        pieces
+            .collect::<String>()
+            .replace("0.0.0.0", "127.0.0.1")
+            .replace("tls/", &format!("{directory}/tls/"))
+            .replace("targets/", &format!("{directory}/"))
+            .replace("/var/log/", &format!("{directory}/"))
+    }
+
+    async fn run(&self, name: &str, flags: &[&str], variables: &[(String, String)]) -> ExampleNode {
+        let ports = ["4040", "4317", "4318", "13100", "14040", "14318", "19009"];
+        let ports = ports.map(|port| (port, free_port().to_string())).into();
+        let config = self.read_example(&format!("{name}.alloy"), &ports);
+        let directory = self.directory.path().join(name);
+        fs::create_dir(&directory).unwrap();
+        let variables: Vec<_> = variables.iter().map(|(k, v)| (&**k, &**v)).collect();
+        let gateway = Gateway::start_in(&directory, &config, flags, &variables).await;
+        ExampleNode {
+            gateway: gateway.unwrap(),
+            ports,
+        }
+    }
+
+    /// Runs the gateway as a cluster of one node, with a scrape target.
+    async fn run_gateway(&self) -> ExampleNode {
+        let gossip = format!("--cluster.listen-addr={}", free_address());
+        let peers = format!("--cluster.peer-listen-addr={}", free_address());
+        let flags = [
+            "--cluster.enabled",
+            "--cluster.insecure-gossip",
+            &gossip,
+            &peers,
+        ];
+        write_targets(self.directory.path(), &self.backend);
+        self.run("gateway", &flags, &self.backend_urls()).await
+    }
+
+    async fn expect(&self, expected: &[ExpectedRequest], node: &ExampleNode) {
+        for request in expected {
+            let has_arrived = async || {
+                self.received.lock().iter().any(|(path, tenant, body)| {
+                    (&**path, &**tenant) == (request.0, request.1) && body.contains(request.2)
+                })
+            };
+            let has_arrived = wait_until(has_arrived).await;
+            assert!(has_arrived, "{request:?}\n{}", node.gateway.log());
+        }
+    }
+}
+
+impl ExampleNode {
+    /// Sends one item of each signal as the tenant `shop`.
+    async fn send_all_signals(&self) {
+        let point = json!({"timeUnixNano": "1767225600000000000", "asInt": "1"});
+        let metric = json!({"name": "orders_open", "gauge": {"dataPoints": [point]}});
+        let record = json!({"body": {"stringValue": "order paid"}});
+        let span =
+            json!({"name": "pay order", "traceId": "ab".repeat(16), "spanId": "cd".repeat(8)});
+        let metrics = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+        let logs = json!({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]});
+        let traces = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
+        let json = "application/json";
+        for (port, path, kind, body) in [
+            ("4318", "/v1/metrics", json, metrics.to_string()),
+            ("4318", "/v1/logs", json, logs.to_string()),
+            ("4318", "/v1/traces", json, traces.to_string()),
+            (
+                "4040",
+                "/ingest?name=shop",
+                "text/plain",
+                "main;pay 1".to_owned(),
+            ),
+        ] {
+            let address = format!("127.0.0.1:{}", self.ports[port]);
+            let headers = [("content-type", kind), ("x-scope-orgid", "shop")];
+            let response = http_request(&address, Method::POST, path, &headers, body).await;
+            let (status, text) = response.unwrap();
+            assert_eq!(status, 200, "{path}: {text}");
+        }
+    }
+}
+
+fn write_targets(directory: &Path, address: &str) {
+    let groups = json!([{"targets": [address], "labels": {"job": "listed-target"}}]);
+    fs::write(directory.join("targets.json"), groups.to_string()).unwrap();
+}
+
+/// Returns a body that is in gzip, in Snappy or uncompressed as a string.
+fn decompress(body: &[u8]) -> String {
+    let mut plain = Vec::new();
+    if flate2::read::GzDecoder::new(body)
+        .read_to_end(&mut plain)
+        .is_err()
+    {
+        let snappy = snap::raw::Decoder::new().decompress_vec(body);
+        plain = snappy.unwrap_or_else(|_| body.to_vec());
+    }
+    String::from_utf8_lossy(&plain).into_owned()
+}
+
+#[tokio::test]
+async fn edge_agent_delivers_all_signals() {
+    let site = Site::start().await;
+    let agent = site.run("agent", &[], &site.backend_urls()).await;
+    agent.send_all_signals().await;
+    site.expect(&FROM_APPLICATIONS, &agent).await;
+    site.expect(&FROM_HOST, &agent).await;
+}
+
+#[tokio::test]
+async fn gateway_tier_delivers_all_signals() {
+    let site = Site::start().await;
+    let gateway = site.run_gateway().await;
+    let receiver = format!("127.0.0.1:{}", gateway.ports["4318"]);
+    let health = http_request(&receiver, Method::GET, "/-/ready", &[], "").await;
+    assert_eq!(health.unwrap().0, 200);
+    gateway.send_all_signals().await;
+    site.expect(&FROM_APPLICATIONS, &gateway).await;
+    site.expect(&FROM_TARGETS, &gateway).await;
+}
+
+#[tokio::test]
+async fn hybrid_delivers_all_signals() {
+    let site = Site::start().await;
+    let gateway = site.run_gateway().await;
+    let variables = site.read_example("hybrid.env", &gateway.ports);
+    let variables = variables.lines().filter_map(|line| line.split_once('='));
+    let variables: Vec<_> = variables.map(|(k, v)| (k.into(), v.into())).collect();
+    let agent = site.run("agent", &[], &variables).await;
+    agent.send_all_signals().await;
+    site.expect(&FROM_APPLICATIONS, &agent).await;
+    site.expect(&FROM_HOST, &agent).await;
+}
