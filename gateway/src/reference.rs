@@ -4,7 +4,9 @@
 mod command_line;
 mod index;
 mod markdown;
+mod nested;
 mod page;
+mod shared;
 pub mod terminal;
 mod usage;
 
@@ -21,12 +23,20 @@ pub fn file_name(definition: &Definition) -> String {
     format!("{}.md", definition.name)
 }
 
-/// Returns the file name and contents of every page, sorted by name.
+/// Returns the file name and contents of every page, sorted by name. Component pages link to the
+/// blocks that they share.
 pub fn pages() -> Vec<(String, String)> {
+    let blocks = shared::SharedBlocks::collect();
     let mut pages: Vec<_> = TABLE
         .iter()
-        .map(|definition| (file_name(definition), component(definition)))
+        .map(|definition| {
+            (
+                file_name(definition),
+                page::linked_component(definition, &blocks),
+            )
+        })
         .collect();
+    pages.push((shared::FILE.to_owned(), page::shared_blocks(&blocks)));
     pages.push(("README.md".to_owned(), index::page()));
     pages.push(("cli.md".to_owned(), command_line::page()));
     pages.sort();

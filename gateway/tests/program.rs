@@ -98,6 +98,8 @@ fn validate_prints_inexact_conversions() {
 fn docs_prints_pages_and_suggests_names() {
     let page = corten(&["docs", "otelcol.exporter.otlp"], "");
     assert!(text(&page.stdout).starts_with("# otelcol.exporter.otlp\n"));
+    // In `docs/reference`, this argument is on the page of shared blocks.
+    assert!(text(&page.stdout).contains("`max_elapsed_time`"));
     let block = corten(&["docs", "stage.json"], "");
     assert!(text(&block.stdout).starts_with("# loki.process\n\n### stage.json\n"));
     assert!(text(&corten(&["docs"], "").stdout).contains("otelcol.receiver.otlp  "));

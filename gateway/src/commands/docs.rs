@@ -45,7 +45,11 @@ pub fn docs(options: &DocsOptions) -> ExitCode {
 }
 
 /// Returns the page of a component or of the command line, or the sections on a nested block.
+/// A component's page includes its shared blocks, because a terminal cannot follow links.
 fn find_page(name: &str) -> Result<String, String> {
+    if let Some(definition) = TABLE.iter().find(|definition| definition.name == name) {
+        return Ok(reference::component(definition));
+    }
     let file = format!("{name}.md");
     let mut pages = reference::pages();
     if let Some(at) = pages.iter().position(|(other, _)| *other == file) {
@@ -67,9 +71,10 @@ fn find_page(name: &str) -> Result<String, String> {
         });
     }
 
-    let sections = pages.iter().filter_map(|(file, page)| {
-        let section = reference::terminal::block_section(page, name)?;
-        Some(format!("# {}\n\n{section}", file.trim_end_matches(".md")))
+    let sections = TABLE.iter().filter_map(|definition| {
+        let page = reference::component(definition);
+        let section = reference::terminal::block_section(&page, name)?;
+        Some(format!("# {}\n\n{section}", definition.name))
     });
     let sections: Vec<String> = sections.collect();
     if !sections.is_empty() {

@@ -9,8 +9,9 @@ use crate::registry::{REGISTRY, TABLE};
 pub(super) fn page() -> String {
     let mut out = String::from(
         "# Reference\n\nThe reference has a page for each component and configuration block, \
-         and one for the [command line](cli.md). `corten docs NAME` prints the same pages \
-         offline. The [topic pages](../README.md#reference) cover behaviour that components \
+         one for their [shared blocks](shared-blocks.md), and one for the \
+         [command line](cli.md). `corten docs NAME` prints a page offline, with its shared \
+         blocks included. The [topic pages](../README.md#reference) cover behaviour that components \
          share.\n\n| Name | Description | Stability |\n|---|---|---|\n",
     );
     for definition in TABLE.iter() {

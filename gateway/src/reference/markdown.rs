@@ -51,3 +51,14 @@ pub(super) fn cell(comment: &str) -> String {
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
+
+/// Returns a heading's anchor, as GitHub generates it.
+pub(super) fn heading_anchor(heading: &str) -> String {
+    let is_allowed = |character: &char| character.is_alphanumeric() || " -_".contains(*character);
+    let text = heading
+        .to_lowercase()
+        .chars()
+        .filter(is_allowed)
+        .collect::<String>();
+    text.replace(' ', "-")
+}

@@ -1,18 +1,42 @@
-//! Generates the reference page of a component.
+//! Generates the reference page of a component, and the page of shared blocks.
 
-use std::{collections::HashMap, fmt::Write};
+use std::fmt::Write;
 
 use syntax::{Field, FieldKind, Schema};
 
-use super::{MARK, markdown, usage};
+use super::{
+    MARK, markdown,
+    nested::NestedBlocks,
+    shared::{HTTP_CLIENT, SharedBlocks},
+    usage,
+};
 use crate::{
     alloy,
     graph::{AlloyComponent, Definition, LabelRequirement},
     registry::REGISTRY,
 };
 
-/// Renders the page.
+/// Renders a page that includes all blocks, for readers who cannot follow links.
 pub fn component(definition: &Definition) -> String {
+    linked_component(definition, &SharedBlocks::default())
+}
+
+/// Renders the page of shared blocks.
+pub(super) fn shared_blocks(shared: &SharedBlocks) -> String {
+    let mut out = String::from(
+        "# Shared blocks\n\nSeveral components have these blocks and arguments. Follow the link \
+         on a component's page, because blocks with the same name can differ. `corten docs NAME` \
+         prints a component with all of its blocks.\n",
+    );
+    for (heading, schema) in &shared.sections {
+        write_block(&mut out, &format!("## {heading}"), schema, shared);
+        NestedBlocks::collect(schema, shared).write_table(&mut out, "");
+    }
+    out + "\n" + MARK
+}
+
+/// Renders a page that links to the blocks in `shared`.
+pub(super) fn linked_component(definition: &Definition, shared: &SharedBlocks) -> String {
     let mut out = format!(
         "# {}\n\n{}\n",
         definition.name,
@@ -24,10 +48,17 @@ pub fn component(definition: &Definition) -> String {
     let _ = writeln!(out, "\n## Usage\n\n```alloy\n{}```", skeleton);
     let schema = (definition.arguments)();
     out.push_str("\n## Arguments\n\n");
-    write_attributes(&mut out, schema, "This component has no arguments.");
-    let blocks = NestedBlocks::collect(schema);
-    blocks.list(&mut out);
-    blocks.sections(&mut out);
+    write_attributes(&mut out, schema, shared, "This component has no arguments.");
+    let blocks = NestedBlocks::collect(schema, shared);
+    blocks.write_table(&mut out, "\n## Blocks\n");
+    for block in blocks.documented() {
+        write_block(
+            &mut out,
+            &format!("### {}", block.path),
+            block.schema,
+            shared,
+        );
+    }
     write_exports(&mut out, (definition.exports)());
     write_unsupported(&mut out, definition);
     if let Some(details) = markdown::find_details(definition) {
@@ -57,14 +88,26 @@ fn stability_note(definition: &Definition) -> String {
     text
 }
 
+fn write_block(out: &mut String, heading: &str, schema: &'static Schema, shared: &SharedBlocks) {
+    let doc = markdown::markdown(schema.doc);
+    let _ = writeln!(out, "\n{heading}\n\n{doc}\n");
+    write_attributes(out, schema, shared, "This block has no arguments.");
+}
+
 /// Renders a block's attribute table, or `none` if it has no attributes.
-fn write_attributes(out: &mut String, schema: &Schema, none: &str) {
-    let fields: Vec<&Field> = schema
-        .fields
-        .iter()
-        .filter(|field| !field.is_block())
-        .collect();
-    if fields.is_empty() {
+fn write_attributes(out: &mut String, schema: &'static Schema, shared: &SharedBlocks, none: &str) {
+    let mut fields = shared.own_fields(schema);
+    fields.retain(|field| !field.is_block());
+    if let Some(link) = shared.http_client_link(schema) {
+        let _ = writeln!(
+            out,
+            "Accepts the [{HTTP_CLIENT}]({link}) for authentication, proxies and TLS."
+        );
+        if fields.is_empty() {
+            return;
+        }
+        out.push('\n');
+    } else if fields.is_empty() {
         let _ = writeln!(out, "{none}");
         return;
     }
@@ -157,110 +200,4 @@ fn write_unsupported(out: &mut String, definition: &Definition) {
         out,
         "These arguments of the Alloy block are not supported and cause an error: {names}."
     );
-}
-
-/// The nested blocks of a component, each documented once.
-struct NestedBlocks {
-    found: Vec<NestedBlock>,
-}
-
-struct NestedBlock {
-    /// The block's path, such as `client > tls`.
-    path: String,
-    field: &'static Field,
-    schema: &'static Schema,
-    /// The path of an earlier block with the same schema, if any.
-    same_as: Option<String>,
-}
-
-impl NestedBlocks {
-    fn collect(schema: &'static Schema) -> Self {
-        let mut blocks = Self { found: Vec::new() };
-        blocks.add("", schema, &mut HashMap::new());
-        blocks
-    }
-
-    fn add(
-        &mut self,
-        above: &str,
-        schema: &'static Schema,
-        seen: &mut HashMap<*const Schema, String>,
-    ) {
-        for field in schema.fields.iter() {
-            let FieldKind::Block { schema, .. } = &field.kind else {
-                continue;
-            };
-            let schema = schema();
-            let path = match above {
-                "" => field.name.clone(),
-                above => format!("{above} > {}", field.name),
-            };
-            let same_as = seen.get(&std::ptr::from_ref(schema)).cloned();
-            let is_new = same_as.is_none();
-            self.found.push(NestedBlock {
-                path: path.clone(),
-                field,
-                schema,
-                same_as,
-            });
-            // This also stops the recursion for a block that contains itself.
-            if is_new {
-                seen.insert(schema, path.clone());
-                self.add(&path, schema, seen);
-            }
-        }
-    }
-
-    fn list(&self, out: &mut String) {
-        if self.found.is_empty() {
-            return;
-        }
-
-        out.push_str(
-            "\n## Blocks\n\n| Block | Description | Required | Repeatable \
-             |\n|---|---|---|---|\n",
-        );
-        for block in &self.found {
-            let link = block.same_as.as_ref().unwrap_or(&block.path);
-            let path = &block.path;
-            let FieldKind::Block {
-                repeated, group, ..
-            } = &block.field.kind
-            else {
-                continue;
-            };
-
-            let repeated = match (repeated, group) {
-                (_, Some(_)) => "yes, in order",
-                (true, None) => "yes",
-                (false, None) => "no",
-            };
-            let required = if block.field.required { "yes" } else { "no" };
-            let doc = describe(block.field);
-            let _ = writeln!(
-                out,
-                "| [`{path}`](#{}) | {doc} | {required} | {repeated} |",
-                heading_anchor(link)
-            );
-        }
-    }
-
-    fn sections(&self, out: &mut String) {
-        for found in self.found.iter().filter(|found| found.same_as.is_none()) {
-            let doc = markdown::markdown(found.schema.doc);
-            let _ = writeln!(out, "\n### {}\n\n{doc}\n", found.path);
-            write_attributes(out, found.schema, "This block has no arguments.");
-        }
-    }
-}
-
-/// Returns a heading's anchor, as GitHub generates it.
-fn heading_anchor(heading: &str) -> String {
-    let is_allowed = |character: &char| character.is_alphanumeric() || " -_".contains(*character);
-    let text = heading
-        .to_lowercase()
-        .chars()
-        .filter(is_allowed)
-        .collect::<String>();
-    text.replace(' ', "-")
 }
