@@ -7,7 +7,7 @@ use loadtest::{
     process::{ChildProcess, ProcessCommand, ReadinessCheck},
 };
 use serde_json::Value;
-use test_support::{TIMEOUT, corten, program, until};
+use test_support::{TIME_SCALE, TIMEOUT, corten, program, until};
 
 use crate::net::ProxyNetwork;
 
@@ -19,6 +19,8 @@ pub(crate) struct TestCluster {
     peers: Vec<SocketAddr>,
     /// The advertised gossip addresses, if they differ from the listen addresses.
     proxies: Option<Vec<SocketAddr>>,
+    /// The factor for the timeouts with which the nodes detect failures.
+    pub(crate) timeout_scale: u32,
 }
 
 /// A running node.
@@ -43,6 +45,7 @@ impl TestCluster {
             addresses,
             peers,
             proxies: None,
+            timeout_scale: TIME_SCALE,
         }
     }
 
@@ -81,6 +84,7 @@ impl TestCluster {
             format!("--cluster.listen-addr={admin}"),
             format!("--cluster.peer-listen-addr={}", self.peers[index]),
             format!("--cluster.advertise-address={}", proxies[index]),
+            format!("--cluster.timeout-scale={}", self.timeout_scale),
             format!("--cluster.node-name={name}"),
             format!("--cluster.join-addresses={}", join.join(",")),
             format!("--cluster.key-file={}", at("key".to_owned())),
@@ -136,8 +140,7 @@ impl TestNode {
 
     /// The sum of a metric over all of its series; 0 if there is none.
     pub(crate) async fn metric(&self, name: &str) -> f64 {
-        let admin = self.admin.to_string();
-        fetch::metric(&admin, name).await.unwrap()
+        fetch::sum_metric(&self.get("/metrics").await, name)
     }
 
     pub(crate) async fn cluster_status(&self) -> Value {

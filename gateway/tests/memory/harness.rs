@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use axum::{Router, body::Body};
 use bytes::Bytes;
 use futures::{StreamExt, future::join_all};
-use test_support::{Gateway, free_address};
+use test_support::{Gateway, TIMEOUT, free_address};
 use tokio::{
     net::TcpListener,
     time::{sleep, timeout},
@@ -28,7 +28,7 @@ const STEP: usize = 4;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Ends a test that hangs.
-const TIME_LIMIT: Duration = Duration::from_secs(600);
+const TIME_LIMIT: Duration = TIMEOUT.saturating_mul(10);
 
 /// Sends `input(1)`, which must be accepted, then larger inputs until they are refused, and finally
 /// `input(count_max)`. The receiver of `pipeline` listens on `PORT`.

@@ -20,4 +20,4 @@ pub use command::{capture, corten, program};
 pub use gateway::Gateway;
 pub use net::{free_address, free_port, http_request};
 pub use receiver::ReceiverGateway;
-pub use wait::{TIMEOUT, eventually, until, wait_until};
+pub use wait::{TIME_SCALE, TIMEOUT, eventually, until, wait_until};

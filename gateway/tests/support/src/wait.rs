@@ -4,8 +4,18 @@ use std::{panic::Location, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
+/// The factor for deadlines on a slow or busy host. It is read at compile time, so that constants
+/// can use it.
+pub const TIME_SCALE: u32 = match option_env!("CORTEN_TEST_TIME_SCALE") {
+    None => 1,
+    Some(text) => match u32::from_str_radix(text, 10) {
+        Ok(scale @ 1..=10) => scale,
+        _ => panic!("CORTEN_TEST_TIME_SCALE must be a whole number from 1 to 10"),
+    },
+};
+
 /// A generous timeout for any operation.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60).saturating_mul(TIME_SCALE);
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(25);
