@@ -1,4 +1,4 @@
-//! Properties that hold for every input of a decoder. The fuzz targets in `fuzz` and this crate's
+//! Properties that hold for every input of a decoder. The fuzz targets in `../fuzz` and this crate's
 //! property tests share them.
 //!
 //! Each function panics on a violation, and returns the number of items that it decoded.

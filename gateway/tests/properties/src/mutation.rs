@@ -25,7 +25,7 @@ const FRAGMENTS: &[&[u8]] = &[
 /// `check` panics on a violation, and returns the number of decoded items.
 pub(crate) fn check_mutated_seeds(target: &str, check: fn(&[u8]) -> u64) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../../fuzz/seeds")
+        .join("../fuzz/seeds")
         .join(target);
     let mut seeds: Vec<_> = fs::read_dir(directory)
         .unwrap()
