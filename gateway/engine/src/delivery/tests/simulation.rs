@@ -21,6 +21,7 @@ mod scenarios;
 mod stage;
 
 use std::{
+    fmt::Debug,
     num::NonZeroUsize,
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -279,6 +280,8 @@ impl Simulation {
     /// Shuts down as on SIGTERM, which must flush everything if the backends accept it.
     async fn terminate(&mut self, gateway: &mut SimulatedGateway) {
         self.record("SIGTERM");
+        let received = |backend: &Arc<ModelBackend>| backend.state().received;
+        let before: Vec<usize> = self.backends.iter().map(received).collect();
         gateway.services.shutdown().begin_drain();
         let is_drained = gateway
             .wait(DRAIN_TIMEOUT, SimulatedGateway::is_drained)
@@ -291,9 +294,15 @@ impl Simulation {
                 .destinations
                 .iter()
                 .all(|one| one.behaviour.rate_limit.is_none())
+            && !self.plan.has_retried_limit()
             && !self.plan.has_shortage();
         assert!(is_drained || !must_drain, "shutdown does not flush");
         gateway.stop_components().await;
+
+        // A shutdown retries every second, and the plain sender has none.
+        for (backend, before) in self.backends.iter().zip(before) {
+            backend.state().received = before;
+        }
     }
 
     fn restart(&mut self, gateway: &mut SimulatedGateway) {
@@ -391,18 +400,27 @@ fn seed_replays_the_same_history() {
     });
 }
 
-/// Runs the selected seeds in parallel, each on its own paused clock.
+/// Runs the selected seeds.
 fn run_seeds(default: Range<u64>, simulate: impl AsyncFn(u64) + Sync) {
-    let seeds = Mutex::new(configured_seeds(default));
+    run_cases("seed", configured_seeds(default), simulate);
+}
+
+/// Runs cases in parallel, each on its own paused clock, and reports all that fail.
+fn run_cases<C: Copy + Debug>(
+    name: &str,
+    cases: impl IntoIterator<Item = C, IntoIter: Send>,
+    simulate: impl AsyncFn(C) + Sync,
+) {
+    let cases = Mutex::new(cases.into_iter());
     let failures = Mutex::new(Vec::new());
-    let next_seed = || seeds.lock().next();
+    let next_case = || cases.lock().next();
     let work = || {
-        while let Some(seed) = next_seed() {
-            let run = AssertUnwindSafe(|| clock::run(simulate(seed)));
+        while let Some(case) = next_case() {
+            let run = AssertUnwindSafe(|| clock::run(simulate(case)));
             if let Err(panic) = catch_unwind(run) {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or(panic.downcast_ref::<&str>().copied());
-                let failure = format!("seed {seed} failed: {}", text.unwrap_or_default());
+                let failure = format!("{name} {case:?} failed: {}", text.unwrap_or_default());
                 failures.lock().push(failure);
             }
         }

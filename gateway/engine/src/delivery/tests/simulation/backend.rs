@@ -24,7 +24,10 @@ use protos::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{clock, response::ModelResponse};
+use super::{
+    clock,
+    response::{ModelResponse, NO_QUORUM, PROXY_PAGE, UNKNOWN_ERROR},
+};
 use crate::{
     batch::{Signal, otlp_series},
     delivery::{DeliveryVerdict, Destination, ExportRequest, PayloadFamily, SendFuture},
@@ -32,8 +35,9 @@ use crate::{
 
 const MIMIR_RATE_LIMIT: &str = "the request has been rejected because the tenant exceeded the \
                                 ingestion rate limit (err-mimir-tenant-max-ingestion-rate)";
-const NO_QUORUM: &str = "at least 2 live replicas required, could only find 1";
 const DELTAS: &str = "invalid temporality and type combination for metric \"load\"";
+const INVALID_SCALE: &str =
+    "cannot convert exponential to native histogram. Scale must be >= -4, was -5";
 const EMPTY_PROFILE: &str =
     "push series with index 0 and id x failed: invalid_argument: empty profile";
 const PROFILE_SERIES_LIMIT: &str = "push series with index 0 and id x failed: resource_exhausted: \
@@ -88,8 +92,10 @@ pub(super) enum FailureMode {
     RetryAfter,
     /// A proxy's error page with status 400.
     ProxyPage,
-    /// A permanent error with status 500: Prometheus's for deltas, or Pyroscope's for an empty
-    /// profile.
+    /// Prometheus's 500 for delta temporality.
+    Deltas,
+    /// Another permanent error with status 500: Prometheus's for a histogram, or Pyroscope's for an
+    /// empty profile.
     KnownError,
     /// Requests with any of a quarter of the series get 500.
     ShardDown,
@@ -143,7 +149,7 @@ pub(super) struct BackendState {
     burst_used: (f64, Instant),
     /// Whether a request has failed with an error that is not known to be permanent.
     pub(super) has_failed: bool,
-    /// The number of requests.
+    /// The number of requests, apart from those during a shutdown.
     pub(super) received: usize,
     /// The time, items and result of every request from Corten.
     pub(super) requests: Vec<(Instant, Vec<u32>, DeliveryVerdict)>,
@@ -360,13 +366,17 @@ impl ModelBackend {
             FailureMode::ConnectionRefused => ModelResponse::ConnectionRefused,
             FailureMode::ConnectionReset => ModelResponse::ConnectionReset,
             FailureMode::Status(status) | FailureMode::Flaky(status) => {
-                ModelResponse::new(status, "no")
+                ModelResponse::new(status, UNKNOWN_ERROR)
             }
-            FailureMode::RetryAfter => ModelResponse::new(503, "no").with_header(RETRY_AFTER, 5),
-            FailureMode::ProxyPage => ModelResponse::new(400, "<html>400 Bad Request</html>")
-                .with_header(CONTENT_TYPE, "text/html"),
+            FailureMode::RetryAfter => {
+                ModelResponse::new(503, UNKNOWN_ERROR).with_header(RETRY_AFTER, 5)
+            }
+            FailureMode::ProxyPage => {
+                ModelResponse::new(400, PROXY_PAGE).with_header(CONTENT_TYPE, "text/html")
+            }
+            FailureMode::Deltas => ModelResponse::new(500, DELTAS),
             FailureMode::KnownError if self.protocol.has_series() => {
-                ModelResponse::new(500, DELTAS)
+                ModelResponse::new(500, INVALID_SCALE)
             }
             FailureMode::KnownError => ModelResponse::new(500, EMPTY_PROFILE),
             FailureMode::ShardDown => self.retryable(500, NO_QUORUM),
@@ -425,7 +435,7 @@ impl ModelBackend {
             BackendProtocol::OtlpTraces => Some((400, "trace ids must be 128 bit")),
             BackendProtocol::Loki => Some((429, "Maximum active stream limit exceeded")),
             BackendProtocol::Pyroscope => Some((429, PROFILE_SERIES_LIMIT)),
-            _ if self.behaviour.rolls_back => None,
+            _ if self.behaviour.rolls_back || HA_REPLICAS[1].contains(&item.series) => None,
             _ => Some((400, "limit exceeded (err-mimir-max-series-per-user)")),
         }
     }
@@ -460,7 +470,7 @@ impl ModelBackend {
         });
         let has_poison = items.iter().any(|item| item.is_poison);
         if let Some(failure) = outage.or(has_poison.then_some(self.behaviour.on_poison)) {
-            state.has_failed |= failure != FailureMode::KnownError;
+            state.has_failed |= !matches!(failure, FailureMode::Deltas | FailureMode::KnownError);
             return self.failure(failure);
         }
         if let Some(response) = self.limit_rate(&mut state, items.len()) {

@@ -14,7 +14,7 @@ use super::{
 fn one_delta_export_does_not_stop_its_application() {
     clock::run(async {
         let behaviour = BackendBehaviour {
-            on_poison: FailureMode::KnownError,
+            on_poison: FailureMode::Deltas,
             ..PROMETHEUS
         };
         let (mut gateway, _) = start(BackendProtocol::OtlpMetrics, behaviour, true);

@@ -15,7 +15,8 @@ use crate::delivery::RetryPolicy;
 /// destinations.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(15);
 
-/// Corten may send this many times the requests of the plain sender, plus the constant.
+/// Corten may send this many times the requests of the plain sender, plus the constant for each
+/// tenant, because each has its own budget for halving.
 const REQUESTS_FACTOR: usize = 5;
 const REQUESTS_CONSTANT: usize = 100;
 
@@ -39,6 +40,7 @@ pub(super) struct Comparison {
     stored: BTreeMap<u32, Instant>,
     evicted: u64,
     requests: usize,
+    taken_at: Instant,
 }
 
 /// By how much a destination may lag behind the plain sender.
@@ -124,6 +126,7 @@ impl Comparison {
             stored: state.stored.clone(),
             evicted,
             requests: state.received,
+            taken_at: Instant::now(),
         }
     }
 
@@ -155,9 +158,26 @@ impl Comparison {
             absent.len() as u64 <= self.evicted,
             "only the plain sender stored {absent:?}; destination {destination}"
         );
+
+        // Corten must retry a response that an outage may cause, even if the plain sender drops it.
+        let retries = |since: &Instant| {
+            let elapsed = self.taken_at.saturating_duration_since(*since);
+            PATIENCE_FAILURES as usize + elapsed.div_duration_f64(DENIED_BACKOFF_MAX) as usize
+        };
+        let retries: usize = self
+            .plain
+            .ambiguous_drops
+            .lock()
+            .values()
+            .map(retries)
+            .sum();
+        let tenants: BTreeSet<usize> = plain.items.iter().map(|item| item.tenant).collect();
+        let requests_max =
+            REQUESTS_FACTOR * (plain.received + retries) + REQUESTS_CONSTANT * tenants.len();
         assert!(
-            self.requests <= REQUESTS_FACTOR * plain.received + REQUESTS_CONSTANT,
-            "{} requests against the plain sender's {}; destination {destination}",
+            self.requests <= requests_max,
+            "{} requests against the plain sender's {}, more than {requests_max}; destination \
+             {destination}",
             self.requests,
             plain.received
         );

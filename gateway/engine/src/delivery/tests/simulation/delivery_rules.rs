@@ -10,33 +10,33 @@ use super::{
     clock,
     comparison::assert_matches_plain_sender,
     gateway::{self, Pipeline},
+    run_cases,
     scenarios::{METRICS, MIMIR, PROMETHEUS, drain, start, start_pipeline},
 };
 
 #[test]
 fn failures_for_an_hour_lose_nothing() {
-    clock::run(async {
-        for protocol in BackendProtocol::ALL {
-            for status in [500, 503, 401] {
-                for failure in [FailureMode::Status(status), FailureMode::Flaky(status)] {
-                    let (mut gateway, backend) = start(protocol, MIMIR, true);
-                    gateway.submit(0, 0..2, |_| false).await;
-                    drain(&gateway).await;
+    let failures = [500, 503, 401].into_iter();
+    let failures =
+        failures.flat_map(|status| [FailureMode::Status(status), FailureMode::Flaky(status)]);
+    let cases =
+        failures.flat_map(|failure| BackendProtocol::ALL.map(|protocol| (protocol, failure)));
+    run_cases("case", cases, async |(protocol, failure)| {
+        let (mut gateway, backend) = start(protocol, MIMIR, true);
+        gateway.submit(0, 0..2, |_| false).await;
+        drain(&gateway).await;
 
-                    backend.state().outage = Some(failure);
-                    for _ in 0..60 {
-                        gateway.submit(0, 0..2, |_| false).await;
-                        sleep(MINUTE).await;
-                    }
-                    backend.state().outage = None;
-                    let recovered_at = Instant::now();
-
-                    drain(&gateway).await;
-                    assert_eq!(gateway.missing(0), [].into(), "{protocol:?} {failure:?}");
-                    assert_matches_plain_sender(gateway, recovered_at).await;
-                }
-            }
+        backend.state().outage = Some(failure);
+        for _ in 0..60 {
+            gateway.submit(0, 0..2, |_| false).await;
+            sleep(MINUTE).await;
         }
+        backend.state().outage = None;
+        let recovered_at = Instant::now();
+
+        drain(&gateway).await;
+        assert_eq!(gateway.missing(0), [].into());
+        assert_matches_plain_sender(gateway, recovered_at).await;
     });
 }
 
@@ -69,7 +69,7 @@ fn client_that_keeps_sending_deltas_does_not_fill_the_wal() {
             ..Pipeline::direct(BackendProtocol::OtlpMetrics)
         };
         let behaviour = BackendBehaviour {
-            on_poison: FailureMode::KnownError,
+            on_poison: FailureMode::Deltas,
             ..PROMETHEUS
         };
         let (mut gateway, _) = start_pipeline(pipeline, behaviour, true);

@@ -480,13 +480,20 @@ impl SimulatedGateway {
     }
 
     /// The items that reached a destination's queue, except those that no sender could store by
-    /// then.
+    /// then, and those behind poison that a plain sender would retry indefinitely.
     pub(super) fn deliverable(&self, destination: usize) -> BTreeSet<u32> {
+        let mut waiting = BTreeSet::new();
+        if self.plain_senders[destination].retries_poison_indefinitely() {
+            waiting = self.behind_poison(destination);
+        }
+
         let history = self.history.lock();
         let missed = history.missed.get(&destination);
         let state = self.destinations[destination].0.state();
         let is_deliverable = |id: &u32| {
-            !state.rejected_by_timing.contains(id) && missed.is_none_or(|ids| !ids.contains(id))
+            !state.rejected_by_timing.contains(id)
+                && !waiting.contains(id)
+                && missed.is_none_or(|ids| !ids.contains(id))
         };
         let committed = history.committed.keys().copied();
         committed.filter(is_deliverable).collect()
@@ -509,20 +516,36 @@ impl SimulatedGateway {
 
     /// The missing items that must be stored while the backend still fails the poison.
     ///
-    /// Poison may cost its own record. It may hold back its series only if a plain sender would
-    /// retry it indefinitely.
+    /// Poison may cost its whole record if a plain sender drops that at once, and otherwise only the
+    /// record's items of the same origin. An invalid span may cost its record too, because Tempo rolls
+    /// the request back, and halving has a budget.
     pub(super) fn held_back(&self, destination: usize) -> BTreeSet<u32> {
         let mut missing = &self.missing(destination) & &self.deliverable(destination);
-        if self.plain_senders[destination].retries_poison_indefinitely() {
-            missing = &missing - &self.behind_poison(destination);
-        }
-
+        let is_dropped = !self.plain_senders[destination].retries_poison();
         let history = self.history.lock();
         let state = self.destinations[destination].0.state();
-        let is_poison = |id: &u32| state.items[*id as usize].is_poison;
-        let records = history.records.iter();
-        for id in records.filter(|ids| ids.iter().any(is_poison)).flatten() {
-            missing.remove(id);
+        let origin = |id: &u32| self.pipeline.protocol.origin(&state.items[*id as usize]);
+        let is_invalid_span = |id: &u32| {
+            let backend = &self.destinations[destination].0;
+            backend.protocol == BackendProtocol::OtlpTraces
+                && backend.limit(&state, &state.items[*id as usize]).is_some()
+        };
+
+        for record in &history.records {
+            if record.iter().any(is_invalid_span) {
+                missing.retain(|id| !record.contains(id));
+            }
+            for poison in record
+                .iter()
+                .filter(|id| state.items[**id as usize].is_poison)
+            {
+                for id in record
+                    .iter()
+                    .filter(|id| is_dropped || origin(id) == origin(poison))
+                {
+                    missing.remove(id);
+                }
+            }
         }
         missing
     }

@@ -8,13 +8,21 @@ use super::{
     MINUTE, SECOND,
     backend::{AGE_MAX, BackendBehaviour, BackendProtocol, FailureMode},
     clock,
+    comparison::assert_matches_plain_sender,
     gateway::SimulatedGateway,
     plan::AMBIGUOUS,
+    run_cases,
     scenarios::{METRICS, MIMIR, PROMETHEUS, drain, start},
 };
 use crate::{
     batch::QueueLocation,
     delivery::{QueueAdmin, QueueOperation, QueueSelector, QueueSize},
+};
+
+/// A backend whose response to poison every protocol retries.
+const UNAVAILABLE: BackendBehaviour = BackendBehaviour {
+    on_poison: FailureMode::Status(503),
+    ..MIMIR
 };
 
 fn parked_items(gateway: &SimulatedGateway) -> u64 {
@@ -41,52 +49,54 @@ async fn assert_complete_after_repair(gateway: SimulatedGateway) {
 
 #[test]
 fn failing_items_delay_only_their_own_series() {
-    clock::run(async {
-        for protocol in BackendProtocol::ALL {
-            for (number, on_poison) in AMBIGUOUS.into_iter().enumerate() {
-                let behaviour = BackendBehaviour { on_poison, ..MIMIR };
-                let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
-                for _ in 0..12 {
-                    gateway.submit(0, [9], |_| true).await;
-                }
-                for batch in 0..12 {
-                    gateway
-                        .submit(0, 0..8, |series| series == batch && series < 5)
-                        .await;
-                }
-
-                gateway
-                    .wait(2 * MINUTE, |gateway| gateway.held_back(0).is_empty())
-                    .await;
-                assert_eq!(
-                    gateway.held_back(0),
-                    [].into(),
-                    "{protocol:?} {on_poison:?}"
-                );
-                assert_complete_after_repair(gateway).await;
-            }
+    let failures = AMBIGUOUS.into_iter().enumerate();
+    let cases =
+        failures.flat_map(|failure| BackendProtocol::ALL.map(|protocol| (protocol, failure)));
+    run_cases("case", cases, async |(protocol, (number, on_poison))| {
+        let behaviour = BackendBehaviour { on_poison, ..MIMIR };
+        let (mut gateway, _) = start(protocol, behaviour, number % 2 == 0);
+        let start = Instant::now();
+        for _ in 0..12 {
+            gateway.submit(0, [9], |_| true).await;
         }
+        for batch in 0..12 {
+            gateway
+                .submit(0, 0..8, |series| series == batch && series < 5)
+                .await;
+        }
+        if !gateway.plain_senders[0].retries_poison() {
+            return assert_matches_plain_sender(gateway, start).await;
+        }
+
+        gateway
+            .wait(2 * MINUTE, |gateway| gateway.held_back(0).is_empty())
+            .await;
+        assert_eq!(gateway.held_back(0), [].into());
+        assert_complete_after_repair(gateway).await;
     });
 }
 
 #[test]
 fn client_that_keeps_sending_failing_data_does_not_delay_others() {
-    clock::run(async {
-        for protocol in BackendProtocol::ALL {
-            let (mut gateway, _) = start(protocol, MIMIR, true);
-            for round in 0..20 {
-                gateway.submit(0, 100..120, |_| true).await;
-                gateway.submit(0, 0..20, |_| false).await;
-                sleep(10 * SECOND).await;
-                assert!(
-                    round < 2 || gateway.missing(0).is_empty(),
-                    "{protocol:?} {round}"
-                );
-            }
-
-            assert_eq!(parked_items(&gateway), 400, "{protocol:?}");
-            assert_complete_after_repair(gateway).await;
+    run_cases("protocol", BackendProtocol::ALL, async |protocol| {
+        let (mut gateway, backend) = start(protocol, UNAVAILABLE, true);
+        // Profiles have no origin, so probes must pass a run of twenty failing records.
+        let is_profiles = protocol == BackendProtocol::Pyroscope;
+        let first_current_round = if is_profiles { 6 } else { 2 };
+        for round in 0..20 {
+            gateway.submit(0, 100..120, |_| true).await;
+            gateway.submit(0, 0..20, |_| false).await;
+            sleep(10 * SECOND).await;
+            let missing = gateway.missing(0);
+            assert!(
+                round < first_current_round || missing.is_empty(),
+                "round {round} misses {missing:?} after {:?}",
+                backend.state().requests
+            );
         }
+
+        assert_eq!(parked_items(&gateway), 400);
+        assert_complete_after_repair(gateway).await;
     });
 }
 
@@ -231,25 +241,22 @@ fn outage_parks_nothing() {
 
 #[test]
 fn failing_items_do_not_keep_a_bounded_queue_full() {
-    clock::run(async {
-        for protocol in BackendProtocol::ALL {
-            let (mut gateway, _) = start(protocol, MIMIR, true);
-            gateway.stop_components().await;
-            gateway.destinations[0].1.queue.as_mut().unwrap().size = QueueSize::Requests(1);
-            gateway.start_components();
+    // Each profile is a request, so a batch of eight would never fit into this queue.
+    let protocols = BackendProtocol::ALL.into_iter();
+    let protocols = protocols.filter(|protocol| *protocol != BackendProtocol::Pyroscope);
+    run_cases("protocol", protocols, async |protocol| {
+        let (mut gateway, _) = start(protocol, UNAVAILABLE, true);
+        gateway.stop_components().await;
+        gateway.destinations[0].1.queue.as_mut().unwrap().size = QueueSize::Requests(1);
+        gateway.start_components();
 
-            for _ in 0..3 {
-                assert!(
-                    gateway
-                        .submit(0, 0..8, |series| series >= 4)
-                        .await
-                        .is_some()
-                );
-                sleep(2 * MINUTE).await;
-            }
-            assert_eq!(gateway.totals(0).delivered, 12, "{protocol:?}");
-            assert_complete_after_repair(gateway).await;
+        for _ in 0..3 {
+            let accepted = gateway.submit(0, 0..8, |series| series >= 4).await;
+            assert!(accepted.is_some());
+            sleep(2 * MINUTE).await;
         }
+        assert_eq!(gateway.totals(0).delivered, 12);
+        assert_complete_after_repair(gateway).await;
     });
 }
 
@@ -273,7 +280,12 @@ fn expired_backlog_is_set_aside_in_few_requests() {
                 drain(&gateway).await;
 
                 let requests = backend.state().requests.len();
-                assert!(requests <= 30, "{protocol:?} {rolls_back}: {requests}");
+                // A rollback is halved between the records, of which a plain sender sends each.
+                let requests_max = if rolls_back { 96 } else { 30 };
+                assert!(
+                    requests <= requests_max,
+                    "{protocol:?} {rolls_back}: {requests}"
+                );
                 assert_eq!(gateway.missing(0), (0..800).collect());
                 assert!(
                     gateway

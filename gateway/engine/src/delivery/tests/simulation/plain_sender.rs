@@ -37,6 +37,8 @@ pub(super) struct PlainSender {
     original: Arc<ModelBackend>,
     retry: RetryPolicy,
     queues: Mutex<HashMap<ClientId, VecDeque<Vec<u32>>>>,
+    /// When each client first lost a request to a response that an outage may cause too.
+    pub(super) ambiguous_drops: Mutex<HashMap<ClientId, Instant>>,
 }
 
 impl PlainSender {
@@ -46,6 +48,7 @@ impl PlainSender {
             original: original.clone(),
             retry,
             queues: Mutex::default(),
+            ambiguous_drops: Mutex::default(),
         }
     }
 
@@ -58,10 +61,19 @@ impl PlainSender {
         queue.push_back(request);
     }
 
+    /// Whether a request with poison is retried at all.
+    pub(super) fn retries_poison(&self) -> bool {
+        self.retries_poison_after(1)
+    }
+
     /// Whether a request with poison blocks its queue indefinitely.
     pub(super) fn retries_poison_indefinitely(&self) -> bool {
+        self.retries_poison_after(u32::MAX)
+    }
+
+    fn retries_poison_after(&self, failures: u32) -> bool {
         let response = self.backend.failure(self.backend.behaviour.on_poison);
-        self.backoff(&response, u32::MAX).is_some()
+        self.backoff(&response, failures).is_some()
     }
 
     /// Waits until each queue is empty or blocked by poison, and then stops sending.
@@ -92,7 +104,14 @@ impl PlainSender {
             let outage = self.original.state().outage;
             self.backend.state().outage = outage;
             failures += 1;
-            let backoff = |response| self.backoff(&response, failures);
+            let backoff = |response| {
+                let backoff = self.backoff(&response, failures);
+                if backoff.is_none() && response.is_ambiguous() {
+                    let mut drops = self.ambiguous_drops.lock();
+                    drops.entry(client).or_insert_with(Instant::now);
+                }
+                backoff
+            };
             if let Some(backoff) = self.backend.exchange(&request, backoff).await {
                 sleep(backoff).await;
             } else if let Some(queue) = self.queues.lock().get_mut(&client) {

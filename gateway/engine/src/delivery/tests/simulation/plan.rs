@@ -106,6 +106,15 @@ impl Plan {
         self.has_full_disk || self.pipeline.wal_budget.is_some()
     }
 
+    /// Whether a backend has a limit on streams or series whose status is retryable.
+    pub(super) fn has_retried_limit(&self) -> bool {
+        let mut behaviours = self.destinations.iter().map(|one| one.behaviour);
+        matches!(
+            self.pipeline.protocol,
+            BackendProtocol::Loki | BackendProtocol::Pyroscope
+        ) && behaviours.any(|behaviour| behaviour.series_max.is_some())
+    }
+
     /// Whether a destination's backend stores everything that it is sent.
     pub(super) fn is_healthy(&self, destination: usize) -> bool {
         let destination = &self.destinations[destination];

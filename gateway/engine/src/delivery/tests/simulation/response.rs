@@ -13,6 +13,11 @@ use crate::delivery::{
     },
 };
 
+/// The bodies of the errors that no backend's table lists.
+pub(super) const UNKNOWN_ERROR: &str = "no";
+pub(super) const NO_QUORUM: &str = "at least 2 live replicas required, could only find 1";
+pub(super) const PROXY_PAGE: &str = "<html>400 Bad Request</html>";
+
 #[derive(Debug)]
 pub(super) enum ModelResponse {
     ConnectionRefused,
@@ -30,6 +35,12 @@ impl ModelResponse {
             headers.insert(name, HeaderValue::try_from(value.to_string()).unwrap());
         }
         self
+    }
+
+    /// Whether it is an error that does not tell an outage from bad data.
+    pub(super) fn is_ambiguous(&self) -> bool {
+        let unknown = [UNKNOWN_ERROR, NO_QUORUM, PROXY_PAGE].map(str::as_bytes);
+        matches!(self, Self::Http(_, _, body) if unknown.contains(&&body[..]))
     }
 
     /// Classifies the response to a request of this many items, as the protocol's exporter does.
