@@ -12,7 +12,7 @@ use super::{
     },
     rejections::{
         OUT_OF_ORDER,
-        RejectionCause::{Expired, Item, Origin, Stale},
+        RejectionCause::{Expired, Item, MetricType, Origin, Stale},
         ValidItemsOutcome::RolledBack,
     },
 };
@@ -83,9 +83,13 @@ pub(super) static MODEL: BackendModel = BackendModel {
         // The errors of the OTLP translator. Mimir returns them too, if no metric is valid.
         rule(
             &[400, 500],
+            Rejected("invalid", RolledBack, MetricType),
+            &["invalid temporality and type combination"],
+        ),
+        rule(
+            &[400, 500],
             Rejected("invalid", RolledBack, Origin),
             &[
-                "invalid temporality and type combination",
                 "empty data points. ",
                 "unsupported metric type",
                 "cannot convert exponential to native histogram",

@@ -35,6 +35,8 @@ pub enum RejectionCause {
     Item,
     /// Its series or stream. All its items are rejected until a limit or the client changes.
     Origin,
+    /// The type or temporality of its OTLP metric.
+    MetricType,
     /// Its timestamp. The backend already has the item, or a newer one of the same series.
     Stale,
     /// Its age. The backend rejects all samples with this timestamp, whatever their series.

@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use protos::Metric;
+
 use super::merged_request::MergedRequest;
 use crate::delivery::bisect::{progress::RequestProgress, sub_request::SubRequest};
 
@@ -39,6 +41,24 @@ impl SecondHalf {
             .then(|| Self::matching(items, |item| time(item) >= times[times.len() / 2]))
     }
 
+    /// Takes the points of OTLP metrics whose type or temporality differs from the first.
+    /// Returns `None` if all have the same.
+    pub(super) fn by_metric_type(request: &MergedRequest, items: &[u64]) -> Option<Self> {
+        let mut types = Vec::new();
+        for (record, span) in request.spans() {
+            let body = record.plain().unwrap_or_default();
+            let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
+            for metric in scopes.flat_map(|scope| scope.entries()).map(Metric::new) {
+                let key = (metric.kind(), metric.temporality());
+                types.extend(metric.points().map(|_| key));
+            }
+            types.resize(span.end as usize, (None, 0));
+        }
+
+        let is_like_first = |item: u64| types.get(item as usize) == types.get(items[0] as usize);
+        Self::by_key(items, |item| is_like_first(item).into())
+    }
+
     fn matching(items: &[u64], is_match: impl Fn(u64) -> bool) -> Self {
         let items = items.iter().copied();
         Self(items.filter(|item| is_match(*item)).collect())
@@ -53,7 +73,61 @@ impl SecondHalf {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+    use protos::{
+        Signal,
+        otlp::{
+            ExportMetricsServiceRequest,
+            metrics::v1::{
+                self as metrics, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum, metric::Data,
+            },
+        },
+    };
+
     use super::*;
+    use crate::{
+        batch::{BatchContext, OtlpPayload, RequestMetadata},
+        delivery::{PayloadFormat, record},
+    };
+
+    /// A request with a sum of two points for each temporality.
+    fn sums(temporalities: &[i32]) -> MergedRequest {
+        let sum = |temporality: &i32| metrics::Metric {
+            data: Some(Data::Sum(Sum {
+                data_points: vec![NumberDataPoint::default(); 2],
+                aggregation_temporality: *temporality,
+                is_monotonic: true,
+            })),
+            ..metrics::Metric::default()
+        };
+        let scope_metrics = vec![ScopeMetrics {
+            metrics: temporalities.iter().map(sum).collect(),
+            ..ScopeMetrics::default()
+        }];
+        let resource_metrics = vec![ResourceMetrics {
+            scope_metrics,
+            ..ResourceMetrics::default()
+        }];
+        let body = ExportMetricsServiceRequest { resource_metrics }.encode_to_vec();
+
+        let items = 2 * temporalities.len() as u64;
+        let payload = OtlpPayload::plain(Signal::Metrics, items, body.into());
+        let (metadata, context) = (RequestMetadata::default(), BatchContext::default());
+        let entry = wal::Entry {
+            position: wal::Position::default(),
+            record: record::encode(payload.frame(), items, &metadata, &context),
+            replayed: false,
+        };
+        MergedRequest::new(PayloadFormat::Otlp(Signal::Metrics), u64::MAX, &entry).unwrap()
+    }
+
+    #[test]
+    fn deltas_are_separated_from_other_metrics_but_not_from_each_other() {
+        let items = [0, 1, 2, 3, 4, 5];
+        let half = SecondHalf::by_metric_type(&sums(&[1, 2, 1]), &items).unwrap();
+        assert_eq!(half.0, [2, 3].into());
+        assert!(SecondHalf::by_metric_type(&sums(&[1, 1, 1]), &items).is_none());
+    }
 
     #[test]
     fn items_with_one_key_stay_together() {

@@ -73,6 +73,7 @@ impl RequestSender {
             RejectionCause::Expired => by_time(),
             RejectionCause::Stale => by_time().or_else(by_origin),
             RejectionCause::Origin => by_origin(),
+            RejectionCause::MetricType => SecondHalf::by_metric_type(request, items),
             RejectionCause::Item => by_origin().or_else(|| SecondHalf::by_key(items, |item| item)),
         };
         let half = SecondHalf::by_record(request, items)

@@ -4,6 +4,7 @@ use std::{num::NonZeroU64, time::Duration};
 
 use super::{
     decision::{DecisionInput, SubRequestAction, decide},
+    halving::SecondHalf,
     itemized, link,
     merged_request::MergedRequest,
     request_sender::RequestSender,
@@ -205,9 +206,7 @@ impl RequestSender {
             scope,
             after: *after,
             is_rate_limit: *cause == RetryCause::Busy && self.health.accepted() > 0,
-            needs_smaller_request: is_large
-                && !stays_whole
-                && (is_oversized || is_stuck || is_throttled),
+            needs_smaller_request: !stays_whole && (is_oversized || is_stuck || is_throttled),
             message: message.clone(),
             origin: None,
         }
@@ -236,7 +235,8 @@ impl RequestSender {
         progress: &mut RequestProgress,
         mut sub: SubRequest,
     ) -> RetryableFailure {
-        if failure.needs_smaller_request {
+        let is_large = response.plain_bytes > link::BYTES_MIN;
+        if failure.needs_smaller_request && is_large {
             let limit = reduced_size(response.plain_bytes).max(link::BYTES_MIN);
             progress.bytes_max = NonZeroU64::new(limit);
         }
@@ -246,7 +246,17 @@ impl RequestSender {
             failure.origin = first.and_then(|body| describe_origin(self.payload_format, &body));
         }
         sub.retries = sub.retries.saturating_add(1);
-        progress.put_back(sub);
+
+        // However small it is, a merged request may exceed a burst that each of its records fits.
+        let may_exceed_burst = failure.needs_smaller_request && failure.cause == RetryCause::Busy;
+        let items = (may_exceed_burst && !is_large).then(|| progress.items(&sub.range));
+        match items.and_then(|items| SecondHalf::by_record(request, &items)) {
+            Some(half) => {
+                request.ensure_order(progress);
+                half.split(progress, sub);
+            }
+            None => progress.put_back(sub),
+        }
         failure
     }
 

@@ -473,6 +473,25 @@ fn request_that_keeps_failing_is_split() {
 }
 
 #[test]
+fn small_merged_request_above_a_burst_is_split_between_records() {
+    clock::run(async {
+        let backend = Arc::new(ScriptedBackend {
+            busy_above: 10,
+            ..ScriptedBackend::default()
+        });
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        for first in (0..80).step_by(10) {
+            rig.submit("a", logs(first..first + 10), 10).await.unwrap();
+        }
+        rig.run();
+        let stats = rig.drained("a").await;
+        assert_eq!((stats.delivered, stats.dropped.len()), (80, 0));
+        assert_eq!(backend.taken(), (0..80).collect::<Vec<_>>());
+        rig.end().await;
+    });
+}
+
+#[test]
 fn zero_retry_after_still_backs_off() {
     clock::run(async {
         let now = || DeliveryVerdict::retry(RetryCause::Busy, Some(Duration::ZERO), "at once");

@@ -252,7 +252,6 @@ mod tests {
     fn rate_limited_request_is_retried_whole_if_the_indexes_are_uncertain() {
         for verdict in [
             judge(b"", 500, 1, &[(0, RATE)]),
-            judge(b"", 400, 1, &[(0, INVALID)]),
             judge(b"", 429, 2, &[(1, RATE)]),
             judge(b"", 429, 1, &[(3, RATE)]),
             judge(WITHOUT_SAMPLES, 429, 1, &[(1, RATE)]),
@@ -260,6 +259,14 @@ mod tests {
         ] {
             assert_eq!(verdict.retry_cause(), Some(RetryCause::Busy));
         }
+    }
+
+    #[test]
+    fn rejected_request_is_kept_as_partly_stored_if_the_indexes_are_uncertain() {
+        let DeliveryVerdict::Rejected(rejection) = judge(b"", 400, 1, &[(0, INVALID)]) else {
+            panic!("expected a rejection");
+        };
+        assert_eq!(rejection.valid_items, ValidItemsOutcome::Stored);
     }
 
     #[test]
