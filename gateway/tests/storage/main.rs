@@ -7,5 +7,6 @@ mod dead_letters;
 mod forwarding;
 mod modules;
 mod queues;
+mod releases;
 mod stores;
 mod wal;
