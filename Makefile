@@ -45,7 +45,9 @@ TOOLS := $(abspath $(CARGO_TARGET_DIR))/tools
 PYTHON := PYTHONPATH=$(E2E) python3 -B
 LOADTEST := $(CARGO_TARGET_DIR)/$(OPTIMISED)/loadtest
 KUBERNETES := $(TOOLS)/kubernetes
-OLD_COMMITS := 681dae0 1abed3ef 60d7fa5b
+# The recent commits have kafka_log, and order the samples of a cluster.
+RECENT_COMMITS := 60d7fa5b bbe24c16
+OLD_COMMITS := 681dae0 1abed3ef $(RECENT_COMMITS)
 # Unless CORTEN is set, packages contain a binary of the dist profile that is linked to run on older distributions.
 PACKAGED := $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
 
@@ -142,6 +144,7 @@ kubernetes-tools:
 
 # Name              Needs    Command
 azure-gcp:          tested ; $(E2E)/azure_gcp/run $(TESTED) $(ARGS)
+backends:           tested ; $(E2E)/backends/run $(TESTED) $(TOOLS) $(ARGS)
 bench:              build  ; $(LOADTEST) $(if $(PEERS),peers "$(PEERS)",bench) --gateway $(CORTEN) $(ARGS)
 bench-pipelines:    build  ; $(LOADTEST) pipelines --gateway $(CORTEN) $(ARGS)
 clients:            tested ; $(E2E)/clients/run $(TESTED) $(TOOLS)
@@ -203,8 +206,9 @@ exporters: tested
 	$(E2E)/exporters_compare/run $(TESTED) $$original
 
 kafka-upgrade: tested
-	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) 60d7fa5b)
-	$(E2E)/kafka/run-log upgrade $(TESTED) $(abspath $(or $(OLD),$(TOOLS)/corten-60d7fa5b))
+	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(RECENT_COMMITS))
+	for old in $(abspath $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))); do \
+	  $(E2E)/kafka/run-log upgrade $(TESTED) $$old; done
 
 kubernetes: tested $(if $(CHART),,kubernetes-tools)
 	PATH=$(KUBERNETES)/bin:$$PATH $(E2E)/kubernetes/run $(TESTED) $(CHART)
@@ -242,5 +246,5 @@ upgrade: tested
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(OLD_COMMITS))
 	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/roll.py $(TESTED) \
 	  $(or $(OLD),$(OLD_COMMITS:%=$(TOOLS)/corten-%))
-	PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) \
-	  $(or $(lastword $(OLD)),$(TOOLS)/corten-$(lastword $(OLD_COMMITS)))
+	for old in $(or $(lastword $(OLD)),$(RECENT_COMMITS:%=$(TOOLS)/corten-%)); do \
+	  PYTHONPATH=$(E2E):$(E2E)/prometheus python3 -B $(E2E)/upgrade/order.py $(TESTED) $$old; done
