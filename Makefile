@@ -1,5 +1,5 @@
 # make demo            runs a cluster under load, kills two nodes and verifies that nothing was lost
-# make test            runs all Rust tests
+# make test            runs the Rust tests, except the long ones in modules named nightly
 # make check           checks formatting, lints, rustdoc and the dependency policy
 # make build           builds the optimised binary, target/release/corten
 # make run             runs the gateway with its default configuration
@@ -64,7 +64,7 @@ demo: tools
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
 
 test: tools
-	$(CARGO) test $(WORKSPACE) --no-fail-fast
+	$(CARGO) test $(WORKSPACE) --no-fail-fast -- --skip nightly::
 
 check: tools
 	.ci/toolchain --check
@@ -159,6 +159,7 @@ kafka-queues:       tested ; $(E2E)/kafka/run-log queues $(TESTED) $(ARGS)
 kafka-recovery:     tested ; $(E2E)/kafka/run-log recovery $(TESTED) $(ARGS)
 kafka-release:      build  ; $(E2E)/kafka/run $(CORTEN)
 kafka-scenarios:    tested ; $(E2E)/kafka/run $(TESTED) scenarios
+long-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- nightly::
 lost-node:          tested ; $(E2E)/kafka/run-log lost_node $(TESTED)
 memory:             tools  ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --nocapture
 prometheus:         tested ; $(E2E)/prometheus/run $(TESTED)

@@ -10,12 +10,13 @@ use corten::{
     telemetry::LogHandle,
 };
 use tempfile::TempDir;
+use test_support::TIME_SCALE;
 use tokio::time::timeout;
 
 use crate::example::ReferenceExample;
 
 /// A generous limit for stopping while remote services do not respond.
-const STOP_MAX: Duration = Duration::from_secs(20);
+const STOP_MAX: Duration = Duration::from_secs(20).saturating_mul(TIME_SCALE);
 
 pub(crate) struct TestNode {
     pub(crate) engine: Engine,
@@ -73,10 +74,19 @@ pub(crate) fn count_sockets() -> usize {
 /// Runs `test` on each component's example, and returns the failures.
 pub(crate) async fn check_each_example(
     directory: &Path,
+    test: impl AsyncFnMut(&TestNode, &ReferenceExample) -> Result<(), String>,
+) -> Vec<String> {
+    check_every_nth_example(directory, 1, test).await
+}
+
+/// Like [`check_each_example`], for every `step`th component.
+pub(crate) async fn check_every_nth_example(
+    directory: &Path,
+    step: usize,
     mut test: impl AsyncFnMut(&TestNode, &ReferenceExample) -> Result<(), String>,
 ) -> Vec<String> {
     let mut faults = Vec::new();
-    for example in ReferenceExample::all(directory) {
+    for example in ReferenceExample::all(directory).into_iter().step_by(step) {
         let node = TestNode::new();
         let tried = test(&node, &example).await.and(node.stop().await);
         let name = example.definition.name;

@@ -13,7 +13,7 @@ use crate::{
     SECRET,
     example::ReferenceExample,
     generated::is_secret,
-    node::{TestNode, check_each_example, count_sockets, require},
+    node::{TestNode, check_each_example, check_every_nth_example, count_sockets, require},
     sandbox,
 };
 
@@ -123,7 +123,7 @@ fn check_metrics(
 
 #[test]
 fn reload_replaces_only_changed_components_without_leaks() {
-    sandbox::run(async |directory| check_each_example(directory, check_reload).await);
+    sandbox::run(async |directory| check_every_nth_example(directory, 6, check_reload).await);
 }
 
 async fn check_reload(node: &TestNode, example: &ReferenceExample) -> Result<(), String> {
@@ -252,4 +252,14 @@ fn running_components_expose_no_secrets() {
         assert!(tried > 280, "{tried}");
         faults
     });
+}
+
+/// Long tests, which `make long-tests` runs.
+mod nightly {
+    use super::*;
+
+    #[test]
+    fn every_component_reloads_without_leaks() {
+        sandbox::run(async |directory| check_each_example(directory, check_reload).await);
+    }
 }

@@ -1,7 +1,8 @@
 //! Sends amplifying input to the `corten` binary, and checks that its memory stays below twice
 //! `--memory.budget`. Run with `--nocapture` to see each peak.
 //!
-//! `make memory` runs the long form, with the default budget and allocator settings.
+//! `make test` runs a few tests of each kind. `make memory` runs all in the long form, with the
+//! default budget and allocator settings.
 
 #![cfg(test)]
 

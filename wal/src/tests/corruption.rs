@@ -39,10 +39,18 @@ async fn unclosed(path: &Path) -> Vec<u64> {
 
 #[tokio::test]
 async fn truncated_log_file_keeps_records_before_the_cut() {
+    check_truncated_log_files(1009).await;
+}
+
+/// Truncates RocksDB's log file at every `step`th byte.
+async fn check_truncated_log_files(step: usize) {
     let folder = folder();
     let base = folder.path().join("base");
     let lengths = unclosed(&base).await;
-    for cut in (lengths[0]..=lengths[39]).step_by(101).chain([lengths[39]]) {
+    for cut in (lengths[0]..=lengths[39])
+        .step_by(step)
+        .chain([lengths[39]])
+    {
         let path = folder.path().join(cut.to_string());
         copy(&base, &path);
         let newest = store_files(&path, "log").pop().unwrap();
@@ -98,11 +106,16 @@ async fn killed_in_a_checkpoint(path: &Path) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn checkpoint_torn_at_any_byte_loses_nothing() {
+async fn torn_checkpoint_loses_nothing() {
+    check_torn_checkpoints(37).await;
+}
+
+/// Tears a checkpoint at every `step`th byte, and after the last.
+async fn check_torn_checkpoints(step: usize) {
     let folder = folder();
     let base = folder.path().join("base");
     let (before, after) = killed_in_a_checkpoint(&base).await;
-    for cut in before..=after {
+    for cut in (before..after).step_by(step).chain([after]) {
         // A file system may also persist the new length with zeros in place of the data.
         for zeros in [false, true] {
             let path = folder.path().join("torn");
@@ -393,4 +406,19 @@ async fn kill_during_first_start_is_not_corruption() {
     let a = queue(&log, "a");
     fill(&log, &[&a], 0..2, 100).await;
     assert_eq!(drain(&a).await, [0, 1]);
+}
+
+/// Long tests, which `make long-tests` runs.
+mod nightly {
+    use super::*;
+
+    #[tokio::test]
+    async fn log_file_truncated_in_any_record_keeps_records_before_the_cut() {
+        check_truncated_log_files(101).await;
+    }
+
+    #[tokio::test]
+    async fn checkpoint_torn_at_any_byte_loses_nothing() {
+        check_torn_checkpoints(1).await;
+    }
 }

@@ -116,6 +116,13 @@ async fn live_on(path: &Path, what: &str) -> usize {
 
 #[tokio::test]
 async fn wal_survives_corruption_of_any_file() {
+    check_corrupted_files(HARMS.len()).await;
+}
+
+const HARMS: [&str; 5] = ["gone", "empty", "half", "noise", "foreign"];
+
+/// Corrupts each file in every `step`th way, starting with another way for each file.
+async fn check_corrupted_files(step: usize) {
     let folder = folder();
     let base = folder.path().join("base");
     let other = folder.path().join("other");
@@ -129,8 +136,8 @@ async fn wal_survives_corruption_of_any_file() {
         );
     }
     assert!(store_files(&base, "sst").len() > 4);
-    for name in &names {
-        for harm in ["gone", "empty", "half", "noise", "foreign"] {
+    for (index, name) in names.iter().enumerate() {
+        for harm in HARMS.into_iter().skip(index % step).step_by(step) {
             let what = format!("{} {harm}", name.display());
             let path = folder.path().join("harmed");
             copy(&base, &path);
@@ -265,4 +272,14 @@ async fn bit_flip_in_any_file_is_never_delivered() {
         fs::remove_dir_all(path).unwrap();
     }
     assert!(lost > 0, "no bit was in a record");
+}
+
+/// Long tests, which `make long-tests` runs.
+mod nightly {
+    use super::*;
+
+    #[tokio::test]
+    async fn wal_survives_every_corruption_of_every_file() {
+        check_corrupted_files(1).await;
+    }
 }
