@@ -36,6 +36,8 @@ impl SharedBlocks {
                 entry.or_insert((first, 0)).1 += 1;
             }
         }
+        // These settings are also a block of their own, but have one section.
+        uses.remove(&ptr::from_ref(HttpClientArguments::schema()));
         let shared = uses.into_values().filter(|(_, n)| *n >= COMPONENTS_MIN);
         let shared: Vec<_> = shared.map(|(first, _)| first).collect();
 
