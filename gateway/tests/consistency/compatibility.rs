@@ -153,7 +153,10 @@ fn list_flags(surface: &mut PublicSurface, path: &str, command: &clap::Command) 
 #[test]
 fn routes_stay_in_the_source() {
     let mut surface = PublicSurface::default();
-    for (_, source) in read_sources(&Path::new(ROOT).join("gateway/src/admin")) {
+    let admin = Path::new(ROOT).join("gateway/src/admin");
+    let mut sources = read_sources(&Path::new(ROOT).join("gateway/src"));
+    sources.retain(|(path, _)| path.with_extension("").starts_with(&admin));
+    for (_, source) in sources {
         for call in source.split(".route(").skip(1) {
             let first_argument = call.split(',').next().unwrap();
             if let Some(route) = first_argument.split('"').nth(1) {
