@@ -37,15 +37,16 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// How much of a response is searched for rejected items. Loki names each line that it rejects.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
-/// Phrases with which gRPC servers in Go, C++, Java, .NET and Rust, and HTTP servers in Go, report
-/// an oversized message under a status that has other meanings too.
-const TOO_LARGE_WORDS: [&str; 6] = [
+/// Phrases with which gRPC servers in Go, C++, Java, .NET and Rust, HTTP servers in Go, and vendors
+/// report an oversized message under a status that has other meanings too.
+const TOO_LARGE_WORDS: [&str; 7] = [
     "larger than",
     "length too large",
     "exceeds maximum size",
     "exceeds the maximum configured message size",
     "request body too large",
     "message too large",
+    "max_size_exceeded",
 ];
 
 /// How the gRPC client reports a proxy's 413, for which gRPC has only `UNKNOWN`.
@@ -621,6 +622,8 @@ mod tests {
         }
 
         let actual = classify_response(400, "text/plain", "http: request body too large\n");
+        assert_eq!(verdict_name(&actual), "too large");
+        let actual = classify_response(400, "text/plain", "OTLP_MESSAGE_MAX_SIZE_EXCEEDED");
         assert_eq!(verdict_name(&actual), "too large");
         let actual = classify_response(
             429,

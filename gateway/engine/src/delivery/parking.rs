@@ -25,11 +25,15 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::patience::ParkedPatience;
-use super::{payload_format::PayloadFormat, record};
+use super::{RetryCause, payload_format::PayloadFormat, record};
 use crate::batch::QueueLocation;
 
 /// The first level. Its queue exists whenever a deeper or a waiting one does, so one lookup finds them.
 pub(super) const FIRST_PARKED: QueueLocation = QueueLocation::Parked(1);
+
+/// The level for data that a limit does not admit. It is retried for minutes, during which it would
+/// block the data behind it in a level that other failures use.
+pub(super) const LIMITED_PARKED: QueueLocation = QueueLocation::Parked(16);
 
 /// How far a backlog may get ahead of parked samples that are deliverable. Prometheus and Mimir
 /// reject a sample that is an hour behind the newest of any series.
@@ -309,10 +313,12 @@ impl ParkedQueues {
     pub(super) fn runs_out_of_patience(
         &self,
         location: QueueLocation,
-        patience: Duration,
+        cause: RetryCause,
         record: wal::Position,
     ) -> bool {
-        self.with_level(location, |level| level.patience.runs_out(patience, record)) == Some(true)
+        let runs_out =
+            |level: &mut ParkedLevel| level.patience.runs_out(cause, record, level.queue.end());
+        self.with_level(location, runs_out) == Some(true)
     }
 
     /// Whether sending the backlog of a queue could make deliverable samples in a deeper level too old

@@ -49,6 +49,11 @@ struct PartialFailure {
 }
 
 impl HealthState {
+    fn was_probed_after(&self, record: wal::Position) -> bool {
+        let evidence = self.partial_failure.as_ref();
+        evidence.is_some_and(|evidence| record <= evidence.probed_record)
+    }
+
     fn is_partly_failing(&self, record: wal::Position) -> bool {
         self.partial_failure.as_ref().is_some_and(|evidence| {
             record <= evidence.probed_record
@@ -90,7 +95,7 @@ impl BackendHealth {
         let others = || state.rejected.iter().filter(|(other, _)| *other != record);
         let is_much = others().count() >= REJECTED_RECORDS_MAX
             || others().map(|(_, items)| items).sum::<u64>() >= REJECTED_ITEMS_MAX;
-        is_much && !state.is_partly_failing(record)
+        is_much && !state.was_probed_after(record)
     }
 
     /// Whether other data is likely to succeed although this record fails.
@@ -100,9 +105,7 @@ impl BackendHealth {
 
     /// Whether the backend accepted a probe from this record or a later one.
     pub(super) fn was_probed_after(&self, record: wal::Position) -> bool {
-        let state = self.0.lock();
-        let evidence = state.partial_failure.as_ref();
-        evidence.is_some_and(|evidence| record <= evidence.probed_record)
+        self.0.lock().was_probed_after(record)
     }
 
     /// Whether the accepted probe may have passed older items of any of these origins.

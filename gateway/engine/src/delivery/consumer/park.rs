@@ -13,11 +13,12 @@ use super::{
 use crate::{
     batch::{CodecError, QueueLocation},
     delivery::{
+        RetryCause,
         bisect::{
             item_order::ItemOrder,
             progress::{ParkScope, RequestProgress},
         },
-        parking::FIRST_PARKED,
+        parking::{FIRST_PARKED, LIMITED_PARKED},
     },
 };
 
@@ -156,8 +157,10 @@ impl QueueConsumer {
         };
         let waiting = waiting_queues(request, &order, moved);
 
-        let next_level = match self.slot.location {
-            QueueLocation::Parked(level) => QueueLocation::Parked(level + 1),
+        let cause = progress.park_cause.as_ref().map(|failure| failure.cause);
+        let next_level = |scope: ParkScope| match (self.slot.location, cause, scope) {
+            (QueueLocation::Parked(level), ..) => QueueLocation::Parked(level + 1),
+            (_, Some(RetryCause::Limited(_)), ParkScope::Items) => LIMITED_PARKED,
             _ => FIRST_PARKED,
         };
         let mut targets: BTreeMap<(u64, ParkScope), (QueueLocation, Vec<u64>)> = BTreeMap::new();
@@ -170,7 +173,7 @@ impl QueueConsumer {
                 let waits = holder.filter(|holder| holder.is_waiting());
                 let (location, scope) = match waits.or(waiting.get(&origin)).or(holder) {
                     Some(location) => (*location, ParkScope::Origins),
-                    None => (next_level, *scope),
+                    None => (next_level(*scope), *scope),
                 };
                 let target = targets.entry((location.depth(), scope));
                 target.or_insert((location, Vec::new())).1.push(*item);

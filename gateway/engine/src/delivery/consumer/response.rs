@@ -63,9 +63,7 @@ impl RequestSender {
         if response.verdict.reached_storage() {
             self.record_accepted(progress, sub.has_failed);
         }
-        if let Some(verdict) = self.reinterpret(&response.verdict, request, progress, &sub) {
-            response.verdict = verdict;
-        }
+        self.reinterpret(&mut response.verdict, request, progress, &sub);
         let failure = self.describe_failure(&response, is_itemized, &mut sub);
 
         let verdict = &response.verdict;
@@ -126,37 +124,36 @@ impl RequestSender {
     /// rejects everything is retried, and a failure that has outlasted its patience is a rejection.
     fn reinterpret(
         &self,
-        verdict: &DeliveryVerdict,
+        verdict: &mut DeliveryVerdict,
         request: &MergedRequest,
         progress: &mut RequestProgress,
         sub: &SubRequest,
-    ) -> Option<DeliveryVerdict> {
-        let record = || {
-            let first = progress.items(&sub.range).first().copied();
-            request.record_of(first.unwrap_or_default())
-        };
-        match verdict {
-            DeliveryVerdict::Rejected(rejection) => {
-                let is_misconfigured = rejection.valid_items == ValidItemsOutcome::Unknown
-                    && !progress.has_accepted_part
-                    && !self.slot.location.is_parked()
-                    && self.health.rejects_everything(record());
-                is_misconfigured.then(|| {
-                    progress.revoke_rejections(rejection.reason);
-                    DeliveryVerdict::retry(RetryCause::Forbidden, None, &rejection.message)
-                })
+    ) {
+        if *verdict == DeliveryVerdict::Delivered {
+            return;
+        }
+        let first = progress.items(&sub.range).first().copied();
+        let record = request.record_of(first.unwrap_or_default());
+
+        if let DeliveryVerdict::Rejected(rejection) = verdict
+            && rejection.valid_items == ValidItemsOutcome::Unknown
+            && !progress.has_accepted_part
+            && self.health.rejects_everything(record)
+        {
+            progress.revoke_rejections(rejection.reason);
+            *verdict = DeliveryVerdict::retry(RetryCause::Forbidden, None, &rejection.message);
+        }
+
+        if let DeliveryVerdict::Retry { cause, message, .. } = verdict
+            && self.slot.location.is_parked()
+        {
+            let parked = &self.slot.pair.parked;
+            if cause.is_partial() {
+                parked.record_accepted();
             }
-            DeliveryVerdict::Retry { cause, message, .. } if self.slot.location.is_parked() => {
-                let parked = &self.slot.pair.parked;
-                if cause.is_partial() {
-                    parked.record_accepted();
-                }
-                let patience = cause.patience()?;
-                let has_run_out =
-                    parked.runs_out_of_patience(self.slot.location, patience, record());
-                has_run_out.then(|| to_rejection(*cause, message))
+            if parked.runs_out_of_patience(self.slot.location, *cause, record) {
+                *verdict = to_rejection(*cause, message);
             }
-            _ => None,
         }
     }
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::delivery::RetryCause;
+
 /// The consecutive failures that any patience needs. If a backend fails one request in three, that
 /// happens once in 43 million requests.
 const FAILURES_MIN: u32 = 16;
@@ -25,8 +27,8 @@ pub(in crate::delivery) fn backoff_max(patience: Duration) -> Duration {
     patience / FAILURES_MIN
 }
 
-/// The failures of one parked queue. They are counted for the queue and not for each record, so that
-/// a client that keeps sending bad data cannot fill it.
+/// The failures of one parked queue. Its records wait side by side and not in turn, so that a client
+/// that keeps sending bad data cannot fill it.
 #[derive(Debug, Default)]
 pub(super) struct ParkedPatience {
     /// The requests that the backend has accepted since the last outage.
@@ -35,6 +37,10 @@ pub(super) struct ParkedPatience {
     vouched_records: u64,
     /// The record that last ran out of patience. Its other parts need no voucher of their own.
     rejected_record: Option<wal::Position>,
+    /// The records before this position have waited through a whole streak.
+    waited_end: wal::Position,
+    /// The cause of the latest failure.
+    cause: Option<RetryCause>,
     streak: Option<FailureStreak>,
 }
 
@@ -43,6 +49,8 @@ struct FailureStreak {
     first: Instant,
     last: Instant,
     failures: u32,
+    /// The end of the queue at the first failure.
+    queue_end: wal::Position,
 }
 
 impl ParkedPatience {
@@ -50,39 +58,64 @@ impl ParkedPatience {
     pub(super) fn vouch(&mut self, records: u64) {
         self.accepted += 1;
         self.vouched_records = records.min(self.accepted * RECORDS_PER_ACCEPTED);
+        if records == 0 {
+            self.cause = None;
+        }
     }
 
     /// Forgets the failures, after data that had failed was accepted.
     pub(super) fn restart(&mut self) {
         self.streak = None;
         self.rejected_record = None;
+        self.waited_end = wal::Position::default();
     }
 
     /// Records a failure of a record, and returns whether it counts as a rejection.
-    pub(super) fn runs_out(&mut self, patience: Duration, record: wal::Position) -> bool {
+    pub(super) fn runs_out(
+        &mut self,
+        cause: RetryCause,
+        record: wal::Position,
+        queue_end: wal::Position,
+    ) -> bool {
+        // Another error may be the start of an outage, which only an accepted request disproves.
+        if self.cause.replace(cause).is_some_and(|last| last != cause) {
+            self.vouched_records = 0;
+            self.rejected_record = None;
+        }
         if self.rejected_record == Some(record) {
             return true;
         }
-        if self.vouched_records == 0 {
+        let Some(patience) = cause.patience().filter(|_| self.vouched_records > 0) else {
             return false;
-        }
+        };
 
+        if record >= self.waited_end {
+            self.extend_streak(patience, queue_end);
+        }
+        let has_run_out = record < self.waited_end;
+        if has_run_out {
+            self.vouched_records -= 1;
+            self.rejected_record = Some(record);
+        }
+        has_run_out
+    }
+
+    fn extend_streak(&mut self, patience: Duration, queue_end: wal::Position) {
         let now = Instant::now();
         self.streak.take_if(|streak| now - streak.last > patience);
         let streak = self.streak.get_or_insert(FailureStreak {
             first: now,
             last: now,
             failures: 0,
+            queue_end,
         });
         streak.last = now;
-        streak.failures = streak.failures.saturating_add(1);
+        streak.failures += 1;
 
-        let has_run_out = is_used_up(patience, (streak.failures, now - streak.first));
-        if has_run_out {
-            self.vouched_records -= 1;
-            self.rejected_record = Some(record);
+        if is_used_up(patience, (streak.failures, now - streak.first)) {
+            self.waited_end = streak.queue_end;
+            self.streak = None;
         }
-        has_run_out
     }
 
     /// Whether failures are being counted, so that retries should be frequent.
@@ -95,12 +128,19 @@ impl ParkedPatience {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(16);
+    fn position(record: u64) -> wal::Position {
+        wal::Position::from_sequence(record)
+    }
 
-    /// Fails a record once per second, and returns after how many seconds it counts as rejected.
+    /// Fails a record once per second, and returns after how many seconds it counts as rejected. One
+    /// more record is queued behind it.
     async fn seconds_until_rejected(patience: &mut ParkedPatience, record: u64) -> Option<u32> {
         for second in 0..100 {
-            if patience.runs_out(PATIENCE, wal::Position::from_sequence(record)) {
+            if patience.runs_out(
+                RetryCause::Forbidden,
+                position(record),
+                position(record + 2),
+            ) {
                 return Some(second);
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -109,17 +149,36 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_vouched_records_run_out_and_only_the_first_waits() {
+    async fn only_vouched_records_run_out_and_they_wait_side_by_side() {
         let mut patience = ParkedPatience::default();
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, None);
 
         patience.vouch(2);
-        assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(16));
+        assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(15));
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(0));
         assert_eq!(seconds_until_rejected(&mut patience, 2).await, Some(0));
         assert_eq!(seconds_until_rejected(&mut patience, 3).await, None);
 
         patience.vouch(1);
-        assert_eq!(seconds_until_rejected(&mut patience, 3).await, Some(16));
+        assert_eq!(seconds_until_rejected(&mut patience, 3).await, Some(15));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn record_that_is_parked_later_has_its_own_patience() {
+        let mut patience = ParkedPatience::default();
+        patience.vouch(3);
+        assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(15));
+        assert_eq!(seconds_until_rejected(&mut patience, 3).await, Some(15));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_error_counts_only_after_the_backend_accepts_more_data() {
+        let mut patience = ParkedPatience::default();
+        patience.vouch(1);
+        assert!(!patience.runs_out(RetryCause::Unanswered, position(1), position(3)));
+        assert_eq!(seconds_until_rejected(&mut patience, 1).await, None);
+
+        patience.vouch(1);
+        assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(15));
     }
 }

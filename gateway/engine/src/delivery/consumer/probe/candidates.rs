@@ -1,6 +1,7 @@
 //! Chooses the queued data that can serve as probes.
 //!
 //! A probe that succeeds because an outage has just ended must not make older data undeliverable.
+//! Only a probe that [overtakes](ProbeKind::Overtaking) can, so it is the last resort.
 
 use std::{
     collections::{HashSet, VecDeque},
@@ -141,6 +142,7 @@ impl ProbeCandidates {
             let is_other_client = items
                 .iter()
                 .all(|item| !self.origins.contains(&key_of(item)));
+            // Without the exception for the front, samples that fail for their age would block the rest.
             let may_overtake = is_front || !format.has_series() && items.iter().all(is_near);
             let is_harmless = is_other_client && items.iter().all(may_lead);
             let is_new = items != retried;
@@ -157,7 +159,7 @@ impl ProbeCandidates {
                 let is_oldest = self.origins.insert(key_of(item));
                 let may_pass = !format.is_ordered() && is_front && is_near(item);
                 if items.len() > 1
-                    && (is_front || is_parked)
+                    && (is_front || is_parked || is_other_client)
                     && (is_oldest || may_pass)
                     && may_lead(item)
                 {
