@@ -1,4 +1,4 @@
-# make demo            runs a cluster under load, kills two nodes and verifies that nothing was lost
+# make demo            runs a cluster under load, stops a backend, kills a node and verifies that nothing was lost
 # make test            runs the Rust tests, except the long ones in modules named nightly
 # make check           checks formatting, lints, rustdoc and the dependency policy
 # make build           builds the optimised binary, target/release/corten

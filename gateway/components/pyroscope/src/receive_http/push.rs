@@ -88,7 +88,7 @@ struct PushReader<'m> {
 
 impl PushReader<'_> {
     fn protobuf(&mut self, request: &Bytes) -> Result<(), Refusal> {
-        protos::pyroscope::check(request).map_err(|reason| Refusal::malformed(reason))?;
+        protos::pyroscope::check(request).map_err(Refusal::malformed)?;
         for series in protos::pyroscope::series(request) {
             for profile in series.profiles() {
                 let bytes = request.slice_ref(profile.bytes);
