@@ -436,7 +436,9 @@ impl<'a> HeldReplica<'a> {
 
         // The engine looks for parked data only if the first level exists.
         reader.open_queue(key, QueueLocation::Parked(1)).await?;
-        reader.open_queue(key, QueueLocation::from_stored_level(level)).await
+        reader
+            .open_queue(key, QueueLocation::from_stored_level(level))
+            .await
     }
 }
 
