@@ -286,10 +286,12 @@ impl ParkedQueues {
         }
     }
 
-    /// Records that the backend accepted data, which vouches for the data that is parked now.
+    /// Records that the backend accepted data, which has passed the data that is parked now.
     pub(super) fn record_accepted(&self) {
         for level in self.levels.lock().iter_mut() {
-            level.patience.vouch(level.queue.pending_records());
+            level
+                .patience
+                .record_accepted(level.queue.pending_records());
         }
     }
 

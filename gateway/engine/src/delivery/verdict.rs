@@ -21,7 +21,7 @@ pub enum DeliveryVerdict {
     Delivered,
     /// Another attempt may store it.
     Retry {
-        /// What kind of failure it is.
+        /// The kind of failure.
         cause: RetryCause,
         /// The delay that the backend requested.
         after: Option<Duration>,
@@ -105,7 +105,7 @@ pub struct Rejection {
     pub message: String,
     /// The untruncated error message, which may name the rejected items.
     pub full_message: String,
-    /// What happened to the valid items.
+    /// The outcome for the valid items.
     pub valid_items: ValidItemsOutcome,
     /// The cause.
     pub cause: RejectionCause,

@@ -59,7 +59,7 @@ pub(super) enum ProbeTiming {
     BeforeRetry,
 }
 
-/// What a probe showed.
+/// The outcome of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProbeResult {
     Accepted,

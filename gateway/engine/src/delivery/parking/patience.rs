@@ -10,7 +10,7 @@ use crate::delivery::RetryCause;
 /// happens once in 43 million requests.
 const FAILURES_MIN: u32 = 16;
 
-/// How many more records each accepted request can vouch for. It limits the dead letters of a backend
+/// How many more records each accepted request lets expire. It limits the dead letters of a backend
 /// that is down but for an occasional request.
 const RECORDS_PER_ACCEPTED: u64 = 64;
 
@@ -34,8 +34,8 @@ pub(super) struct ParkedPatience {
     /// The requests that the backend has accepted since the last outage.
     accepted: u64,
     /// The oldest records, behind which the backend has accepted other data.
-    vouched_records: u64,
-    /// The record that last ran out of patience. Its other parts need no voucher of their own.
+    passed_records: u64,
+    /// The record that last ran out of patience. Its other parts are not counted again.
     rejected_record: Option<wal::Position>,
     /// The records before this position have waited through a whole streak.
     waited_end: wal::Position,
@@ -55,9 +55,9 @@ struct FailureStreak {
 
 impl ParkedPatience {
     /// Records that the backend accepted other data while the queue had this many records.
-    pub(super) fn vouch(&mut self, records: u64) {
+    pub(super) fn record_accepted(&mut self, records: u64) {
         self.accepted += 1;
-        self.vouched_records = records.min(self.accepted * RECORDS_PER_ACCEPTED);
+        self.passed_records = records.min(self.accepted * RECORDS_PER_ACCEPTED);
         if records == 0 {
             self.cause = None;
         }
@@ -79,13 +79,13 @@ impl ParkedPatience {
     ) -> bool {
         // Another error may be the start of an outage, which only an accepted request disproves.
         if self.cause.replace(cause).is_some_and(|last| last != cause) {
-            self.vouched_records = 0;
+            self.passed_records = 0;
             self.rejected_record = None;
         }
         if self.rejected_record == Some(record) {
             return true;
         }
-        let Some(patience) = cause.patience().filter(|_| self.vouched_records > 0) else {
+        let Some(patience) = cause.patience().filter(|_| self.passed_records > 0) else {
             return false;
         };
 
@@ -94,7 +94,7 @@ impl ParkedPatience {
         }
         let has_run_out = record < self.waited_end;
         if has_run_out {
-            self.vouched_records -= 1;
+            self.passed_records -= 1;
             self.rejected_record = Some(record);
         }
         has_run_out
@@ -120,7 +120,7 @@ impl ParkedPatience {
 
     /// Whether failures are being counted, so that retries should be frequent.
     pub(super) fn is_running(&self) -> bool {
-        self.vouched_records > 0
+        self.passed_records > 0
     }
 }
 
@@ -149,24 +149,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_vouched_records_run_out_and_they_wait_side_by_side() {
+    async fn only_passed_records_run_out_and_they_wait_side_by_side() {
         let mut patience = ParkedPatience::default();
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, None);
 
-        patience.vouch(2);
+        patience.record_accepted(2);
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(15));
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(0));
         assert_eq!(seconds_until_rejected(&mut patience, 2).await, Some(0));
         assert_eq!(seconds_until_rejected(&mut patience, 3).await, None);
 
-        patience.vouch(1);
+        patience.record_accepted(1);
         assert_eq!(seconds_until_rejected(&mut patience, 3).await, Some(15));
     }
 
     #[tokio::test(start_paused = true)]
     async fn record_that_is_parked_later_has_its_own_patience() {
         let mut patience = ParkedPatience::default();
-        patience.vouch(3);
+        patience.record_accepted(3);
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(15));
         assert_eq!(seconds_until_rejected(&mut patience, 3).await, Some(15));
     }
@@ -174,11 +174,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn new_error_counts_only_after_the_backend_accepts_more_data() {
         let mut patience = ParkedPatience::default();
-        patience.vouch(1);
+        patience.record_accepted(1);
         assert!(!patience.runs_out(RetryCause::Unanswered, position(1), position(3)));
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, None);
 
-        patience.vouch(1);
+        patience.record_accepted(1);
         assert_eq!(seconds_until_rejected(&mut patience, 1).await, Some(15));
     }
 }
