@@ -10,6 +10,7 @@ mod inputs;
 mod output;
 mod pending;
 mod relabel;
+mod watermark;
 mod window;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use self::{
     output::Output,
     pending::{PendingSample, PendingSamples},
     relabel::YoungSource,
+    watermark::ProgressHistory,
 };
 use crate::{Aggregation, Flush, RuleId, entry::EntryHeader};
 
@@ -73,9 +75,8 @@ pub(crate) struct Group {
     pub(crate) owned_since: i64,
     last_arrival: i64,
     newest_sample: i64,
-    /// The value of `newest_sample` at the previous advance. A backlog covers `delay` within
-    /// milliseconds, so its parallel requests need some real time to catch up.
-    progress: i64,
+    /// When a sample last arrived that was older than `delay`.
+    last_backlog_arrival: i64,
     /// The end of the last emitted window.
     emitted: i64,
     /// The end of the window that has samples and is not emitted yet.
@@ -88,6 +89,8 @@ pub(crate) struct Group {
     /// The last value of each native histogram, encoded, by source.
     native_baselines: BTreeMap<u64, Box<[u8]>>,
     young_sources: BTreeMap<u64, YoungSource>,
+    #[serde(skip)]
+    progress: ProgressHistory,
 }
 
 impl Group {
@@ -99,7 +102,7 @@ impl Group {
             owned_since: now,
             last_arrival: now,
             newest_sample: 0,
-            progress: 0,
+            last_backlog_arrival: 0,
             emitted: 0,
             open_window: None,
             outputs: Vec::new(),
@@ -108,6 +111,7 @@ impl Group {
             resets: BTreeMap::new(),
             native_baselines: BTreeMap::new(),
             young_sources: BTreeMap::new(),
+            progress: ProgressHistory::default(),
         }
     }
 
@@ -120,15 +124,14 @@ impl Group {
     }
 
     /// Applies the samples that have waited long enough, and emits the windows that have closed.
-    pub(crate) fn advance(&mut self, clock: Clock, timing: &Timing, flush: &mut Flush) {
-        let progress = std::mem::replace(&mut self.progress, self.newest_sample);
-        let reached = if self.is_idle(clock, timing) {
-            clock.now
-        } else {
-            progress.min(clock.now)
-        };
-        let watermark = reached - timing.delay;
-
+    pub(crate) fn advance(
+        &mut self,
+        clock: Clock,
+        timing: &Timing,
+        is_memory_low: bool,
+        flush: &mut Flush,
+    ) {
+        let watermark = self.advance_watermark(clock, timing, is_memory_low);
         let emitted_before = self.emitted;
         if self.has_due_samples(watermark, timing) {
             self.apply_until(watermark, timing, flush);
@@ -185,15 +188,11 @@ impl Group {
         }
     }
 
-    fn is_idle(&self, clock: Clock, timing: &Timing) -> bool {
-        clock.now - self.last_arrival.max(clock.receiving_since) >= timing.delay
-    }
-
     /// A group in which every input is silent may be behind a link that is down, so it stays for
     /// twice as long as a single input.
     pub(crate) fn has_expired(&self, clock: Clock, timing: &Timing) -> bool {
         clock.now - self.last_arrival > 2 * timing.baseline_expiry
-            && self.is_idle(clock, timing)
+            && clock.now - self.last_arrival.max(clock.receiving_since) >= timing.delay
             && self.open_window.is_none()
             && self.pending.oldest_time().is_none()
     }

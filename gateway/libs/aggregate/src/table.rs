@@ -99,6 +99,8 @@ pub struct GroupTable {
     groups: HashMap<GroupKey, Box<TrackedGroup>>,
     charge: StateCharge,
     last_flush: u64,
+    /// Whether backlogs must be applied without waiting for other senders.
+    is_memory_low: bool,
 }
 
 impl GroupTable {
@@ -183,7 +185,7 @@ impl GroupTable {
 
             counts += tracked
                 .group
-                .admit(&header, entry, arrival, &mut self.charge);
+                .admit(&header, entry, arrival, timing, &mut self.charge);
             let oldest = tracked.unsaved_from.get_or_insert(arrival.sequence);
             *oldest = arrival.sequence.min(*oldest);
         }
@@ -217,7 +219,9 @@ impl GroupTable {
                 continue;
             };
             let output_before = flush.output.len();
-            tracked.group.advance(clock, timing, &mut flush);
+            tracked
+                .group
+                .advance(clock, timing, self.is_memory_low, &mut flush);
             visited_inputs += tracked.group.input_count();
 
             let is_due = (clock.now - tracked.saved_at).abs() >= SAVE_INTERVALS * timing.interval;
@@ -346,12 +350,15 @@ impl GroupTable {
 
     /// Charges the current size of all groups, including restored and imported ones.
     pub fn update_charge(&mut self) {
-        self.charge.set(
-            self.groups
-                .values()
-                .map(|tracked| tracked.group.estimate_bytes())
-                .sum(),
-        );
+        let mut bytes = 0;
+        let mut backlog_bytes = 0;
+        for tracked in self.groups.values() {
+            bytes += tracked.group.estimate_bytes();
+            backlog_bytes += tracked.group.backlog_bytes();
+        }
+        // Backlogs leave as much memory as they take, because new series are dropped at the limit.
+        self.is_memory_low = backlog_bytes > 0 && !self.charge.resize(bytes + backlog_bytes);
+        self.charge.set(bytes);
     }
 
     fn begin_flush(&mut self) -> Flush {

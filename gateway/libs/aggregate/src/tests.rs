@@ -1,5 +1,6 @@
 //! A single node with a simulated clock and journal, and the tests that use it.
 
+mod backlogs;
 mod counters;
 mod gauges;
 mod histograms;

@@ -7,7 +7,7 @@ use protos::{
     prometheus::{NORMAL_NAN, SampleView, SeriesView, is_stale},
 };
 
-use super::{Group, INPUT_BYTES, LOOKBACK, output::Output, pending::PendingSample};
+use super::{Group, INPUT_BYTES, LOOKBACK, Timing, output::Output, pending::PendingSample};
 use crate::{
     Arrival,
     entry::{EntryHeader, Member, read_only_sample},
@@ -49,6 +49,7 @@ struct EntryContext<'a> {
     header: &'a EntryHeader,
     input: usize,
     arrival: &'a Arrival<'a>,
+    timing: &'a Timing,
 }
 
 impl Group {
@@ -57,6 +58,7 @@ impl Group {
         header: &EntryHeader,
         entry: SeriesView<'_>,
         arrival: &Arrival<'_>,
+        timing: &Timing,
         charge: &mut StateCharge,
     ) -> SampleCounts {
         let mut counts = SampleCounts::default();
@@ -82,6 +84,7 @@ impl Group {
             header,
             input,
             arrival,
+            timing,
         };
         if let Some(sample) = only_sample {
             self.admit_sample(&context, sample, None, &mut counts);
@@ -191,6 +194,10 @@ impl Group {
         if timestamp <= self.inputs.get(context.input).time || precedes_start {
             counts.aggregated += 1;
             return;
+        }
+
+        if context.arrival.time - timestamp > context.timing.delay {
+            self.last_backlog_arrival = self.last_arrival;
         }
 
         let is_late = timestamp <= self.emitted && !is_marker;

@@ -202,6 +202,10 @@ impl PendingSamples {
         self.encoded.shrink_to(2 * self.encoded.len());
     }
 
+    pub(super) fn encoded_bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
     pub(super) fn allocated_bytes(&self) -> usize {
         self.encoded.capacity()
     }

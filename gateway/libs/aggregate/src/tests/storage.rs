@@ -212,3 +212,18 @@ fn limit_refuses_whole_new_histograms_and_existing_ones_continue() {
         assert_eq!(node.output(name), format!("0@10 {admitted}@60"));
     }
 }
+
+#[test]
+fn backlog_stops_waiting_before_it_takes_the_memory_of_new_series() {
+    for (budget, waits) in [(12_000, false), (120_000, true)] {
+        let mut charge = StateCharge::default();
+        charge.attach(|| Box::new(FixedBudget(budget)));
+        let mut node = TestNode::new(Aggregation::Counter);
+        node.table = GroupTable::new(charge);
+
+        node.run_until(12_000);
+        backlogs::send_minutes(&mut node, "m", 0..200);
+        node.run_until(12_002);
+        assert_eq!(node.emitted.is_empty(), waits);
+    }
+}

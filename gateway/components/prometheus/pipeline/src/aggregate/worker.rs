@@ -271,7 +271,8 @@ impl TenantWorker {
             ..
         } = &*self.aggregator;
         let record = self.unacked.entry(sequence).or_default();
-        let time = record.accepted_at;
+        // Input that was queued during a pause is a backlog, and the other nodes have one too.
+        let time = record.accepted_at.max(store.receiving_since);
         let owner_since = self.aggregator.sole_owner_since();
         let tracked_since = |rule| continuity.rule_since(rule).unwrap_or(time).max(owner_since);
 
