@@ -69,7 +69,8 @@ pub(crate) struct Group {
     aggregation: Aggregation,
     /// The rule that created the group.
     rule: RuleId,
-    /// An unknown input that started later cannot have been counted before.
+    /// An unknown input that started later cannot have been counted before. For a gauge, this is
+    /// the takeover before which inputs may have reported elsewhere, or 0 once all are known.
     tracked_since: i64,
     /// When this node created or imported the group.
     pub(crate) owned_since: i64,
@@ -91,6 +92,9 @@ pub(crate) struct Group {
     young_sources: BTreeMap<u64, YoungSource>,
     #[serde(skip)]
     progress: ProgressHistory,
+    /// Whether an input has had two samples since `tracked_since`, so that a scrape interval has passed.
+    #[serde(skip)]
+    has_repeated_input: bool,
 }
 
 impl Group {
@@ -112,6 +116,7 @@ impl Group {
             native_baselines: BTreeMap::new(),
             young_sources: BTreeMap::new(),
             progress: ProgressHistory::default(),
+            has_repeated_input: false,
         }
     }
 

@@ -101,6 +101,7 @@ pub struct GroupTable {
     last_flush: u64,
     /// Whether backlogs must be applied without waiting for other senders.
     is_memory_low: bool,
+    last_takeover: i64,
 }
 
 impl GroupTable {
@@ -110,6 +111,12 @@ impl GroupTable {
             charge,
             ..Self::default()
         }
+    }
+
+    /// Records that until `time`, another node may have received the input of groups that this table
+    /// lacks. Such gauges emit nothing until their inputs have had time to report.
+    pub fn record_takeover(&mut self, time: i64) {
+        self.last_takeover = self.last_takeover.max(time);
     }
 
     /// Adds encoded [`Entries`](crate::Entries) to their groups.
@@ -169,9 +176,13 @@ impl GroupTable {
             let tracked = match self.groups.entry(header.group) {
                 Entry::Occupied(slot) => slot.into_mut(),
                 Entry::Vacant(slot) if self.charge.grow(GROUP_BYTES) => {
-                    // An older series may have been counted in a group that has expired.
-                    let horizon = arrival.time - timing.baseline_expiry;
-                    let tracked_since = (arrival.tracked_since)(header.rule).max(horizon);
+                    let tracked_since = if header.aggregation.is_gauge() {
+                        self.last_takeover
+                    } else {
+                        // An older series may have been counted in a group that has expired.
+                        let horizon = arrival.time - timing.baseline_expiry;
+                        (arrival.tracked_since)(header.rule).max(horizon)
+                    };
                     slot.insert(TrackedGroup::new(
                         Group::new(&header, arrival.time, tracked_since),
                         arrival.time,

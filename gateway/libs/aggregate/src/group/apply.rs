@@ -95,6 +95,7 @@ impl Group {
             ..previous
         };
         self.inputs.set(sample.input, current);
+        self.has_repeated_input |= previous.time >= self.tracked_since;
         if let Some(encoded) = sample.histogram.filter(|_| is_native) {
             self.add_native_increase(&previous, encoded, time, flush);
         } else if previous.has_baseline() && !self.aggregation.is_gauge() {

@@ -76,7 +76,29 @@ impl Group {
         (before / timing.interval + 1) * timing.interval
     }
 
+    /// Whether every input of a gauge has had time to report between the takeover and `end`.
+    fn has_all_inputs(&self, end: i64, timing: &Timing) -> bool {
+        let lookback = LOOKBACK.max(timing.interval);
+        if self.tracked_since == 0 || self.tracked_since <= end - lookback {
+            return true;
+        }
+
+        let has_waited = self.tracked_since <= end - timing.interval && self.has_repeated_input;
+        // A backlog that spans the lookback shows every live input, even before the takeover.
+        let has_long_backlog = self.newest_sample >= end + lookback;
+        (has_waited || has_long_backlog) && self.inputs.iter().all(|input| input.has_baseline())
+    }
+
     pub(super) fn close_window(&mut self, end: i64, timing: &Timing, flush: &mut Flush) {
+        self.emitted = end;
+        self.open_window = None;
+        if self.aggregation.is_gauge() {
+            if !self.has_all_inputs(end, timing) {
+                return;
+            }
+            self.tracked_since = 0;
+        }
+
         let lookback = LOOKBACK.max(timing.interval);
         let mut live = vec![LiveInputs::default(); self.outputs.len()];
         let mut replicas = self
@@ -112,8 +134,6 @@ impl Group {
                 flush.report_mixed_layouts(&output.labels);
             }
         }
-        self.emitted = end;
-        self.open_window = None;
     }
 
     /// Renumbers the inputs, so no decoded samples may be in use.

@@ -78,3 +78,60 @@ fn silent_replica_does_not_keep_a_gauge_alive() {
     ]);
     assert_eq!(node.output("m"), "1@60 stale@120");
 }
+
+/// The output of a node that takes over six pods, which report a 1 in turn, each once per `period`.
+fn output_after_takeover(takeover: i64, period: i64, crashes: bool) -> String {
+    let mut node = TestNode::new(Aggregation::Sum);
+    node.run_until(takeover);
+    node.table.record_takeover(at(takeover));
+    // Another node had queued these for the previous owner.
+    node.send(&[
+        ("m pod=0", takeover - 24, 1.0),
+        ("m pod=0", takeover - 12, 1.0),
+    ]);
+
+    let step = period / 6;
+    for turn in takeover / step + 1..=420 / step {
+        node.send(&[(&format!("m pod={}", turn % 6), turn * step, 1.0)]);
+        if crashes {
+            let flush = node
+                .table
+                .checkpoint(&mut node.table.keys(), at(node.second));
+            node.commit(flush);
+            node.crash();
+        }
+    }
+    node.output("m")
+}
+
+#[test]
+fn new_owner_emits_no_partial_gauge() {
+    for takeover in (1..60).step_by(7) {
+        for period in [12, 60, 120, 240] {
+            for crashes in [false, true] {
+                let output = output_after_takeover(takeover, period, crashes);
+                assert!(
+                    output.split(' ').all(|sample| sample.starts_with("6@")),
+                    "takeover at {takeover}, period {period}: {output}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn gauge_resumes_with_the_first_whole_window_after_a_takeover() {
+    assert!(output_after_takeover(45, 12, false).starts_with("6@120 6@180"));
+    assert!(output_after_takeover(45, 60, false).starts_with("6@120 6@180"));
+}
+
+#[test]
+fn takeover_spares_existing_gauges_and_long_backlogs() {
+    let mut node = TestNode::new(Aggregation::Count);
+    node.send(&[("m job=existing", 590, 1.0)]);
+    node.table.record_takeover(at(590));
+    backlogs::send_minutes(&mut node, "m job=offline", 0..10);
+
+    assert_eq!(node.output("m job=existing"), "1@600");
+    assert_eq!(node.output("m job=offline").split(' ').count(), 10);
+}

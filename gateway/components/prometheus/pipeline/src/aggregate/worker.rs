@@ -281,6 +281,7 @@ impl TenantWorker {
             sequence,
             tracked_since: &tracked_since,
         };
+        store.table.record_takeover(owner_since);
         let counts = store.table.ingest(entries, &arrival, &component.timing);
         component
             .metrics
