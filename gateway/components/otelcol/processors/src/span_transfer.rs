@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, Refusal, Signal},
+    batch::{Batch, BatchContext, Consumer, Refusal, Signal},
     cluster::{ClusterNode, KeyedState, StateChunk, StateExport, StateTransfer},
     graph::ComponentContext,
     ingest::Intake,
@@ -18,8 +18,6 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
-
-use crate::span_backlog::SpanBacklog;
 
 /// How long exports are repeated after a change of the ring or a failover. Spans are routed without
 /// waiting for an agreement on the ring, so some still reach the previous owner.
@@ -35,7 +33,8 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) struct SpanTransfer {
     transfer: StateTransfer,
     cluster: ClusterNode,
-    backlog: Arc<SpanBacklog>,
+    /// Stores the spans from other nodes.
+    backlog: Arc<dyn Consumer>,
     intake: Intake,
     workers: Mutex<Vec<mpsc::Sender<ExportRequest>>>,
     rebalancing_until: Mutex<Instant>,
@@ -49,13 +48,13 @@ pub(crate) struct ExportRequest {
 
 impl SpanTransfer {
     /// Returns `None` if this node is not in a cluster.
-    pub(crate) fn new(ctx: &ComponentContext, backlog: &Arc<SpanBacklog>) -> Option<Arc<Self>> {
+    pub(crate) fn new(ctx: &ComponentContext, backlog: Arc<dyn Consumer>) -> Option<Arc<Self>> {
         let cluster = ctx.services().cluster();
         cluster.is_clustered().then(|| {
             Arc::new(Self {
                 transfer: StateTransfer::new(cluster, ctx.services().metrics(), ctx.id()),
                 cluster: cluster.clone(),
-                backlog: backlog.clone(),
+                backlog,
                 intake: Intake::behind_backlog(ctx),
                 workers: Mutex::default(),
                 rebalancing_until: Mutex::new(Instant::now()),

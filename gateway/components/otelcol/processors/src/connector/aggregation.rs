@@ -115,7 +115,7 @@ impl<A: SpanAggregator> SpanAggregation<A> {
         output: Arc<dyn Consumer>,
     ) -> Self {
         let backlog = Arc::new(SpanBacklog::new(ctx.clone()));
-        let transfer = A::PAIRS_SPANS.then(|| SpanTransfer::new(ctx, &backlog));
+        let transfer = A::PAIRS_SPANS.then(|| SpanTransfer::new(ctx, backlog.clone()));
         Self {
             shared: Arc::new(SharedState {
                 ctx: ctx.clone(),

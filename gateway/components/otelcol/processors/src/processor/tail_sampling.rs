@@ -69,6 +69,7 @@ use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
 use self::{
+    arrival::HandoffInput,
     conditions::PolicyConditions,
     metrics::SamplingMetrics,
     policies::SamplingPolicies,
@@ -334,7 +335,7 @@ impl Component {
             ctx: ctx.clone(),
             transfer: shard_router
                 .as_ref()
-                .and_then(|_| SpanTransfer::new(&ctx, &backlog)),
+                .and_then(|_| SpanTransfer::new(&ctx, Arc::new(HandoffInput(backlog.clone())))),
             backlog,
             intake,
             shard_router,

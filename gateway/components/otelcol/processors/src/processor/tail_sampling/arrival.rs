@@ -1,9 +1,15 @@
 //! The time at which the cluster accepted spans. It moves with a trace that is handed off, because
 //! adaptive policies would otherwise mistake the handoff for a burst.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
-use engine::batch::RequestMetadata;
+use engine::batch::{Batch, ConsumeFuture, Consumer, RequestMetadata};
+use support::clock;
+
+use crate::span_backlog::SpanBacklog;
 
 /// The metadata entry with the Unix second of the arrival. Clients cannot send a header of this name.
 const ARRIVAL_KEY: &str = ":sampling.arrival";
@@ -17,6 +23,7 @@ pub(super) struct SpanArrival {
     pub(super) time: Duration,
     /// How long they were on other nodes.
     waited: Duration,
+    is_handed_off: bool,
 }
 
 impl SpanArrival {
@@ -30,7 +37,14 @@ impl SpanArrival {
         Self {
             time,
             waited: local - time,
+            is_handed_off: second.is_some(),
         }
+    }
+
+    /// Whether the spans may have been accepted before this Unix second. That holds for all that
+    /// were handed off, because their time is from another node's clock, or unknown.
+    pub(super) fn may_precede(self, second: u32) -> bool {
+        self.is_handed_off || self.time.as_secs() < u64::from(second)
     }
 
     /// The part of `wait` that is left on this node.
@@ -51,6 +65,24 @@ impl SpanArrival {
     /// Returns the metadata without an arrival.
     pub(super) fn detach(metadata: &RequestMetadata) -> RequestMetadata {
         metadata.filter(|name, _| name != ARRIVAL_KEY)
+    }
+}
+
+pub(super) fn unix_second(time: SystemTime) -> u32 {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u32::try_from(since_epoch.as_secs()).unwrap_or(u32::MAX)
+}
+
+/// Queues the spans that other nodes hand off. Each gets an arrival, which marks it as handed off.
+pub(super) struct HandoffInput(pub(super) Arc<SpanBacklog>);
+
+impl Consumer for HandoffInput {
+    fn consume(&self, mut batch: Batch) -> ConsumeFuture<'_> {
+        let arrival = SpanArrival::new(clock::now(), &batch.context.metadata);
+        if !arrival.is_handed_off {
+            batch.context.metadata = arrival.attach(&batch.context.metadata);
+        }
+        self.0.consume(batch)
     }
 }
 

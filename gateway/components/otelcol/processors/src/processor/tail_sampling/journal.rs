@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use super::{
     adaptive::RatesSnapshot,
+    arrival::unix_second,
     probability::ThresholdUpdate,
     traces::{DecisionReason, Decisions, RecoveredDecisions, TraceDecision},
 };
@@ -163,6 +164,15 @@ impl DecisionJournal {
             // The span records of an adopted WAL precede its pages.
             let read = if is_own { read } else { entry.position };
             self.add(entry.position, read, decisions.len());
+
+            let second = unix_second(entry.record.accepted_at);
+            let negative = decisions
+                .iter()
+                .filter(|(_, decision)| !decision.is_sampled);
+            recovered
+                .evaluated
+                .extend(negative.map(|(id, _)| (*id, (read, second))));
+            recovered.evaluated_until = recovered.evaluated_until.max(read);
             recovered.decisions.extend(decisions);
         }
         Ok(recovered)

@@ -18,6 +18,8 @@ use crate::processor::threshold::RejectionThreshold;
 pub(super) struct TraceSummary {
     /// The number of spans received.
     pub(super) spans: u32,
+    /// Whether the trace's other spans have been decided without these, and were not sampled.
+    pub(super) is_remainder: bool,
     /// Their approximate encoded size.
     pub(super) bytes: u64,
     /// The earliest span start as Unix time in nanoseconds, or 0 if unknown.

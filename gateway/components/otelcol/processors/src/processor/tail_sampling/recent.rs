@@ -37,6 +37,11 @@ impl<K: Eq + Hash, V: Copy> RecentCache<K, V> {
         Some(value)
     }
 
+    pub(super) fn remove(&mut self, key: &K) {
+        self.young.remove(key);
+        self.old.remove(key);
+    }
+
     /// Looks up a key without counting it as a use.
     pub(super) fn peek(&self, key: &K) -> Option<&V> {
         self.young.get(key).or_else(|| self.old.get(key))

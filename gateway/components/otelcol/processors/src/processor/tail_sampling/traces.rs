@@ -8,6 +8,10 @@
 //!
 //! When a trace is decided, its spans are subtracted from their records. A record with no spans
 //! left can be acknowledged.
+//!
+//! A decision not to sample covers the spans that it evaluated, and those accepted after it. Others
+//! were on another node or unread in the WAL. They are the trace's *remainder*, and get a decision of
+//! their own, because they may include the span that a policy selects.
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -72,6 +76,15 @@ pub(super) enum SpanOutcome {
     Damaged,
     /// The output refused them permanently.
     Refused(&'static str),
+}
+
+/// What to do with a span that has been read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SpanHandling {
+    /// Its trace is not sampled, or it was forwarded before a restart.
+    Finish(SpanOutcome),
+    Track,
+    TrackRemainder,
 }
 
 /// A trace that is being decided, forwarded or handed off.
@@ -148,6 +161,14 @@ impl TraceDecision {
 
 pub(super) type Decisions = Vec<(TraceId, TraceDecision)>;
 
+/// A cached decision not to sample.
+#[derive(Clone, Copy, Debug)]
+struct NegativeDecision {
+    reason: DecisionReason,
+    /// When it was made, as a Unix second.
+    second: u32,
+}
+
 /// The decisions recovered from the journal, and how far they were carried out.
 #[derive(Debug, Default)]
 pub(super) struct RecoveredDecisions {
@@ -157,6 +178,10 @@ pub(super) struct RecoveredDecisions {
     pub(super) done: wal::Position,
     /// Traces whose decision may not have been carried out.
     pub(super) undone: HashSet<TraceId>,
+    /// For each decision not to sample, the last record that it evaluated, and its Unix second.
+    pub(super) evaluated: HashMap<TraceId, (wal::Position, u32)>,
+    /// The highest of those positions.
+    pub(super) evaluated_until: wal::Position,
     pub(super) rates: RatesSnapshot,
 }
 
@@ -171,9 +196,9 @@ pub(super) struct TraceTable {
     /// Trace IDs by the second in which they are due. A trace that was moved earlier appears twice.
     due: BTreeMap<u32, Vec<TraceId>>,
     sampled: RecentCache<TraceId, TraceDecision>,
-    not_sampled: RecentCache<TraceId, DecisionReason>,
-    /// Traces that are not sampled and have an adaptive key, which takes half as much memory again.
-    thinned: RecentCache<TraceId, (DecisionReason, NonZeroU64)>,
+    not_sampled: RecentCache<TraceId, NegativeDecision>,
+    /// Traces that are not sampled and have an adaptive key, which takes a third more memory.
+    thinned: RecentCache<TraceId, (NegativeDecision, NonZeroU64)>,
     /// Late spans that adaptive policies have not counted yet, by key and whether they are sampled.
     late_spans: BTreeMap<(NonZeroU64, bool), u32>,
     labels: LabelCache,
@@ -211,7 +236,11 @@ impl TraceTable {
             scopes: 0,
         };
         for (id, decision) in std::mem::take(&mut recovered.decisions) {
-            traces.remember(id, decision);
+            let second = recovered
+                .evaluated
+                .get(&id)
+                .map_or(0, |(_, second)| *second);
+            traces.remember(id, decision, second);
         }
         traces.recovered = recovered;
         traces
@@ -236,6 +265,10 @@ impl TraceTable {
         arrival: SpanArrival,
         now: Instant,
     ) -> Option<PendingRecord> {
+        if position > self.recovered.evaluated_until {
+            self.recovered.evaluated = HashMap::new();
+        }
+
         let number = self.first.wrapping_add(self.records.len() as u32);
         let seconds = now.saturating_duration_since(self.began);
         let due_second = self.schedule_decision(arrival, seconds);
@@ -265,14 +298,14 @@ impl TraceTable {
                     let id = TraceId::try_from(fields.trace_id).unwrap_or_else(|_| trace_id(span));
                     self.id_reader.observe_span(span, id);
 
-                    let outcome = if last_added == Some(id) {
-                        None
+                    let handling = if last_added == Some(id) {
+                        SpanHandling::Track
                     } else {
-                        self.known_outcome(position, &id)
+                        self.classify_span(position, arrival, &id)
                     };
-                    match outcome {
-                        Some(end) => record.end(1, end),
-                        None => {
+                    match handling {
+                        SpanHandling::Finish(end) => record.end(1, end),
+                        SpanHandling::Track | SpanHandling::TrackRemainder => {
                             let span_conditions =
                                 ottl_results.merge_for_span(&resource_conditions, index);
                             let trace = self.add_span(
@@ -283,6 +316,7 @@ impl TraceTable {
                                 (span, fields.times.clone()),
                                 (seconds, arrival, due_second),
                             );
+                            trace.summary.is_remainder |= handling == SpanHandling::TrackRemainder;
                             if let Some(candidates) = &mut candidates
                                 && trace.is_undecided()
                             {
@@ -329,21 +363,42 @@ impl TraceTable {
         }
     }
 
-    /// Returns a span's outcome if it needs no processing: its trace is not sampled, or it was
-    /// forwarded before a restart.
-    fn known_outcome(&mut self, position: wal::Position, id: &TraceId) -> Option<SpanOutcome> {
+    fn classify_span(
+        &mut self,
+        position: wal::Position,
+        arrival: SpanArrival,
+        id: &TraceId,
+    ) -> SpanHandling {
         if self.open.contains_key(id) {
-            return None;
+            return SpanHandling::Track;
         }
-        if self.not_sampled.get(id).is_some() {
-            return Some(SpanOutcome::NotSampled);
+
+        let (decision, late_key) = if let Some(decision) = self.not_sampled.get(id) {
+            (decision, None)
+        } else if let Some((decision, key)) = self.thinned.get(id) {
+            (decision, Some(key))
+        } else if position <= self.recovered.done
+            && !self.recovered.undone.contains(id)
+            && self.sampled.get(id).is_some()
+        {
+            return SpanHandling::Finish(SpanOutcome::Forwarded);
+        } else {
+            return SpanHandling::Track;
+        };
+
+        let is_final = matches!(
+            decision.reason,
+            DecisionReason::Policy(_) | DecisionReason::TooLarge
+        );
+        let evaluated = self.recovered.evaluated.get(id);
+        let was_evaluated = evaluated.is_some_and(|(read, _)| position <= *read);
+        if arrival.may_precede(decision.second) && !is_final && !was_evaluated {
+            return SpanHandling::TrackRemainder;
         }
-        if let Some((_, key)) = self.thinned.get(id) {
+        if let Some(key) = late_key {
             *self.late_spans.entry((key, false)).or_default() += 1;
-            return Some(SpanOutcome::NotSampled);
         }
-        let was_done = position <= self.recovered.done && !self.recovered.undone.contains(id);
-        (was_done && self.sampled.get(id).is_some()).then_some(SpanOutcome::Forwarded)
+        SpanHandling::Finish(SpanOutcome::NotSampled)
     }
 
     /// Adds a span to its trace, and returns the trace.
@@ -486,14 +541,19 @@ impl TraceTable {
             .insert(id, Box::new(OpenTrace::from_undecided(trace)));
     }
 
-    /// Caches a decision for late spans.
-    pub(super) fn remember(&mut self, id: TraceId, decision: TraceDecision) {
+    /// Caches a decision for late spans. It was made in this Unix second.
+    pub(super) fn remember(&mut self, id: TraceId, decision: TraceDecision, second: u32) {
+        let reason = decision.reason;
         if decision.is_sampled {
+            self.not_sampled.remove(&id);
+            self.thinned.remove(&id);
             self.sampled.add(id, decision)
         } else if let Some(key) = decision.late_key {
-            self.thinned.add(id, (decision.reason, key))
+            self.thinned
+                .add(id, (NegativeDecision { reason, second }, key))
         } else {
-            self.not_sampled.add(id, decision.reason)
+            self.not_sampled
+                .add(id, NegativeDecision { reason, second })
         }
     }
 
@@ -510,8 +570,16 @@ impl TraceTable {
             .sampled
             .peek(id)
             .map(|decision| (true, decision.reason));
-        let not_sampled = || self.not_sampled.peek(id).map(|reason| (false, *reason));
-        let thinned = || self.thinned.peek(id).map(|(reason, _)| (false, *reason));
+        let not_sampled = || {
+            self.not_sampled
+                .peek(id)
+                .map(|cached| (false, cached.reason))
+        };
+        let thinned = || {
+            self.thinned
+                .peek(id)
+                .map(|(cached, _)| (false, cached.reason))
+        };
         let (is_sampled, reason) = sampled.or_else(not_sampled).or_else(thinned)?;
         Some(TraceStatus::Decided(is_sampled, reason))
     }

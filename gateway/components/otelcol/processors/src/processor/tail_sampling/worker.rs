@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 use self::budget::TenantBudget;
 pub(super) use self::budget::TenantBudgets;
 use super::{
-    arrival::SpanArrival,
+    arrival::{SpanArrival, unix_second},
     decision::decide_traces,
     journal::DecisionJournal,
     metrics::SamplingMetrics,
@@ -352,6 +352,7 @@ impl SamplingWorker {
         &mut self,
         mut due: Vec<(TraceId, Box<PendingTrace>)>,
     ) -> Result<(), WorkerStopped> {
+        let second = unix_second(support::clock::now());
         let decisions = self.evaluate(&mut due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
         if let Err(error) = self.journal.record(self.read, &decisions).await {
@@ -372,7 +373,7 @@ impl SamplingWorker {
             }
         }
         for (id, decision) in decisions {
-            self.traces.remember(id, decision);
+            self.traces.remember(id, decision, second);
         }
         Ok(())
     }

@@ -181,7 +181,8 @@ impl Simulation {
                     Some(&mut node.sampler),
                     self.now,
                 ) {
-                    node.traces.remember(id, decision);
+                    node.traces
+                        .remember(id, decision, context.now.as_secs() as u32);
                 }
                 due.retain(|(_, trace)| trace.end == Some(SpanOutcome::Forwarded));
                 sampled.extend(due.iter().map(|(id, trace)| (*id, trace.threshold)));

@@ -548,3 +548,30 @@ fn invalid_adaptive_policies_are_refused() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn remainder_is_sampled_by_conditions_but_not_by_the_budget() {
+    let mut simulation = Simulation::new(&(adaptive("policy", 10) + &errors("policy")));
+    let roots = simulation.new_traces("root", 400.0);
+    simulation.send(roots.clone());
+    simulation.tick();
+
+    let mut remainders = simulation.new_traces("error", 200.0);
+    remainders.extend(simulation.new_traces("child", 200.0));
+    for (span, root) in remainders.iter_mut().zip(roots) {
+        span.trace_id = root.trace_id;
+    }
+    simulation.second = 0;
+    simulation.send(remainders);
+    simulation.second = 1;
+    simulation.tick();
+
+    assert_eq!(simulation.sampled_fraction("error"), 1.0);
+    for (root, child) in simulation
+        .results_of("root")
+        .skip(200)
+        .zip(simulation.results_of("child"))
+    {
+        assert_eq!(root.trace_state, child.trace_state);
+    }
+}

@@ -95,16 +95,17 @@ impl SamplingPolicies {
     }
 
     /// Visits the indices of the adaptive policies that apply to a trace. There are none if it is
-    /// certain to be sampled or dropped.
+    /// certain to be sampled or dropped, or for a remainder, whose second chance would bias the weights.
     pub(in super::super) fn visit_budgets(
         &self,
         summary: &TraceSummary,
         visit: &mut impl FnMut(usize),
     ) {
-        if self
-            .list
-            .iter()
-            .any(|named| named.policy.threshold(summary) == ALWAYS)
+        if summary.is_remainder
+            || self
+                .list
+                .iter()
+                .any(|named| named.policy.threshold(summary) == ALWAYS)
         {
             return;
         }

@@ -124,6 +124,7 @@ impl Fixture {
             self.traces.remember(
                 id(number),
                 TraceDecision::new(end == SpanOutcome::Forwarded, DecisionReason::Unknown),
+                0,
             );
         }
         settled
@@ -328,4 +329,48 @@ fn burst_is_decided_in_bounded_rounds() {
 
     assert_eq!(fixture.numbers(30), numbers[..ROUND_TRACES]);
     assert_eq!(fixture.numbers(0), numbers[ROUND_TRACES..]);
+}
+
+#[test]
+fn decision_does_not_cover_earlier_spans_that_it_has_not_evaluated() {
+    for (reason, accepted, is_decided_again) in [
+        (DecisionReason::NoPolicy, 99, true),
+        (DecisionReason::OverBudget, 99, true),
+        (DecisionReason::NoPolicy, 100, false),
+        (DecisionReason::Policy(0), 99, false),
+        (DecisionReason::TooLarge, 99, false),
+    ] {
+        let mut fixture = Fixture::new(RULES);
+        fixture
+            .traces
+            .remember(id(1), TraceDecision::new(false, reason), 100);
+
+        let accepted_at = UNIX_EPOCH + Duration::from_secs(accepted);
+        let arrival = SpanArrival::new(accepted_at, &RequestMetadata::default());
+        fixture
+            .traces
+            .ingest(at(1), &request(&[1]), arrival, fixture.now);
+        assert_eq!(
+            fixture.numbers(30) == [1],
+            is_decided_again,
+            "{reason:?} {accepted}"
+        );
+    }
+}
+
+#[test]
+fn replay_separates_evaluated_spans_from_the_remainder() {
+    let recovered = RecoveredDecisions {
+        decisions: vec![decision(1, false)],
+        evaluated: HashMap::from_iter([(id(1), (at(1), 100))]),
+        evaluated_until: at(2),
+        ..RecoveredDecisions::default()
+    };
+    let mut fixture = Fixture::after(RULES, recovered);
+    assert_eq!(
+        fixture.ingest(&[1]),
+        Some(vec![(SpanOutcome::NotSampled, 1)])
+    );
+    assert_eq!(fixture.ingest(&[1]), None);
+    assert_eq!(fixture.numbers(30), [1]);
 }

@@ -23,7 +23,10 @@ use protos::{
 use support::testing::decode;
 use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 
-use super::{super::Component, *};
+use super::{
+    super::{Component, arrival::HandoffInput},
+    *,
+};
 
 /// Samples traces with an error.
 const ERRORS: &str = "policy {
@@ -104,6 +107,10 @@ impl Fixture {
     }
 
     async fn send_as(&self, tenant: &str, traces: &[i64]) {
+        self.submit(&*self.component, tenant, traces).await;
+    }
+
+    async fn submit(&self, input: &dyn Consumer, tenant: &str, traces: &[i64]) {
         let span = |trace: &i64| {
             let code = if *trace < 0 { 2 } else { 0 };
             let mut trace_id = vec![0; 8];
@@ -146,7 +153,7 @@ impl Fixture {
             "otelcol.receiver.otlp.x",
             self.services.clone(),
         ));
-        intake.submit(&*self.component, batch).await.unwrap();
+        intake.submit(input, batch).await.unwrap();
     }
 
     fn queue(&self) -> Option<wal::QueueStats> {
@@ -356,6 +363,31 @@ async fn overflow_spares_tenants_below_their_share() {
     let complete = [(101, 2), (102, 2), (103, 2)];
     advance_until("the errors are sampled", || fixture.forwarded() == complete).await;
     fixture.end(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_that_is_handed_off_after_the_decision_is_sampled() {
+    for crashes in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut fixture = Fixture::new(&directory, ERRORS);
+        fixture.send(&[1, 2, 3]).await;
+        advance_until("all are dropped", || fixture.queue().unwrap().items == 0).await;
+
+        let handoff = HandoffInput(fixture.component.common.backlog.clone());
+        fixture.submit(&handoff, "", &[1, -1, 2]).await;
+        drop(handoff);
+        if crashes {
+            fixture.end(false).await;
+            fixture = Fixture::new(&directory, ERRORS);
+        }
+        advance_until("both are decided", || fixture.queue().unwrap().items == 0).await;
+        assert_eq!(fixture.forwarded(), [(1, 2)]);
+
+        fixture.send(&[1, -2, -3]).await;
+        advance_until("late spans follow", || fixture.queue().unwrap().items == 0).await;
+        assert_eq!(fixture.forwarded(), [(1, 3)]);
+        fixture.end(true).await;
+    }
 }
 
 const ADAPTIVE: &str = "policy {
