@@ -167,12 +167,12 @@ impl AdaptiveSampler {
         let outdated_rates = self.measure_outdated(step, &candidates);
         for (index, policy) in candidates {
             let trace = &mut step[index].1;
-            let hash = trace.summary.lead().keys[policy].hash;
+            let key = &trace.summary.lead().keys[policy];
             let controller = &self.controllers[policy];
             let probability = if self.is_outdated(trace) {
-                controller.uncorrected_probability(hash, outdated_rates[&hash])
+                controller.uncorrected_probability(key, outdated_rates[&key.hash])
             } else {
-                controller.probability(hash)
+                controller.probability(key.hash)
             };
 
             let lead = trace.summary.lead_mut();
@@ -273,16 +273,13 @@ impl AdaptiveSampler {
     pub(super) fn describe_keys(&self, tenant: &Tenant, limit: usize) -> Vec<Object> {
         let mut rows = Vec::new();
         for controller in &self.controllers {
-            for (label, rate) in controller.key_rates().into_iter().take(limit) {
+            for (label, rate, probability) in controller.key_rates().into_iter().take(limit) {
                 let mut row = Object::default();
                 row.insert("tenant", Value::from(tenant.as_str()));
                 row.insert("policy", Value::from(controller.policy.name.as_str()));
                 row.insert("key", Value::from(label));
                 row.insert("spans_per_second", round_for_display(rate));
-                row.insert(
-                    "probability",
-                    round_for_display(controller.probability_at(rate)),
-                );
+                row.insert("probability", round_for_display(probability));
                 rows.push(row);
             }
         }

@@ -1,15 +1,17 @@
 //! Derives each key's probability from one tenant's traffic and budget.
 //!
-//! The *level* is the rate at which the sum of `min(rate, level)` over all keys equals the budget.
-//! Keys below it keep everything, and the others are thinned to it. Averages lag behind the
-//! traffic, so a balance of unspent budget corrects the rate to which those others are thinned.
+//! The *level* is the rate at which the sum of `min(rate, level)` over all services equals the
+//! budget. Services below it keep everything. Each of the others divides the level among its keys in
+//! the same way. A key's *load* is its rate, scaled so that it equals the level when the key uses
+//! exactly its share. Keys with a higher load are thinned to the level. Averages lag behind the
+//! traffic, so a balance of unspent budget corrects the load to which they are thinned.
 //!
 //! Spans are multiplied by the number of nodes as they are counted. All quantities therefore refer to
 //! the whole cluster, and stay valid when it is resized.
 
 use std::sync::Arc;
 
-use hashbrown::DefaultHashBuilder;
+use hashbrown::{DefaultHashBuilder, HashMap};
 use indexmap::IndexMap;
 use protos::StateCharge;
 
@@ -44,26 +46,53 @@ const IDLE_SECONDS: f64 = 120.0;
 /// The estimated memory of a key, with its label.
 const KEY_BYTES: usize = 300;
 
+/// A service gets no new key once it has this many for each free one, which leaves keys for the others.
+const KEYS_PER_FREE_KEY: usize = 9;
+
 const OVERFLOW_LABEL: &str = "(overflow)";
 
 #[derive(Debug, Default)]
 struct KeyState {
     label: String,
+    service: u64,
+    /// The ratio of its load to its rate.
+    weight: f64,
     rate: MovingRate,
     step: StepTraffic,
     idle_seconds: f64,
+}
+
+impl KeyState {
+    fn load(&self) -> f64 {
+        self.rate.per_second() * self.weight
+    }
+}
+
+#[derive(Debug, Default)]
+struct ServiceState {
+    /// Shows a burst of unique keys, each of which looks rare.
+    rate: MovingRate,
+    key_count: usize,
+}
+
+impl ServiceState {
+    fn new(rate: MovingRate) -> Self {
+        Self { rate, key_count: 0 }
+    }
 }
 
 /// The state of one adaptive policy for one tenant.
 #[derive(Debug)]
 pub(super) struct BudgetController {
     pub(super) policy: Arc<AdaptivePolicy>,
-    /// By hash. The hash of the overflow key is the policy's fingerprint.
+    /// By hash. A service's overflow key has the hash of the service, and the one that all services
+    /// share has the policy's fingerprint.
     keys: IndexMap<u64, KeyState, DefaultHashBuilder>,
+    services: HashMap<u64, ServiceState>,
     total: MovingRate,
     /// Infinite while everything is kept.
     level: f64,
-    /// The rate to which keys above the level are thinned.
+    /// The load to which keys above the level are thinned.
     corrected_level: f64,
     /// Unspent budget in spans, which is negative after overspending.
     balance: f64,
@@ -75,6 +104,7 @@ impl BudgetController {
         Self {
             policy,
             keys: IndexMap::default(),
+            services: HashMap::new(),
             total: MovingRate::default(),
             level: f64::INFINITY,
             corrected_level: f64::INFINITY,
@@ -95,23 +125,58 @@ impl BudgetController {
         let traffic = StepTraffic { traces: 1, spans };
         if let Some(state) = self.keys.get_mut(&key.hash) {
             state.step.add(traffic);
+            // Stored rates may lack the service.
+            state.service = key.service;
             return key.hash;
         }
 
+        let hash = self.admit_key(key);
+        self.keys[&hash].step.add(traffic);
+        hash
+    }
+
+    /// Adds a key or, if there is no capacity, an overflow key. Returns the hash of that key.
+    fn admit_key(&mut self, key: &SamplingKey) -> u64 {
         let overflow = self.policy.fingerprint;
         let tracked = self.keys.len() - usize::from(self.keys.contains_key(&overflow));
-        let (hash, label) = if tracked < self.policy.max_keys && self.memory.grow(KEY_BYTES) {
-            (key.hash, &*key.label)
-        } else {
-            (overflow, OVERFLOW_LABEL)
-        };
+        let free = self.policy.max_keys.saturating_sub(tracked);
+        let own = self
+            .services
+            .get(&key.service)
+            .map_or(0, |service| service.key_count);
 
-        let state = self.keys.entry(hash).or_insert_with(|| KeyState {
-            label: label.to_owned(),
-            rate: self.total.without_spans(),
-            ..KeyState::default()
-        });
-        state.step.add(traffic);
+        let (hash, service, label) =
+            if own < KEYS_PER_FREE_KEY * free && self.memory.grow(KEY_BYTES) {
+                (key.hash, key.service, key.label.to_string())
+            } else if self.keys.contains_key(&key.service) {
+                return key.service;
+            } else if free > 0 && self.memory.grow(KEY_BYTES) {
+                (
+                    key.service,
+                    key.service,
+                    format!("{}{OVERFLOW_LABEL}", key.service_prefix()),
+                )
+            } else if self.keys.contains_key(&overflow) {
+                return overflow;
+            } else {
+                (overflow, overflow, OVERFLOW_LABEL.to_owned())
+            };
+
+        let rate = self.total.without_spans();
+        self.services
+            .entry(service)
+            .or_insert_with(|| ServiceState::new(rate))
+            .key_count += 1;
+        self.keys.insert(
+            hash,
+            KeyState {
+                label,
+                service,
+                rate,
+                weight: 1.0,
+                ..KeyState::default()
+            },
+        );
         hash
     }
 
@@ -198,8 +263,7 @@ impl BudgetController {
             .balance
             .clamp(-DEBT_SECONDS_MAX * budget, CREDIT_SECONDS_MAX * budget);
 
-        let rates = self.keys.values().map(|key| key.rate.per_second());
-        let level = find_level(rates.map(|rate| (rate, 1.0)).collect(), budget);
+        let level = self.divide_budget(seconds, budget);
 
         // A tenant within its budget is not thinned because of one large batch.
         if self.level.is_infinite() {
@@ -216,9 +280,7 @@ impl BudgetController {
 
         let correction = (1.0 + carried / (CORRECTION_SECONDS * budget)).max(SPENDING_MIN);
         let active_keys = self.keys.values().filter(|key| key.step.spans > 0.0);
-        let busiest = active_keys
-            .map(|key| key.rate.per_second())
-            .fold(0.0, f64::max);
+        let busiest = active_keys.map(KeyState::load).fold(0.0, f64::max);
         let lowest = self.level_spending(self.balance - tolerance).min(busiest);
         let highest = self.level_spending((self.balance + tolerance).max(SPENDING_MIN * allowance));
         self.corrected_level = (level * correction)
@@ -227,15 +289,46 @@ impl BudgetController {
             .max(level * CORRECTION_MIN);
     }
 
+    /// Updates the rates of the services and the weights of their keys, and returns the level.
+    fn divide_budget(&mut self, seconds: f64, budget: f64) -> f64 {
+        let mut keys: Vec<&mut KeyState> = self.keys.values_mut().collect();
+        keys.sort_by_key(|key| key.service);
+
+        let mut services = Vec::new();
+        for keys in keys.chunk_by_mut(|left, right| left.service == right.service) {
+            let mut traffic = StepTraffic::default();
+            keys.iter().for_each(|key| traffic.add(key.step));
+            let service = self.services.entry(keys[0].service).or_default();
+            service.rate.add_step(traffic, seconds);
+
+            let key_sum: f64 = keys.iter().map(|key| key.rate.per_second()).sum();
+            services.push((service.rate.per_second().max(key_sum), key_sum, keys));
+        }
+
+        let level = find_level(
+            services.iter().map(|(rate, ..)| (*rate, 1.0)).collect(),
+            budget,
+        );
+        for (rate, key_sum, keys) in services {
+            let mut weight = 1.0;
+            if rate > level && key_sum > 0.0 {
+                let rates = keys.iter().map(|key| (key.rate.per_second(), 1.0));
+                weight = level / find_level(rates.collect(), level * (key_sum / rate));
+            }
+            keys.iter_mut().for_each(|key| key.weight = weight);
+        }
+        level
+    }
+
     /// The corrected level at which this step is expected to keep `spans`.
     fn level_spending(&self, mut spans: f64) -> f64 {
         let mut thinned = Vec::new();
         for key in self.keys.values().filter(|key| key.step.spans > 0.0) {
-            let rate = key.rate.per_second();
-            if rate <= self.level {
+            let load = key.load();
+            if load <= self.level {
                 spans -= key.step.spans;
             } else {
-                thinned.push((rate, key.step.spans / rate));
+                thinned.push((load, key.step.spans / load));
             }
         }
         find_level(thinned, spans)
@@ -257,48 +350,61 @@ impl BudgetController {
             removable -= f64::from(expires);
             !expires
         });
+        self.count_keys();
+    }
+
+    /// Updates the charged memory and each service's number of keys, and removes services without any.
+    fn count_keys(&mut self) {
+        for service in self.services.values_mut() {
+            service.key_count = 0;
+        }
+        for key in self.keys.values() {
+            self.services.entry(key.service).or_default().key_count += 1;
+        }
+        self.services.retain(|_, service| service.key_count > 0);
         self.memory.set(self.keys.len() * KEY_BYTES);
     }
 
     /// The probability for the traces that were counted in the last step.
     pub(super) fn probability(&self, hash: u64) -> f64 {
-        self.find_rate(hash)
-            .map_or(INITIAL_PROBABILITY, |rate| self.probability_at(rate))
+        self.keys
+            .get(&hash)
+            .map_or(INITIAL_PROBABILITY, |key| self.probability_of(key))
     }
 
     /// The probability for traces that were not counted, and which the correction therefore ignores.
     /// The average lacks them, so their `own_rate` applies if it is higher.
-    pub(super) fn uncorrected_probability(&self, hash: u64, own_rate: f64) -> f64 {
+    pub(super) fn uncorrected_probability(&self, key: &SamplingKey, own_rate: f64) -> f64 {
         if self.level.is_infinite() {
             return 1.0;
         }
-        self.find_rate(hash).map_or(INITIAL_PROBABILITY, |rate| {
-            (self.level / rate.max(own_rate)).min(1.0)
+        let hashes = [key.hash, key.service, self.policy.fingerprint];
+        let state = hashes.iter().find_map(|hash| self.keys.get(hash));
+        state.map_or(INITIAL_PROBABILITY, |state| {
+            (self.level / state.load().max(own_rate * state.weight)).min(1.0)
         })
     }
 
-    fn find_rate(&self, hash: u64) -> Option<f64> {
-        let key = self
-            .keys
-            .get(&hash)
-            .or_else(|| self.keys.get(&self.policy.fingerprint))?;
-        Some(key.rate.per_second())
-    }
-
-    pub(super) fn probability_at(&self, rate: f64) -> f64 {
-        if rate <= self.level {
+    fn probability_of(&self, key: &KeyState) -> f64 {
+        if key.load() <= self.level {
             1.0
         } else {
-            (self.corrected_level / rate).min(1.0)
+            (self.corrected_level / key.load()).min(1.0)
         }
     }
 
-    /// Each key's label and spans per second, busiest first.
-    pub(super) fn key_rates(&self) -> Vec<(&str, f64)> {
+    /// Each key's label, spans per second and probability, busiest first.
+    pub(super) fn key_rates(&self) -> Vec<(&str, f64, f64)> {
         let mut rates: Vec<_> = self
             .keys
             .values()
-            .map(|key| (key.label.as_str(), key.rate.per_second()))
+            .map(|key| {
+                (
+                    key.label.as_str(),
+                    key.rate.per_second(),
+                    self.probability_of(key),
+                )
+            })
             .collect();
         rates.sort_by(|left, right| right.1.total_cmp(&left.1));
         rates
@@ -307,6 +413,8 @@ impl BudgetController {
     pub(super) fn snapshot(&self) -> PolicySnapshot {
         let keys = self.keys.iter().map(|(hash, key)| KeySnapshot {
             hash: *hash,
+            service: key.service,
+            weight: Some(key.weight),
             label: key.label.clone(),
             rate: key.rate,
             idle_seconds: key.idle_seconds,
@@ -318,6 +426,11 @@ impl BudgetController {
             level: self.level,
             corrected_level: self.corrected_level,
             balance: self.balance,
+            service_rates: self
+                .services
+                .iter()
+                .map(|(hash, service)| (*hash, service.rate))
+                .collect(),
         }
     }
 
@@ -339,12 +452,17 @@ impl BudgetController {
             let state = KeyState {
                 label: key.label.clone(),
                 rate: key.rate,
+                service: key.service,
+                weight: key.weight.unwrap_or(1.0),
                 step: StepTraffic::default(),
                 idle_seconds: key.idle_seconds,
             };
             self.keys.insert(key.hash, state);
         }
-        self.memory.set(self.keys.len() * KEY_BYTES);
+        for (hash, rate) in &snapshot.service_rates {
+            self.services.insert(*hash, ServiceState::new(*rate));
+        }
+        self.count_keys();
     }
 }
 

@@ -13,6 +13,11 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::super::span_fields::SpanFields;
 use crate::processor::threshold::RejectionThreshold;
 
+/// The first value of every key.
+const SERVICE_NAME: &str = r#"resource.attributes["service.name"]"#;
+
+const LABEL_SEPARATOR: &str = ", ";
+
 /// Longer values are truncated for display. The hash covers them in full.
 const LABEL_BYTES_MAX: usize = 128;
 
@@ -30,10 +35,12 @@ pub(crate) struct AdaptiveBlock {
     spans_per_second: u64,
     /// OpenTelemetry Transformation Language (OTTL) values that together form a trace's key. They
     /// are read from the root span, or else from the earliest span. The default is
-    /// `resource.attributes["service.name"]` and `span.name`.
+    /// `resource.attributes["service.name"]` and `span.name`. The service name is always part of the
+    /// key, because the budget is divided among services first.
     #[attr]
     keys: Option<Vec<String>>,
-    /// Maximum number of keys for each tenant. Further keys are sampled together as one key.
+    /// Maximum number of keys for each tenant. One service can take 90% of those that the others
+    /// leave. Its further keys are sampled together as one key.
     #[attr(default = 2000)]
     max_keys: u32,
 }
@@ -54,14 +61,16 @@ impl AdaptiveBlock {
     }
 
     fn key_sources(&self) -> Vec<String> {
-        let defaults = [r#"resource.attributes["service.name"]"#, "span.name"];
+        let defaults = [SERVICE_NAME, "span.name"];
         self.keys
             .clone()
             .unwrap_or_else(|| defaults.map(String::from).into())
     }
 
     pub(crate) fn build(&self, name: &str) -> Result<AdaptivePolicy, ComponentError> {
-        let sources = self.key_sources();
+        let mut sources = self.key_sources();
+        sources.retain(|source| source != SERVICE_NAME);
+        sources.insert(0, SERVICE_NAME.to_owned());
         Ok(AdaptivePolicy {
             name: name.to_owned(),
             fingerprint: xxh3_64(format!("{name}\0{}", sources.join("\0")).as_bytes()),
@@ -90,10 +99,22 @@ pub(crate) struct AdaptivePolicy {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SamplingKey {
     pub(super) hash: u64,
+    /// The hash of the service name alone.
+    pub(super) service: u64,
     /// The values, for the web UI.
     pub(super) label: Arc<str>,
     /// Set just before the decision, unless the trace is outside the policy's budget.
     pub(in crate::processor) threshold: Option<RejectionThreshold>,
+}
+
+impl SamplingKey {
+    /// The start of the label, up to the value that follows the service name.
+    pub(super) fn service_prefix(&self) -> &str {
+        self.label
+            .split_inclusive(LABEL_SEPARATOR)
+            .next()
+            .unwrap_or_default()
+    }
 }
 
 /// The labels of recent keys, which all traces with the same key share.
@@ -131,6 +152,7 @@ impl AdaptivePolicy {
         label.clear();
 
         let mut hash = self.fingerprint;
+        let mut service = None;
         let mut separator = "";
         evaluator.visit_strings(
             &self.expressions,
@@ -139,9 +161,10 @@ impl AdaptivePolicy {
             &mut report,
             |value| {
                 hash = xxh3_64_with_seed(value.as_bytes(), hash);
+                service.get_or_insert(hash);
 
                 label.push_str(separator);
-                separator = ", ";
+                separator = LABEL_SEPARATOR;
                 let mut length = value.len().min(LABEL_BYTES_MAX.saturating_sub(label.len()));
                 while !value.is_char_boundary(length) {
                     length -= 1;
@@ -151,6 +174,7 @@ impl AdaptivePolicy {
         );
         SamplingKey {
             hash,
+            service: service.unwrap_or(hash),
             label: labels.intern_buffer(hash),
             threshold: None,
         }

@@ -25,7 +25,7 @@ impl StepTraffic {
 }
 
 /// Spans and time decay together, so the average starts as a plain mean. It is stored in the journal.
-#[derive(Clone, Copy, prost::Message)]
+#[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct MovingRate {
     #[prost(double, tag = "1")]
     spans: f64,

@@ -12,6 +12,8 @@ use protos::{
     StateCharge,
     otlp::{
         ExportTraceServiceRequest,
+        common::v1::{AnyValue, KeyValue, any_value},
+        resource::v1::Resource,
         trace::v1::{ResourceSpans, ScopeSpans, Span, Status},
     },
 };
@@ -60,6 +62,8 @@ impl SpanResult {
 pub(super) struct Simulation {
     pub(super) random: SmallRng,
     pub(super) second: u64,
+    /// The service name of the spans that are sent next.
+    pub(super) service: &'static str,
     pub(super) results: Vec<SpanResult>,
     settings: DecisionSettings,
     policies: SamplingPolicies,
@@ -76,6 +80,7 @@ impl Simulation {
         let mut simulation = Self {
             random: SmallRng::seed_from_u64(1),
             second: 0,
+            service: "shop",
             results: Vec::new(),
             settings: arguments.rules(conditions),
             policies,
@@ -148,7 +153,7 @@ impl Simulation {
         for (node, shard) in self.nodes.iter_mut().zip(shards) {
             node.traces.ingest(
                 wal::Position::from_sequence(1),
-                &encode_spans(shard),
+                &encode_spans(self.service, shard),
                 arrival,
                 self.now,
             );
@@ -194,7 +199,7 @@ impl Simulation {
     fn collect_results(&mut self, sampled: &HashMap<TraceId, ThresholdUpdate>) {
         for (second, span) in self.undecided.drain(..) {
             let trace_state = sampled.contains_key(&span.trace_id[..]).then(|| {
-                let body = encode_spans(vec![span.clone()]);
+                let body = encode_spans(self.service, vec![span.clone()]);
                 let body = write_thresholds(&body, sampled).unwrap_or(body);
                 let request = ExportTraceServiceRequest::decode(&*body).unwrap();
                 request.resource_spans[0].scope_spans[0].spans[0]
@@ -258,12 +263,23 @@ pub(super) fn assert_each_minute(sampled_per_second: &[f64], budget: f64) {
     }
 }
 
-fn encode_spans(spans: Vec<Span>) -> Vec<u8> {
+fn encode_spans(service: &str, spans: Vec<Span>) -> Vec<u8> {
+    let attributes = vec![KeyValue {
+        key: "service.name".to_owned(),
+        value: Some(AnyValue {
+            value: Some(any_value::Value::StringValue(service.to_owned())),
+        }),
+        ..KeyValue::default()
+    }];
     let scope_spans = vec![ScopeSpans {
         spans,
         ..ScopeSpans::default()
     }];
     let resource_spans = vec![ResourceSpans {
+        resource: Some(Resource {
+            attributes,
+            ..Resource::default()
+        }),
         scope_spans,
         ..ResourceSpans::default()
     }];

@@ -1,5 +1,7 @@
 //! The stored form of a tenant's rates. Field numbers must never be reused.
 
+use std::collections::BTreeMap;
+
 use super::rate::MovingRate;
 
 #[derive(Clone, prost::Message)]
@@ -25,6 +27,8 @@ pub(super) struct PolicySnapshot {
     pub(super) corrected_level: f64,
     #[prost(double, tag = "6")]
     pub(super) balance: f64,
+    #[prost(btree_map = "fixed64, message", tag = "7")]
+    pub(super) service_rates: BTreeMap<u64, MovingRate>,
 }
 
 #[derive(Clone, prost::Message)]
@@ -37,4 +41,8 @@ pub(super) struct KeySnapshot {
     pub(super) rate: MovingRate,
     #[prost(double, tag = "4")]
     pub(super) idle_seconds: f64,
+    #[prost(fixed64, tag = "5")]
+    pub(super) service: u64,
+    #[prost(double, optional, tag = "6")]
+    pub(super) weight: Option<f64>,
 }

@@ -34,6 +34,7 @@ fn quarter(parent: &str) -> String {
 fn new_key(hash: u64) -> SamplingKey {
     SamplingKey {
         hash,
+        service: 1 << 60,
         label: "".into(),
         threshold: None,
     }
@@ -375,7 +376,7 @@ fn key_comes_from_the_root_or_else_the_earliest_span_and_expires() {
         simulation.sampler().controllers[0]
             .key_rates()
             .iter()
-            .map(|(label, _)| (*label).to_owned())
+            .map(|(label, ..)| (*label).to_owned())
             .collect()
     };
 
@@ -390,13 +391,19 @@ fn key_comes_from_the_root_or_else_the_earliest_span_and_expires() {
         new_span(2, "later", 6),
     ]);
     simulation.tick();
-    assert_eq!(list_labels(&mut simulation), ["root, 0, ", "earliest, 0, "]);
+    assert_eq!(
+        list_labels(&mut simulation),
+        ["shop, root, 0, ", "shop, earliest, 0, "]
+    );
 
     for _ in 0..130 {
         simulation.send_traces(&"€".repeat(1000), 1.0);
         simulation.tick();
     }
-    assert_eq!(list_labels(&mut simulation), ["€".repeat(42) + ", , "]);
+    assert_eq!(
+        list_labels(&mut simulation),
+        [format!("shop, {}, , ", "€".repeat(40))]
+    );
 }
 
 #[test]
@@ -573,5 +580,48 @@ fn remainder_is_sampled_by_conditions_but_not_by_the_budget() {
         .zip(simulation.results_of("child"))
     {
         assert_eq!(root.trace_state, child.trace_state);
+    }
+}
+
+#[test]
+fn service_with_ids_in_its_span_names_does_not_starve_another() {
+    for (keys, flood_start, shop_start) in [
+        ("", 0, 0),
+        ("", 30, 0),
+        ("", 0, 30),
+        ("keys = [`name`]", 0, 0),
+    ] {
+        let arguments = format!("spans_per_second = 50\n{keys}");
+        let mut simulation = Simulation::new(&block("policy", "adaptive", &arguments));
+        let start: usize = flood_start + shop_start;
+        for second in 0..start + 60 {
+            if second == start {
+                simulation.results.clear();
+            } else if second == start + 40 {
+                simulation.restart();
+            }
+            if second >= flood_start {
+                simulation.service = "flood";
+                let spans = (0..100)
+                    .flat_map(|index| simulation.new_traces(&format!("id-{second}-{index}"), 1.0))
+                    .collect();
+                simulation.send(spans);
+            }
+            if second >= shop_start {
+                simulation.service = "shop";
+                simulation.send_traces("main", 48.0);
+                simulation.send_traces("rare", 1.0);
+            }
+            simulation.tick();
+        }
+
+        // Half of the budget is half of the traces of `main`.
+        let kept = ["main", "rare", "id"].map(|prefix| simulation.sampled_fraction(prefix));
+        assert!(
+            kept[0] >= 0.45 && kept[1] == 1.0 && kept[2] >= 0.05,
+            "{keys} {flood_start} {shop_start}: {kept:?}"
+        );
+        simulation.assert_budget("", start..start + 60, 50.0);
+        simulation.assert_weighted_count("main", 48 * 60);
     }
 }
