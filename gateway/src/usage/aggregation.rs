@@ -32,6 +32,34 @@ const KEPT_LABELS: [&str; 4] = [NAME, "__replica__", "job", "le"];
 
 const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
 
+/// Endings of metrics that carry labels for joins, or a time.
+const NON_ADDITIVE_SUFFIXES: [&str; 5] = ["_info", "_labels", "_annotations", "_created", "_owner"];
+
+/// Words in the names of gauges whose sum means nothing: times, extremes, ratios and states.
+const NON_ADDITIVE_WORDS: [&str; 21] = [
+    "seconds",
+    "milliseconds",
+    "time",
+    "timestamp",
+    "starttime",
+    "uptime",
+    "max",
+    "maximum",
+    "min",
+    "minimum",
+    "peak",
+    "avg",
+    "average",
+    "mean",
+    "median",
+    "ratio",
+    "percent",
+    "utilization",
+    "celsius",
+    "version",
+    "up",
+];
+
 /// The most labels that are considered for one metric.
 const CANDIDATES_MAX: usize = 16;
 
@@ -203,7 +231,7 @@ impl FamilySavings {
     }
 
     fn propose(&self, mut removals: Vec<(&str, &LabelRemoval)>) -> Option<AggregationProposal> {
-        removals.retain(|(_, removal)| removal.saving() > 0);
+        removals.retain(|(family, removal)| removal.saving() > 0 && self.is_additive(family));
         removals.sort_by_key(|(_, removal)| std::cmp::Reverse(removal.saving()));
         removals.truncate(RULES_MAX);
 
@@ -232,9 +260,26 @@ impl FamilySavings {
             .unwrap_or(name)
     }
 
+    fn is_histogram(&self, family: &str) -> bool {
+        self.classic_histograms.contains(family) || self.families[family].is_native_histogram
+    }
+
+    /// Whether the sum of a family's series is meaningful, as far as its name shows.
+    fn is_additive(&self, family: &str) -> bool {
+        if self.is_histogram(family) || family.ends_with("_total") {
+            return true;
+        }
+        let name = family.to_ascii_lowercase().replace(['.', ':'], "_");
+        !NON_ADDITIVE_SUFFIXES
+            .iter()
+            .any(|suffix| name.ends_with(suffix))
+            && !name
+                .split('_')
+                .any(|word| NON_ADDITIVE_WORDS.contains(&word))
+    }
+
     fn format_rule(&self, family: &str, labels: &BTreeSet<String>) -> String {
-        let is_histogram =
-            self.classic_histograms.contains(family) || self.families[family].is_native_histogram;
+        let is_histogram = self.is_histogram(family);
         let selector = if is_histogram {
             let pattern = format!("{}({})?", quote(family), HISTOGRAM_SUFFIXES.join("|"));
             format!("{{__name__=~{}}}", string_literal(&pattern))

@@ -70,3 +70,32 @@ fn proposals_for_unusual_names_are_valid_configuration() {
     );
     assert!(!diagnostics.has_errors(), "{}", diagnostics.render());
 }
+
+#[test]
+fn only_metrics_with_a_meaningful_sum_are_proposed() {
+    for (name, is_proposed) in [
+        ("target_info", false),
+        ("kube_pod_labels", false),
+        ("process_start_time_seconds", false),
+        ("requests_created", false),
+        ("http_server_requests_seconds_max", false),
+        ("queue.depth.max", false),
+        ("cache_hit_ratio", false),
+        ("up", false),
+        ("process_cpu_seconds_total", true),
+        ("response_time_seconds_bucket", true),
+        ("admin_sessions", true),
+    ] {
+        let savings = measure_metrics(&[name]);
+        assert_eq!(
+            savings.propose_for_metric(name).is_some(),
+            is_proposed,
+            "{name}"
+        );
+        assert_eq!(
+            savings.propose_for_label("pod").is_some(),
+            is_proposed,
+            "{name}"
+        );
+    }
+}
