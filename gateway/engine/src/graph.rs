@@ -26,6 +26,7 @@ mod processor;
 mod registry;
 mod scope;
 mod supervise;
+mod temporality_order;
 mod tenant_flow;
 mod test_mode;
 

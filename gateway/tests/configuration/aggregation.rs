@@ -64,3 +64,34 @@ fn equal_counts_of_different_requests_are_added() {
     );
     assert!(has_passed, "{output}");
 }
+
+#[test]
+fn clustered_temporality_processor_after_interval_is_a_warning() {
+    for (is_clustered, processors, warns) in [
+        (true, "interval cumulativetodelta", true),
+        (true, "interval batch deltatocumulative", true),
+        (true, "deltatocumulative interval", false),
+        (false, "interval cumulativetodelta", false),
+    ] {
+        let mut config = format!(
+            "otelcol.receiver.otlp \"a\" {{\nhttp {{ }}\nclustering {{ enabled = {is_clustered} }}\n"
+        );
+        for processor in processors.split(' ') {
+            let name = format!("otelcol.processor.{processor}");
+            config += &format!("output {{ metrics = [{name}.a.input] }}\n}}\n{name} \"a\" {{\n");
+        }
+        config += "output { }\n}\n";
+
+        let (is_valid, output) = run(
+            "validate --stability.level=experimental",
+            "config.alloy",
+            &config,
+        );
+        assert!(is_valid, "{output}");
+        assert_eq!(
+            output.contains("count an increase twice"),
+            warns,
+            "{config}{output}"
+        );
+    }
+}

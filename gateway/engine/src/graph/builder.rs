@@ -26,6 +26,7 @@ use super::{
     node::GraphNode,
     plan::{BlockKind, PlanSettings, PlannedNode, ScopePlan},
     scope::NodeScope,
+    temporality_order::misplaced_temporality_processors,
     tenant_flow::{TenantRoles, unassigned_tenants, unsent_tenants},
     test_mode::TestMode,
 };
@@ -182,6 +183,8 @@ impl<'a> GraphBuilder<'a> {
                 .extend(unsent_tenants(&nodes, &self.tenant_roles));
             self.diagnostics
                 .extend(unassigned_tenants(&nodes, &self.tenant_roles));
+            self.diagnostics
+                .extend(misplaced_temporality_processors(&nodes));
         }
     }
 

@@ -89,7 +89,7 @@ impl TenantRole {
 /// The roles of the components whose arguments are known, by ID.
 pub(super) type TenantRoles = HashMap<Arc<str>, TenantRole>;
 
-type NodesById<'a> = HashMap<&'a str, &'a PlannedNode>;
+pub(super) type NodesById<'a> = HashMap<&'a str, &'a PlannedNode>;
 
 /// The block's role is unknown during validation if its arguments come from a file.
 fn has_policy(nodes: &[&PlannedNode]) -> bool {
@@ -181,7 +181,10 @@ fn unsent_tenant_warning(origin: &PlannedNode, exporter: &PlannedNode, remedy: &
 }
 
 /// The components that a node references, directly or through the arguments and exports of modules.
-fn used_components<'a>(node: &PlannedNode, nodes: &NodesById<'a>) -> Vec<&'a PlannedNode> {
+pub(super) fn used_components<'a>(
+    node: &PlannedNode,
+    nodes: &NodesById<'a>,
+) -> Vec<&'a PlannedNode> {
     let mut visited = HashSet::new();
     let mut components = Vec::new();
     let mut pending = referenced_nodes(node, nodes);
