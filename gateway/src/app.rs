@@ -1,5 +1,6 @@
 //! The running gateway, which `corten run` builds and the admin server operates on.
 
+mod certificates;
 mod observe;
 mod orphans;
 mod process;
@@ -85,6 +86,9 @@ impl App {
         services
             .metrics()
             .collect(Box::new(process::ProcessCollector::new()));
+        services
+            .metrics()
+            .collect(Box::new(certificates::CertificateCollector));
 
         let ready = AtomicBool::new(false);
         let stopped = tokio::sync::Mutex::default();

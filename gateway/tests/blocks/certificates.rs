@@ -180,3 +180,50 @@ async fn kafka_client_trusts_an_intermediate_ca_without_its_root() {
         assert_eq!(handshake.is_ok(), is_trusted, "{handshake:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn receiver_serves_a_renewed_certificate_and_reports_its_expiry() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("server.pem");
+    let renew = |year| {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "a \"b\"");
+        params.not_after = date_time_ymd(year, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+        fs::write(&file, key.serialize_pem() + &certificate).unwrap();
+        certificate
+    };
+    renew(2099);
+
+    let port = free_port();
+    let configuration = format!(
+        r#"otelcol.receiver.otlp "in" {{
+            http {{
+                endpoint = "127.0.0.1:{port}"
+                tls {{
+                    cert_file = {file:?}
+                    key_file  = {file:?}
+                }}
+            }}
+            output {{ }}
+        }}"#
+    );
+    let gateway = Gateway::start(directory.path(), &configuration, &[])
+        .await
+        .unwrap();
+
+    let settings = TlsSettings {
+        ca: Some(PemSource::Text(renew(2100))),
+        ..TlsSettings::default()
+    };
+    let labels = format!(r#"file={file:?},role="server",subject="CN=a \"b\"""#);
+    let series = format!("corten_tls_certificate_expiry_timestamp_seconds{{{labels}}} 4102444800");
+    gateway.until("/metrics", &series).await.unwrap();
+
+    let tls = ClientTls::new(settings, false, &[]).unwrap();
+    let mut client = KeepAliveClient::connect(port, tls.config().unwrap()).await;
+    assert!(client.is_served().await);
+}

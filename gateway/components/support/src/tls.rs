@@ -65,9 +65,11 @@ pub struct ServerTlsBlock {
     /// Minimum TLS version. 1.0 and 1.1 are treated as 1.2.
     #[attr(default = "TLS 1.2")]
     pub min_version: String,
-    /// How often to reload the certificate files. `"0s"` disables reloading. With `client_ca_file`,
-    /// changed files are always reloaded within a second.
-    #[attr(default = "0s")]
+    /// How often to reload the certificate files.
+    #[attr(
+        default = "0s",
+        unused = "changed files are always reloaded within a second"
+    )]
     pub reload_interval: Duration,
     /// Loads the private key from a Trusted Platform Module (TPM). Not supported: `enabled` must be
     /// false.
@@ -131,7 +133,6 @@ impl ServerTlsBlock {
             max_version: self.max_version.clone(),
             cipher_suites: self.cipher_suites.clone(),
             curves: self.curve_preferences.clone(),
-            reload_interval: self.reload_interval,
         };
         let clients = match pem(file_and_text(&self.client_ca_file, None)) {
             None => ClientCertificates::Unasked,

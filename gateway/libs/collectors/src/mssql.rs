@@ -17,8 +17,8 @@ pub use source::{DataSource, EncryptionMode, SourceError};
 use std::{sync::Arc, time::Duration};
 
 use protos::prometheus::exposition::Exposition;
-use rustls::ClientConfig;
 use tokio::time::Instant;
+use transport::tls::ClientTls;
 
 use crate::{
     dial::Dialer,
@@ -42,7 +42,7 @@ pub struct SqlServerOptions {
     /// Opens connections.
     pub dialer: Dialer,
     /// TLS settings, unless encryption is disabled.
-    pub tls: Option<Arc<ClientConfig>>,
+    pub tls: Option<Arc<ClientTls>>,
     /// Maximum time to reuse a connection. 0 means no limit.
     pub lifetime: Duration,
     /// Value of the `target` label of `up` and `scrape_duration_seconds`. If empty, they are

@@ -1,14 +1,13 @@
 //! TLS configuration for servers and clients from PEM files or text, using rustls with aws-lc-rs.
-//!
-//! After the reload interval, the next connection reads changed files again, so no watcher is
-//! needed. If that fails, a warning is logged and the previous certificate stays in use.
 
 pub mod client_certificates;
 pub mod eof;
 mod error;
+pub mod expiry;
 mod pem;
 pub mod pinned;
 pub mod record;
+pub mod reload;
 pub mod revocable_stream;
 mod revocation;
 mod server_verifier;
@@ -21,11 +20,9 @@ use std::{
     fmt,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
-use arc_swap::{ArcSwap, ArcSwapOption};
-use parking_lot::Mutex;
+use arc_swap::ArcSwapOption;
 use rustls::{
     ClientConfig, Error, InconsistentKeys, ServerConfig, SupportedCipherSuite,
     SupportedProtocolVersion,
@@ -35,10 +32,12 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
-use tokio::time::Instant;
 
 use self::{
-    client_certificates::ClientCertificates, pem::FileStamp, verified_client::VerifiedClient,
+    client_certificates::ClientCertificates,
+    expiry::CertificateRole,
+    reload::{ReloadingConfig, WatchedSources},
+    verified_client::VerifiedClient,
     x509::CertificateParts,
 };
 pub use self::{
@@ -47,9 +46,6 @@ pub use self::{
     server_verifier::{ServerVerifier, VerifyMode},
     trust::TrustedRoots,
 };
-
-/// How often a server that verifies clients checks its files, so that a revocation applies promptly.
-const REVOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Settings shared by servers and clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,8 +67,6 @@ pub struct TlsSettings {
     pub cipher_suites: Vec<String>,
     /// Names of the key exchange groups in order of preference; empty means all.
     pub curves: Vec<String>,
-    /// How often files are checked for changes; zero disables reloading.
-    pub reload_interval: Duration,
 }
 
 impl TlsSettings {
@@ -80,6 +74,27 @@ impl TlsSettings {
     fn files(&self) -> impl Iterator<Item = PemSource> {
         let named = [&self.ca, &self.certificate, &self.key];
         named.map(Clone::clone).into_iter().flatten()
+    }
+
+    fn identity_sources(&self, role: CertificateRole) -> WatchedSources {
+        WatchedSources {
+            certificates: Vec::from_iter(self.certificate.clone().map(|source| (role, source))),
+            others: Vec::from_iter(self.key.clone()),
+        }
+    }
+
+    fn client_sources(&self, skip_verify: bool) -> WatchedSources {
+        let mut sources = self.identity_sources(CertificateRole::Client);
+        if skip_verify {
+            return sources;
+        }
+        if let Some(ca) = &self.ca {
+            sources.certificates.push((CertificateRole::Ca, ca.clone()));
+        }
+        if self.ca.is_none() || self.system_ca {
+            sources = sources.with_system_cas();
+        }
+        sources
     }
 }
 
@@ -123,17 +138,14 @@ impl ServerTls {
         protocols: &'static [&'static str],
     ) -> Result<Self, TlsError> {
         let crl_file = crl_file.filter(|path| !path.is_empty()).map(PathBuf::from);
-        let files = settings
-            .files()
-            .chain(clients.ca_certificates().cloned())
-            .chain(crl_file.clone().map(PemSource::File))
-            .collect();
+        let mut sources = settings.identity_sources(CertificateRole::Server);
+        sources.others.extend(crl_file.clone().map(PemSource::File));
+        if let Some(ca) = clients.ca_certificates() {
+            sources.certificates.push((CertificateRole::Ca, ca.clone()));
+        } else if matches!(clients, ClientCertificates::Checked { .. }) {
+            sources = sources.with_system_cas();
+        }
 
-        let interval = match (&clients, settings.reload_interval) {
-            (ClientCertificates::Checked { .. }, Duration::ZERO) => REVOCATION_INTERVAL,
-            (ClientCertificates::Checked { .. }, interval) => interval.min(REVOCATION_INTERVAL),
-            (_, interval) => interval,
-        };
         let identifies_clients = matches!(
             clients,
             ClientCertificates::Checked {
@@ -144,7 +156,7 @@ impl ServerTls {
 
         let build = move || server_config(&settings, &clients, crl_file.as_deref(), protocols);
         Ok(Self {
-            config: Arc::new(ReloadingConfig::new(interval, files, build)?),
+            config: ReloadingConfig::new(sources, build)?,
             identifies_clients,
         })
     }
@@ -152,10 +164,10 @@ impl ServerTls {
     /// Wraps a configuration that is never reloaded.
     fn fixed(config: ServerConfig) -> Self {
         Self {
-            config: Arc::new(ReloadingConfig::fixed(LoadedServerTls {
+            config: ReloadingConfig::fixed(LoadedServerTls {
                 config: Arc::new(config),
                 verifier: None,
-            })),
+            }),
             identifies_clients: false,
         }
     }
@@ -210,7 +222,7 @@ impl From<Option<ServerTls>> for ServerTlsHandle {
 /// The TLS configuration of a client.
 #[derive(Debug)]
 pub struct ClientTls {
-    loaded: OnceLock<ReloadingConfig<ClientConfig>>,
+    loaded: OnceLock<Arc<ReloadingConfig<ClientConfig>>>,
     settings: TlsSettings,
     skip_verify: bool,
     protocols: &'static [&'static str],
@@ -276,6 +288,25 @@ impl ClientTls {
         }
     }
 
+    /// For a configuration that [`TlsSettings`] cannot describe. `build` is called again when a file
+    /// in `watched` changes.
+    ///
+    /// # Errors
+    /// If the first call of `build` fails.
+    pub fn from_factory<E: fmt::Display>(
+        watched: TlsSettings,
+        build: impl Fn() -> Result<ClientConfig, E> + Send + Sync + 'static,
+    ) -> Result<Self, E> {
+        Ok(Self {
+            loaded: OnceLock::from(ReloadingConfig::new(watched.client_sources(false), build)?),
+            settings: watched,
+            skip_verify: false,
+            protocols: &[],
+            resumes_sessions: true,
+            verifies_name: true,
+        })
+    }
+
     /// The same settings, for servers that fail a handshake that resumes a session.
     #[must_use]
     pub fn without_resumption(&self) -> Self {
@@ -320,8 +351,7 @@ impl ClientTls {
         let settings = self.settings.clone();
         let skip_verify = self.skip_verify;
         let protocols = self.protocols;
-        let interval = settings.reload_interval;
-        let files = settings.files().collect();
+        let sources = settings.client_sources(skip_verify);
         let resumes_sessions = self.resumes_sessions;
         let verifies_name = self.verifies_name;
         let build = move || {
@@ -333,103 +363,8 @@ impl ClientTls {
             })
         };
 
-        let loaded = ReloadingConfig::new(interval, files, build)?;
+        let loaded = ReloadingConfig::new(sources, build)?;
         Ok(self.loaded.get_or_init(|| loaded).get())
-    }
-}
-
-type ConfigFactory<T> = dyn Fn() -> Result<T, TlsError> + Send + Sync;
-
-struct ReloadingConfig<T> {
-    current: ArcSwap<T>,
-    /// `None` if the value is never reloaded.
-    factory: Option<Box<ConfigFactory<T>>>,
-    interval: Duration,
-    files: Vec<PemSource>,
-    file_states: Mutex<FileStates>,
-}
-
-/// The state of the files at the last check.
-struct FileStates {
-    checked_at: Instant,
-    stamps: Vec<Option<FileStamp>>,
-}
-
-impl<T> ReloadingConfig<T> {
-    fn new(
-        interval: Duration,
-        files: Vec<PemSource>,
-        build: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
-    ) -> Result<Self, TlsError> {
-        // The metadata is taken first, so that a file that changes while it is read is read again.
-        let file_states = Mutex::new(FileStates {
-            checked_at: Instant::now(),
-            stamps: files.iter().map(PemSource::stamp).collect(),
-        });
-        Ok(Self {
-            current: ArcSwap::from_pointee(build()?),
-            factory: Some(Box::new(build)),
-            interval,
-            files,
-            file_states,
-        })
-    }
-
-    /// Wraps a value that is never reloaded.
-    fn fixed(value: T) -> Self {
-        Self {
-            current: ArcSwap::from_pointee(value),
-            factory: None,
-            interval: Duration::ZERO,
-            files: Vec::new(),
-            file_states: Mutex::new(FileStates {
-                checked_at: Instant::now(),
-                stamps: Vec::new(),
-            }),
-        }
-    }
-
-    fn get(&self) -> Arc<T> {
-        if let Some(build) = &self.factory
-            && self.is_due()
-        {
-            match build() {
-                Ok(fresh) => self.current.store(Arc::new(fresh)),
-                Err(error) => {
-                    tracing::warn!(%error, "failed to reload TLS files; keeping the previous ones");
-                }
-            }
-        }
-        self.current.load_full()
-    }
-
-    /// Whether the files must be reloaded now. Only one of several concurrent callers gets true.
-    fn is_due(&self) -> bool {
-        if self.interval.is_zero() {
-            return false;
-        }
-
-        let mut file_states = self.file_states.lock();
-        if file_states.checked_at.elapsed() < self.interval {
-            return false;
-        }
-
-        let stamps: Vec<_> = self.files.iter().map(PemSource::stamp).collect();
-        let have_changed = stamps != file_states.stamps;
-        *file_states = FileStates {
-            checked_at: Instant::now(),
-            stamps,
-        };
-        have_changed
-    }
-}
-
-impl<T> fmt::Debug for ReloadingConfig<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("ReloadingConfig")
-            .field("interval", &self.interval)
-            .finish()
     }
 }
 
@@ -853,32 +788,55 @@ mod tests {
         assert!(tls.config().is_ok());
     }
 
-    #[test]
-    fn files_are_reloaded_and_the_last_valid_ones_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let certificate = folder.path().join("cert");
-        let key = folder.path().join("key");
-        let write = || {
-            let generated =
-                rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-            std::fs::write(&certificate, generated.cert.pem()).unwrap();
-            std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
+    #[tokio::test(start_paused = true)]
+    async fn files_are_reloaded_and_the_last_valid_ones_kept() {
+        const YEAR_2100: i64 = 4_102_444_800;
+        const YEAR_2101: i64 = 4_133_980_800;
+
+        let directory = tempfile::tempdir().unwrap();
+        let certificate = directory.path().join("cert");
+        let key = directory.path().join("key");
+        let renew = |year| {
+            let mut params = rcgen::CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let pair = rcgen::KeyPair::generate().unwrap();
+            let renewed = directory.path().join("renewed");
+            std::fs::write(&renewed, params.self_signed(&pair).unwrap().pem()).unwrap();
+            std::fs::rename(renewed, &certificate).unwrap();
+            pair.serialize_pem()
         };
-        write();
+        let expiries = || {
+            let all = expiry::certificate_expiries().into_iter();
+            all.filter(|(labels, _)| Path::new(&labels.file) == certificate)
+                .map(|(labels, expiry)| (labels.role.as_str(), expiry))
+                .collect::<Vec<_>>()
+        };
+        let all_roles = |expiry| ["server", "client", "ca"].map(|role| (role, expiry));
+
+        std::fs::write(&key, renew(2100)).unwrap();
         let settings = TlsSettings {
+            ca: Some(PemSource::File(certificate.clone())),
             certificate: Some(PemSource::File(certificate.clone())),
             key: Some(PemSource::File(key.clone())),
-            reload_interval: Duration::from_secs(3600),
             ..TlsSettings::default()
         };
-        let mut tls = ServerTls::new(settings, ClientCertificates::Unasked, &[]).unwrap();
-        let first = tls.config();
-        write();
-        assert!(Arc::ptr_eq(&first, &tls.config()));
-        Arc::get_mut(&mut tls.config).unwrap().interval = Duration::from_nanos(1);
-        let second = tls.config();
-        assert!(!Arc::ptr_eq(&first, &second));
-        std::fs::remove_file(&key).unwrap();
-        assert!(Arc::ptr_eq(&second, &tls.config()));
+        let server = ServerTls::new(settings.clone(), ClientCertificates::Unasked, &[]).unwrap();
+        let client = ClientTls::new(settings, false, &[]).unwrap();
+        let first = (server.config(), client.config().unwrap());
+
+        // The new certificate does not match the old key.
+        let new_key = renew(2101);
+        tokio::time::advance(reload::CHECK_INTERVAL).await;
+        assert!(Arc::ptr_eq(&first.0, &server.config()));
+        assert_eq!(expiries(), all_roles(YEAR_2100));
+
+        std::fs::write(&key, new_key).unwrap();
+        tokio::time::advance(reload::CHECK_INTERVAL).await;
+        assert_eq!(expiries(), all_roles(YEAR_2101));
+        assert!(!Arc::ptr_eq(&first.0, &server.config()));
+        assert!(!Arc::ptr_eq(&first.1, &client.config().unwrap()));
+
+        drop((server, client));
+        assert!(expiries().is_empty());
     }
 }

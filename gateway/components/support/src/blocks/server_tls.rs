@@ -11,10 +11,6 @@ use syntax::Secret;
 
 use crate::ArgumentError;
 
-/// How often certificate files are checked for changes. Operators verify a renewal right away, and
-/// reading two small files per second is cheap.
-const CERTIFICATE_AGE: Duration = Duration::from_secs(1);
-
 /// TLS settings of a server.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check, warnings = Self::warnings)]
@@ -229,7 +225,6 @@ impl AdminTlsBlock {
             max_version: normalize_version(&self.max_version)?.to_owned(),
             cipher_suites: self.cipher_suites.clone(),
             curves: curves.collect::<Result<_, _>>()?,
-            reload_interval: CERTIFICATE_AGE,
             ..TlsSettings::default()
         };
         Ok(ServerTls::with_revocations(

@@ -23,7 +23,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use transport::{
     dial::explain_handshake_error,
-    tls::{PemSource, ServerVerifier, TrustedRoots, VerifyMode, eof::EofStream, load_identity},
+    tls::{
+        PemSource, ServerVerifier, TrustedRoots, VerifyMode,
+        eof::EofStream,
+        load_identity,
+        reload::{ReloadingConfig, WatchedSources},
+    },
 };
 
 use super::{
@@ -32,14 +37,16 @@ use super::{
     settings::{SettingsError, secret},
 };
 
-/// The system's CAs, loaded once as in blackbox_exporter. Without any, probes still report the
-/// certificates that they reject.
-static SYSTEM_ROOTS: LazyLock<Arc<TrustedRoots>> = LazyLock::new(|| {
-    TrustedRoots::system().unwrap_or_else(|error| {
-        tracing::warn!("probes cannot verify servers: {error}");
-        Arc::new(TrustedRoots::new(Vec::new()))
-    })
-});
+/// The system's CAs, which are too many to read for each probe.
+static SYSTEM_ROOTS: LazyLock<Option<Arc<ReloadingConfig<Arc<TrustedRoots>>>>> =
+    LazyLock::new(|| {
+        ReloadingConfig::new(
+            WatchedSources::default().with_system_cas(),
+            TrustedRoots::system,
+        )
+        .inspect_err(|error| tracing::warn!("probes cannot verify servers: {error}"))
+        .ok()
+    });
 
 /// The oldest supported TLS version.
 const OLDEST: &str = "TLS12";
@@ -129,7 +136,11 @@ impl TlsSettings {
         let roots = match locate_pem(&self.ca, &self.ca_file) {
             _ if self.insecure_skip_verify => return Ok(VerifyMode::Skip),
             Some(ca) => TrustedRoots::from_pem(&ca).map_err(Box::new)?,
-            None => SYSTEM_ROOTS.clone(),
+            None => match &*SYSTEM_ROOTS {
+                Some(roots) => Arc::unwrap_or_clone(roots.get()),
+                // Probes still report the certificates that they reject.
+                None => Arc::new(TrustedRoots::new(Vec::new())),
+            },
         };
         Ok(VerifyMode::Full(roots))
     }

@@ -6,12 +6,13 @@ use decoders::tds::{
     TdsResponse,
     packets::{self, PacketKind, TdsTlsStream, parse_encryption},
 };
-use rustls::{ClientConfig, pki_types::ServerName};
+use rustls::pki_types::ServerName;
 use tokio::{
     net::UdpSocket,
     time::{Instant, timeout_at},
 };
 use tokio_rustls::TlsConnector;
+use transport::tls::{ClientTls, TlsError};
 
 use super::source::{DataSource, EncryptionMode};
 use crate::{
@@ -54,6 +55,8 @@ enum TdsError {
     EncryptionUnsupported,
     #[error("TLS is not configured")]
     NoTls,
+    #[error(transparent)]
+    TlsFiles(#[from] Box<TlsError>),
     #[error("invalid TLS server name {0:?}")]
     ServerName(String),
     #[error("TLS handshake failed: {0}")]
@@ -73,7 +76,7 @@ enum TdsError {
 pub(super) struct LoginSettings {
     pub(super) source: DataSource,
     pub(super) dialer: Dialer,
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) tls: Option<Arc<ClientTls>>,
     /// Maximum connection lifetime, or 0 for unlimited.
     pub(super) lifetime: Duration,
 }
@@ -275,8 +278,8 @@ async fn connect_tls<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     host: &str,
     stream: S,
 ) -> Result<tokio_rustls::client::TlsStream<S>, TdsError> {
-    let config = login.tls.clone();
-    let config = config.ok_or(TdsError::NoTls)?;
+    let tls = login.tls.as_ref().ok_or(TdsError::NoTls)?;
+    let config = tls.config().map_err(Box::new)?;
     let name = match &*login.source.server_name {
         "" => host,
         name => name,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use decoders::tds::packets::{self, TdsTlsStream};
 use protos::prometheus::exposition::Exposition;
 use rustls::{
-    RootCertStore, ServerConfig,
+    ClientConfig, RootCertStore, ServerConfig,
     crypto::aws_lc_rs,
     pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
 };
@@ -121,7 +121,7 @@ fn test_options(user: &str, is_encrypted: bool, parameters: &str) -> SqlServerOp
     SqlServerOptions {
         source: DataSource::parse(&format!("sqlserver://{user}:secret@db{parameters}")).unwrap(),
         dialer,
-        tls: Some(Arc::new(client)),
+        tls: Some(Arc::new(ClientTls::fixed(client))),
         lifetime: Duration::ZERO,
         name: "first".to_owned(),
         queries: QuerySet::parse(text).unwrap(),

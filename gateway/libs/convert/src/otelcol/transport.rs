@@ -20,7 +20,7 @@ const CERTIFICATES: &[FieldMapping] = &[
     text("max_version"),
     texts("cipher_suites"),
     texts("curve_preferences"),
-    duration("reload_interval"),
+    ignored("reload_interval", "changed files are always reloaded"),
     boolean("include_system_ca_certs_pool"),
     boolean("include_insecure_cipher_suites"),
 ];

@@ -252,7 +252,6 @@ async fn certificate_change_replaces_connections() {
     std::fs::write(&path, generated.cert.pem()).unwrap();
     let settings = TlsSettings {
         ca: Some(PemSource::File(path.clone())),
-        reload_interval: Duration::from_nanos(1),
         ..TlsSettings::default()
     };
     let pool = pool(dial::DialSettings {
@@ -263,6 +262,9 @@ async fn certificate_change_replaces_connections() {
     for expected in [1, 1, 2, 2] {
         if expected == 2 && connections.load(Ordering::Relaxed) == 1 {
             std::fs::write(&path, format!("{}\n", generated.cert.pem())).unwrap();
+            tokio::time::pause();
+            tokio::time::advance(2 * crate::tls::reload::CHECK_INTERVAL).await;
+            tokio::time::resume();
         }
         let status = send_request(&pool, request(Method::POST, &url)).await;
         assert_eq!(status.unwrap(), StatusCode::OK);

@@ -62,6 +62,11 @@ impl<'a> CertificateParts<'a> {
         self.parsed.validity().not_after.timestamp()
     }
 
+    /// The subject's distinguished name.
+    pub(super) fn subject(&self) -> String {
+        self.parsed.subject().to_string()
+    }
+
     /// Whether it is marked `CA:TRUE`.
     pub(super) fn is_ca(&self) -> bool {
         self.parsed.is_ca()

@@ -60,8 +60,11 @@ pub struct ClientTlsBlock {
     /// Minimum TLS version. 1.0 and 1.1 are treated as 1.2.
     #[attr(default = "TLS 1.2")]
     pub min_version: String,
-    /// How often to reload the certificate files. `"0s"` disables reloading.
-    #[attr(default = "0s")]
+    /// How often to reload the certificate files.
+    #[attr(
+        default = "0s",
+        unused = "changed files are always reloaded within a second"
+    )]
     pub reload_interval: Duration,
     /// The name to verify the server certificate against. Defaults to the endpoint's host.
     #[attr(default)]
@@ -101,7 +104,6 @@ impl ClientTlsBlock {
             max_version: self.max_version.clone(),
             cipher_suites: self.cipher_suites.clone(),
             curves: self.curve_preferences.clone(),
-            reload_interval: self.reload_interval,
         };
         Ok(
             ClientTls::awaiting_files(settings, self.insecure_skip_verify, protocols)

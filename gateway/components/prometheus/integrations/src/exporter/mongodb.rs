@@ -36,7 +36,10 @@ use std::{sync::Arc, time::Duration};
 use collectors::mongodb::{ConnectionString, MongoDb, MongoDbOptions, TlsOptions};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    net::{dial::DialSettings, tls::ClientTls},
+    net::{
+        dial::DialSettings,
+        tls::{ClientTls, PemSource, TlsSettings},
+    },
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
@@ -196,6 +199,26 @@ impl MetricsSource for MongoDbSource {
 }
 
 fn load_tls(options: &TlsOptions) -> Result<Arc<ClientTls>, ComponentError> {
+    if options.key_password.is_none() {
+        return build_tls(options);
+    }
+
+    // A renewed key has to be decrypted again.
+    let file = |path: &str| (!path.is_empty()).then(|| PemSource::File(path.into()));
+    let watched = TlsSettings {
+        ca: file(&options.ca_file),
+        certificate: file(&options.certificate_file),
+        key: file(&options.key_file),
+        ..TlsSettings::default()
+    };
+    let options = options.clone();
+    let build = move || -> Result<_, ComponentError> {
+        Ok(Arc::unwrap_or_clone(build_tls(&options)?.config()?))
+    };
+    ClientTls::from_factory(watched, build).map(Arc::new)
+}
+
+fn build_tls(options: &TlsOptions) -> Result<Arc<ClientTls>, ComponentError> {
     let mut config = TlsConfig {
         ca_file: options.ca_file.clone(),
         insecure_skip_verify: options.is_insecure,

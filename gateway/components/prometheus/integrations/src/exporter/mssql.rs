@@ -150,7 +150,7 @@ impl MetricsSource for SqlServerSource {
             server: SqlServer::new(SqlServerOptions {
                 source,
                 dialer: build_dialer(None)?,
-                tls: tls.map(|tls| tls.config()).transpose()?,
+                tls,
                 lifetime: arguments.max_connection_lifetime,
                 queries: arguments.queries()?,
                 name: arguments.connection_name,

@@ -1,6 +1,6 @@
 //! The `tls_config` block of Prometheus-style clients.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use engine::net::{
     client_certificates::ClientCertificates,
@@ -23,9 +23,6 @@ impl TlsConfigError {
         Self(Box::new(source))
     }
 }
-
-/// How often certificate files are checked for changes. Alloy checks on every request.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// TLS settings: trusted CAs and the certificate to present.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -135,7 +132,6 @@ impl TlsConfig {
             max_version: self.max_version.clone(),
             cipher_suites: self.cipher_suites.clone(),
             curves: self.curve_preferences.clone(),
-            reload_interval: RELOAD_INTERVAL,
         }
     }
 
