@@ -7,19 +7,19 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use engine::{boxed, net::client};
 use http::{HeaderMap, Method, Request, Response, Uri};
 use kube::{
     Client, Config,
-    client::Body,
-    config::{KubeConfigOptions, Kubeconfig},
+    client::{Body, retry::RetryPolicy},
 };
 use support::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
-use tower::{Layer, Service};
+use tower::{BoxError, Service, retry::Retry, util::BoxCloneService};
 
-use super::{AccessError, KubeconfigError, config_client::build_service, kubeconfig};
+use super::{AccessError, KubeconfigError, config_client::load_plugin_service, kubeconfig};
 
 /// The service account files in a pod.
 const OWN_NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
@@ -28,6 +28,16 @@ const CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 /// The environment variable with the path of a kubeconfig file.
 const KUBECONFIG: &str = "KUBECONFIG";
+
+/// Retries of a request after status 429, 503 or 504. The number is that of client-go.
+const RETRIES_MAX: u32 = 10;
+
+/// The backoff without `Retry-After`. It is short, because a retry delays the report of an outage.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// Sends authenticated requests to an API server.
+pub(crate) type ApiService = BoxCloneService<Request<Body>, Response<client::PooledBody>, BoxError>;
 
 /// How to connect to the API server.
 #[derive(Clone, Debug)]
@@ -82,7 +92,6 @@ impl ApiServerConfig {
         &self,
         opened: Arc<dyn WatchOpenedListener>,
     ) -> Result<Client, AccessError> {
-        let layer = WatchOpenedLayer(opened);
         let server = match self {
             Self::Server(..) => self.clone(),
             Self::File(path) => {
@@ -94,7 +103,10 @@ impl ApiServerConfig {
                     Some((server, arguments)) => {
                         Self::server(&server, &arguments).map_err(|error| failed(error.into()))?
                     }
-                    None => return plugged_in(path, &layer).await.map_err(failed),
+                    None => {
+                        let service = load_plugin_service(path).await.map_err(failed)?;
+                        return Ok(build_client(service, opened));
+                    }
                 }
             }
             Self::Pod => {
@@ -114,9 +126,22 @@ impl ApiServerConfig {
         let Self::Server(server, client, _) = server else {
             return Err(AccessError::NoUrl);
         };
-        let transport = layer.layer(KubeTransport { server, client });
-        Ok(Client::new(transport, "default"))
+        Ok(build_client(
+            BoxCloneService::new(KubeTransport { server, client }),
+            opened,
+        ))
     }
+}
+
+/// Builds every Kubernetes client, whatever its source of credentials.
+///
+/// A throttled request is repeated here, because an error would restart a list at its first page.
+pub(crate) fn build_client(service: ApiService, opened: Arc<dyn WatchOpenedListener>) -> Client {
+    let honours_retry_after = true;
+    let policy = RetryPolicy::new(BACKOFF_MIN, BACKOFF_MAX, RETRIES_MAX, honours_retry_after)
+        .expect("the minimum backoff is below the maximum");
+    let inner = Retry::new(policy, service);
+    Client::new(WatchOpenedService { inner, opened }, "default")
 }
 
 /// Describes an error, using only the API server's message if there is one. The rest of the
@@ -127,17 +152,6 @@ pub fn explain(error: &kube::Error) -> String {
         kube::Error::Service(error) => error.to_string(),
         error => error.to_string(),
     }
-}
-
-/// Creates a client for a kubeconfig file that uses a credential plugin or impersonation.
-async fn plugged_in(path: &str, layer: &WatchOpenedLayer) -> Result<Client, KubeconfigError> {
-    let file = Kubeconfig::read_from(Path::new(path))?;
-    let options = KubeConfigOptions::default();
-    let config = Config::from_custom_kubeconfig(file, &options).await?;
-
-    let namespace = config.default_namespace.clone();
-    let service = build_service(config).map_err(KubeconfigError::PluginClient)?;
-    Ok(Client::new(layer.layer(service), namespace))
 }
 
 /// Returns the namespace of Corten's pod.
@@ -180,10 +194,10 @@ impl KubeTransport {
 
 impl Service<Request<Body>> for KubeTransport {
     type Response = Response<client::PooledBody>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, io::Error>> + Send>>;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), io::Error>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
     }
 
@@ -191,17 +205,17 @@ impl Service<Request<Body>> for KubeTransport {
         let url = self.url(request.uri());
         let client = self.client.clone();
         Box::pin(async move {
-            let url = url.map_err(io::Error::other)?;
+            let url = url?;
             let response = if request.method() == Method::GET {
                 client.get(&url, request.headers()).await
             } else {
                 let (mut head, body) = request.into_parts();
                 head.uri = url;
-                let body = body.collect_bytes().await.map_err(io::Error::other)?;
+                let body = body.collect_bytes().await?;
                 let request = Request::from_parts(head, body);
                 client.send(request, &HeaderMap::new()).await
             };
-            response.map_err(io::Error::other)
+            response.map_err(BoxError::from)
         })
     }
 }
@@ -217,20 +231,6 @@ impl WatchOpenedListener for () {
 }
 
 /// Detects when the server accepts a watch, because the watcher is silent until something changes.
-#[derive(Clone)]
-struct WatchOpenedLayer(Arc<dyn WatchOpenedListener>);
-
-impl<S> Layer<S> for WatchOpenedLayer {
-    type Service = WatchOpenedService<S>;
-
-    fn layer(&self, inner: S) -> WatchOpenedService<S> {
-        WatchOpenedService {
-            inner,
-            opened: self.0.clone(),
-        }
-    }
-}
-
 #[derive(Clone)]
 struct WatchOpenedService<S> {
     inner: S,
@@ -267,5 +267,53 @@ where
             }
             Ok(response)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt, TryStreamExt};
+    use k8s_openapi::api::core::v1::Pod;
+    use kube::{
+        Api, ResourceExt,
+        runtime::{WatchStreamExt, watcher},
+    };
+    use serde_json::json;
+    use support::testing::mock_server;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn list_continues_at_a_throttled_page() {
+        let page = |name: &str, next: &str| {
+            let metadata = json!({"resourceVersion": "7", "continue": next});
+            let list = json!({"metadata": metadata, "items": [{"metadata": {"name": name}}]});
+            (200, list.to_string())
+        };
+
+        // Impersonation selects the credentials of `kube`, as a plugin does.
+        for user in [json!({"token": "t"}), json!({"token": "t", "as": "other"})] {
+            let responses = vec![
+                page("a", "2"),
+                (429, String::new()),
+                (503, String::new()),
+                page("b", ""),
+            ];
+            let server = format!("http://{}", mock_server(responses).await);
+            let kubeconfig = json!({
+                "current-context": "c",
+                "contexts": [{"name": "c", "context": {"cluster": "k", "user": "u"}}],
+                "clusters": [{"name": "k", "cluster": {"server": server}}],
+                "users": [{"name": "u", "user": user}],
+            });
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, kubeconfig.to_string()).unwrap();
+            let access = ApiServerConfig::File(file.path().display().to_string());
+            let api = Api::<Pod>::all(access.connect(Arc::new(())).await.unwrap());
+
+            let pods = watcher(api, watcher::Config::default()).applied_objects();
+            let names = pods.map_ok(|pod| pod.name_any()).take(2).boxed();
+            assert_eq!(names.try_collect::<Vec<_>>().await.unwrap(), ["a", "b"]);
+        }
     }
 }

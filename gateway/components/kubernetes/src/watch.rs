@@ -352,9 +352,12 @@ impl ResourceWatch {
                         };
                         if is_healthy {
                             self.status_listener.set_healthy(&self.path);
-                            backoff = DefaultBackoff::default();
                             is_relisting = false;
                             last_list_was_undecodable = false;
+                        }
+                        // A list that keeps failing on a later page must back off too.
+                        if !matches!(event, Event::Init | Event::InitApply(_)) {
+                            backoff = DefaultBackoff::default();
                         }
                         event_sink.handle_event(event);
                         continue;
