@@ -3,9 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use engine::boxed;
 use http::{HeaderMap, Request, Response, header};
 use support::{
-    blocks::http_client::{HttpClient, RequestError},
+    blocks::http_client::{HttpClient, HttpClientArguments, HttpClientError, RequestError},
     json_size::{VALUE_BYTES, parsed_size},
     response_memory::ResponseCharge,
 };
@@ -85,6 +86,26 @@ where
     }
 }
 
+/// Returns a client for token endpoints. It follows no redirects, because requests carry secrets.
+pub(crate) fn token_client(proxy_from_environment: bool) -> Result<HttpClient, HttpClientError> {
+    HttpClient::new(&HttpClientArguments {
+        proxy_from_environment,
+        follow_redirects: false,
+        ..HttpClientArguments::default()
+    })
+}
+
+/// Like [`send`], for a request that already contains its credentials.
+#[boxed]
+pub(crate) async fn send_token_request(
+    client: &HttpClient,
+    request: Request<Bytes>,
+    timeout: Duration,
+) -> Result<Response<Bytes>, RequestError> {
+    let authorize = || std::future::ready(Ok::<_, RequestError>(HeaderMap::new()));
+    send(client, request, timeout, authorize).await
+}
+
 /// Charges the memory for parsing a JSON or XML response until its body is dropped.
 fn charge_parsing(url: String, response: Response<Bytes>) -> Result<Response<Bytes>, RequestError> {
     let body = response.body();
@@ -148,9 +169,7 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use engine::batch::MemoryBudget;
-    use support::{
-        blocks::http_client::HttpClientArguments, response_memory, testing::mock_server,
-    };
+    use support::{response_memory, testing::mock_server};
 
     use super::*;
 

@@ -12,18 +12,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use engine::{
-    boxed,
-    net::client::{BackendResponse, NoResponseError, PooledClient},
-};
+use engine::boxed;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header::CONTENT_TYPE,
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri,
+    header::CONTENT_TYPE,
 };
-use http_body_util::Full;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use support::blocks::http_client::{HttpClientArguments, HttpClientError};
+use support::blocks::http_client::{HttpClient, HttpClientError, RequestError};
 use syntax::Secret;
+
+use crate::api_request::{send_token_request, token_client};
 
 /// Timeout for token requests.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,9 +79,9 @@ pub struct AzureTokenSource {
     authority: &'static str,
     scopes: Vec<String>,
     variable: Box<Variable>,
-    client: PooledClient,
+    client: HttpClient,
     /// A client without a proxy, for the local metadata service.
-    near: PooledClient,
+    near: HttpClient,
 }
 
 /// A token request.
@@ -117,7 +116,7 @@ pub enum AzureError {
     MissingVariable(&'static str),
     /// The token endpoint is unreachable, or the connection failed.
     #[error(transparent)]
-    NoResponse(#[from] NoResponseError),
+    Request(#[from] RequestError),
     /// The token endpoint returned no token.
     #[error("{server} returned {status}: {reason}")]
     Rejected {
@@ -137,20 +136,13 @@ impl AzureTokenSource {
         authority: &'static str,
         scopes: &[String],
     ) -> Result<Self, HttpClientError> {
-        let client = |proxy_from_environment| {
-            let arguments = HttpClientArguments {
-                proxy_from_environment,
-                ..HttpClientArguments::default()
-            };
-            arguments.plain_client()
-        };
         Ok(Self {
             identity,
             authority,
             scopes: scopes.to_vec(),
             variable: Box::new(|name| std::env::var(name).ok().filter(|value| !value.is_empty())),
-            client: client(true)?,
-            near: client(false)?,
+            client: token_client(true)?,
+            near: token_client(false)?,
         })
     }
 
@@ -283,7 +275,7 @@ fn of_file(file: &str) -> Result<String, AzureError> {
 }
 
 async fn fetch_token(
-    client: &PooledClient,
+    client: &HttpClient,
     token_request: TokenRequest,
 ) -> Result<AzureToken, AzureError> {
     let url: Uri = token_request
@@ -305,17 +297,20 @@ async fn fetch_token(
         headers.insert(CONTENT_TYPE, form);
     }
     let body = token_request.form.unwrap_or_default();
-    let mut request = Request::new(Full::new(Bytes::from(body)));
+    let mut request = Request::new(Bytes::from(body));
     *request.method_mut() = method;
     *request.uri_mut() = url;
     *request.headers_mut() = headers;
-    parse_token(&authority, &client.send(request, TIMEOUT).await?)
+    parse_token(
+        &authority,
+        &send_token_request(client, request, TIMEOUT).await?,
+    )
 }
 
-fn parse_token(authority: &str, response: &BackendResponse) -> Result<AzureToken, AzureError> {
-    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+fn parse_token(authority: &str, response: &Response<Bytes>) -> Result<AzureToken, AzureError> {
+    let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     match body["access_token"].as_str() {
-        Some(token) if response.status.is_success() => Ok(AzureToken {
+        Some(token) if response.status().is_success() => Ok(AzureToken {
             text: token.to_owned(),
             until: expiry_time(&body),
         }),
@@ -324,7 +319,7 @@ fn parse_token(authority: &str, response: &BackendResponse) -> Result<AzureToken
             let why = why.lines().next().unwrap_or_default();
             Err(AzureError::Rejected {
                 server: authority.to_owned(),
-                status: response.status,
+                status: response.status(),
                 reason: why.to_owned(),
             })
         }
@@ -458,10 +453,11 @@ mod tests {
 
     #[test]
     fn parses_token_and_error_responses() {
-        let response = |status: u16, body: &'static str| BackendResponse {
-            status: status.try_into().unwrap(),
-            headers: HeaderMap::new(),
-            body: Bytes::from_static(body.as_bytes()),
+        let response = |status: u16, body: &'static str| {
+            Response::builder()
+                .status(status)
+                .body(Bytes::from(body))
+                .unwrap()
         };
         let good = response(200, r#"{"access_token": "t", "expires_on": "60"}"#);
         let expected = AzureToken {
@@ -481,5 +477,26 @@ mod tests {
         );
         let why = parse_token("a", &bad).unwrap_err().to_string();
         assert_eq!(why, "a returned 401 Unauthorized: AADSTS7000215: wrong");
+    }
+
+    #[tokio::test]
+    async fn token_request_is_retried_and_its_result_cached() {
+        let token = r#"{"access_token": "t", "expires_in": 3600}"#.to_owned();
+        let address = support::testing::mock_server(vec![(429, String::new()), (200, token)]).await;
+        let identity = AzureIdentity::Application {
+            tenant: "us".to_owned(),
+            client: "me".to_owned(),
+            secret: "s3cret".into(),
+        };
+        let mut source = AzureTokenSource::new(identity, AUTHORITY, &[]).unwrap();
+        source.variable = Box::new(move |name| {
+            (name == "AZURE_AUTHORITY_HOST").then(|| format!("http://{address}"))
+        });
+
+        let tokens = AccessTokens::new(source);
+        for _ in 0..2 {
+            let headers = tokens.authorization().await.unwrap();
+            assert_eq!(headers["authorization"], "Bearer t");
+        }
     }
 }

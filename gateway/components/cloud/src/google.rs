@@ -12,14 +12,18 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use engine::{boxed, net::client::PooledClient};
+use engine::boxed;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
-use http_body_util::Full;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
-use support::blocks::http_client::{HttpClientArguments, HttpClientError};
+use support::blocks::http_client::{HttpClient, HttpClientError};
 use syntax::Secret;
+
+use crate::{
+    api_request::{send_token_request, token_client},
+    credential_cache::CredentialCache,
+};
 
 /// The credentials file that `gcloud` writes, relative to the home directory.
 const DEFAULT_CREDENTIALS_FILE: &str = ".config/gcloud/application_default_credentials.json";
@@ -32,9 +36,6 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The lifetime to request for tokens.
 const LIFETIME: Duration = Duration::from_secs(3600);
-
-/// How long before expiry a cached token is renewed.
-const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
 
 /// The token endpoint for credentials that specify none.
 const TOKENS: &str = "https://oauth2.googleapis.com/token";
@@ -83,9 +84,9 @@ pub struct TokenSource {
     usual_file: Option<PathBuf>,
     metadata: String,
     project: Option<String>,
-    client: PooledClient,
+    client: HttpClient,
     /// A client without a proxy, for the metadata server and local token URLs.
-    near: PooledClient,
+    near: HttpClient,
 }
 
 impl std::fmt::Debug for TokenSource {
@@ -101,21 +102,14 @@ impl TokenSource {
     /// Fails if the HTTP client cannot be created.
     pub fn new(variable: impl Fn(&str) -> Option<String>) -> Result<Self, HttpClientError> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let client = |proxy_from_environment| {
-            let arguments = HttpClientArguments {
-                proxy_from_environment,
-                ..HttpClientArguments::default()
-            };
-            arguments.plain_client()
-        };
         Ok(Self {
             file: variable("GOOGLE_APPLICATION_CREDENTIALS").map(PathBuf::from),
             usual_file: variable("HOME")
                 .map(|home| Path::new(&home).join(DEFAULT_CREDENTIALS_FILE)),
             metadata: variable("GCE_METADATA_HOST").unwrap_or_else(|| METADATA.to_owned()),
             project: variable("GOOGLE_CLOUD_PROJECT"),
-            client: client(true)?,
-            near: client(false)?,
+            client: token_client(true)?,
+            near: token_client(false)?,
         })
     }
 
@@ -392,7 +386,7 @@ impl TokenSource {
 pub struct AccessTokens {
     source: TokenSource,
     wanted: TokenKind,
-    cached: tokio::sync::Mutex<Option<(HeaderMap, SystemTime)>>,
+    cached: CredentialCache<HeaderMap>,
 }
 
 impl AccessTokens {
@@ -407,7 +401,7 @@ impl AccessTokens {
         Ok(Self {
             source: TokenSource::new(variable)?,
             wanted: TokenKind::Access(vec![scope.to_owned()]),
-            cached: tokio::sync::Mutex::default(),
+            cached: CredentialCache::default(),
         })
     }
 
@@ -417,19 +411,17 @@ impl AccessTokens {
     /// Fails if the credentials are invalid or the token request fails.
     #[boxed]
     pub async fn authorization(&self) -> Result<HeaderMap, GoogleError> {
-        let mut cached = self.cached.lock().await;
-        if let Some((headers, until)) = &*cached
-            && SystemTime::now() + RENEWAL_MARGIN < *until
-        {
-            return Ok(headers.clone());
-        }
+        self.cached
+            .get(SystemTime::now(), self.fetch_headers())
+            .await
+    }
+
+    async fn fetch_headers(&self) -> Result<(HeaderMap, Option<SystemTime>), GoogleError> {
         let failed = |error| GoogleError::Token(Box::new(error));
         let credentials = self.source.find().await.map_err(failed)?;
         let token = self.source.token(&credentials, &self.wanted).await;
         let token = token.map_err(failed)?;
-        let headers = bearer_headers(&token.text)?;
-        *cached = Some((headers.clone(), token.until));
-        Ok(headers)
+        Ok((bearer_headers(&token.text)?, Some(token.until)))
     }
 }
 
@@ -497,22 +489,22 @@ async fn read_file(path: &Path) -> Result<String, GoogleError> {
 
 /// Sends a request and returns the body of a successful response.
 async fn send_request(
-    client: &PooledClient,
+    client: &HttpClient,
     method: Method,
     url: &str,
     headers: HeaderMap,
     body: String,
 ) -> Result<String, GoogleError> {
-    let mut request = Request::new(Full::new(Bytes::from(body)));
+    let mut request = Request::new(Bytes::from(body));
     *request.method_mut() = method;
     *request.uri_mut() = url
         .parse::<Uri>()
         .map_err(|_| GoogleError::InvalidUrl(url.to_owned()))?;
     *request.headers_mut() = headers;
 
-    let response = client.send(request, TIMEOUT).await?;
-    let text = String::from_utf8_lossy(&response.body).into_owned();
-    if response.status.is_success() {
+    let response = send_token_request(client, request, TIMEOUT).await?;
+    let text = String::from_utf8_lossy(response.body()).into_owned();
+    if response.status().is_success() {
         Ok(text)
     } else {
         let why = parse_json(url, &text).unwrap_or_default();
@@ -520,7 +512,7 @@ async fn send_request(
             .into_iter()
             .find_map(|name| why[name].as_str());
         let url = url.to_owned();
-        let status = response.status;
+        let status = response.status();
         Err(match why.map(str::to_owned) {
             Some(reason) => GoogleError::Rejected {
                 url,
@@ -580,18 +572,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cached_token_is_renewed_shortly_before_it_expires() {
-        let lifetimes = [30, 3600];
-        let bodies = lifetimes.map(|seconds| {
+    async fn expired_token_is_renewed_despite_a_server_error() {
+        let lifetimes = [0, 3600];
+        let [expired, valid] = lifetimes.map(|seconds| {
             let token = json!({"access_token": format!("t{seconds}"), "expires_in": seconds});
             (200, token.to_string())
         });
-        let address = support::testing::mock_server(bodies.to_vec())
+        let address = support::testing::mock_server(vec![expired, (503, String::new()), valid])
             .await
             .to_string();
         let variable = |name: &str| (name == "GCE_METADATA_HOST").then(|| address.clone());
         let tokens = AccessTokens::new("scope", variable).unwrap();
-        for expected in ["Bearer t30", "Bearer t3600", "Bearer t3600"] {
+        for expected in ["Bearer t0", "Bearer t3600", "Bearer t3600"] {
             let headers = tokens.authorization().await.unwrap();
             assert_eq!(headers[header::AUTHORIZATION], expected);
         }

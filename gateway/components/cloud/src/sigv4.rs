@@ -1,7 +1,6 @@
 //! AWS Signature Version 4 signing. Credentials are looked up in the same order as in the AWS SDKs.
 
 mod api;
-mod cache;
 mod connector;
 mod container;
 mod error;
@@ -19,10 +18,11 @@ use support::ArgumentError;
 use syntax::Secret;
 
 pub use api::{AwsEndpoint, AwsStatusError};
-use cache::CredentialCache;
 pub use error::{AwsError, Sigv4Error};
 pub use signature::CredentialScope;
 use source::CredentialSource;
+
+use crate::credential_cache::CredentialCache;
 
 /// Signs requests with AWS Signature Version 4. Without `access_key` and `secret_key`, credentials
 /// come from the environment, a profile, or the role of the pod, ECS task or EC2 instance.
@@ -116,7 +116,7 @@ fn endpoint_override(name: &str, variable: impl Fn(&str) -> Option<String>) -> O
 pub struct Sigv4Signer {
     source: Box<CredentialSource>,
     scope: CredentialScope,
-    cache: CredentialCache,
+    cache: CredentialCache<Credentials>,
 }
 
 impl std::fmt::Debug for Sigv4Signer {
@@ -288,7 +288,12 @@ impl Sigv4Signer {
     }
 
     async fn credentials(&self, now: SystemTime) -> Result<Credentials, Sigv4Error> {
-        let credentials = self.cache.get(now, self.source.fetch()).await;
+        let fetch = async {
+            let credentials = self.source.fetch().await?;
+            let expiry = credentials.expiry();
+            Ok::<_, AwsError>((credentials, expiry))
+        };
+        let credentials = self.cache.get(now, fetch).await;
         credentials.map_err(|error| Sigv4Error::Credentials(Box::new(error)))
     }
 }

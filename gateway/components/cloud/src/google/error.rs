@@ -2,8 +2,8 @@
 
 use std::{error::Error, io, path::PathBuf};
 
-use engine::net::client::NoResponseError;
 use http::StatusCode;
+use support::blocks::http_client::RequestError;
 
 /// Why credentials or a token from Google Cloud are unavailable.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +55,7 @@ pub enum GoogleError {
     InvalidUrl(String),
     /// The server is unreachable, or the connection failed.
     #[error(transparent)]
-    NoResponse(#[from] NoResponseError),
+    Request(#[from] RequestError),
     /// The server returned an error code or description.
     #[error("{url} returned {status}: {reason}")]
     Rejected {

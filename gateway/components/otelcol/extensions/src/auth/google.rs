@@ -18,7 +18,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use cloud::google::{TokenKind, TokenSource};
+use cloud::{
+    credential_cache::CredentialCache,
+    google::{TokenKind, TokenSource},
+};
 use engine::{
     batch::RequestMetadata,
     graph::{self, ComponentContext, ComponentError},
@@ -37,9 +40,6 @@ use super::CachedToken;
 
 /// How often the token's expiry is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
-
-/// A token is renewed this long before it expires, or after half of its lifetime if that is later.
-const MARGIN: Duration = Duration::from_secs(225);
 
 /// The headers for the billed project and the target project.
 const QUOTA_PROJECT: HeaderName = HeaderName::from_static("x-goog-user-project");
@@ -134,11 +134,8 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let work = async {
-            let mut renewal = SystemTime::UNIX_EPOCH;
             loop {
-                if SystemTime::now() >= renewal {
-                    renewal = self.holder.renew().await;
-                }
+                self.holder.renew(SystemTime::now()).await;
                 sleep(CHECK_INTERVAL).await;
             }
         };
@@ -152,6 +149,7 @@ impl graph::Component for Component {
 struct TokenCache {
     arguments: Arguments,
     token_source: TokenSource,
+    cache: CredentialCache<HeaderValue>,
     held: CachedToken,
     projects: Mutex<HeaderMap>,
 }
@@ -161,24 +159,23 @@ impl TokenCache {
         Self {
             arguments,
             token_source,
+            cache: CredentialCache::default(),
             held: CachedToken::default(),
             projects: Mutex::default(),
         }
     }
 
-    /// Fetches the token and project headers, and returns when to renew them.
-    async fn renew(&self) -> SystemTime {
-        let now = SystemTime::now();
-        let found = self.fetch_token().await;
-        let renewal = found.as_ref().map_or(now, |(_, until)| {
-            let left = until.duration_since(now).unwrap_or_default();
-            *until - MARGIN.min(left / 2)
-        });
-        self.held.hold(found.map(|(token, _)| token));
-        renewal
+    /// Fetches the token and project headers if they are due for renewal.
+    async fn renew(&self, now: SystemTime) {
+        // The token must stay valid until the next check.
+        let token = self
+            .cache
+            .get(now + CHECK_INTERVAL, self.fetch_token())
+            .await;
+        self.held.hold(token);
     }
 
-    async fn fetch_token(&self) -> Result<(HeaderValue, SystemTime), ComponentError> {
+    async fn fetch_token(&self) -> Result<(HeaderValue, Option<SystemTime>), ComponentError> {
         let credentials = self.token_source.find().await?;
         let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
         let project = match given(&self.arguments.project).or_else(|| self.token_source.project()) {
@@ -202,7 +199,7 @@ impl TokenCache {
         *self.projects.lock() = projects;
         let mut header = value(&format!("Bearer {}", token.text.expose()))?;
         header.set_sensitive(true);
-        Ok((header, token.until))
+        Ok((header, Some(token.until)))
     }
 }
 

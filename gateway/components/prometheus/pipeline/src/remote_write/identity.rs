@@ -2,11 +2,10 @@
 
 use std::time::SystemTime;
 
-use cloud::{azure, google, sigv4::Sigv4Signer};
+use cloud::{azure, credential_cache::CredentialCache, google, sigv4::Sigv4Signer};
 use engine::graph::ComponentError;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use syntax::Secret;
-use tokio::sync::Mutex;
 
 use super::arguments::EndpointBlock;
 
@@ -180,13 +179,9 @@ impl AzureAd {
 /// The cloud credentials of an endpoint.
 pub(super) enum CloudIdentity {
     Aws(Sigv4Signer),
-    Azure(azure::AzureTokenSource, CachedHeaders),
-    Google(google::TokenSource, CachedHeaders),
+    Azure(azure::AzureTokenSource, CredentialCache<HeaderMap>),
+    Google(google::TokenSource, CredentialCache<HeaderMap>),
 }
-
-/// The cached headers, when to refresh them, and when they expire. Other requests wait during a
-/// refresh.
-type CachedHeaders = Mutex<Option<(HeaderMap, SystemTime, SystemTime)>>;
 
 impl CloudIdentity {
     /// The endpoint's cloud credentials, if it has any.
@@ -201,7 +196,7 @@ impl CloudIdentity {
             let token_source = azuread
                 .token_source()
                 .map_err(|why| format!("azuread: {why}"))?;
-            return Ok(Some(Self::Azure(token_source, CachedHeaders::default())));
+            return Ok(Some(Self::Azure(token_source, CredentialCache::default())));
         }
         let Some(GoogleIam { credentials_file }) = &endpoint.google_iam else {
             return Ok(None);
@@ -213,7 +208,7 @@ impl CloudIdentity {
             name => std::env::var(name).ok(),
         });
         let token_source = token_source.map_err(|why| format!("google_iam: {why}"))?;
-        Ok(Some(Self::Google(token_source, CachedHeaders::default())))
+        Ok(Some(Self::Google(token_source, CredentialCache::default())))
     }
 
     /// The authentication headers for a request that is sent now.
@@ -227,49 +222,34 @@ impl CloudIdentity {
         body: &[u8],
     ) -> Result<HeaderMap, ComponentError> {
         let now = SystemTime::now();
-        let cached = match self {
-            Self::Aws(signer) => return Ok(signer.sign(url, configured, body, now).await?),
-            Self::Azure(_, cached) | Self::Google(_, cached) => cached,
-        };
-        let mut cached = cached.lock().await;
-        if let Some((headers, renewal, _)) = &*cached
-            && now < *renewal
-        {
-            return Ok(headers.clone());
-        }
-        match (self.fetch_token().await, &*cached) {
-            (Ok((headers, until)), _) => {
-                let renewal = now + until.duration_since(now).unwrap_or_default() / 2;
-                *cached = Some((headers.clone(), renewal, until));
-                Ok(headers)
-            }
-            (Err(_), Some((headers, _, until))) if now < *until => Ok(headers.clone()),
-            (Err(error), _) => Err(error),
-        }
-    }
-
-    /// Fetches a new token, and returns its headers and expiry time.
-    async fn fetch_token(&self) -> Result<(HeaderMap, SystemTime), ComponentError> {
         match self {
-            Self::Aws(_) => Ok((HeaderMap::new(), SystemTime::now())),
-            Self::Azure(token_source, _) => {
-                let token = token_source.token().await?;
-                Ok((bearer_headers(&token.text)?, token.until))
-            }
-            Self::Google(token_source, _) => {
-                let credentials = token_source.find().await?;
-                let wanted = google::TokenKind::Access(vec![GOOGLE_SCOPE.to_owned()]);
-                let token = token_source.token(&credentials, &wanted).await?;
-                let mut headers = bearer_headers(token.text.expose())?;
-                if let Some(project) = credentials.quota_project()
-                    && let Ok(project) = HeaderValue::from_str(&project)
-                {
-                    headers.insert(QUOTA_PROJECT, project);
-                }
-                Ok((headers, token.until))
-            }
+            Self::Aws(signer) => Ok(signer.sign(url, configured, body, now).await?),
+            Self::Azure(source, cache) => cache.get(now, fetch_azure_headers(source)).await,
+            Self::Google(source, cache) => cache.get(now, fetch_google_headers(source)).await,
         }
     }
+}
+
+async fn fetch_azure_headers(
+    source: &azure::AzureTokenSource,
+) -> Result<(HeaderMap, Option<SystemTime>), ComponentError> {
+    let token = source.token().await?;
+    Ok((bearer_headers(&token.text)?, Some(token.until)))
+}
+
+async fn fetch_google_headers(
+    source: &google::TokenSource,
+) -> Result<(HeaderMap, Option<SystemTime>), ComponentError> {
+    let credentials = source.find().await?;
+    let wanted = google::TokenKind::Access(vec![GOOGLE_SCOPE.to_owned()]);
+    let token = source.token(&credentials, &wanted).await?;
+    let mut headers = bearer_headers(token.text.expose())?;
+    if let Some(project) = credentials.quota_project()
+        && let Ok(project) = HeaderValue::from_str(&project)
+    {
+        headers.insert(QUOTA_PROJECT, project);
+    }
+    Ok((headers, Some(token.until)))
 }
 
 fn bearer_headers(token: &str) -> Result<HeaderMap, String> {
@@ -310,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn token_is_cached_for_half_its_lifetime() {
+    async fn token_is_cached_while_it_is_valid() {
         let requests = Arc::new(AtomicUsize::new(0));
         let handler = move || {
             // The first token expires at once.
@@ -326,7 +306,7 @@ mod tests {
         tokio::spawn(async move { server.await });
         let token_source =
             google::TokenSource::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
-        let identity = CloudIdentity::Google(token_source.unwrap(), CachedHeaders::default());
+        let identity = CloudIdentity::Google(token_source.unwrap(), CredentialCache::default());
         let url = Uri::from_static("http://mimir/push");
         for expected in ["Bearer t1", "Bearer t2", "Bearer t2"] {
             let headers = identity

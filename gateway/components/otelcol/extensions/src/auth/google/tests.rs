@@ -166,7 +166,7 @@ async fn all_credential_types_yield_tokens() {
         cache
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap_err();
-        assert!(cache.renew().await > SystemTime::now());
+        cache.renew(SystemTime::now()).await;
         cache
             .apply(&RequestMetadata::default(), &mut headers)
             .unwrap();
@@ -203,7 +203,7 @@ async fn invalid_credentials_are_reported() {
             (name == "GOOGLE_APPLICATION_CREDENTIALS").then(|| path.display().to_string())
         });
         let cache = TokenCache::new(decode("").unwrap(), source.unwrap());
-        cache.renew().await;
+        cache.renew(SystemTime::now()).await;
         let error = cache
             .apply(&RequestMetadata::default(), &mut HeaderMap::new())
             .unwrap_err()
@@ -213,4 +213,21 @@ async fn invalid_credentials_are_reported() {
 
     let error = decode::<Arguments>("token_type = \"id_token\"").unwrap_err();
     assert!(error.contains("audience"), "{error}");
+}
+
+#[tokio::test]
+async fn failed_renewal_keeps_the_token_until_it_expires() {
+    let token = r#"{"access_token": "t", "expires_in": 3600}"#.to_owned();
+    let responses = vec![(200, token), (404, String::new()), (404, String::new())];
+    let address = support::testing::mock_server(responses).await.to_string();
+    let source = TokenSource::new(|name| (name == "GCE_METADATA_HOST").then(|| address.clone()));
+    let cache = TokenCache::new(decode("project = \"p\"").unwrap(), source.unwrap());
+
+    for (seconds, is_valid) in [(0, true), (3400, true), (3600, false)] {
+        cache
+            .renew(SystemTime::now() + Duration::from_secs(seconds))
+            .await;
+        let applied = cache.apply(&RequestMetadata::default(), &mut HeaderMap::new());
+        assert_eq!(applied.is_ok(), is_valid, "{seconds}");
+    }
 }

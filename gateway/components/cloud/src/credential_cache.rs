@@ -1,11 +1,11 @@
 //! Caches credentials and refreshes them before they expire.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
-use aws_credential_types::Credentials;
 use parking_lot::Mutex;
-
-use super::error::AwsError;
 
 /// Credentials are refreshed this long before they expire, or halfway through a shorter lifetime.
 const MARGIN: Duration = Duration::from_secs(300);
@@ -13,21 +13,45 @@ const MARGIN: Duration = Duration::from_secs(300);
 /// Interval between attempts to refresh credentials that are still valid.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
-pub(super) struct CredentialCache {
-    /// The credentials and their refresh time.
-    entry: Mutex<Option<(Credentials, Option<SystemTime>)>>,
+/// Caches a token or key. If a refresh fails, it stays in use until it expires.
+pub struct CredentialCache<T> {
+    entry: Mutex<Option<CachedCredentials<T>>>,
     /// Lets one request at a time fetch credentials.
     fetch_lock: tokio::sync::Mutex<()>,
 }
 
-impl CredentialCache {
-    /// Returns credentials that are valid at `now`, and awaits `fetch` only if a refresh is due.
-    pub(super) async fn get(
+struct CachedCredentials<T> {
+    credentials: T,
+    expiry: Option<SystemTime>,
+    refresh_at: Option<SystemTime>,
+}
+
+impl<T> Default for CredentialCache<T> {
+    fn default() -> Self {
+        Self {
+            entry: Mutex::default(),
+            fetch_lock: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+impl<T> fmt::Debug for CredentialCache<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("CredentialCache")
+    }
+}
+
+impl<T: Clone> CredentialCache<T> {
+    /// Returns credentials that are valid at `now`. `fetch` yields new ones with their expiry, and
+    /// is awaited only if a refresh is due.
+    ///
+    /// # Errors
+    /// Fails if `fetch` does and no valid credentials are cached.
+    pub async fn get<E: fmt::Display>(
         &self,
         now: SystemTime,
-        fetch: impl Future<Output = Result<Credentials, AwsError>>,
-    ) -> Result<Credentials, AwsError> {
+        fetch: impl Future<Output = Result<(T, Option<SystemTime>), E>>,
+    ) -> Result<T, E> {
         if let Some(credentials) = self.fresh(now) {
             return Ok(credentials);
         }
@@ -40,17 +64,21 @@ impl CredentialCache {
         // Done first, so that a slow or cancelled refresh does not block other requests.
         let still_valid = self.postpone_refresh(now);
         match (fetch.await, still_valid) {
-            (Ok(credentials), _) => {
-                let refresh_at = credentials.expiry().map(|expiry| {
+            (Ok((credentials, expiry)), _) => {
+                let refresh_at = expiry.map(|expiry| {
                     let lifetime = expiry.duration_since(now).unwrap_or_default();
                     expiry - MARGIN.min(lifetime / 2)
                 });
-                *self.entry.lock() = Some((credentials.clone(), refresh_at));
+                *self.entry.lock() = Some(CachedCredentials {
+                    credentials: credentials.clone(),
+                    expiry,
+                    refresh_at,
+                });
                 Ok(credentials)
             }
             (Err(error), Some(credentials)) => {
                 tracing::warn!(
-                    "failed to refresh AWS credentials; using the current ones until they expire: {error}"
+                    "failed to refresh cloud credentials; using the current ones until they expire: {error}"
                 );
                 Ok(credentials)
             }
@@ -58,21 +86,20 @@ impl CredentialCache {
         }
     }
 
-    fn fresh(&self, now: SystemTime) -> Option<Credentials> {
+    fn fresh(&self, now: SystemTime) -> Option<T> {
         let entry = self.entry.lock();
-        let (credentials, refresh_at) = entry.as_ref()?;
-        refresh_at
-            .is_none_or(|at| now < at)
-            .then(|| credentials.clone())
+        let entry = entry.as_ref()?;
+        let is_fresh = entry.refresh_at.is_none_or(|at| now < at);
+        is_fresh.then(|| entry.credentials.clone())
     }
 
     /// Schedules the next attempt and returns the cached credentials, unless they have expired.
-    fn postpone_refresh(&self, now: SystemTime) -> Option<Credentials> {
+    fn postpone_refresh(&self, now: SystemTime) -> Option<T> {
         let mut entry = self.entry.lock();
-        let (credentials, refresh_at) = entry.as_mut()?;
-        let expiry = credentials.expiry().filter(|expiry| now < *expiry)?;
-        *refresh_at = Some(expiry.min(now + RETRY_INTERVAL));
-        Some(credentials.clone())
+        let entry = entry.as_mut()?;
+        let expiry = entry.expiry.filter(|expiry| now < *expiry)?;
+        entry.refresh_at = Some(expiry.min(now + RETRY_INTERVAL));
+        Some(entry.credentials.clone())
     }
 }
 
@@ -94,23 +121,9 @@ mod tests {
             (3600, Some("second"), Some("second")),
             (6900, Some("third"), Some("third")),
         ] {
-            let fetch = async {
-                let key = available.ok_or(AwsError::NoSource)?;
-                Ok(Credentials::new(
-                    key,
-                    "s",
-                    None,
-                    Some(at(now + 3600)),
-                    "test",
-                ))
-            };
-
-            let found = cache.get(at(now), fetch).await.ok();
-            assert_eq!(
-                found.as_ref().map(Credentials::access_key_id),
-                expected,
-                "{now}"
-            );
+            let fetched = available.map(|key| (key, Some(at(now + 3600))));
+            let fetch = std::future::ready(fetched.ok_or("unavailable"));
+            assert_eq!(cache.get(at(now), fetch).await.ok(), expected, "{now}");
         }
     }
 }
