@@ -4,6 +4,7 @@ mod api;
 mod connector;
 mod container;
 mod error;
+mod instance;
 mod profile;
 mod signature;
 mod source;
@@ -198,7 +199,8 @@ impl Sigv4Signer {
         match self.region() {
             "" => self
                 .source
-                .instance_region()
+                .instance
+                .fetch_region()
                 .await
                 .map_err(|error| Sigv4Error::RegionLookup(Box::new(error))),
             region => Ok(region.to_owned()),

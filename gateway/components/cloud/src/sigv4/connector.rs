@@ -14,8 +14,8 @@ use aws_smithy_runtime_api::{
     },
 };
 use aws_smithy_types::body::SdkBody;
-use engine::net::client::{BackendResponse, PooledClient};
-use http::{HeaderValue, Request, Response, StatusCode};
+use engine::net::client::PooledClient;
+use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use support::blocks::http_client::{HttpClientArguments, HttpClientError};
 
@@ -25,11 +25,7 @@ pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for STS and SSO requests.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The IMDSv2 session token headers.
-const IMDS_TOKEN: &str = "x-aws-ec2-metadata-token";
-const IMDS_TOKEN_TTL: &str = "x-aws-ec2-metadata-token-ttl-seconds";
-
-/// Returns a client for instance and container endpoints, which a proxy cannot reach.
+/// Returns a client for container endpoints, which a proxy cannot reach.
 pub(super) fn local_client() -> Result<SharedHttpClient, HttpClientError> {
     build_client(false, LOCAL_TIMEOUT)
 }
@@ -75,37 +71,13 @@ impl HttpConnector for SdkConnector {
 
 impl SdkConnector {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, BoxError> {
-        let (mut head, body) = request.try_into_http1x()?.into_parts();
-        if head
-            .headers
-            .get(IMDS_TOKEN)
-            .is_some_and(HeaderValue::is_empty)
-        {
-            head.headers.remove(IMDS_TOKEN);
-        }
-        let token_ttl = head.headers.get(IMDS_TOKEN_TTL).cloned();
+        let (head, body) = request.try_into_http1x()?.into_parts();
         let body = Full::new(body.collect().await?.to_bytes());
         let request = Request::from_parts(head, body);
-        let mut received = self.client.send(request, self.timeout).await?;
-        if let Some(ttl) = token_ttl {
-            allow_imds_v1(&mut received, ttl);
-        }
+        let received = self.client.send(request, self.timeout).await?;
         let mut response = Response::new(SdkBody::from(received.body));
         *response.status_mut() = received.status;
         *response.headers_mut() = received.headers;
         Ok(response.try_into()?)
-    }
-}
-
-/// The Rust SDK requires IMDSv2, which some metadata proxies lack, whereas the Go SDK falls back to
-/// IMDSv1. A rejected token request yields an empty token, which later requests omit.
-fn allow_imds_v1(response: &mut BackendResponse, ttl: HeaderValue) {
-    if matches!(response.status.as_u16(), 403..=405 | 501) {
-        response.status = StatusCode::OK;
-        response.headers.clear();
-        response.body.clear();
-    }
-    if response.status.is_success() {
-        response.headers.entry(IMDS_TOKEN_TTL).or_insert(ttl);
     }
 }

@@ -71,19 +71,27 @@ impl TokenEndpoint {
             return Err(format!("{} responded with {}", self.url, response.status()).into());
         }
 
-        let body: CredentialsResponse = serde_json::from_slice(response.body())?;
-        let expiry = body
-            .expiration
-            .map(|time| time.parse::<jiff::Timestamp>())
-            .transpose()?;
-        Ok(Credentials::new(
-            body.access_key_id,
-            body.secret_access_key,
-            body.token,
-            expiry.map(Into::into),
-            "container",
-        ))
+        parse_credentials(response.body(), "container")
     }
+}
+
+/// Parses the format that container endpoints and the instance metadata service share.
+pub(super) fn parse_credentials(
+    body: &[u8],
+    provider: &'static str,
+) -> Result<Credentials, BoxError> {
+    let body: CredentialsResponse = serde_json::from_slice(body)?;
+    let expiry = body
+        .expiration
+        .map(|time| time.parse::<jiff::Timestamp>())
+        .transpose()?;
+    Ok(Credentials::new(
+        body.access_key_id,
+        body.secret_access_key,
+        body.token,
+        expiry.map(Into::into),
+        provider,
+    ))
 }
 
 impl ContainerProvider {

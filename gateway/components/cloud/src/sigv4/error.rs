@@ -5,6 +5,8 @@ use std::{error::Error, iter, time::Duration};
 use aws_config::profile::ProfileFileLoadError;
 use support::blocks::http_client::HttpClientError;
 
+use crate::ec2_metadata::Ec2MetadataError;
+
 /// A signer cannot be created, or a request cannot be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum Sigv4Error {
@@ -42,10 +44,8 @@ pub enum AwsError {
          environment; instance metadata is disabled by AWS_EC2_METADATA_DISABLED"
     )]
     NoSource,
-    #[error("AWS_EC2_METADATA_DISABLED is set")]
-    MetadataDisabled,
-    #[error("AWS_EC2_METADATA_SERVICE_ENDPOINT is not a valid URL")]
-    MetadataEndpoint,
+    #[error(transparent)]
+    Metadata(#[from] Ec2MetadataError),
     #[error("the instance identity document has no region")]
     MissingRegion,
     #[error("failed to assume the role {arn}: {source}")]

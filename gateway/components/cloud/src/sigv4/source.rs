@@ -8,7 +8,6 @@ use std::time::Duration;
 use aws_config::{
     BehaviorVersion, Region,
     ecs::EcsCredentialsProvider,
-    imds::{self, credentials::ImdsCredentialsProvider},
     profile::ProfileFileCredentialsProvider,
     provider_config::ProviderConfig,
     sts::AssumeRoleProvider,
@@ -28,8 +27,10 @@ use super::{
     container::{ContainerProvider, TokenEndpoint},
     endpoint_override,
     error::AwsError,
+    instance::InstanceProvider,
     profile::{SharedFiles, escape_name, provides_credentials},
 };
+use crate::ec2_metadata::Ec2MetadataSettings;
 
 /// Timeout for a whole fetch. The SDK has none for a `credential_process`.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,8 +63,7 @@ pub(super) struct CredentialSource {
     external_id: String,
     session_name: String,
     use_fips: bool,
-    imds_disabled: bool,
-    imds_endpoint: Option<String>,
+    pub(super) instance: InstanceProvider,
     token_endpoint: Option<TokenEndpoint>,
 }
 
@@ -71,8 +71,6 @@ impl CredentialSource {
     pub(super) fn new(block: &Sigv4, variable: Variable<'_>) -> Result<Self, AwsError> {
         let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let session_name = variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "corten".to_owned());
-        let imds_disabled = variable("AWS_EC2_METADATA_DISABLED")
-            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
 
         // Invalid files are an error only if the credentials can come from them.
         let files = SharedFiles::read(variable);
@@ -89,6 +87,11 @@ impl CredentialSource {
             .or_else(|| variable("AWS_REGION"))
             .or_else(|| variable("AWS_DEFAULT_REGION"))
             .or_else(|| given(profile?.get("region")?));
+        // A profile has the same settings, such as `ec2_metadata_service_endpoint`.
+        let metadata = Ec2MetadataSettings::from_variables(|name| {
+            let key = name.trim_start_matches("AWS_").to_lowercase();
+            variable(name).or_else(|| given(profile?.get(&key)?))
+        });
         let in_container = variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI").is_some()
             || variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some();
 
@@ -110,7 +113,7 @@ impl CredentialSource {
             BaseSource::Profile(escape_name(name), files?.with_explicit_sources(host_source))
         } else if in_container {
             BaseSource::Container
-        } else if imds_disabled {
+        } else if metadata.is_disabled {
             return Err(AwsError::NoSource);
         } else {
             BaseSource::Instance
@@ -123,9 +126,8 @@ impl CredentialSource {
             session_name,
             // The SDK rejects FIPS in combination with a custom endpoint.
             use_fips: block.use_fips_sts_endpoint && endpoint_override("STS", variable).is_none(),
-            imds_disabled,
+            instance: InstanceProvider(metadata),
             token_endpoint: TokenEndpoint::from_environment(variable),
-            imds_endpoint: variable("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
         })
     }
 
@@ -148,19 +150,6 @@ impl CredentialSource {
             .map_err(|_| AwsError::Timeout(FETCH_TIMEOUT))?
     }
 
-    /// Returns the EC2 instance's region.
-    pub(super) async fn instance_region(&self) -> Result<String, AwsError> {
-        if self.imds_disabled {
-            return Err(AwsError::MetadataDisabled);
-        }
-        let client = self.imds_client(&self.config(local_client()?))?;
-        let document = Box::pin(client.get("/latest/dynamic/instance-identity/document")).await;
-        let document = String::from(document.map_err(AwsError::sdk)?);
-        let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
-        let region = document["region"].as_str().filter(|name| !name.is_empty());
-        region.map(str::to_owned).ok_or(AwsError::MissingRegion)
-    }
-
     fn base_provider(&self) -> Result<SharedCredentialsProvider, AwsError> {
         Ok(match &self.base {
             BaseSource::Static(credentials) => SharedCredentialsProvider::new(credentials.clone()),
@@ -176,11 +165,11 @@ impl CredentialSource {
                     .profile_files(files.clone())
                     .profile_name(name)
                     .with_custom_provider(CONTAINER, self.container_provider()?)
-                    .with_custom_provider(INSTANCE, self.instance_provider()?)
+                    .with_custom_provider(INSTANCE, self.instance.clone())
                     .build(),
             ),
             BaseSource::Container => SharedCredentialsProvider::new(self.container_provider()?),
-            BaseSource::Instance => SharedCredentialsProvider::new(self.instance_provider()?),
+            BaseSource::Instance => SharedCredentialsProvider::new(self.instance.clone()),
         })
     }
 
@@ -190,23 +179,6 @@ impl CredentialSource {
             sdk: EcsCredentialsProvider::builder().configure(&config).build(),
             endpoint: self.token_endpoint.clone(),
         })
-    }
-
-    fn instance_provider(&self) -> Result<ImdsCredentialsProvider, AwsError> {
-        let config = self.config(local_client()?);
-        let builder = ImdsCredentialsProvider::builder().configure(&config);
-        Ok(builder.imds_client(self.imds_client(&config)?).build())
-    }
-
-    fn imds_client(&self, config: &ProviderConfig) -> Result<imds::Client, AwsError> {
-        // Callers retry, and outside EC2 every attempt lasts until its timeout.
-        let mut builder = imds::Client::builder().configure(config).max_attempts(1);
-        if let Some(url) = &self.imds_endpoint {
-            builder = builder
-                .endpoint(url)
-                .map_err(|_| AwsError::MetadataEndpoint)?;
-        }
-        Ok(builder.build())
     }
 
     async fn assume_role(&self, base: Credentials) -> Result<Credentials, AwsError> {

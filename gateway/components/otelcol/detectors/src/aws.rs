@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cloud::ec2_metadata::{Ec2MetadataClient, Ec2MetadataSettings};
 use engine::graph::ComponentError;
-use http::Method;
 use otelcol_shared::host_env::HostEnvironment;
 use protos::edit::Encoded;
 use regex::Regex;
@@ -30,9 +30,6 @@ attribute_catalog! {
         "cloud.region", "faas.instance", "faas.max_memory", "faas.name", "faas.version"] or [];
 }
 
-/// Default address of the instance metadata service (IMDS).
-const METADATA: &str = "http://169.254.169.254";
-
 /// Initial backoff between attempts. It doubles each time.
 const BACKOFF: Duration = Duration::from_millis(100);
 
@@ -47,47 +44,29 @@ pub(super) struct RetryPolicy {
     pub(super) backoff_max: Duration,
 }
 
-/// An IMDS client, with an IMDSv2 token if one is available.
-struct ImdsClient<'a> {
-    host_env: &'a HostEnvironment,
-    endpoint: String,
-    token: Option<String>,
+/// Reads instance metadata with a detector's retry policy.
+struct InstanceReader {
+    client: Ec2MetadataClient,
     retry: RetryPolicy,
 }
 
-impl<'a> ImdsClient<'a> {
-    async fn open(host_env: &'a HostEnvironment, retry: RetryPolicy) -> Self {
-        let endpoint = host_env.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-        let endpoint = endpoint.unwrap_or_else(|| METADATA.to_owned());
-        let endpoint = endpoint.trim_end_matches('/').to_owned();
-        let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "21600")];
-        let url = format!("{endpoint}/latest/api/token");
-        let token = host_env.fetch(Method::PUT, &url, &lifetime).await;
-        Self {
-            // Fall back to IMDSv1.
-            token: token.ok(),
-            host_env,
-            endpoint,
-            retry,
-        }
+impl InstanceReader {
+    async fn open(host_env: &HostEnvironment, retry: RetryPolicy) -> Result<Self, ComponentError> {
+        let settings = Ec2MetadataSettings::from_variables(|name| host_env.variable(name));
+        let client = host_env.open_ec2_metadata(settings).await?;
+        Ok(Self { client, retry })
     }
 
     async fn get(&self, path: &str) -> Result<String, ComponentError> {
-        let url = format!("{}/latest/{path}", self.endpoint);
-        let token = self.token.as_deref();
-        let headers: Vec<_> = token
-            .map(|text| ("X-aws-ec2-metadata-token", text))
-            .into_iter()
-            .collect();
         let mut backoff = Backoff::new(BACKOFF, self.retry.backoff_max);
         let mut attempt = 1;
         loop {
-            match self.host_env.get(&url, &headers).await {
+            match self.client.get(path).await {
                 Err(_) if attempt < self.retry.attempts => {
                     tokio::time::sleep(backoff.next_delay()).await;
                     attempt += 1;
                 }
-                result => return result,
+                result => return Ok(result?),
             }
         }
     }
@@ -109,7 +88,7 @@ pub(super) async fn ec2(
     retry: RetryPolicy,
     tags: &[Regex],
 ) -> Detected {
-    let instance = ImdsClient::open(host_env, retry).await;
+    let instance = InstanceReader::open(host_env, retry).await?;
     instance.get("meta-data/instance-id").await?;
     let document = instance.document().await?;
     let name = instance
@@ -259,7 +238,9 @@ pub(super) async fn eks(host_env: &HostEnvironment) -> Detected {
         backoff_max: BACKOFF,
     };
     // Nodes may block IMDS access from pods.
-    if let Ok(document) = ImdsClient::open(host_env, once).await.document().await {
+    if let Ok(instance) = InstanceReader::open(host_env, once).await
+        && let Ok(document) = instance.document().await
+    {
         attributes = attributes.pick(&document, &[("cloud.account.id", "/accountId")]);
     }
     Ok(attributes)

@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use cloud::ec2_metadata::{Ec2MetadataClient, Ec2MetadataSettings};
 use engine::graph::{ComponentError, ErrorContext};
 use http::{Method, Request, Uri};
 use serde_json::Value as Json;
@@ -94,6 +95,18 @@ impl HostEnvironment {
     pub async fn json(&self, url: &str, headers: &[(&str, &str)]) -> Result<Json, ComponentError> {
         let text = self.get(url, headers).await?;
         serde_json::from_str(&text).with_context(|| format!("invalid JSON from {url}"))
+    }
+
+    /// Starts a session with the EC2 instance metadata service.
+    ///
+    /// # Errors
+    /// Fails if the service is disabled, or its URL is invalid.
+    pub async fn open_ec2_metadata(
+        &self,
+        mut settings: Ec2MetadataSettings,
+    ) -> Result<Ec2MetadataClient, ComponentError> {
+        settings.endpoint = self.request_uri(&settings.endpoint)?.to_string();
+        Ok(Ec2MetadataClient::open(self.client.clone(), settings, self.limit).await?)
     }
 
     fn request_uri(&self, url: &str) -> Result<Uri, String> {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use cloud::ec2_metadata::Ec2MetadataSettings;
 use engine::graph::ComponentError;
 use futures::future::join_all;
-use http::Method;
 use otelcol_shared::host_env::HostEnvironment;
 use serde_json::{Value, json};
 
@@ -92,23 +92,19 @@ impl MetadataService {
     }
 
     async fn aws(&self) -> Option<Value> {
-        let url = format!("http://{}/latest/api/token", self.host);
-        let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "300")];
-        let token = Box::pin(self.environment.fetch(Method::PUT, &url, &lifetime))
-            .await
-            .ok();
-        let header = token
-            .as_deref()
-            .map(|token| ("X-aws-ec2-metadata-token", token));
-        let headers = header.as_slice();
-        let instance = self
-            .json("latest/dynamic/instance-identity/document", headers)
-            .await?;
-        let directory = "latest/meta-data/tags/instance";
+        let settings = Ec2MetadataSettings {
+            endpoint: format!("http://{}", self.host),
+            is_disabled: false,
+            requires_token: false,
+        };
+        let client = self.environment.open_ec2_metadata(settings).await.ok()?;
+        let document = client.get("dynamic/instance-identity/document").await;
+        let instance: Value = document.ok()?.parse().ok()?;
+        let directory = "meta-data/tags/instance";
         let mut tags = Value::Null;
-        let names = self.get(directory, headers).await.unwrap_or_default();
+        let names = client.get(directory).await.unwrap_or_default();
         for name in names.lines() {
-            let value = self.get(&format!("{directory}/{name}"), headers).await;
+            let value = client.get(&format!("{directory}/{name}")).await.ok();
             tags[name] = value.into();
         }
         Some(json!({ "aws": { "tags": tags }, "cloud": {
