@@ -243,9 +243,10 @@ impl GitHub {
             let response = self.get(&path, token).await?;
             items.extend(decode_json::<Vec<T>>(&path, &response.body)?);
             if !response.has_next {
-                break;
+                return Ok(items);
             }
         }
+        tracing::warn!("{path} has more than {PAGES} pages on GitHub; the rest is not collected");
         Ok(items)
     }
 

@@ -182,9 +182,15 @@ impl RegionClient {
             }
             match response.get(token).and_then(Value::as_str) {
                 Some(next) if !next.is_empty() => request[token] = next.into(),
-                _ => break,
+                _ => return Ok(items),
             }
         }
+        // The pages that were read are still worth collecting, and AWS has billed for them.
+        self.counts.add(ERRORS, name, 1.0);
+        tracing::warn!(
+            region = %self.region,
+            "{name} has more than {PAGES} pages; the rest is not collected, so narrow the job"
+        );
         Ok(items)
     }
 

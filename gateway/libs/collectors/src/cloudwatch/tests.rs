@@ -152,3 +152,20 @@ async fn metrics_match_yace() {
     assert!(text.contains("yace_cloudwatch_requests_total{api_name=\"ListMetrics\"} 6\n"));
     assert!(!text.contains("i-2"), "{text}");
 }
+
+#[tokio::test]
+async fn truncated_listing_is_counted_as_an_error() {
+    let client = RegionClient {
+        aws: AwsTransport::new(|_| {
+            let page = Bytes::from(r#"{"Metrics": [{}], "NextToken": "t"}"#);
+            Box::pin(async { Ok(Response::new(page)) })
+        }),
+        region: "eu-west-1".to_owned(),
+        role: aws::AssumedRole::default(),
+        counts: std::sync::Arc::default(),
+    };
+    let metrics = client.list("AWS/EC2", "CPUUtilization", false).await;
+    assert_eq!(metrics.unwrap().len(), 1000);
+    let error = ((aws::ERRORS, "ListMetrics"), 1.0);
+    assert!(client.counts.all().contains(&error));
+}
