@@ -180,9 +180,20 @@ impl<'a> ConversionState<'a> {
     /// Returns the family name if `name` is a `_created` series.
     fn created_stem(&self, name: &'a str) -> Option<&'a str> {
         let stem = name.strip_suffix("_created")?;
-        let known = self.origin.families.get(stem);
-        let known = known.or_else(|| self.request_metadata.get(stem))?;
-        known.kind.has_start().then_some(stem)
+        let kind_of = |family: &str| {
+            let known = self.origin.families.get(family);
+            let known = known.or_else(|| self.request_metadata.get(family));
+            known.map_or(MetricKind::Unknown, |family| family.kind)
+        };
+        let is_start_time = match kind_of(name) {
+            MetricKind::Unknown => kind_of(stem).has_start(),
+            // In the Prometheus text format, client libraries declare these start times as gauges.
+            MetricKind::Gauge => {
+                matches!(kind_of(stem), MetricKind::Histogram | MetricKind::Summary)
+            }
+            _ => false,
+        };
+        is_start_time.then_some(stem)
     }
 
     fn series(&mut self, series: SeriesView<'a>) {

@@ -107,6 +107,23 @@ fn gauges_and_counters() {
 }
 
 #[test]
+fn metric_named_created_is_not_a_start_time() {
+    for (first, kind, is_metric) in [
+        ("counter\njobs 3", "counter", true),
+        ("counter\njobs 3", "gauge", true),
+        ("summary\njobs_count 3\njobs_sum 1", "counter", true),
+        ("summary\njobs_count 3\njobs_sum 1", "gauge", false),
+    ] {
+        let page =
+            format!("# TYPE jobs {first}\n# TYPE jobs_created {kind}\njobs_created 2\n# EOF\n");
+        let (body, origin) = scrape(&page);
+        let text = json(&convert(&body, &origin, VERSION));
+        assert_eq!(text.contains("jobs_created"), is_metric, "{text}");
+        assert_eq!(text.contains("2000000000"), !is_metric, "{text}");
+    }
+}
+
+#[test]
 fn histograms_and_summaries_are_assembled() {
     assert_converted(
         "# TYPE h histogram\nh_bucket{le=\"2.0\",a=\"b\"} 3\nh_bucket{le=\"1.0\",a=\"b\"} 1 # {} 0.5\n\
