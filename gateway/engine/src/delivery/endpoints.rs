@@ -36,10 +36,26 @@ pub struct EndpointIdentity {
 impl EndpointIdentity {
     /// A key with the secrets of its URL redacted. Keys that differ only in those stay distinct.
     pub fn shown(key: &str) -> String {
-        match redact::text(key) {
-            redacted if redacted == key => key.to_owned(),
-            redacted => format!("{redacted}~{:06x}", xxh3_64(key.as_bytes()) >> 40),
-        }
+        with_key_hash(key, &redact::text(key))
+    }
+
+    /// The key by which nodes of all versions know the endpoint.
+    fn shared_key(&self) -> String {
+        with_key_hash(&self.key, &redact::stable_url(&self.key))
+    }
+
+    /// The key that is written to the WAL.
+    fn stored_key(&self) -> String {
+        escape_key(&Self::shown(&self.key))
+    }
+
+    /// The keys under which any version may have stored the endpoint.
+    fn known_keys(&self) -> [String; 3] {
+        [
+            escape_key(&self.key),
+            escape_key(&self.shared_key()),
+            self.stored_key(),
+        ]
     }
 
     fn fingerprint(&self) -> u64 {
@@ -115,7 +131,7 @@ impl EndpointSet {
                     fingerprint: endpoint.fingerprint(),
                 });
             let default = names.iter().position(|name| *name == self.component);
-            let default_key = default.map(|at| escape_key(&self.endpoints[at].key));
+            let default_key = default.map(|at| self.endpoints[at].stored_key());
             history.record(wal, list.collect(), &replaced, default_key);
             let successors = history.successors();
             let is_orphan = |name: &&String| {
@@ -135,11 +151,13 @@ impl EndpointSet {
     /// Returns the queue name of each endpoint, and the queue names of the removed endpoints, each
     /// with the index of the endpoint that replaces it.
     fn assign(&self, history: &EndpointHistory) -> (Vec<Arc<str>>, Vec<(String, usize)>) {
-        let name = |key: &str| format!("{}#{}", self.component, escape_key(key));
+        let name = |key: String| format!("{}#{key}", self.component);
         // An existing queue keeps its name, even one that contains a secret.
-        let own_name = |endpoint: &EndpointIdentity| match name(&endpoint.key) {
-            whole if history.present.contains(&whole) => whole,
-            _ => name(&EndpointIdentity::shown(&endpoint.key)),
+        let own_name = |endpoint: &EndpointIdentity| {
+            let mut known = endpoint.known_keys().into_iter().map(name);
+            known
+                .find(|queue| history.present.contains(queue))
+                .unwrap_or_else(|| name(endpoint.stored_key()))
         };
         let may_take_default = |endpoint: &EndpointIdentity| {
             !endpoint.is_named && !history.present.contains(&own_name(endpoint))
@@ -149,7 +167,7 @@ impl EndpointSet {
         let mut endpoints = self.endpoints.iter();
         let mut default = match &history.default_key {
             Some(key) => endpoints
-                .position(|endpoint| !endpoint.is_named && escape_key(&endpoint.key) == *key),
+                .position(|endpoint| !endpoint.is_named && endpoint.known_keys().contains(key)),
             None if has_default_queue && history.list.is_none() => {
                 endpoints.position(may_take_default)
             }
@@ -219,7 +237,7 @@ impl EndpointSet {
             if let Some(previous) = previous[at].as_ref().filter(is_free) {
                 names[at] = previous.clone();
             } else if previous.iter().flatten().any(|taken| *taken == names[at]) {
-                let key = escape_key(&EndpointIdentity::shown(&self.endpoints[at].key));
+                let key = self.endpoints[at].stored_key();
                 let fingerprint = self.endpoints[at].fingerprint();
                 names[at] = format!("{}#{key}~{fingerprint:016x}", self.component).into();
             }
@@ -281,11 +299,7 @@ impl QueueName {
     pub(super) fn register_shared_name(&self, services: &Services) {
         if let Self::Endpoint(set, at) = self {
             let endpoints = set.endpoints.iter().map(|endpoint| SharedEndpoint {
-                name: format!(
-                    "{}#{}",
-                    set.component,
-                    EndpointIdentity::shown(&endpoint.key)
-                ),
+                name: format!("{}#{}", set.component, endpoint.shared_key()),
                 is_named: endpoint.is_named,
                 fingerprint: endpoint.fingerprint(),
             });
@@ -302,11 +316,9 @@ impl QueueName {
         };
         let endpoint = &set.endpoints[*position];
 
-        let mut aliases = vec![format!(
-            "{}#{}",
-            set.component,
-            escape_key(&EndpointIdentity::shown(&endpoint.key))
-        )];
+        let keys = [escape_key(&endpoint.shared_key()), endpoint.stored_key()];
+        let mut aliases = Vec::from(keys.map(|key| format!("{}#{key}", set.component)));
+        aliases.dedup();
         if !endpoint.is_named && !set.mapping(wal).names.contains(&set.component) {
             aliases.push(set.component.to_string());
         }
@@ -344,6 +356,14 @@ impl From<Arc<str>> for QueueName {
     fn from(name: Arc<str>) -> Self {
         Self::Known(name)
     }
+}
+
+/// Adds a hash of `key` to its redacted form, if they differ.
+fn with_key_hash(key: &str, redacted: &str) -> String {
+    if redacted == key {
+        return key.to_owned();
+    }
+    format!("{redacted}~{:06x}", xxh3_64(key.as_bytes()) >> 40)
 }
 
 /// Makes a name or URL usable in a queue name, where a slash is a separator.
@@ -466,6 +486,24 @@ mod tests {
             "{names:?}"
         );
         assert!(QueueKey::parse(&format!("{}/logs/", names[3])).is_some());
+        wal.close();
+    }
+
+    #[tokio::test]
+    async fn endpoint_history_has_no_secrets() {
+        let directory = tempfile::tempdir().unwrap();
+        let wal = wal::Wal::open(wal::Options::new(directory.path())).unwrap();
+        assert_eq!(
+            &*parse_endpoints("http://a?token=hunter1")[0].get(&wal),
+            "c"
+        );
+        enqueue_record(&wal, "c").await;
+
+        let list = parse_endpoints("http://a?sig=hunter2 http://a?token=hunter1");
+        assert_eq!(&*list[1].get(&wal), "c");
+        for counter in wal.counters() {
+            assert!(!counter.name().contains("hunter"), "{}", counter.name());
+        }
         wal.close();
     }
 }

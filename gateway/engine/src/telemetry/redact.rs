@@ -1,10 +1,15 @@
 //! Hides likely secrets that the configuration does not declare as such: passwords in URLs, header
 //! values, and parameters with credential-like names.
 
+mod urls;
+
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use serde_json::{Map, Value as Json};
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
+
+pub(crate) use self::urls::stable_url;
+pub use self::urls::text;
 
 /// The placeholder, the same as for arguments of type secret.
 const HIDDEN: &str = "(secret)";
@@ -45,63 +50,6 @@ const HARMLESS_HEADERS: [&str; 14] = [
     "x-prometheus-remote-write-version",
     "x-scope-orgid",
 ];
-
-/// Hides passwords and credential parameters in the URLs in a string.
-pub fn text(text: &str) -> Cow<'_, str> {
-    if text.contains("://") {
-        Cow::Owned(without_parameters(&without_passwords(text)))
-    } else {
-        Cow::Borrowed(text)
-    }
-}
-
-fn without_passwords(text: &str) -> String {
-    let mut redacted = String::new();
-    let mut rest = text;
-    while let Some(start) = rest.find("://").map(|colon| colon + 3) {
-        let (before, address) = rest.split_at(start);
-        let end = address.find(|character: char| "/?#\"'`<> \n".contains(character));
-        let end = end.unwrap_or(address.len());
-
-        redacted.push_str(before);
-        rest = address;
-        if let Some(at_sign) = address[..end].rfind('@')
-            && let Some(colon) = address[..at_sign].find(':')
-        {
-            redacted.push_str(&address[..=colon]);
-            redacted.push_str(HIDDEN);
-            rest = &address[at_sign..];
-        }
-    }
-    redacted + rest
-}
-
-fn without_parameters(text: &str) -> String {
-    let mut redacted = String::new();
-    for word in text.split_inclusive(|character: char| "\"'`<> \n".contains(character)) {
-        let Some(query) = word
-            .find("://")
-            .and_then(|start| Some(start + word[start..].find('?')?))
-        else {
-            redacted.push_str(word);
-            continue;
-        };
-
-        redacted.push_str(&word[..query]);
-        for parameter in word[query..].split_inclusive('&') {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let end = value
-                .trim_end_matches(|character: char| "&\"'`<> \n".contains(character))
-                .len();
-            if end > 0 && authenticates(name) {
-                redacted.push_str(&format!("{name}={HIDDEN}{}", &value[end..]));
-            } else {
-                redacted.push_str(parameter);
-            }
-        }
-    }
-    redacted
-}
 
 /// Hides credentials in configuration source, and the values of the arguments named in `secrets`.
 /// Line numbers are preserved.
@@ -440,7 +388,7 @@ mod tests {
                 "cannot ask \"postgres://a:(secret)@c/d\" or redis://:(secret)@f",
             ),
             ("http://host:1/a@b:c", "http://host:1/a@b:c"),
-            ("http://me@host", "http://me@host"),
+            ("ssh://me@host", "ssh://me@host"),
             (
                 "Get \"http://me:pw@host/a?x=1&api_key=k&y\": refused, ask http://b?token=t",
                 "Get \"http://me:(secret)@host/a?x=1&api_key=(secret)&y\": refused, ask http://b?token=(secret)",
