@@ -10,9 +10,8 @@ mod labels;
 
 use std::{collections::HashMap, time::Duration};
 
-use bollard::query_parameters::ListContainersOptionsBuilder;
-use docker_client::{DockerHost, unused};
-use engine::{discovery::Target, graph::ComponentError, net::dial::format_error_chain};
+use docker_client::{ContainerQuery, DockerClient, DockerHost, unused};
+use engine::{discovery::Target, graph::ComponentError};
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
@@ -123,15 +122,14 @@ impl TargetSource for DockerDiscovery {
 
 impl DockerDiscovery {
     async fn list_targets(&self) -> Result<Vec<Target>, ComponentError> {
-        let engine = self
-            .host
-            .connect(&self.client, self.arguments.refresh_interval)?;
-        let containers = ListContainersOptionsBuilder::new().filters(&self.arguments.filters());
-        let containers = engine.list_containers(containers.build()).await;
-        let containers = containers.map_err(format_error_chain)?;
+        let engine = DockerClient::new(&self.host, &self.client, self.arguments.refresh_interval);
+        let query = ContainerQuery {
+            filters: self.arguments.filters(),
+            ..ContainerQuery::default()
+        };
+        let containers = engine.list_containers(query).await?;
         let networks = engine.list_networks().await;
-        let networks = networks
-            .map_err(|error| format!("failed to list networks: {}", format_error_chain(error)))?;
+        let networks = networks.map_err(|error| format!("failed to list networks: {error}"))?;
         Ok(labels::container_targets(
             &self.arguments,
             &containers,

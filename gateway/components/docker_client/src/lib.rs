@@ -1,16 +1,13 @@
-//! Connections to a Docker daemon. The API's types are large, so this crate is optimised for size.
+//! Connections to a Docker daemon.
 
-use std::{io, path::Path, time::Duration};
+mod client;
+pub mod models;
 
-use bollard::{
-    API_DEFAULT_VERSION, BollardRequest, Docker,
-    errors::Error,
-    models::{ContainerInspectResponse, ContainerSummary, Network, SystemInfo},
-    query_parameters::ListContainersOptions,
-};
+use std::{io, time::Duration};
+
 use bytes::Bytes;
 use engine::{boxed, net::client::PooledBody};
-use http::{HeaderMap, Request, Response, Uri, header::HOST};
+use http::{HeaderMap, Request, Response, StatusCode, Uri, header::HOST};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -20,6 +17,8 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::either::Either;
+
+pub use self::client::{ContainerQuery, DockerClient};
 
 /// Returns warnings for HTTP client arguments that do not apply to `host`.
 pub fn unused(
@@ -64,16 +63,22 @@ pub enum HostError {
     Url(#[from] UrlError),
 }
 
-/// Why a Docker daemon cannot be reached.
+/// Why a request to a Docker daemon failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DockerError {
+    /// The daemon returned an error.
+    #[error("the Docker daemon returned {status}: {message}")]
+    Status { status: StatusCode, message: String },
+    /// The response body is incomplete or too large.
+    #[error("failed to read the response of the Docker daemon: {0}")]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    /// The response has an unexpected format.
+    #[error("invalid response from the Docker daemon: {0}")]
+    Decode(#[from] serde_json::Error),
     /// The Unix socket is missing or not accessible.
     #[error("cannot access the socket of the Docker daemon: {0}")]
     Socket(#[source] io::Error),
-    /// The Docker client cannot be built.
-    #[error(transparent)]
-    Client(Box<Error>),
-    /// The socket does not accept a connection.
+    /// The TCP address does not accept a connection.
     #[error("failed to connect to the Docker daemon: {0}")]
     Connect(#[source] io::Error),
     /// The path cannot be appended to the daemon's URL.
@@ -88,7 +93,7 @@ pub enum DockerError {
     /// A request over an `http` or `https` address failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The response did not start in time.
+    /// The response did not arrive in time.
     #[error("Docker API request timed out after {0:?}")]
     Timeout(Duration),
 }
@@ -109,7 +114,13 @@ impl DockerHost {
                     return Err(HostError::HasPath);
                 }
                 match protocol {
-                    "tcp" => Ok(Self::Tcp(rest.trim_end_matches('/').to_owned())),
+                    "tcp" => {
+                        let host = uri.host().unwrap_or_default();
+                        Ok(Self::Tcp(format!(
+                            "{host}:{}",
+                            uri.port_u16().unwrap_or(80)
+                        )))
+                    }
                     _ => Ok(Self::Http(uri)),
                 }
             }
@@ -117,53 +128,7 @@ impl DockerHost {
         }
     }
 
-    /// Creates a client, which connects on first use.
-    pub fn connect(
-        &self,
-        client: &HttpClient,
-        limit: Duration,
-    ) -> Result<DockerClient, DockerError> {
-        let seconds = limit.as_secs().max(1);
-        let docker = match self {
-            Self::Unix(path) => {
-                // The Docker client's own error would hide a permission problem.
-                if let Err(error) = Path::new(path).metadata() {
-                    return Err(DockerError::Socket(error));
-                }
-                Docker::connect_with_unix(path, seconds, API_DEFAULT_VERSION)
-            }
-            Self::Tcp(address) => {
-                Docker::connect_with_http(&format!("tcp://{address}"), seconds, API_DEFAULT_VERSION)
-            }
-            Self::Http(uri) => {
-                let client = client.clone();
-                let transport = move |request: BollardRequest| {
-                    let client = client.clone();
-                    async move {
-                        let (head, _) = request.into_parts();
-                        let response = client.get(&head.uri, &head.headers).await;
-                        let response =
-                            response.map(|response| response.map(PooledBody::into_incoming));
-                        response.map_err(|error| Error::from(io::Error::other(error.to_string())))
-                    }
-                };
-                let address = Some(uri.to_string().trim_end_matches('/').to_owned());
-                Docker::connect_with_custom_transport(
-                    transport,
-                    address,
-                    seconds,
-                    API_DEFAULT_VERSION,
-                )
-            }
-        };
-
-        docker
-            .map(DockerClient)
-            .map_err(|error| DockerError::Client(Box::new(error)))
-    }
-
-    /// Sends a GET request and returns a streaming response. The Docker client is bypassed because
-    /// it buffers unterminated lines without limit.
+    /// Sends a GET request and returns a streaming response.
     #[boxed]
     pub async fn open(
         &self,
@@ -176,7 +141,7 @@ impl DockerHost {
                 Self::Unix(socket) => {
                     let stream = UnixStream::connect(socket)
                         .await
-                        .map_err(DockerError::Connect)?;
+                        .map_err(DockerError::Socket)?;
                     send_request(Either::Left(stream), "docker", path).await
                 }
                 Self::Tcp(address) => {
@@ -193,40 +158,6 @@ impl DockerHost {
         };
         let late = |_| Err(DockerError::Timeout(limit));
         timeout(limit, request).await.unwrap_or_else(late)
-    }
-}
-
-/// A client of the Docker API. Each crate that awaits bollard directly compiles its whole HTTP stack again.
-#[derive(Debug)]
-pub struct DockerClient(Docker);
-
-impl DockerClient {
-    /// Creates a client for `DOCKER_HOST`, or for the default socket.
-    pub fn from_environment() -> Result<Self, Error> {
-        Docker::connect_with_defaults().map(Self)
-    }
-
-    #[boxed]
-    pub async fn list_containers(
-        &self,
-        options: ListContainersOptions,
-    ) -> Result<Vec<ContainerSummary>, Error> {
-        self.0.list_containers(Some(options)).await
-    }
-
-    #[boxed]
-    pub async fn inspect_container(&self, id: &str) -> Result<ContainerInspectResponse, Error> {
-        self.0.inspect_container(id, None).await
-    }
-
-    #[boxed]
-    pub async fn list_networks(&self) -> Result<Vec<Network>, Error> {
-        self.0.list_networks(None).await
-    }
-
-    #[boxed]
-    pub async fn system_info(&self) -> Result<SystemInfo, Error> {
-        self.0.info().await
     }
 }
 

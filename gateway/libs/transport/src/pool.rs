@@ -707,13 +707,6 @@ impl SendError {
     }
 }
 
-impl PooledBody {
-    /// Returns the underlying hyper body.
-    pub fn into_incoming(self) -> Incoming {
-        self.inner
-    }
-}
-
 impl From<Incoming> for PooledBody {
     fn from(inner: Incoming) -> Self {
         Self {

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, net::IpAddr};
 
-use bollard::models::{ContainerSummary, EndpointSettings, Network, PortSummaryTypeEnum};
+use docker_client::models::{ContainerPort, ContainerSummary, DockerNetwork, EndpointSettings};
 use engine::discovery::{Target, join_host_port, sanitize};
 
 use super::Arguments;
@@ -19,7 +19,7 @@ type Labels = Vec<(String, String)>;
 pub(super) fn container_targets(
     arguments: &Arguments,
     containers: &[ContainerSummary],
-    networks: &[Network],
+    networks: &[DockerNetwork],
 ) -> Vec<Target> {
     let by_id: HashMap<&str, &ContainerSummary> = containers
         .iter()
@@ -54,7 +54,7 @@ fn meta_label(name: &str, value: impl Into<String>) -> (String, String) {
     (format!("__meta_docker_{name}"), value.into())
 }
 
-fn labels_of_network(network: &Network) -> (&str, Labels) {
+fn labels_of_network(network: &DockerNetwork) -> (&str, Labels) {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let flag = |value: Option<bool>| value.unwrap_or_default().to_string();
     let mut labels = vec![
@@ -134,8 +134,8 @@ fn endpoint_labels(
     let ipv4 = network.ip_address.as_deref().filter(|ip| !ip.is_empty());
     let ip = normalize_ip(ipv4.or(network.global_ipv6_address.as_deref()));
     let ports = container.ports.iter().flatten();
-    let tcp = ports.filter(|port| port.typ == Some(PortSummaryTypeEnum::TCP));
-    let port_labels = |port: &bollard::models::PortSummary| {
+    let tcp = ports.filter(|port| port.protocol.as_deref() == Some("tcp"));
+    let port_labels = |port: &ContainerPort| {
         let mut labels = vec![
             meta_label("network_ip", &ip),
             meta_label("port_private", port.private_port.to_string()),

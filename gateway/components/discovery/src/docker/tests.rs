@@ -180,3 +180,26 @@ fn http_client_arguments_warn_with_a_socket() {
     let why = "enable_http2 has no effect unless host starts with http:// or https://";
     assert_eq!(warnings_for("unix:///var/run/docker.sock"), [why]);
 }
+
+#[tokio::test]
+async fn values_outside_dockers_schema_are_accepted() {
+    let list = json!([{
+        "Id": "a", "State": "stopped", "Mounts": [{ "Type": "devpts" }], "Labels": null,
+        "Ports": [{ "PrivatePort": 53, "Type": "tcp,udp" }],
+    }]);
+    let details = json!({ "State": { "Status": "stopped", "Running": false } });
+    let error = json!({ "message": "storage is locked" });
+    let responses = [(200, list), (200, details), (404, json!({})), (500, error)];
+    let responses = responses.map(|(status, body)| (status, body.to_string()));
+    let address = support::testing::mock_server(responses.to_vec()).await;
+    let variable = |name: &str| (name == "DOCKER_HOST").then(|| format!("tcp://{address}"));
+    let client = DockerClient::from_variables(variable, Duration::from_secs(60)).unwrap();
+
+    let containers = client.list_containers(ContainerQuery::default()).await;
+    assert_eq!(containers.unwrap()[0].state.as_deref(), Some("stopped"));
+    let details = client.inspect_container("a").await.unwrap().unwrap();
+    assert_eq!(details.state.unwrap().running, Some(false));
+    assert!(client.inspect_container("b").await.unwrap().is_none());
+    let error = client.list_networks().await.unwrap_err().to_string();
+    assert!(error.ends_with("Error: storage is locked"), "{error}");
+}

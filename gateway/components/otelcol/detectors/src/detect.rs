@@ -140,7 +140,7 @@ impl DetectorBlocks {
                 let attributes = clouds::digitalocean(host_env).await?;
                 attributes.only(&self.digitalocean.resource_attributes)
             }
-            ResourceDetector::Docker => local::docker()
+            ResourceDetector::Docker => local::docker(host_env)
                 .await?
                 .only(&self.docker.resource_attributes),
             ResourceDetector::Dynatrace => local::dynatrace(host_env)?,

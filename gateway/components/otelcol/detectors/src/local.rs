@@ -92,9 +92,8 @@ pub(super) fn dynatrace(host_env: &HostEnvironment) -> Detected {
 }
 
 /// Queries the Docker daemon at `DOCKER_HOST` or the default socket.
-pub(super) async fn docker() -> Detected {
-    engine::net::tls::install_provider();
-    let engine = DockerClient::from_environment().map_err(|error| error.to_string())?;
+pub(super) async fn docker(host_env: &HostEnvironment) -> Detected {
+    let engine = DockerClient::from_variables(|name| host_env.variable(name), host_env.limit)?;
     let info = engine
         .system_info()
         .await

@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use bollard::errors::Error;
 use decoders::docker::{DockerLine, InvalidStreamError, LogDecoder, OutputStream};
-use engine::{
-    batch::LokiEntry,
-    discovery::Target,
-    graph::ComponentError,
-    net::{client::PooledBody, dial::format_error_chain},
-};
+use docker_client::DockerClient;
+use engine::{batch::LokiEntry, discovery::Target, graph::ComponentError, net::client::PooledBody};
 use http_body_util::BodyExt;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh64::xxh64;
@@ -155,24 +150,18 @@ impl<'w> ContainerTailer<'w> {
     async fn inspect(&self) -> Result<Option<ContainerState>, ComponentError> {
         let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
-        let engine = component.host.connect(&component.client, limit)?;
-        match engine.inspect_container(&self.id).await {
-            Err(Error::DockerResponseServerError {
-                status_code: 404, ..
-            }) => Ok(None),
-            Err(error) => Err(format_error_chain(error).into()),
-            Ok(found) => {
-                let state = found.state.unwrap_or_default();
-                Ok(Some(ContainerState {
-                    has_terminal: found
-                        .config
-                        .and_then(|config| config.tty)
-                        .unwrap_or_default(),
-                    is_running: state.running.unwrap_or_default(),
-                    times: (state.started_at, state.finished_at),
-                }))
+        let engine = DockerClient::new(&component.host, &component.client, limit);
+        Ok(engine.inspect_container(&self.id).await?.map(|found| {
+            let state = found.state.unwrap_or_default();
+            ContainerState {
+                has_terminal: found
+                    .config
+                    .and_then(|config| config.tty)
+                    .unwrap_or_default(),
+                is_running: state.running.unwrap_or_default(),
+                times: (state.started_at, state.finished_at),
             }
-        }
+        }))
     }
 
     /// Reads from the saved positions to the end of the log. For a running container, that is until

@@ -30,17 +30,15 @@ use std::{
     time::Duration,
 };
 
-use bollard::{models::ContainerSummary, query_parameters::ListContainersOptionsBuilder};
 use collectors::{
     containers::{
         ContainerCollector, ContainerInfo, ContainerOptions, KINDS, containerd, label_name,
     },
     unix::HostPaths,
 };
-use docker_client::DockerHost;
+use docker_client::{ContainerQuery, DockerClient, DockerHost, models::ContainerSummary};
 use engine::{
     graph::{ComponentContext, ComponentError},
-    net::dial::format_error_chain,
     telemetry::ScrapeQuery,
 };
 use parking_lot::Mutex;
@@ -334,7 +332,7 @@ impl CadvisorSource {
     }
 
     async fn list_docker(&self) -> Result<HashMap<String, ContainerInfo>, ComponentError> {
-        let engine = self.host.connect(&self.client, ENGINE_TIMEOUT)?;
+        let engine = DockerClient::new(&self.host, &self.client, ENGINE_TIMEOUT);
         let is_due = |engine: &mut DockerCache| {
             let is_due = engine
                 .sizes_queried_at
@@ -346,9 +344,11 @@ impl CadvisorSource {
         };
 
         let with_sizes = self.arguments.kinds().contains("disk") && self.engine(is_due);
-        let options = ListContainersOptionsBuilder::new().size(with_sizes).build();
-        let listed = engine.list_containers(options).await;
-        let listed = listed.map_err(format_error_chain)?;
+        let query = ContainerQuery {
+            size: with_sizes,
+            ..ContainerQuery::default()
+        };
+        let listed = engine.list_containers(query).await?;
 
         let mut metadata = HashMap::new();
         for container in listed {
@@ -374,8 +374,8 @@ impl CadvisorSource {
                 let variables = match variables {
                     Some(variables) => variables,
                     None => {
-                        let inspected = engine.inspect_container(&id).await;
-                        let inspected = inspected.map_err(format_error_chain)?;
+                        // A container can be removed after it was listed.
+                        let inspected = engine.inspect_container(&id).await?.unwrap_or_default();
                         let set = inspected
                             .config
                             .and_then(|config| config.env)

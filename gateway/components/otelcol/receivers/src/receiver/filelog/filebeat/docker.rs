@@ -2,14 +2,13 @@
 
 use std::{path::Path, sync::Arc};
 
-use bollard::query_parameters::ListContainersOptionsBuilder;
-use docker_client::DockerHost;
+use docker_client::{ContainerQuery, DockerClient, DockerHost, models::ContainerSummary};
 use engine::graph::ComponentError;
 use otelcol_shared::host_env::HostEnvironment;
 use serde_json::{Value, json};
 use stanza::beats::{ContainerIndex, ContainerMetadata};
 
-use super::{array_elements, as_text, dedot_labels, with_prefix, without_empty};
+use super::{dedot_labels, with_prefix, without_empty};
 
 /// Lists the containers of a Docker daemon.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -33,26 +32,30 @@ impl DockerBlock {
         environment: &HostEnvironment,
         first_run: u64,
     ) -> Result<ContainerIndex, ComponentError> {
-        let daemon =
-            DockerHost::parse(&self.host)?.connect(&environment.client, environment.limit)?;
-        let options = ListContainersOptionsBuilder::new().all(true).build();
-        let containers = daemon.list_containers(options).await?;
-        let containers = serde_json::to_value(containers)?;
-        let entry = |it: &Value| {
+        let host = DockerHost::parse(&self.host)?;
+        let daemon = DockerClient::new(&host, &environment.client, environment.limit);
+        let query = ContainerQuery {
+            all: true,
+            ..ContainerQuery::default()
+        };
+        let containers = daemon.list_containers(query).await?;
+        let entry = |summary: &ContainerSummary| {
             (
-                as_text(&it["Id"]).to_owned(),
-                Arc::new(container_metadata(it, first_run)),
+                summary.id.clone().unwrap_or_default(),
+                Arc::new(container_metadata(summary, first_run)),
             )
         };
-        Ok(array_elements(&containers).map(entry).collect())
+        Ok(containers.iter().map(entry).collect())
     }
 }
 
-fn container_metadata(summary: &Value, first_run: u64) -> ContainerMetadata {
-    let id = &summary["Id"];
-    let image = &summary["Image"];
-    let labels = &summary["Labels"];
-    let name = as_text(&summary["Names"][0]).trim_start_matches('/');
+fn container_metadata(summary: &ContainerSummary, first_run: u64) -> ContainerMetadata {
+    let id = &summary.id;
+    let image = &summary.image;
+    let labels = &json!(summary.labels);
+    let name = summary.names.iter().flatten().next();
+    let name = name.map_or("", |name| name.trim_start_matches('/'));
+    let created = summary.created.and_then(|time| u64::try_from(time).ok());
     let container = |labels: &Value| {
         without_empty(
             json!({ "id": id, "name": name, "image": { "name": image }, "labels": labels }),
@@ -70,8 +73,8 @@ fn container_metadata(summary: &Value, first_run: u64) -> ContainerMetadata {
         }),
         hints: with_prefix(labels, "co.elastic.logs/"),
         is_active: matches!(
-            as_text(&summary["State"]),
+            summary.state.as_deref().unwrap_or_default(),
             "running" | "restarting" | "paused"
-        ) || summary["Created"].as_u64() >= Some(first_run),
+        ) || created >= Some(first_run),
     }
 }
