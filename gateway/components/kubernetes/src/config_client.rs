@@ -10,6 +10,8 @@ use kube::{
     client::{Body, ConfigExt},
     config::{KubeConfigOptions, Kubeconfig},
 };
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use tower::{BoxError, ServiceBuilder, util::BoxCloneService};
 use transport::{
     client::{ClientSettings, PooledBody, PooledClient, USER_AGENT},
@@ -29,6 +31,9 @@ use super::{
 /// The limits of client-go for idle connections.
 const IDLE_CONNECTIONS: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The minimum time between two runs of a plugin for a new client certificate.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Creates a client for a configuration.
 ///
@@ -65,21 +70,77 @@ fn build_service(mut config: Config) -> Result<ApiService, Box<kube::Error>> {
     config
         .headers
         .push((header::USER_AGENT, HeaderValue::from_static(USER_AGENT)));
-    let client = PooledClient::new(ClientSettings {
-        dial: build_dial_settings(&config).map_err(kube::Error::Service)?,
+    let auth = config.auth_layer()?;
+    let connections = Arc::new(ApiConnections {
+        // A plugin that returns no token returns a client certificate.
+        has_plugin_certificate: auth.is_none() && config.auth_info.exec.is_some(),
+        client: Mutex::new(build_pool(&config).map_err(kube::Error::Service)?),
+        renewed_at: Mutex::default(),
+        config: config.clone(),
+    });
+
+    let service = ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(auth)
+        .layer(config.extra_headers_layer()?)
+        .service_fn(move |request: Request<Body>| connections.clone().send(request));
+    Ok(BoxCloneService::new(service))
+}
+
+struct ApiConnections {
+    config: Config,
+    client: Mutex<PooledClient>,
+    has_plugin_certificate: bool,
+    renewed_at: Mutex<Option<Instant>>,
+}
+
+impl ApiConnections {
+    async fn send(
+        self: Arc<Self>,
+        request: Request<Body>,
+    ) -> Result<Response<PooledBody>, BoxError> {
+        let (head, body) = request.into_parts();
+        let body = Full::new(body.collect_bytes().await?);
+        let client = self.client.lock().clone();
+        let response = client.open(Request::from_parts(head, body)).await;
+
+        // `kube` exposes neither the certificate's expiry nor a failure of the plugin. A server
+        // rejects an expired or missing certificate with status 401 or 403, or in the handshake.
+        let is_accepted =
+            matches!(&response, Ok(response) if !matches!(response.status().as_u16(), 401 | 403));
+        if self.has_plugin_certificate && !is_accepted {
+            tokio::task::spawn_blocking(move || self.renew_certificate()).await?;
+        }
+        Ok(response?)
+    }
+
+    /// Runs the plugin again.
+    fn renew_certificate(&self) {
+        let Some(mut renewed_at) = self.renewed_at.try_lock() else {
+            return;
+        };
+        if renewed_at.is_some_and(|time| time.elapsed() < RENEWAL_INTERVAL_MIN) {
+            return;
+        }
+        *renewed_at = Some(Instant::now());
+        match build_pool(&self.config) {
+            Ok(client) => *self.client.lock() = client,
+            Err(error) => {
+                tracing::warn!("failed to renew the Kubernetes client certificate: {error}")
+            }
+        }
+    }
+}
+
+fn build_pool(config: &Config) -> Result<PooledClient, BoxError> {
+    Ok(PooledClient::new(ClientSettings {
+        dial: build_dial_settings(config)?,
         idle_per_host: IDLE_CONNECTIONS,
         idle_timeout: Some(IDLE_TIMEOUT),
         ping_interval: None,
         ping_timeout: Duration::ZERO,
         cookies: false,
-    });
-
-    let service = ServiceBuilder::new()
-        .layer(config.base_uri_layer())
-        .option_layer(config.auth_layer()?)
-        .layer(config.extra_headers_layer()?)
-        .service_fn(move |request: Request<Body>| send_request(client.clone(), request));
-    Ok(BoxCloneService::new(service))
+    }))
 }
 
 fn load_tls(config: Config) -> Result<ClientTls, BoxError> {
@@ -124,11 +185,37 @@ fn build_dial_settings(config: &Config) -> Result<DialSettings, BoxError> {
     })
 }
 
-async fn send_request(
-    client: PooledClient,
-    request: Request<Body>,
-) -> Result<Response<PooledBody>, BoxError> {
-    let (head, body) = request.into_parts();
-    let body = Full::new(body.collect_bytes().await?);
-    Ok(client.open(Request::from_parts(head, body)).await?)
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use support::testing::mock_server;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn plugin_runs_again_after_its_certificate_is_rejected() {
+        let generated = rcgen::generate_simple_self_signed(vec!["me".to_owned()]).unwrap();
+        let credential = json!({"status": {
+            "clientCertificateData": generated.cert.pem(),
+            "clientKeyData": generated.signing_key.serialize_pem(),
+        }});
+        let runs = tempfile::NamedTempFile::new().unwrap();
+        let plugin = json!({
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "command": "sh",
+            "args": ["-c", r#"echo >> "$0"; printf %s "$1""#, runs.path(), credential.to_string()],
+        });
+        let address = mock_server(vec![(200, String::new()), (401, String::new())]).await;
+        let mut config = Config::new(format!("http://{address}").parse().unwrap());
+        config.auth_info.exec = serde_json::from_value(plugin).unwrap();
+        let client = client_from_config(config).unwrap();
+
+        let count_runs = || std::fs::read(runs.path()).unwrap().len();
+        let initial_runs = count_runs();
+        for renewals in [0, 1] {
+            let response = client.request_text(Request::new(Vec::new())).await;
+            assert_eq!(response.is_ok(), renewals == 0);
+            assert_eq!(count_runs(), initial_runs + renewals);
+        }
+    }
 }
