@@ -22,6 +22,7 @@ mod arguments;
 mod backend;
 mod encode;
 mod metrics;
+mod overflow;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -115,6 +116,13 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let shutdown = self.ctx.services().shutdown();
         shutdown.set_timeout(self.ctx.id(), self.drain_timeout);
+        let mut hosts = BTreeMap::new();
+        for endpoint in &self.endpoints {
+            endpoint.metrics.start_counters(&endpoint.tenant);
+            hosts.insert(endpoint.sender.name(), endpoint.metrics.host().to_owned());
+        }
+        overflow::expose(&self.ctx, hosts);
+
         let runs = self
             .endpoints
             .iter()

@@ -60,6 +60,7 @@ impl LokiBackend {
         };
 
         let body = request.frame.bytes.clone();
+        self.metrics.start_counters(tenant);
         let permit = self.uplink.acquire(&request, bytes).await;
         let started = Instant::now();
         let content = (content, request.attempt);

@@ -8,6 +8,11 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family, histogram::Histogram},
 };
 
+/// Alloy's reason for every loss that has no reason of its own. The ledger has the exact one.
+const GENERIC_REASON: &str = "ingester_error";
+
+const DROP_REASONS: [&str; 3] = [GENERIC_REASON, "rate_limited", "stream_limited"];
+
 /// The metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct WriteMetrics {
@@ -36,7 +41,7 @@ struct DroppedLabels {
     component_id: String,
     host: String,
     tenant: String,
-    reason: String,
+    reason: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -107,6 +112,24 @@ impl WriteMetrics {
         }
     }
 
+    pub(super) fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// Creates a tenant's counters at 0, so that `increase` includes the first loss.
+    pub(super) fn start_counters(&self, tenant: &Tenant) {
+        let labels = self.labels(tenant);
+        if self.batch_retries.get(&labels).is_some() {
+            return;
+        }
+        for family in [&self.batch_retries, &self.sent_bytes, &self.sent_entries] {
+            family.get_or_create(&labels).inc_by(0);
+        }
+        for reason in DROP_REASONS {
+            self.dropped(tenant, reason, 0, 0);
+        }
+    }
+
     /// Records a request and the status of its response, if there was one.
     pub(super) fn record_request(
         &self,
@@ -149,7 +172,10 @@ impl WriteMetrics {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
             tenant: self.ledger.tenant_label(tenant).to_string(),
-            reason: reason.to_owned(),
+            reason: DROP_REASONS
+                .into_iter()
+                .find(|known| *known == reason)
+                .unwrap_or(GENERIC_REASON),
         };
         self.dropped_entries.get_or_create(&labels).inc_by(entries);
         self.dropped_bytes.get_or_create(&labels).inc_by(bytes);

@@ -84,6 +84,16 @@ impl CountersByDataType {
 /// carry.
 pub(super) const CUSTOM_BUCKETS: &str = "nhcb_in_rw1_not_supported";
 
+/// The WAL's reasons for evicting queued samples. Their counters start at 0, so that `increase`
+/// includes the first loss.
+const EVICTION_REASONS: [&str; 5] = [
+    "budget_age",
+    "budget_bytes",
+    "budget_items",
+    "budget_log",
+    "budget_records",
+];
+
 /// The metrics of one endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointMetrics {
@@ -150,6 +160,14 @@ impl EndpointMetrics {
             "Number of samples and native histograms dropped before sending, by reason",
         );
         let by_reason = |reason: &str| dropped.get_or_create(&labels.dropped(reason)).clone();
+        for reason in EVICTION_REASONS {
+            by_reason(reason);
+        }
+        // Dashboards add this to the bytes of samples, and show nothing if it is absent.
+        counter(
+            "prometheus_remote_storage_metadata_bytes",
+            "Always 0, because prometheus_remote_storage_bytes_total includes metadata",
+        );
 
         let endpoint_metrics = Self {
             by_rules: by_reason("dropped_series"),
