@@ -39,9 +39,8 @@ impl MembershipEvents {
                 .is_some_and(|known| known.state != member.state || known.peer != member.peer)
         });
         add(&self.updated, updated.count());
-        let conflicts = after.conflicts().iter();
-        let conflicts = conflicts.filter(|name| !before.conflicts().contains(name));
-        add(&self.conflicts, conflicts.count());
+        // Counted at every check, because Alloy's alert needs a rate for as long as a conflict lasts.
+        add(&self.conflicts, after.conflicts().len());
 
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|name, _| after.missing().contains(name));

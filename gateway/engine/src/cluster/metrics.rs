@@ -143,6 +143,16 @@ impl MetricWriter<'_> {
         )?;
 
         let gossip = shared.gossip();
+        let problems = [
+            gossip.fault.is_some(),
+            view.is_minority(),
+            super::withdrawal::is_withdrawn(&view, view.me()),
+        ];
+        self.gauge(
+            "cluster_node_gossip_health_score",
+            "Number of this node's cluster problems: gossip is down, no quorum, or withdrawn",
+            problems.into_iter().map(flag).sum(),
+        )?;
         self.gauge(
             "corten_cluster_gossip_up",
             "Whether gossip is running on this node",
@@ -218,18 +228,24 @@ impl MetricWriter<'_> {
             self.counter(name, help, count)?;
         }
 
+        let dropped = [
+            ("clock", counts.clock),
+            ("foreign", gossip.foreign),
+            ("incomplete", counts.incomplete),
+            ("malformed", counts.malformed),
+            ("replayed", counts.replayed),
+            ("unauthenticated", counts.unauthenticated),
+        ];
+        self.counter(
+            "cluster_transport_rx_packets_failed",
+            "Number of incoming gossip UDP packets dropped",
+            dropped.iter().map(|(_, packets)| packets).sum(),
+        )?;
         self.counters(
             "corten_cluster_dropped_datagrams",
             "Number of incoming gossip UDP packets dropped, by reason",
             "reason",
-            &[
-                ("clock", counts.clock),
-                ("foreign", gossip.foreign),
-                ("incomplete", counts.incomplete),
-                ("malformed", counts.malformed),
-                ("replayed", counts.replayed),
-                ("unauthenticated", counts.unauthenticated),
-            ],
+            &dropped,
         )
     }
 

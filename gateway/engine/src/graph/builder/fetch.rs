@@ -11,6 +11,7 @@ use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     ComponentError,
     definition::{ComponentInstance, ErasedArguments, Open, Opened},
+    metrics::EvaluationTimer,
     node::{ComponentSlot, GraphNode, NodeRuntime},
     plan::{BlockKind, PlannedNode},
 };
@@ -19,6 +20,8 @@ use crate::graph::{
 pub(in crate::graph) struct PendingFetch {
     id: Arc<str>,
     open: Opened,
+    /// The fetch is part of the evaluation, and usually its slowest part.
+    timer: EvaluationTimer,
     slot: ComponentSlot,
     number: u64,
     arguments: Box<dyn ErasedArguments>,
@@ -43,6 +46,7 @@ impl PendingFetch {
             number: self.number,
             arguments: self.arguments,
         };
+        drop(self.timer);
         (self.id, fetched)
     }
 }
@@ -68,6 +72,7 @@ impl GraphBuilder<'_> {
         let slot = slot.unwrap_or_else(|| ComponentSlot::new(&node, environment.services));
         let ctx = slot.ctx(&node, environment.services, environment.publisher);
         self.pending_fetches.push(PendingFetch {
+            timer: environment.metrics.evaluate(&node.id),
             id: node.id,
             number: ctx.publisher.instance(),
             open: open(&*arguments, ctx),
