@@ -7,6 +7,7 @@
 //! restart.
 
 mod account;
+mod destination_totals;
 pub(crate) mod forecast;
 mod history;
 mod parked;
@@ -450,9 +451,11 @@ impl Collector for Ledger {
             None,
             MetricType::Counter,
         )?;
-        for (labels, count) in rows {
-            ConstCounter::new(count).encode(items.encode_family(&labels)?)?;
+        for (labels, count) in &rows {
+            ConstCounter::new(*count).encode(items.encode_family(labels)?)?;
         }
+        let free_bytes = self.shared.wal.get().and_then(|wal| wal.room().1);
+        destination_totals::encode(&rows, &queues, free_bytes, &mut encoder)?;
 
         let mut replayed = encoder.encode_descriptor(
             "corten_redelivered_items",

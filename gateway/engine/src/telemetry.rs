@@ -1,16 +1,20 @@
 //! Corten's own metrics, logs and traces.
 
+mod aliases;
 mod classic;
+mod durations;
+mod families;
 mod lines;
 mod live;
 mod logs;
 mod metrics;
 mod metrics_endpoints;
 pub mod redact;
-mod renamed;
 mod spans;
 
+pub use aliases::{CollectorNames, CollectorSample};
 pub use classic::{CLASSIC, classic, wants_open_metrics};
+pub use durations::{RequestDurations, RequestTimer};
 pub use lines::{InternalLogBuffer, InternalLogLine, LogSubscription, quietly};
 pub use live::LiveDebugging;
 pub use logs::{LogFormat, LogHandle, LogLevel, LogSettings, SHOWN};

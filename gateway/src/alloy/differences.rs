@@ -76,6 +76,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "symbolic links, submodules and `git://` are not supported",
     ),
     (
+        "logging",
+        "`write_to` labels its stream `component=\"corten\"`, not `component=\"alloy\"`",
+    ),
+    (
         "loki.process",
         "`stage.limit` delays whole batches, and `stage.truncate` never splits a character",
     ),
@@ -287,6 +291,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
          `exec`",
     ),
     ("prometheus.exporter.redis", PERSISTENT_CONNECTION),
+    (
+        "prometheus.exporter.self",
+        "metrics of the Go runtime and of Alloy's internals do not exist; see \
+         docs/reference/topics/upstream-metrics.md",
+    ),
     (
         "prometheus.exporter.snmp",
         "vendor modules are not built in, and the exporter's own `snmp_*` metrics are not exported",

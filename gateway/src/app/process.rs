@@ -1,4 +1,4 @@
-//! The standard `process_*` metrics of Prometheus client libraries.
+//! The standard `process_*` metrics of Prometheus client libraries, and Alloy's network totals.
 
 use std::{fmt, fs, time::SystemTime};
 
@@ -11,39 +11,72 @@ use rustix::{
     process::{Resource, getrlimit},
     time::{ClockId, clock_gettime},
 };
+use tokio::time::Instant;
 
-/// Collects the process metrics. Holds the start time in seconds since the Unix epoch.
+const RECEIVED_BYTES_COLUMN: usize = 0;
+const SENT_BYTES_COLUMN: usize = 8;
+
+/// Collects the process metrics.
 #[derive(Debug)]
-pub(super) struct ProcessCollector(f64);
+pub(super) struct ProcessCollector {
+    started_at: Instant,
+    start_unix_seconds: f64,
+}
 
 impl ProcessCollector {
     pub(super) fn new() -> Self {
-        Self(
-            SystemTime::UNIX_EPOCH
-                .elapsed()
-                .unwrap_or_default()
-                .as_secs_f64(),
-        )
+        let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        Self {
+            started_at: Instant::now(),
+            start_unix_seconds: since_epoch.as_secs_f64(),
+        }
     }
 }
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let row = encoder.encode_descriptor(
-            "process_cpu_seconds",
-            "User and system CPU time used by the process",
-            None,
-            MetricType::Counter,
-        )?;
-        ConstCounter::new(cpu_seconds()).encode(row)?;
+        let interfaces = fs::read_to_string("/proc/net/dev").unwrap_or_default();
+        for (name, help, value) in [
+            (
+                "process_cpu_seconds",
+                "User and system CPU time used by the process",
+                Some(cpu_seconds()),
+            ),
+            (
+                "corten_uptime_seconds",
+                "Time since the process started",
+                Some(self.started_at.elapsed().as_secs_f64()),
+            ),
+            (
+                "alloy_resources_machine_rx_bytes",
+                "Bytes received on all network interfaces",
+                sum_interfaces(&interfaces, RECEIVED_BYTES_COLUMN),
+            ),
+            (
+                "alloy_resources_machine_tx_bytes",
+                "Bytes sent on all network interfaces",
+                sum_interfaces(&interfaces, SENT_BYTES_COLUMN),
+            ),
+        ] {
+            if let Some(value) = value {
+                let row = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+                ConstCounter::new(value).encode(row)?;
+            }
+        }
 
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let files = fs::read_dir("/proc/self/fd").ok().map(Iterator::count);
         let limit = getrlimit(Resource::Nofile).current;
         for (name, help, value) in [
             (
                 "process_resident_memory_bytes",
                 "Resident memory of the process",
-                resident_bytes(),
+                status_bytes(&status, "VmRSS:"),
+            ),
+            (
+                "process_virtual_memory_bytes",
+                "Virtual memory of the process",
+                status_bytes(&status, "VmSize:"),
             ),
             (
                 "process_open_fds",
@@ -58,7 +91,7 @@ impl Collector for ProcessCollector {
             (
                 "process_start_time_seconds",
                 "Start time of the process, in seconds since the Unix epoch",
-                Some(self.0),
+                Some(self.start_unix_seconds),
             ),
         ] {
             if let Some(value) = value {
@@ -76,11 +109,17 @@ pub(super) fn cpu_seconds() -> f64 {
     used.tv_sec as f64 + used.tv_nsec as f64 / 1e9
 }
 
-fn resident_bytes() -> Option<f64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// Sums a column of `/proc/net/dev`.
+fn sum_interfaces(table: &str, column: usize) -> Option<f64> {
+    let values = table.lines().filter_map(|line| {
+        let (_, counters) = line.rsplit_once(':')?;
+        counters.split_whitespace().nth(column)?.parse::<f64>().ok()
+    });
+    values.reduce(|sum, value| sum + value)
+}
+
+fn status_bytes(status: &str, field: &str) -> Option<f64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     let kibibytes: f64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kibibytes * 1024.0)
 }

@@ -24,7 +24,8 @@ const RELOADS: usize = 6;
 const LEAK_ROUNDS: usize = 3;
 
 /// The pages that list current and deprecated metric names.
-const PAGES: [&str; 2] = [
+const PAGES: [&str; 3] = [
+    include_str!("../../../docs/reference/topics/upstream-metrics.md"),
     include_str!("../../../docs/reference/topics/metrics.md"),
     include_str!("../../../docs/operate/renamed.md"),
 ];

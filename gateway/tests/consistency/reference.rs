@@ -162,14 +162,14 @@ fn find_words(text: &str, prefix: &str) -> BTreeSet<String> {
     words.map(str::to_owned).collect()
 }
 
-/// Collects the single-word string literals under a directory, excluding tests and deprecated
-/// metric names.
+/// Collects the single-word string literals under a directory, excluding tests and metric
+/// aliases.
 fn collect_literals(directory: &Path, found: &mut BTreeSet<String>) {
     for path in fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
     {
-        if ["tests", "tests.rs", "renamed.rs"]
+        if ["tests", "tests.rs", "alias_table.rs"]
             .iter()
             .any(|name| path.ends_with(name))
         {

@@ -272,7 +272,7 @@ async fn archives_and_encodings_are_read() {
     let more = "encoding = \"windows-1252\"\ntail_from_end = true";
     let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
     let gateway = ReceiverGateway::start(directory.path(), &configuration, ports).await;
-    let opened = "loki_source_file_files_active_total{component_id=\"loki.source.file.in\"} 1\n";
+    let opened = "loki_source_file_files_active_total{component_id=\"loki.source.file.in\",component_path=\"/\"} 1\n";
     assert!(gateway.wait_for_text("/metrics", opened).await);
     append_text(&text, "\n");
     loki.until_lines(4).await;
@@ -345,7 +345,7 @@ async fn last_lines_of_deleted_file_arrive() {
         gateway
             .wait_for_text(
                 "/metrics",
-                "files_active_total{component_id=\"loki.source.file.in\"} 1"
+                "files_active_total{component_id=\"loki.source.file.in\",component_path=\"/\"} 1"
             )
             .await
     );

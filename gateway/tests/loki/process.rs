@@ -212,7 +212,7 @@ async fn dropped_lines_are_counted_once() {
             assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
         }
     }
-    let row = "loki_process_dropped_lines_total{component_id=\"loki.process.blocks\",reason=\"too/loud\"} 1\n";
+    let row = "loki_process_dropped_lines_total{component_id=\"loki.process.blocks\",component_path=\"/\",reason=\"too/loud\"} 1\n";
     assert!(gateway.wait_for_text("/metrics", row).await);
 }
 

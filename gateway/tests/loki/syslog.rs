@@ -174,7 +174,7 @@ async fn malformed_messages_still_become_lines() {
     assert_eq!(bare, ["GET / HTTP/1.1", "<999>1 - - - - - - x"]);
     let of_udp = received_lines(&loki, r#"{way="udp"}"#);
     assert_eq!(of_udp, ["no priority\nand two lines"]);
-    let row = "loki_source_syslog_parsing_errors_total{component_id=\"loki.source.syslog.in\"} 5\n";
+    let row = "loki_source_syslog_parsing_errors_total{component_id=\"loki.source.syslog.in\",component_path=\"/\"} 5\n";
     assert!(gateway.wait_for_text("/metrics", row).await, "{row}");
 }
 

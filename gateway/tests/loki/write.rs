@@ -106,7 +106,7 @@ async fn pushed_lines_reach_every_endpoint() {
         assert!(raw[0].0 < raw[1].0);
     }
     let sent = format!(
-        "loki_write_sent_entries_total{{component_id=\"loki.write.out\",host=\"{second}\",tenant=\"team\"}} 3"
+        "loki_write_sent_entries_total{{component_id=\"loki.write.out\",component_path=\"/\",host=\"{second}\",tenant=\"team\"}} 3"
     );
     assert!(gateway.wait_for_text("/metrics", &sent).await, "{sent}");
 }
@@ -348,4 +348,33 @@ async fn otlp_logs_are_mapped_as_loki_maps_them() {
     let (status, message) = gateway.post("/otlp/v1/logs", &headers, body).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(message.contains("use gzip, zstd or lz4"), "{message}");
+}
+
+#[tokio::test]
+async fn dropped_entries_start_at_zero_and_have_alloys_reasons() {
+    let directory = tempfile::tempdir().unwrap();
+    let (strict, first) = Loki::start().await;
+    strict.set(ResponseMode::Strict);
+    let (busy, second) = Loki::start().await;
+    busy.set(ResponseMode::Busy);
+    let small = "queue_config {\n capacity = \"1B\"\n block_on_overflow = false\n }";
+    let endpoints = write(&first, "") + &write(&second, small);
+    let gateway = ReceiverGateway::start(directory.path(), &config(&endpoints), free_port()).await;
+    let expect = async |host: &str, reason: &str, entries: u64| {
+        let row = format!(
+            "loki_write_dropped_entries_total{{component_id=\"loki.write.out\",component_path=\"/\",\
+             host=\"{host}\",tenant=\"\",reason=\"{reason}\"}} {entries}\n"
+        );
+        assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
+    };
+    expect(&first, "ingester_error", 0).await;
+
+    let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["1","poison"]]}]}"#;
+    gateway.post("/loki/api/v1/push", &[JSON], body).await;
+    expect(&first, "ingester_error", 1).await;
+    expect(&second, "queue_is_full", 0).await;
+
+    let body = numbered(r#"{"job":"a"}"#, 0..2);
+    gateway.post("/loki/api/v1/push", &[JSON], body).await;
+    expect(&second, "queue_is_full", 2).await;
 }

@@ -74,7 +74,7 @@ async fn process_samples_arrive_with_target_labels() {
         };
         pyroscope.until(has_enough_samples).await;
         assert_eq!(pyroscope.names().len(), 1, "{:?}", pyroscope.names());
-        let counted = "pyroscope_ebpf_active_targets{component_id=\"pyroscope.ebpf.all\"} 1";
+        let counted = "pyroscope_ebpf_active_targets{component_id=\"pyroscope.ebpf.all\",component_path=\"/\"} 1";
         assert!(gateway.wait_for_text("/metrics", counted).await);
 
         // Stopping forwards the incomplete interval.

@@ -139,11 +139,10 @@ async fn pushed_profiles_reach_every_endpoint() {
         );
     }
     let sent = format!(
-        "pyroscope_write_sent_profiles_total{{component_id=\"pyroscope.write.out\",endpoint=\"http://{second}\"}} 3"
+        "pyroscope_write_sent_profiles_total{{component_id=\"pyroscope.write.out\",component_path=\"/\",endpoint=\"http://{second}\"}} 3"
     );
     assert!(gateway.wait_for_text("/metrics", &sent).await, "{sent}");
-    let dropped =
-        "pyroscope_relabel_profiles_dropped_total{component_id=\"pyroscope.relabel.some\"} 1";
+    let dropped = "pyroscope_relabel_profiles_dropped_total{component_id=\"pyroscope.relabel.some\",component_path=\"/\"} 1";
     assert!(gateway.wait_for_text("/metrics", dropped).await);
 }
 

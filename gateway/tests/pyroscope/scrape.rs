@@ -129,7 +129,7 @@ async fn scrapes_each_profile_type_and_sends_deltas_once() {
         gateway
             .wait_for_text(
                 "/metrics",
-                "pyroscope_scrape_targets{component_id=\"pyroscope.scrape.all\"} 4"
+                "pyroscope_scrape_targets{component_id=\"pyroscope.scrape.all\",component_path=\"/\"} 4"
             )
             .await
     );

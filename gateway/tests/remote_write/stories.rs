@@ -330,10 +330,10 @@ async fn endpoint_metrics_are_exposed() {
 
     let metrics = gateway.metrics();
     let labels = format!(
-        "{{component_id=\"prometheus.remote_write.out\",remote_name=\"mimir\",url=\"{}\"}}",
+        "{{component_id=\"prometheus.remote_write.out\",component_path=\"/\",remote_name=\"mimir\",url=\"{}\"}}",
         backend.url()
     );
-    let component = "{component_id=\"prometheus.remote_write.out\"}";
+    let component = "{component_id=\"prometheus.remote_write.out\",component_path=\"/\"}";
     for (name, labels, value) in [
         ("storage_samples_total", &*labels, "3"),
         ("storage_histograms_total", &labels, "1"),

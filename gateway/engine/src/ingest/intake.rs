@@ -16,6 +16,7 @@ use crate::{
     graph::ComponentContext,
     ledger::ItemOutcome,
     services::Services,
+    telemetry::RequestDurations,
     tenancy::{SignalUsage, TenantRegistry},
 };
 
@@ -169,6 +170,11 @@ impl Intake {
     /// The ID of the component.
     pub fn component(&self) -> &Arc<str> {
         &self.component
+    }
+
+    /// The component's request durations in the histogram `name`.
+    pub fn request_durations(&self, name: &'static str) -> RequestDurations {
+        RequestDurations::new(self.services.metrics(), &self.component, name)
     }
 
     /// The limits and usage of tenants.

@@ -190,9 +190,6 @@ impl Ledger {
         stats: &wal::QueueStats,
         seconds_to_full: f64,
     ) -> QueueBacklog {
-        let bounds = forecast::limit_amounts(&stats.limits).into_iter();
-        let used = bounds.zip(forecast::pending_amounts(stats));
-        let used = used.filter_map(|(bound, amount)| Some(amount / bound?.max(1.0)));
         QueueBacklog {
             records: stats.records,
             items: stats.items,
@@ -200,7 +197,7 @@ impl Ledger {
             oldest: stats.oldest,
             delivered_bytes: stats.delivered_bytes,
             speed: DeliveryRate::default(),
-            used: used.reduce(f64::max),
+            used: forecast::used_fraction(stats),
             seconds_to_full,
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),

@@ -127,6 +127,15 @@ pub(crate) fn seconds_until_full(amount: f64, growth: f64, bound: f64) -> f64 {
     }
 }
 
+/// The used fraction of a queue's own limits, if it has any.
+pub(super) fn used_fraction(stats: &wal::QueueStats) -> Option<f64> {
+    limit_amounts(&stats.limits)
+        .into_iter()
+        .zip(pending_amounts(stats))
+        .filter_map(|(limit, amount)| Some(amount / limit?.max(1.0)))
+        .reduce(f64::max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

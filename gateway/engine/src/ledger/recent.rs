@@ -39,6 +39,10 @@ pub fn is_transfer(reason: &str) -> bool {
     matches!(reason, "handed_off" | "moved" | "requeued")
 }
 
+pub(super) fn is_loss_at_destination(reason: &str) -> bool {
+    !is_transfer(reason) && !INTENDED_BY_DESTINATIONS.contains(&reason)
+}
+
 /// A cause of lost or refused items.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incident {
@@ -118,9 +122,7 @@ impl LedgerAccount {
         let is_loss = move |reason: &str| match reason {
             // A routing table without a default is a rule.
             "no_output" if name.starts_with("otelcol.connector.routing.") => false,
-            _ if is_destination => {
-                !is_transfer(reason) && !INTENDED_BY_DESTINATIONS.contains(&reason)
-            }
+            _ if is_destination => is_loss_at_destination(reason),
             _ => LOST_IN_PIPELINE.contains(&reason),
         };
 

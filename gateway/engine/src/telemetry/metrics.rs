@@ -7,7 +7,6 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use indexmap::{IndexMap, map::Entry};
 use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
@@ -19,7 +18,7 @@ use prometheus_client::{
     registry::{Metric, Registry},
 };
 
-use super::renamed::with_old_names;
+use super::{CollectorNames, CollectorSample, aliases, families::EncodedFamilies};
 
 /// The content type of the output of [`MetricsRegistry::encode`].
 pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -140,12 +139,33 @@ impl MetricsRegistry {
         self.shared.lock().registry.register_collector(collector);
     }
 
-    /// Encodes all metrics in the OpenMetrics text format.
+    /// Encodes all metrics and their aliases in the OpenMetrics text format.
     ///
     /// # Errors
     ///
     /// If a collector fails, which Corten's collectors never do.
     pub fn encode(&self) -> Result<String, fmt::Error> {
+        let mut families = self.gather()?;
+        aliases::add_collector_families(&mut families);
+        families.into_text()
+    }
+
+    /// Like [`MetricsRegistry::encode`], but returns the Collector's metrics separately, with the
+    /// Collector's labels instead of Alloy's.
+    ///
+    /// # Errors
+    ///
+    /// As [`MetricsRegistry::encode`].
+    pub fn encode_for_collector(
+        &self,
+        names: CollectorNames<'_>,
+    ) -> Result<(String, Vec<CollectorSample>), fmt::Error> {
+        let families = self.gather()?;
+        let samples = aliases::collector_samples(&families, names);
+        Ok((families.into_text()?, samples))
+    }
+
+    fn gather(&self) -> Result<EncodedFamilies, fmt::Error> {
         let mut text = String::new();
         let components: Vec<_> = {
             let state = self.shared.lock();
@@ -160,31 +180,10 @@ impl MetricsRegistry {
             text::encode_registry(&mut text, &shared.lock().registry)?;
         }
 
-        let mut page = group_by_family(&text);
-        text::encode_eof(&mut page)?;
-        Ok(with_old_names(&page))
+        let mut families = EncodedFamilies::parse(&text);
+        aliases::add_copies(&mut families);
+        Ok(families)
     }
-}
-
-/// Merges repeated families, so that each appears once with all of its series.
-fn group_by_family(text: &str) -> String {
-    let mut families: IndexMap<&str, Vec<&str>> = IndexMap::new();
-    let mut index = 0;
-    let mut is_first = true;
-    for line in text.split_inclusive('\n') {
-        if let Some(help) = line.strip_prefix("# HELP ") {
-            let family = families.entry(help.split(' ').next().unwrap_or_default());
-            index = family.index();
-            is_first = matches!(family, Entry::Vacant(_));
-            family.or_default();
-        }
-        if let Some((_, lines)) = families.get_index_mut(index)
-            && (is_first || !line.starts_with('#'))
-        {
-            lines.push(line);
-        }
-    }
-    families.into_values().flatten().collect()
 }
 
 impl fmt::Debug for MetricsRegistry {

@@ -419,7 +419,11 @@ impl Collector for CustomMetricsCollector {
             let mut family = encoder.encode_descriptor(name, &metric.description, None, kind)?;
             for (labels, series) in &metric.series {
                 let mut pairs: Vec<(&str, &str)> = vec![("component_id", &self.component_id)];
-                pairs.extend(labels.iter().filter(|(name, _)| *name != "component_id"));
+                pairs.extend(
+                    labels
+                        .iter()
+                        .filter(|(name, _)| !matches!(*name, "component_id" | "component_path")),
+                );
                 let mut row = family.encode_family(&pairs)?;
                 match (&metric.kind, kind) {
                     (MetricKind::Counter, MetricType::Counter) => {

@@ -694,7 +694,7 @@ fn metrics_stage_exposes_metrics() {
         &payload_of(&["took=0.5 level=error", "took=3s", "took=9"]),
     );
     let exposition = services.metrics().encode().unwrap();
-    let labels = r#"{component_id="loki.process.metrics",app="shop",pod="p1""#;
+    let labels = r#"{component_id="loki.process.metrics",component_path="/",app="shop",pod="p1""#;
     for row in [
         format!("loki_process_custom_lines_total{labels}}} 3"),
         format!("loki_process_custom_errors{labels}}} 1"),

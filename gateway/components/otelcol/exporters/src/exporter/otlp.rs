@@ -32,6 +32,7 @@ use engine::{
         proxy::ProxyConfig,
         tls::ClientTls,
     },
+    telemetry::RequestDurations,
 };
 use http::{HeaderMap, Uri, uri::PathAndQuery};
 use otelcol_shared::{
@@ -187,7 +188,12 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let left_in = arguments.sending_queue.left_in();
-        let (settings, backend) = arguments.delivery()?;
+        let (settings, mut backend) = arguments.delivery()?;
+        backend.durations = Some(RequestDurations::new(
+            ctx.services().metrics(),
+            ctx.id(),
+            "rpc_client_duration_milliseconds",
+        ));
         admit(&ctx, &backend)?;
         let sender = Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(backend)));
         Ok(Self {
@@ -239,6 +245,7 @@ pub struct GrpcBackend {
     refusal: Option<&'static str>,
     timeout: Duration,
     uplink: Uplink,
+    durations: Option<RequestDurations>,
 }
 
 /// Why gRPC cannot use these credentials, if it cannot. As in Alloy, this does not fail the
@@ -331,6 +338,7 @@ impl GrpcBackend {
         };
 
         Ok(Self {
+            durations: None,
             has_endpoint: !endpoint.is_empty(),
             tls: settings.dial.tls.clone(),
             channel: GrpcChannel::new(settings, authority, client.wait_for_ready),
@@ -343,6 +351,7 @@ impl GrpcBackend {
     }
 
     async fn attempt(&self, mut request: ExportRequest) -> DeliveryVerdict {
+        let _timer = self.durations.as_ref().map(RequestDurations::start);
         let signal = request.signal;
         let mut headers = match self.request_headers(&request.metadata) {
             Ok(headers) => headers,

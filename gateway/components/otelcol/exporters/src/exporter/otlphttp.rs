@@ -28,6 +28,7 @@ use engine::{
         proxy::ProxyConfig,
         tls::ClientTls,
     },
+    telemetry::RequestDurations,
 };
 use http::{
     HeaderMap, HeaderValue, Method, Uri,
@@ -201,7 +202,12 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let left_in = arguments.sending_queue.left_in();
-        let backend = OtlpHttpBackend::new(&arguments)?;
+        let mut backend = OtlpHttpBackend::new(&arguments)?;
+        backend.durations = Some(RequestDurations::new(
+            ctx.services().metrics(),
+            ctx.id(),
+            "http_client_duration_milliseconds",
+        ));
         admit(&ctx, &backend)?;
         let settings = DeliverySettings {
             queue: arguments.sending_queue.settings(),
@@ -261,6 +267,7 @@ pub struct OtlpHttpBackend {
     auth: Option<Arc<dyn ClientAuth>>,
     timeout: Duration,
     uplink: Uplink,
+    durations: Option<RequestDurations>,
 }
 
 /// The encoding and compression of request bodies.
@@ -295,6 +302,7 @@ impl OtlpHttpBackend {
         );
         settings.dial.progress = Some(uplink.progress());
         Ok(Self {
+            durations: None,
             tls: settings.dial.tls.clone(),
             client: client::PooledClient::new(settings),
             urls,
@@ -308,6 +316,7 @@ impl OtlpHttpBackend {
     }
 
     async fn attempt(&self, mut request: ExportRequest) -> DeliveryVerdict {
+        let _timer = self.durations.as_ref().map(RequestDurations::start);
         let signal = request.signal;
         let url = match &self.urls[signal as usize] {
             Ok(url) => url.clone(),

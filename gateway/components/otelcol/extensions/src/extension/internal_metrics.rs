@@ -1,7 +1,8 @@
 //! Serves Corten's own metrics on a separate port, with the Collector's main internal metrics.
 //!
-//! `/metrics` has everything that the admin server's `/metrics` has, and the metrics below. `ITEMS`
-//! is `log_records`, `metric_points` or `spans`. The item counters survive restarts.
+//! `/metrics` has the same metrics as the admin server, but those below have the Collector's labels
+//! instead of Alloy's. `ITEMS` is `log_records`, `metric_points` or `spans`.
+//! The item counters survive restarts.
 //!
 //! | Metric | Labels | Value |
 //! |---|---|---|
@@ -34,20 +35,16 @@
 //! }
 //! ```
 
-mod batches;
-mod processors;
 mod samples;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, Payload, Signal},
-    delivery::classify::rejections::DEDUPLICATED,
+    batch::{Batch, BatchContext, Payload},
     graph::{self, ComponentContext, ComponentError},
     ingest::Intake,
-    ledger::{LedgerAccount, QueueBacklog},
     net::response::{HttpResponse, plain},
-    telemetry::{CLASSIC, classic},
+    telemetry::{CLASSIC, CollectorNames, CollectorSample, classic},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
 use otelcol_shared::{
@@ -55,10 +52,10 @@ use otelcol_shared::{
     read_only_server::{ReadHandler, ReadOnlyServer, check_endpoint, not_found},
 };
 use protos::prometheus::MetricKind;
-use support::{ArgumentError, clock};
+use support::ArgumentError;
 use tokio_util::sync::CancellationToken;
 
-use self::samples::{InternalSample, to_exposition, to_otlp};
+use self::samples::{to_exposition, to_otlp};
 
 /// Arguments of `otelcol.extension.internal_metrics`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -95,93 +92,6 @@ pub struct Arguments {
     output: Option<OutputBlock>,
 }
 
-/// The outcome in a counter's name, its help text and its value for an account.
-type ItemCounter = (&'static str, &'static str, fn(&LedgerAccount) -> u64);
-
-const RECEIVER_COUNTERS: &[ItemCounter] = &[
-    ("accepted", "Items accepted from clients.", |account| {
-        // Items that a bridge component drops were already counted by their source.
-        account.accepted.saturating_sub(account.lost())
-    }),
-    ("refused", "Items refused.", |account| {
-        account.refused.values().sum()
-    }),
-];
-
-const EXPORTER_COUNTERS: &[ItemCounter] = &[
-    ("sent", "Items delivered.", |account| account.delivered),
-    (
-        "send_failed",
-        "Items dead-lettered, or dropped after they were queued.",
-        |account| {
-            // Moved items are in the queue of another exporter.
-            let moved = account.dropped.get("moved").copied().unwrap_or_default();
-            let deduplicated = account
-                .dropped
-                .get(DEDUPLICATED)
-                .copied()
-                .unwrap_or_default();
-            let dropped = account.lost() - not_enqueued(account) - moved - deduplicated;
-            account.dead_lettered.values().sum::<u64>() + dropped
-        },
-    ),
-    (
-        "enqueue_failed",
-        "Items dropped because the queue was full.",
-        not_enqueued,
-    ),
-];
-
-fn not_enqueued(account: &LedgerAccount) -> u64 {
-    account
-        .dropped
-        .get("queue_full")
-        .copied()
-        .unwrap_or_default()
-}
-
-/// Estimates the capacity in items, so that the queue size divided by it is how full the fullest
-/// tenant's queue is. Queues are limited by requests, bytes or age, and by the WAL's free space.
-fn estimate_capacity(queues: &[&QueueBacklog], free_bytes: Option<u64>) -> f64 {
-    /// The stored size of an item that is assumed while the queues are empty.
-    const ITEM_BYTES: f64 = 100.0;
-
-    let free_bytes = free_bytes.map_or(f64::INFINITY, |bytes| bytes as f64);
-    let items: f64 = queues.iter().map(|queue| queue.items as f64).sum();
-    let bytes: f64 = queues.iter().map(|queue| queue.bytes as f64).sum();
-    if items == 0.0 {
-        return (free_bytes / ITEM_BYTES).round();
-    }
-
-    let used_of_wal = bytes / (bytes + free_bytes);
-    let used = queues
-        .iter()
-        .filter_map(|queue| queue.used)
-        .fold(used_of_wal, f64::max);
-    (items / used).round()
-}
-
-/// Groups the accounts of all receivers or exporters by their label value and signal.
-fn group_accounts<'a>(
-    accounts: &'a [LedgerAccount],
-    role: &str,
-    names: &'a BTreeMap<String, String>,
-) -> BTreeMap<(&'a str, Signal), Vec<&'a LedgerAccount>> {
-    let family = format!("otelcol.{role}.");
-    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for account in accounts {
-        let id = account.component.split('#').next().unwrap_or_default();
-        let listed = names.get(id).map(String::as_str);
-        if let Some(name) = listed.or(id.contains(&family).then_some(id)) {
-            groups
-                .entry((name, account.signal))
-                .or_default()
-                .push(account);
-        }
-    }
-    groups
-}
-
 impl Arguments {
     fn check(&self) -> Result<(), ArgumentError> {
         if self.push_interval.is_zero() {
@@ -194,119 +104,6 @@ impl Arguments {
             return Ok(());
         }
         check_endpoint(&self.endpoint)
-    }
-
-    fn name(&self, base: &str, unit: &str, kind: MetricKind) -> String {
-        let unit = if self.without_units { "" } else { unit };
-        let has_total = kind == MetricKind::Counter && !self.without_type_suffix;
-        format!(
-            "otelcol_{base}{unit}{}",
-            if has_total { "_total" } else { "" }
-        )
-    }
-
-    /// `own` is the exposition of Corten's own metrics.
-    fn samples<'a>(
-        &'a self,
-        accounts: &'a [LedgerAccount],
-        own: &'a str,
-        free_bytes: Option<u64>,
-    ) -> Vec<InternalSample<'a>> {
-        let mut samples = Vec::new();
-        self.add_process(own, &mut samples);
-        self.add_processor_items(own, &mut samples);
-        self.add_memory_limiter_items(own, &mut samples);
-        self.add_batch_counts(own, &mut samples);
-        self.add_filtered_items(accounts, &mut samples);
-
-        for (role, names, counters) in [
-            ("receiver", &self.receiver_names, RECEIVER_COUNTERS),
-            ("exporter", &self.exporter_names, EXPORTER_COUNTERS),
-        ] {
-            for ((component, signal), accounts) in group_accounts(accounts, role, names) {
-                let items = match signal {
-                    Signal::Logs => "log_records",
-                    Signal::Metrics => "metric_points",
-                    Signal::Traces => "spans",
-                    Signal::Profiles => continue,
-                };
-                for (outcome, help, count) in counters {
-                    let kind = MetricKind::Counter;
-                    let name = self.name(&format!("{role}_{outcome}_{items}"), "", kind);
-                    let sum: u64 = accounts.iter().copied().map(count).sum();
-                    samples.push(InternalSample {
-                        name,
-                        help,
-                        kind,
-                        labels: vec![(role, component)],
-                        value: sum as f64,
-                    });
-                }
-
-                if role == "exporter" {
-                    let queues: Vec<_> = accounts
-                        .iter()
-                        .filter_map(|account| account.backlog.as_ref())
-                        .collect();
-                    let queued: u64 = queues.iter().map(|queue| queue.items).sum();
-                    let capacity = estimate_capacity(&queues, free_bytes);
-                    for (name, help, value) in [
-                        ("size", "Queued items.", queued as f64),
-                        ("capacity", "Estimated capacity in items.", capacity),
-                    ] {
-                        samples.push(InternalSample {
-                            name: format!("otelcol_exporter_queue_{name}"),
-                            help,
-                            kind: MetricKind::Gauge,
-                            labels: vec![("data_type", signal.as_str()), (role, component)],
-                            value,
-                        });
-                    }
-                }
-            }
-        }
-        samples
-    }
-
-    /// Copies the process metrics in the exposition `own` to the Collector's names.
-    fn add_process(&self, own: &str, samples: &mut Vec<InternalSample<'_>>) {
-        use MetricKind::{Counter, Gauge};
-        let read = |name: &str| {
-            own.lines()
-                .find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok())
-        };
-        let now = clock::milliseconds() as f64 / 1000.0;
-        let uptime = read("process_start_time_seconds").map(|start| now - start);
-        let cpu = read("process_cpu_seconds_total");
-        let memory = read("process_resident_memory_bytes");
-
-        for (base, unit, help, kind, value) in [
-            ("process_cpu_seconds", "", "CPU time used.", Counter, cpu),
-            (
-                "process_memory_rss",
-                "_bytes",
-                "Resident memory.",
-                Gauge,
-                memory,
-            ),
-            (
-                "process_uptime",
-                "_seconds",
-                "Time since the process started.",
-                Counter,
-                uptime,
-            ),
-        ] {
-            if let Some(value) = value {
-                samples.push(InternalSample {
-                    name: self.name(base, unit, kind),
-                    help,
-                    kind,
-                    labels: Vec::new(),
-                    value,
-                });
-            }
-        }
     }
 }
 
@@ -349,8 +146,24 @@ impl graph::Component for Component {
 }
 
 impl Component {
-    fn free_bytes(&self) -> Option<u64> {
-        self.ctx.services().opened_wal()?.room().1
+    /// Returns Corten's metrics as OpenMetrics text, and the Collector's with their configured names.
+    fn collect(&self) -> Result<(String, Vec<CollectorSample>), fmt::Error> {
+        let arguments = &self.arguments;
+        let metrics = self.ctx.services().process_metrics();
+        let (own, mut samples) = metrics.encode_for_collector(CollectorNames {
+            receivers: &arguments.receiver_names,
+            processors: &arguments.processor_names,
+            exporters: &arguments.exporter_names,
+        })?;
+        for sample in &mut samples {
+            if !arguments.without_units {
+                sample.name.push_str(sample.unit);
+            }
+            if sample.kind == MetricKind::Counter && !arguments.without_type_suffix {
+                sample.name.push_str("_total");
+            }
+        }
+        Ok((own, samples))
     }
 
     async fn push_periodically(&self) {
@@ -359,16 +172,16 @@ impl Component {
         };
         let intake = Intake::new(&self.ctx);
         let outputs = output.outputs(&self.ctx);
-        let services = self.ctx.services();
         let instance = rustix::system::uname()
             .nodename()
             .to_string_lossy()
             .into_owned();
         loop {
             tokio::time::sleep(self.arguments.push_interval).await;
-            let own = classic(&services.process_metrics().encode().unwrap_or_default());
-            let accounts = services.ledger().accounts();
-            let samples = self.arguments.samples(&accounts, &own, self.free_bytes());
+            let Ok((_, samples)) = self.collect() else {
+                tracing::warn!(component = %self.ctx.id(), "failed to encode internal metrics");
+                continue;
+            };
             let batch = Batch {
                 context: BatchContext::default(),
                 payload: Payload::Otlp(to_otlp(samples, &instance)),
@@ -386,8 +199,7 @@ impl ReadHandler for Component {
         if head.uri.path() != "/metrics" {
             return not_found("/metrics");
         }
-        let services = self.ctx.services();
-        let Ok(own) = services.process_metrics().encode() else {
+        let Ok((own, samples)) = self.collect() else {
             return plain(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "failed to encode metrics\n",
@@ -395,10 +207,7 @@ impl ReadHandler for Component {
         };
         // OpenMetrics has no counters without `_total`, so this always uses the classic format.
         let mut text = classic(&own);
-        let accounts = services.ledger().accounts();
-        let mut page = to_exposition(&self.arguments.samples(&accounts, &text, self.free_bytes()));
-        self.arguments.write_batch_sizes(&text, &mut page);
-        text.push_str(&page.finish());
+        text.push_str(&to_exposition(&samples));
         let mut response = plain(StatusCode::OK, text);
         response
             .headers_mut()

@@ -17,6 +17,7 @@ use engine::{
         grpc_server::{GrpcMethodService, IncomingCall},
         tonic_adapter::{self, BytesCodec},
     },
+    telemetry::RequestDurations,
 };
 use http::{HeaderValue, Response, StatusCode};
 use otelcol_shared::server_settings::GrpcSettings;
@@ -41,6 +42,7 @@ pub(super) struct UnaryMethod {
 pub(super) struct GrpcService {
     admission: RequestAdmission,
     identification: ClientIdentifier,
+    durations: RequestDurations,
     methods: Vec<UnaryMethod>,
     reflection: Option<GrpcReflection>,
     message_max: u64,
@@ -56,6 +58,9 @@ impl GrpcService {
     ) -> Self {
         let plain_max = settings.plain_max(admission.memory.limit());
         Self {
+            durations: admission
+                .intake
+                .request_durations("rpc_server_duration_milliseconds"),
             admission,
             identification,
             methods,
@@ -199,6 +204,7 @@ impl GrpcMethodService for GrpcService {
             let message = format!("unknown method {}", grpc::shorten(path));
             return grpc::refuse(Status::unimplemented(message));
         };
+        let _timer = self.durations.start();
         if let Some(reason) = self.admission.refuse_unrouted(method.signal) {
             let message = format!("unknown service {}: {reason}", service_of(path));
             return grpc::refuse(Status::unimplemented(message));

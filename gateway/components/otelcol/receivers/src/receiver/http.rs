@@ -14,6 +14,7 @@ use engine::{
         reservation::RequestReservation,
         response::{HttpResponse, plain},
     },
+    telemetry::RequestDurations,
 };
 use http::{
     HeaderMap, HeaderValue, Request, StatusCode,
@@ -49,6 +50,7 @@ pub(super) fn service(
     tower::service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
         async move {
+            let _timer = handler.ingest().durations.start();
             let (head, body) = request.into_parts();
             let response = handler.respond(&head, body).await;
             let mut response = response.unwrap_or_else(|response| *response);
@@ -78,6 +80,7 @@ impl ReceivedRequest {
 pub(super) struct HttpIngest {
     pub(super) admission: RequestAdmission,
     identification: ClientIdentifier,
+    durations: RequestDurations,
     codecs: Vec<Codec>,
     /// The `Accept-Encoding` value for error responses.
     accept_encoding: HeaderValue,
@@ -113,6 +116,9 @@ impl HttpIngest {
         let positive = |time: Duration| Some(time).filter(|time| !time.is_zero());
         let plain_max = settings.plain_max(admission.memory.limit());
         Ok(Self {
+            durations: admission
+                .intake
+                .request_durations("http_server_duration_milliseconds"),
             admission,
             identification,
             codecs: settings.codecs()?,
@@ -132,6 +138,7 @@ impl HttpIngest {
         request: Request<B>,
         route: impl AsyncFnOnce(&Parts, B) -> HttpResponse,
     ) -> HttpResponse {
+        let _timer = self.durations.start();
         let (head, body) = request.into_parts();
         let mut response = route(&head, body).await;
         self.add_headers(&mut response);

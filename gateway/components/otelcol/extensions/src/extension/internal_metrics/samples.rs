@@ -1,6 +1,6 @@
 //! The current values of the Collector's metrics, for a scrape or for an OTLP request.
 
-use engine::batch::OtlpPayload;
+use engine::{batch::OtlpPayload, telemetry::CollectorSample};
 use otelcol_shared::string_value::string_attribute;
 use protos::{
     Signal,
@@ -16,27 +16,25 @@ use protos::{
 };
 use support::clock;
 
-pub(super) struct InternalSample<'a> {
-    pub(super) name: String,
-    pub(super) help: &'static str,
-    pub(super) kind: MetricKind,
-    pub(super) labels: Vec<(&'a str, &'a str)>,
-    pub(super) value: f64,
-}
-
-pub(super) fn to_exposition(samples: &[InternalSample<'_>]) -> Exposition {
+pub(super) fn to_exposition(samples: &[CollectorSample]) -> String {
     let mut page = Exposition::new();
     for sample in samples {
+        let labels: Vec<_> = sample
+            .labels
+            .iter()
+            .map(|(name, value)| (*name, value.as_str()))
+            .collect();
         page.family(&sample.name, sample.help, sample.kind).sample(
-            "",
-            &sample.labels,
+            sample.suffix,
+            &labels,
             sample.value,
         );
     }
-    page
+    page.finish()
 }
 
-pub(super) fn to_otlp(mut samples: Vec<InternalSample<'_>>, instance: &str) -> OtlpPayload {
+pub(super) fn to_otlp(mut samples: Vec<CollectorSample>, instance: &str) -> OtlpPayload {
+    samples.retain(|sample| sample.kind != MetricKind::Histogram);
     samples.sort_by(|a, b| a.name.cmp(&b.name));
     let now = clock::nanoseconds();
     let metrics = samples
@@ -68,12 +66,12 @@ pub(super) fn to_otlp(mut samples: Vec<InternalSample<'_>>, instance: &str) -> O
 }
 
 /// The points have no start time, because the item counters are older than the process.
-fn to_metric(family: &[InternalSample<'_>], now: u64) -> Metric {
-    let point = |sample: &InternalSample<'_>| NumberDataPoint {
+fn to_metric(family: &[CollectorSample], now: u64) -> Metric {
+    let point = |sample: &CollectorSample| NumberDataPoint {
         attributes: sample
             .labels
             .iter()
-            .map(|&(key, value)| string_attribute(key, value))
+            .map(|(key, value)| string_attribute(key, value))
             .collect(),
         time_unix_nano: now,
         value: Some(Value::AsDouble(sample.value)),

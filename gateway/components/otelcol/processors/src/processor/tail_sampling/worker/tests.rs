@@ -248,7 +248,7 @@ async fn sampled_traces_are_forwarded_and_the_rest_counted() {
     wait_until("the other one, too", || fixture.queue().unwrap().items == 0).await;
     let metrics = fixture.services.metrics().encode().unwrap();
     for row in [
-        "otelcol_processor_tail_sampling_global_count_traces_sampled_total{component_id=\"otelcol.processor.tail_sampling.x\",sampled=\"true\",decision=\"sampled\"} 1",
+        "otelcol_processor_tail_sampling_global_count_traces_sampled_total{component_id=\"otelcol.processor.tail_sampling.x\",component_path=\"/\",sampled=\"true\",decision=\"sampled\"} 1",
         "policy=\"errors\",sampled=\"false\",decision=\"not_sampled\"} 4",
         "corten_ledger_items_total{component=\"otelcol.processor.tail_sampling.x\",signal=\"traces\",tenant=\"\",outcome=\"accepted\",reason=\"\"} 12",
     ] {

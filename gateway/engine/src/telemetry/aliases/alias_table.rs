@@ -1,0 +1,448 @@
+//! Every other name of Corten's own metrics.
+
+use super::{
+    MetricAlias::{self, Alloy, AlloyWithoutTotal, Collector, Deprecated},
+    collector::{CollectorMetric, ZeroSeries},
+};
+
+const PROCESS: CollectorMetric = CollectorMetric {
+    name: "",
+    unit: "",
+    help: "",
+    role: "",
+    signal_label: None,
+    add: None,
+    subtract: None,
+    zeros: ZeroSeries::AsInSource,
+    is_alloy_only: false,
+};
+const RECEIVER: CollectorMetric = CollectorMetric {
+    role: "receiver",
+    zeros: ZeroSeries::FromStart,
+    ..PROCESS
+};
+const PROCESSOR: CollectorMetric = CollectorMetric {
+    role: "processor",
+    ..PROCESS
+};
+const EXPORTER: CollectorMetric = CollectorMetric {
+    role: "exporter",
+    zeros: ZeroSeries::FromStart,
+    ..PROCESS
+};
+
+/// The registered name of a family, and one of its aliases.
+pub(super) const ALIASES: &[(&str, MetricAlias)] = &[
+    ("corten_build_info", Alloy("alloy_build_info")),
+    (
+        "corten_component_controller_evaluating",
+        Alloy("alloy_component_controller_evaluating"),
+    ),
+    (
+        "corten_component_controller_running_components",
+        Alloy("alloy_component_controller_running_components"),
+    ),
+    (
+        "corten_component_dependencies_wait_seconds",
+        Alloy("alloy_component_dependencies_wait_seconds"),
+    ),
+    (
+        "corten_component_evaluation_queue_size",
+        Alloy("alloy_component_evaluation_queue_size"),
+    ),
+    (
+        "corten_component_evaluation_seconds",
+        Alloy("alloy_component_evaluation_seconds"),
+    ),
+    ("corten_config_hash", Alloy("alloy_config_hash")),
+    (
+        "corten_config_last_load_success_timestamp_seconds",
+        Alloy("alloy_config_last_load_success_timestamp_seconds"),
+    ),
+    (
+        "corten_config_last_load_successful",
+        Alloy("alloy_config_last_load_successful"),
+    ),
+    (
+        "corten_config_load_failures",
+        Alloy("alloy_config_load_failures"),
+    ),
+    (
+        "process_cpu_seconds",
+        Alloy("alloy_resources_process_cpu_seconds"),
+    ),
+    (
+        "process_resident_memory_bytes",
+        Alloy("alloy_resources_process_resident_memory_bytes"),
+    ),
+    (
+        "process_start_time_seconds",
+        Alloy("alloy_resources_process_start_time_seconds"),
+    ),
+    (
+        "process_virtual_memory_bytes",
+        Alloy("alloy_resources_process_virtual_memory_bytes"),
+    ),
+    (
+        "prometheus_relabel_cache_size",
+        Alloy("alloy_prometheus_relabel_cache_size"),
+    ),
+    (
+        "corten_component_evaluation_slow_seconds",
+        AlloyWithoutTotal("alloy_component_evaluation_slow_seconds"),
+    ),
+    (
+        "prometheus_relabel_cache_hits",
+        AlloyWithoutTotal("alloy_prometheus_relabel_cache_hits"),
+    ),
+    (
+        "prometheus_relabel_cache_misses",
+        AlloyWithoutTotal("alloy_prometheus_relabel_cache_misses"),
+    ),
+    (
+        "prometheus_relabel_cache_ttl_evictions",
+        AlloyWithoutTotal("alloy_prometheus_relabel_cache_ttl_evictions"),
+    ),
+    (
+        "prometheus_relabel_metrics_processed",
+        AlloyWithoutTotal("alloy_prometheus_relabel_metrics_processed"),
+    ),
+    (
+        "prometheus_relabel_metrics_written",
+        AlloyWithoutTotal("alloy_prometheus_relabel_metrics_written"),
+    ),
+    (
+        "loki_relabel_cache_hits",
+        AlloyWithoutTotal("loki_relabel_cache_hits"),
+    ),
+    (
+        "loki_relabel_cache_misses",
+        AlloyWithoutTotal("loki_relabel_cache_misses"),
+    ),
+    (
+        "loki_relabel_entries_processed",
+        AlloyWithoutTotal("loki_relabel_entries_processed"),
+    ),
+    (
+        "loki_relabel_entries_written",
+        AlloyWithoutTotal("loki_relabel_entries_written"),
+    ),
+    (
+        "loki_source_api_entries_written",
+        AlloyWithoutTotal("loki_source_api_entries_written"),
+    ),
+    (
+        "pyroscope_relabel_cache_hits",
+        AlloyWithoutTotal("pyroscope_relabel_cache_hits"),
+    ),
+    (
+        "pyroscope_relabel_cache_misses",
+        AlloyWithoutTotal("pyroscope_relabel_cache_misses"),
+    ),
+    (
+        "pyroscope_relabel_profiles_dropped",
+        AlloyWithoutTotal("pyroscope_relabel_profiles_dropped"),
+    ),
+    (
+        "pyroscope_relabel_profiles_processed",
+        AlloyWithoutTotal("pyroscope_relabel_profiles_processed"),
+    ),
+    (
+        "pyroscope_relabel_profiles_written",
+        AlloyWithoutTotal("pyroscope_relabel_profiles_written"),
+    ),
+    // Items that a converter drops were already counted by their source.
+    (
+        "corten_ledger_items",
+        Collector(CollectorMetric {
+            name: "otelcol_receiver_accepted_ITEMS",
+            help: "Items accepted from clients.",
+            add: Some(("outcome", "accepted")),
+            subtract: Some(("outcome", "dropped")),
+            ..RECEIVER
+        }),
+    ),
+    (
+        "corten_ledger_items",
+        Collector(CollectorMetric {
+            name: "otelcol_receiver_refused_ITEMS",
+            help: "Items refused.",
+            add: Some(("outcome", "refused")),
+            ..RECEIVER
+        }),
+    ),
+    // `otelcol.receiver.prometheus` gets its items from a scrape component. In a Collector
+    // configuration, that component is part of the receiver and has counted them.
+    (
+        "corten_component_items",
+        Collector(CollectorMetric {
+            name: "otelcol_receiver_accepted_ITEMS",
+            help: "Items accepted from clients.",
+            add: Some(("outcome", "taken")),
+            is_alloy_only: true,
+            ..RECEIVER
+        }),
+    ),
+    (
+        "corten_component_items",
+        Collector(CollectorMetric {
+            name: "otelcol_receiver_refused_ITEMS",
+            help: "Items refused.",
+            add: Some(("outcome", "refused")),
+            is_alloy_only: true,
+            ..RECEIVER
+        }),
+    ),
+    (
+        "corten_ledger_items",
+        Collector(CollectorMetric {
+            name: "otelcol_exporter_sent_ITEMS",
+            help: "Items delivered.",
+            add: Some(("outcome", "delivered")),
+            ..EXPORTER
+        }),
+    ),
+    (
+        "corten_undelivered_items",
+        Collector(CollectorMetric {
+            name: "otelcol_exporter_send_failed_ITEMS",
+            help: "Items dead-lettered, or dropped after they were queued.",
+            add: Some(("step", "send")),
+            ..EXPORTER
+        }),
+    ),
+    (
+        "corten_undelivered_items",
+        Collector(CollectorMetric {
+            name: "otelcol_exporter_enqueue_failed_ITEMS",
+            help: "Items dropped because the queue was full.",
+            add: Some(("step", "enqueue")),
+            ..EXPORTER
+        }),
+    ),
+    (
+        "corten_queue_items",
+        Collector(CollectorMetric {
+            name: "otelcol_exporter_queue_size",
+            help: "Queued items.",
+            signal_label: Some("data_type"),
+            ..EXPORTER
+        }),
+    ),
+    (
+        "corten_queue_capacity_items",
+        Collector(CollectorMetric {
+            name: "otelcol_exporter_queue_capacity",
+            help: "Estimated capacity in items.",
+            signal_label: Some("data_type"),
+            zeros: ZeroSeries::AsInSource,
+            ..EXPORTER
+        }),
+    ),
+    (
+        "corten_component_items",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_incoming_items",
+            help: "Items passed to the processor.",
+            signal_label: Some("otel_signal"),
+            zeros: ZeroSeries::Omitted,
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_component_forwarded_items",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_outgoing_items",
+            help: "Items forwarded by the processor.",
+            signal_label: Some("otel_signal"),
+            zeros: ZeroSeries::Omitted,
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_batch_size_items",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_batch_batch_send_size",
+            help: "Items per batch.",
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_batch_size_triggers",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_batch_batch_size_trigger_send",
+            help: "Batches that reached their size.",
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_batch_timeout_triggers",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_batch_timeout_trigger_send",
+            help: "Batches that reached their timeout.",
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_batch_metadata_combinations",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_batch_metadata_cardinality",
+            help: "Distinct combinations of metadata values.",
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_ledger_items",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_filter_KIND_filtered",
+            help: "Items dropped by the filter.",
+            role: "filter",
+            add: Some(("reason", "filtered")),
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_memory_limiter_accepted_items",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_memory_limiter_accepted_ITEMS",
+            help: "Items accepted by the memory limiter.",
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "corten_memory_limiter_refused_items",
+        Collector(CollectorMetric {
+            name: "otelcol_processor_memory_limiter_refused_ITEMS",
+            help: "Items refused by the memory limiter.",
+            ..PROCESSOR
+        }),
+    ),
+    (
+        "process_cpu_seconds",
+        Collector(CollectorMetric {
+            name: "otelcol_process_cpu_seconds",
+            help: "CPU time used.",
+            ..PROCESS
+        }),
+    ),
+    (
+        "process_resident_memory_bytes",
+        Collector(CollectorMetric {
+            name: "otelcol_process_memory_rss",
+            help: "Resident memory.",
+            unit: "_bytes",
+            ..PROCESS
+        }),
+    ),
+    (
+        "corten_uptime_seconds",
+        Collector(CollectorMetric {
+            name: "otelcol_process_uptime",
+            help: "Time since the process started.",
+            unit: "_seconds",
+            ..PROCESS
+        }),
+    ),
+    (
+        "corten_cluster_config_mismatch",
+        Deprecated("corten_cluster_disagreeing_configurations"),
+    ),
+    (
+        "corten_cluster_failover_items",
+        Deprecated("corten_cluster_taken_for_others_items"),
+    ),
+    (
+        "corten_cluster_no_quorum",
+        Deprecated("corten_cluster_minority"),
+    ),
+    (
+        "corten_cluster_node_name_conflict",
+        Deprecated("corten_cluster_superseded"),
+    ),
+    (
+        "corten_dead_letter_evicted_items",
+        Deprecated("corten_dead_letter_pushed_out_items"),
+    ),
+    (
+        "corten_logging_lines_dropped",
+        Deprecated("corten_logging_lines_lost"),
+    ),
+    (
+        "corten_queue_time_to_full_seconds",
+        Deprecated("corten_queue_survives_seconds"),
+    ),
+    (
+        "corten_redelivered_items",
+        Deprecated("corten_replayed_after_crash"),
+    ),
+    (
+        "corten_scrape_dropped_profiles",
+        Deprecated("corten_scrape_lost_profiles"),
+    ),
+    (
+        "corten_scrape_dropped_samples",
+        Deprecated("corten_scrape_lost_samples"),
+    ),
+    (
+        "corten_tracing_spans_dropped",
+        Deprecated("corten_tracing_spans_lost"),
+    ),
+    (
+        "corten_wal_bulk_written_bytes",
+        Deprecated("corten_log_bulk_written_bytes"),
+    ),
+    ("corten_wal_commits", Deprecated("corten_log_commits")),
+    (
+        "corten_wal_corruptions",
+        Deprecated("corten_log_damaged_places"),
+    ),
+    (
+        "corten_wal_deduplication_requests",
+        Deprecated("corten_log_requests_remembered"),
+    ),
+    ("corten_wal_disk_bytes", Deprecated("corten_log_disk_bytes")),
+    ("corten_wal_disk_reads", Deprecated("corten_log_disk_reads")),
+    (
+        "corten_wal_duplicate_requests",
+        Deprecated("corten_log_repeated_requests"),
+    ),
+    ("corten_wal_groups", Deprecated("corten_log_groups")),
+    (
+        "corten_wal_memory_bytes",
+        Deprecated("corten_log_memory_bytes"),
+    ),
+    (
+        "corten_wal_memory_limit_bytes",
+        Deprecated("corten_log_memory_limit_bytes"),
+    ),
+    (
+        "corten_wal_pending_bytes",
+        Deprecated("corten_log_owed_bytes"),
+    ),
+    ("corten_wal_records", Deprecated("corten_log_records")),
+    ("corten_wal_reopened", Deprecated("corten_log_reopened")),
+    (
+        "corten_wal_sync_seconds",
+        Deprecated("corten_log_sync_seconds"),
+    ),
+    (
+        "corten_wal_written_bytes",
+        Deprecated("corten_log_written_bytes"),
+    ),
+    (
+        "loki_source_cloudflare_target_entries",
+        Deprecated("cloudflare_target_entries"),
+    ),
+    (
+        "loki_source_cloudflare_target_last_requested_end_timestamp",
+        Deprecated("cloudflare_target_last_requested_end_timestamp"),
+    ),
+    (
+        "loki_source_gelf_target_entries",
+        Deprecated("gelf_target_entries"),
+    ),
+    (
+        "loki_source_gelf_target_parsing_errors",
+        Deprecated("gelf_target_parsing_errors"),
+    ),
+];
