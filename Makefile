@@ -198,6 +198,10 @@ collector: tested
 	$(PYTHON) $(E2E)/collector/endpoints.py $(TESTED) $(TOOLS)/otelcol
 	$(PYTHON) $(E2E)/collector/compare.py $(TESTED) $(TOOLS)/otelcol
 
+alloy-mixin: tested
+	$(if $(MIXIN),,$(error MIXIN is the directory operations/alloy-mixin/rendered of Alloy))
+	$(E2E)/prometheus/run $(TESTED) alloy-mixin $(abspath $(MIXIN)) $(ARGS)
+
 compare: build
 	$(if $(PROGRAMS),,$(error PROGRAMS is the folder with alloy, cortex, loki, tempo and pyroscope))
 	$(PYTHON) $(E2E)/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
