@@ -1,4 +1,4 @@
-//! Takes over the queued metrics of an exporter whose label has changed, before newer samples pass them.
+//! Takes over the queued data of an exporter whose label has changed, before newer data passes it.
 //!
 //! Only an identical block in the same module counts, because any other could write to another
 //! backend or account.
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::QueueSender;
 use crate::{
-    batch::{Signal, component_of},
+    batch::component_of,
     cluster::BLOCK_HASH,
     delivery::{QueueAdmin, QueueName, QueueOperation, QueueSelector},
 };
@@ -56,13 +56,13 @@ impl QueueSender {
         Some(())
     }
 
-    /// Moves the metrics of a destination here, unless it is still configured. Returns whether it has
+    /// Moves the queued data of a destination here, unless it is still configured. Returns whether it has
     /// none left.
     async fn take_over(&self, previous: &str) -> Option<bool> {
         let admin = QueueAdmin::new(self.ctx.services());
         let selector = QueueSelector {
             component: Some(previous.to_owned()),
-            signal: Some(Signal::Metrics),
+
             ..QueueSelector::default()
         };
         if admin
@@ -83,11 +83,11 @@ impl QueueSender {
         let result = admin.apply(&selector, &operation).await;
         match &result {
             Ok(_) => {
-                tracing::info!(%component, previous, "took over the queued metrics of a renamed exporter")
+                tracing::info!(%component, previous, "took over the queued data of a renamed exporter")
             }
             Err(error) => tracing::warn!(
                 %component, previous,
-                "failed to take over the queued metrics of a renamed exporter; use `corten queue move`: {error}"
+                "failed to take over the queued data of a renamed exporter; use `corten queue move`: {error}"
             ),
         }
         Some(result.is_ok())
