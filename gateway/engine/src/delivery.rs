@@ -17,6 +17,7 @@ mod destination;
 mod endpoints;
 mod ha_labels;
 mod handoff;
+mod loop_guard;
 mod operations;
 mod order;
 mod origin_name;

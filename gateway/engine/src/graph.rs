@@ -29,11 +29,15 @@ mod supervise;
 mod temporality_order;
 mod tenant_flow;
 mod test_mode;
+mod upstream;
 
 pub use crate::error::{ComponentError, ErrorContext};
 pub use crate::panic::{catch_panic, restart_on_panic};
+pub use crate::states::{
+    StateKind, StateList, StatePublisher, StateSummary, TargetState, TotalFailure,
+};
 pub use builder::structural;
-pub use component::{Component, ComponentContext, FetchExports, NoExports, TargetsDown};
+pub use component::{Component, ComponentContext, FetchExports, NoExports};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
     BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView, ReloadSummary,
@@ -42,6 +46,7 @@ pub use engine::{
 pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};
 pub use import::{ModuleContent, ModuleSource};
+pub(crate) use port::track_drops;
 pub use port::{ComponentPort, ConsumerHandle, Tap};
 pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};

@@ -18,7 +18,7 @@ mod retryable_failure;
 mod tenant_labels;
 
 use std::{
-    collections::{BTreeMap, HashMap, btree_map::Entry},
+    collections::{BTreeMap, HashMap, HashSet, btree_map::Entry},
     fmt,
     sync::{Arc, OnceLock},
 };
@@ -107,6 +107,8 @@ struct LedgerState {
     history: LedgerHistory,
     incidents: Mutex<recent::IncidentLog>,
     failures: RetryableFailures,
+    /// The destinations whose queues no component reads.
+    without_consumer: Mutex<HashSet<String>>,
     rates: DeliveryRates,
     pauses: PauseStore,
     shared_log: Arc<SharedLogSlot>,

@@ -6,6 +6,7 @@ pub mod accept;
 pub mod activity;
 pub mod admin_auth;
 pub mod body;
+pub mod client_errors;
 mod connection_metrics;
 mod cork;
 pub mod cors;

@@ -45,6 +45,8 @@ pub struct StagedWrites {
     pub blocks_on_overflow: bool,
     /// Items that a component rejected permanently while accepting the rest.
     pub rejected: u64,
+    /// The ledger reasons of `rejected`. The branches of a fan-out can count an item twice.
+    pub rejected_by_reason: Vec<(&'static str, u64)>,
     /// The first reason for a rejection, as a message for the client.
     pub rejection: Option<String>,
     /// Whether `rejection` is about the tenant's limit on series or streams.
@@ -89,9 +91,10 @@ impl StagedWrites {
     }
 
     /// Records permanently rejected items, with a message for the client.
-    pub fn reject(&mut self, items: u64, message: impl Into<String>) {
+    pub fn reject(&mut self, reason: &'static str, items: u64, message: impl Into<String>) {
         if items > 0 {
             self.rejected += items;
+            self.rejected_by_reason.push((reason, items));
             self.rejection.get_or_insert_with(|| message.into());
         }
     }
@@ -105,6 +108,7 @@ impl StagedWrites {
         self.appends.extend(other.appends);
         self.blocks_on_overflow |= other.blocks_on_overflow;
         self.rejected = self.rejected.max(other.rejected);
+        self.rejected_by_reason.extend(other.rejected_by_reason);
         if self.rejection.is_none() {
             self.rejection = other.rejection;
             self.is_over_limit = other.is_over_limit;

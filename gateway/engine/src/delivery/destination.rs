@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use http::Uri;
 
 use super::{DeliveryVerdict, Uplink};
 use crate::{
@@ -21,6 +22,11 @@ pub type SendFuture<'a> = Pin<Box<dyn Future<Output = DeliveryVerdict> + Send + 
 pub trait Destination: Send + Sync + 'static {
     /// Makes one attempt to deliver the request. The sender decides about retries and splitting.
     fn send(&self, request: ExportRequest) -> SendFuture<'_>;
+
+    /// Where a signal is sent over TCP, if one of Corten's receivers supports the protocol.
+    fn url(&self, _signal: Signal) -> Option<&Uri> {
+        None
+    }
 
     /// Checks that everything needed for sending is available. Until then, data stays queued.
     ///

@@ -1,33 +1,25 @@
-//! Derives an exporter's health from the queues that are stuck, across all of its destinations.
+//! Publishes the states of an exporter's queues that are stuck.
 
-use std::collections::HashMap;
+use std::sync::OnceLock;
 
-use parking_lot::Mutex;
+use crate::graph::{ComponentContext, StateKind, StatePublisher};
 
-use crate::graph::{ComponentContext, Health};
-
-/// The queues that cannot make progress without an operator, by name, with the reason.
+/// The queues that cannot make progress without an operator.
 #[derive(Debug, Default)]
-pub struct BlockedQueues {
-    reasons: Mutex<HashMap<String, String>>,
-}
+pub struct BlockedQueues(OnceLock<StatePublisher>);
 
 impl BlockedQueues {
-    /// Marks a queue as stuck, and the component as unhealthy.
+    /// Marks a queue as stuck, which makes the component unhealthy.
     pub(super) fn begin(&self, ctx: &ComponentContext, queue: &str, reason: String) {
-        let mut reasons = self.reasons.lock();
-        reasons.insert(queue.to_owned(), reason.clone());
-        ctx.report(Health::unhealthy(reason));
+        self.states(ctx).set(queue, StateKind::Failed, reason);
     }
 
-    /// Clears the mark. The component is healthy again when no other queue is stuck.
+    /// Clears the mark.
     pub(super) fn end(&self, ctx: &ComponentContext, queue: &str) {
-        let mut reasons = self.reasons.lock();
-        if reasons.remove(queue).is_some() {
-            ctx.report(match reasons.values().next() {
-                None => Health::healthy("delivering data"),
-                Some(reason) => Health::unhealthy(reason.clone()),
-            });
-        }
+        self.states(ctx).remove(queue);
+    }
+
+    fn states(&self, ctx: &ComponentContext) -> &StatePublisher {
+        self.0.get_or_init(|| ctx.states().publisher())
     }
 }

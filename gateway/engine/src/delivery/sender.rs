@@ -29,6 +29,7 @@ use super::{
         merged_request, request_limits::RequestLimits, request_sender::RequestSender,
     },
     endpoints::QueueName,
+    loop_guard::LoopGuard,
     order::RecordOrder,
     pair::{QueuePair, QueueSlot},
     pauses::BlockedQueues,
@@ -98,6 +99,7 @@ impl QueueSender {
         settings: DeliverySettings,
         destination: Arc<dyn Destination>,
     ) -> Self {
+        let destination = LoopGuard::wrap(destination, &ctx);
         let queues = Mutex::default();
         let opened = Arc::default();
         let pauses = Arc::default();

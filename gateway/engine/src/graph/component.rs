@@ -1,17 +1,18 @@
 //! The interface between the engine and components.
 
-use std::{future::Future, sync::Arc};
+use std::{future::Future, net::SocketAddr, sync::Arc};
 
 use protos::StateCharge;
 use syntax::{Object, Schema, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ComponentError, ComponentPort, Health, HealthReport, HealthState, TenantRole,
-    export::ExportPublisher,
+    ComponentError, ComponentPort, Health, HealthReport, HealthState, StateKind, StateList,
+    TenantRole, export::ExportPublisher,
 };
 use crate::{
-    batch::{Batch, Consumer, Tenant, WorkingMemory},
+    batch::{Batch, Consumer, Signal, Tenant, WorkingMemory},
+    net::{ListenAddress, Listener, listener::ListenError},
     services::Services,
 };
 
@@ -69,11 +70,6 @@ pub trait Component: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The targets whose last scrape failed, if any. They do not make the component unhealthy.
-    fn targets_down(&self) -> Option<TargetsDown> {
-        None
-    }
-
     /// The consumer behind the component's exported input, if it has one.
     fn consumer(self: &Arc<Self>) -> Option<Arc<dyn Consumer>> {
         None
@@ -97,17 +93,6 @@ pub trait Component: Sized + Send + Sync + 'static {
             Ok(())
         }
     }
-}
-
-/// A summary of a component's failing targets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TargetsDown {
-    /// The number of failing targets.
-    pub count: usize,
-    /// The number of targets that this node scrapes.
-    pub all: usize,
-    /// The first failing target and its error.
-    pub first: String,
 }
 
 /// A component that must fetch its exports before its dependents can be built.
@@ -153,14 +138,15 @@ impl ComponentContext {
     /// Creates a context outside any graph, for tests.
     pub fn alone(id: &str, services: Services) -> Self {
         let id: Arc<str> = id.into();
-        let port = Arc::new(ComponentPort::new(id.clone(), &services));
+        let health = HealthReport::new();
+        let port = Arc::new(ComponentPort::new(id.clone(), &services, health.states()));
         let (publisher, _) = ExportPublisher::new(Arc::default());
         Self {
             id,
             services,
             port,
             publisher,
-            health: HealthReport::new(),
+            health,
             block_hash: None,
         }
     }
@@ -182,7 +168,11 @@ impl ComponentContext {
     /// input that leads to `consumer`.
     #[must_use]
     pub fn with_own_port(&self, consumer: Option<Arc<dyn Consumer>>) -> Self {
-        let port = Arc::new(ComponentPort::new(self.id.clone(), &self.services));
+        let port = Arc::new(ComponentPort::new(
+            self.id.clone(),
+            &self.services,
+            self.states(),
+        ));
         port.set_consumer(consumer);
         Self {
             port,
@@ -226,5 +216,35 @@ impl ComponentContext {
     /// Reports the component's own health, which is combined with what the engine observes.
     pub fn report(&self, health: Health) {
         self.health.set(health);
+    }
+
+    /// Reports that the component works, but has nothing to read. The next report replaces it.
+    pub fn report_no_match(&self, message: impl Into<String>) {
+        self.health
+            .set_overall(StateKind::NoMatch, Health::healthy(message));
+    }
+
+    /// The states of the component's targets.
+    pub fn states(&self) -> &StateList {
+        self.health.states()
+    }
+
+    /// Opens a listener that publishes its state and its clients' errors to [`Self::states`].
+    ///
+    /// # Errors
+    ///
+    /// If the address cannot be bound.
+    pub async fn listen(&self, address: &ListenAddress) -> Result<Listener, ListenError> {
+        let mut listener = self.services.listeners().open(address).await?;
+        self.port
+            .upstream
+            .add_listener(listener.assign_to(self.states()));
+        Ok(listener)
+    }
+
+    /// The TCP addresses from which data of a signal reaches this component, with the IDs of their
+    /// receivers.
+    pub(crate) fn upstream_listeners(&self, signal: Signal) -> Vec<(Arc<str>, SocketAddr)> {
+        super::upstream::find_listeners(&self.port, signal)
     }
 }

@@ -86,10 +86,6 @@ impl ComponentInstance for DeferredComponent {
         built.map_or_else(Vec::new, |component| component.debug_info())
     }
 
-    fn targets_down(&self) -> Option<super::TargetsDown> {
-        self.0.built.get()?.targets_down()
-    }
-
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {
         None
     }

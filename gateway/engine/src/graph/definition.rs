@@ -6,8 +6,7 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, ComponentError, FetchExports, ModuleSource, TargetsDown,
-    TenantRole, TestRole,
+    Component, ComponentContext, ComponentError, FetchExports, ModuleSource, TenantRole, TestRole,
     deferred::DeferredComponent,
     import::{self, Read},
 };
@@ -168,6 +167,15 @@ impl Definition {
         self.open.is_some()
     }
 
+    /// Whether it brings data or targets into the graph from outside.
+    pub fn is_source(&self) -> bool {
+        let has_any =
+            |schema: &Schema, names: &[&str]| names.iter().any(|name| schema.field(name).is_some());
+        let exports = (self.exports)();
+        let has_output = has_any((self.arguments)(), &["forward_to", "output"]);
+        has_any(exports, &["targets"]) || has_output && !has_any(exports, &["input", "receiver"])
+    }
+
     /// Whether it imports a module.
     pub(super) fn is_import(&self) -> bool {
         self.read.is_some()
@@ -283,10 +291,6 @@ pub(super) trait ComponentInstance: Send + Sync {
         stop: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
 
-    fn targets_down(&self) -> Option<TargetsDown> {
-        None
-    }
-
     fn install(&self) {}
 
     /// Whether this is a placeholder for a component that cannot be built yet.
@@ -304,10 +308,6 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         self.0.debug_info()
-    }
-
-    fn targets_down(&self) -> Option<TargetsDown> {
-        self.0.targets_down()
     }
 
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::{ComponentContext, ComponentPort};
-use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, StagedWrites};
+use super::{ComponentContext, ComponentPort, upstream::OutputOrigin};
+use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites};
 
 /// The consumers of an output.
 #[derive(Clone, Debug, Default)]
 pub struct Fanout {
     ports: Arc<[Arc<ComponentPort>]>,
-    /// The port on which live debugging sees the forwarded data.
-    origin: Option<Arc<ComponentPort>>,
+    /// The component on whose port live debugging sees the forwarded data.
+    origin: Option<Arc<OutputOrigin>>,
 }
 
 impl Fanout {
@@ -25,11 +25,27 @@ impl Fanout {
     }
 
     /// Attributes the output to a component.
-    pub fn for_component(mut self, ctx: &ComponentContext) -> Self {
+    pub fn for_component(self, ctx: &ComponentContext) -> Self {
+        self.with_origin(ctx, None)
+    }
+
+    /// Attributes the output to a component that has one for each signal.
+    pub fn for_signal_of(self, ctx: &ComponentContext, signal: Signal) -> Self {
+        self.with_origin(ctx, Some(signal))
+    }
+
+    fn with_origin(mut self, ctx: &ComponentContext, signal: Option<Signal>) -> Self {
         if !self.is_empty() {
             ctx.port.mark_forwarding();
         }
-        self.origin = Some(ctx.port.clone());
+        let origin = Arc::new(OutputOrigin {
+            port: ctx.port.clone(),
+            signal,
+        });
+        for port in self.ports.iter() {
+            port.upstream.add_output(&origin);
+        }
+        self.origin = Some(origin);
         self
     }
 
@@ -42,12 +58,12 @@ impl Fanout {
 impl Consumer for Fanout {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         if let Some(origin) = &self.origin {
-            origin.publish_output(&batch);
+            origin.port.publish_output(&batch);
         }
         match &*self.ports {
             [] => {
                 let result = match &self.origin {
-                    Some(origin) => origin.handle_missing_output(&batch),
+                    Some(origin) => origin.port.handle_missing_output(&batch),
                     None => Ok(StagedWrites::nothing()),
                 };
                 Box::pin(async { result })

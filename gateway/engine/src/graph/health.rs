@@ -1,8 +1,10 @@
-//! A component's health: the worst of its evaluation, its task and its own report.
+//! A component's health: the worst of its evaluation, its task and its list of states.
 
 use std::{collections::VecDeque, fmt, sync::Arc, time::SystemTime};
 
 use parking_lot::Mutex;
+
+use super::{StateKind, StateList, StatePublisher};
 
 /// The length of the health history.
 const CHANGES_MAX: usize = 20;
@@ -71,33 +73,48 @@ impl Health {
 #[derive(Clone, Debug)]
 pub struct HealthReport {
     sources: Arc<Mutex<ReportedHealth>>,
+    states: StateList,
 }
 
 #[derive(Debug)]
 struct ReportedHealth {
     evaluated: Health,
     running: Health,
+    /// The last healthy report, whose message is shown while nothing fails.
     reported: Option<Health>,
+    states: StateList,
+    /// Publishes the state of the whole component.
+    overall: StatePublisher,
     /// The state history, oldest first, each with its first reason.
     changes: VecDeque<Health>,
 }
 
 impl ReportedHealth {
-    fn worst(&self) -> &Health {
+    fn worst(&self) -> Health {
+        let failure = self.states.failure().map(|(message, updated)| Health {
+            state: HealthState::Unhealthy,
+            message,
+            updated,
+        });
         let all = [
             Some(&self.evaluated),
             Some(&self.running),
             self.reported.as_ref(),
+            failure.as_ref(),
         ];
         let worst = all.into_iter().flatten().max_by_key(|health| health.state);
-        worst.unwrap_or(&self.running)
+        worst.unwrap_or(&self.running).clone()
     }
 
     /// Appends the current state to the history if it has changed.
     fn record_change(&mut self) {
-        let state = self.worst().state;
-        if self.changes.back().is_none_or(|last| last.state != state) {
-            self.changes.push_back(self.worst().clone());
+        let worst = self.worst();
+        if self
+            .changes
+            .back()
+            .is_none_or(|last| last.state != worst.state)
+        {
+            self.changes.push_back(worst);
         }
         if self.changes.len() > CHANGES_MAX {
             self.changes.pop_front();
@@ -109,20 +126,40 @@ impl HealthReport {
     /// The report of a new component.
     pub(super) fn new() -> Self {
         let unknown = || Health::new(HealthState::Unknown, "component created");
+        let states = StateList::default();
         let sources = ReportedHealth {
             evaluated: unknown(),
             running: unknown(),
             reported: None,
+            states: states.clone(),
+            overall: states.publisher(),
             changes: VecDeque::from([unknown()]),
         };
         Self {
             sources: Arc::new(Mutex::new(sources)),
+            states,
         }
     }
 
     /// Sets the health that the component reports itself.
     pub fn set(&self, health: Health) {
-        self.with(|sources| sources.reported = Some(health));
+        let kind = match health.state {
+            HealthState::Healthy | HealthState::Unknown => StateKind::Working,
+            HealthState::Unhealthy | HealthState::Exited => StateKind::Failed,
+        };
+        self.set_overall(kind, health);
+    }
+
+    pub(super) fn set_overall(&self, kind: StateKind, health: Health) {
+        self.with(|sources| {
+            sources.overall.set("", kind, &health.message);
+            sources.reported = (kind != StateKind::Failed).then_some(health);
+        });
+    }
+
+    /// The states of the component's targets.
+    pub fn states(&self) -> &StateList {
+        &self.states
     }
 
     /// Sets the result of evaluating the component's block.
@@ -130,17 +167,18 @@ impl HealthReport {
         self.with(|sources| sources.evaluated = health);
     }
 
-    /// Sets the state of the component's task, and clears the previous run's own report.
+    /// Sets the state of the component's task, and clears the previous run's states.
     pub(super) fn running(&self, health: Health) {
         self.with(|sources| {
             sources.reported = None;
+            sources.states.clear();
             sources.running = health;
         });
     }
 
     /// The worst of all sources.
     pub fn get(&self) -> Health {
-        self.with(|sources| sources.worst().clone())
+        self.with(|sources| sources.worst())
     }
 
     /// When the component entered its current state.
@@ -158,6 +196,8 @@ impl HealthReport {
 
     fn with<T>(&self, action: impl FnOnce(&mut ReportedHealth) -> T) -> T {
         let mut sources = self.sources.lock();
+        // Publishers change the list without going through this report.
+        sources.record_change();
         let result = action(&mut sources);
         sources.record_change();
         result
@@ -193,5 +233,24 @@ mod tests {
         let changes = report.changes();
         let messages: Vec<&str> = changes.iter().map(|health| &*health.message).collect();
         assert_eq!(messages, ["no connection", "started", "component created"]);
+    }
+
+    #[test]
+    fn only_failed_states_are_unhealthy() {
+        let report = HealthReport::new();
+        report.evaluated(Health::healthy("evaluated"));
+        report.running(Health::healthy("started"));
+        let states = report.states().publisher();
+        states.set("a", StateKind::NoMatch, "no file");
+        states.set("b", StateKind::Down, "refused");
+        report.states().bad_input("c", "malformed");
+        assert_eq!(report.get().state, HealthState::Healthy);
+
+        states.set("d", StateKind::Failed, "denied");
+        report.set(Health::healthy("connected"));
+        assert_eq!(report.changes()[0].message, "denied");
+        assert_eq!(report.get().state, HealthState::Unhealthy);
+        drop(states);
+        assert_eq!(report.get().state, HealthState::Healthy);
     }
 }

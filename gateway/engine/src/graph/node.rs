@@ -51,12 +51,13 @@ impl ComponentSlot {
     /// Creates them for a new component.
     pub(super) fn new(node: &PlannedNode, services: &Services) -> Self {
         let services = services_of(node, services);
-        let mut port = ComponentPort::new(node.id.clone(), &services);
+        let health = HealthReport::new();
+        let mut port = ComponentPort::new(node.id.clone(), &services, health.states());
         port.accepts_profiles =
             matches!(node.kind, BlockKind::Component(definition) if definition.accepts_profiles);
         Self {
             port: Arc::new(port),
-            health: HealthReport::new(),
+            health,
         }
     }
 

@@ -21,6 +21,7 @@ use syntax::{Capsule, CapsuleValue, Value};
 use tokio::sync::broadcast;
 use tracing::{Instrument, Span, debug_span, field::Empty};
 
+use super::{StateList, TotalFailure, upstream::UpstreamLinks};
 use crate::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites},
     services::Services,
@@ -52,14 +53,19 @@ pub struct ComponentPort {
     reload_state: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// Has one reference per uncommitted batch, plus one.
     in_flight: Arc<()>,
+    pub(super) upstream: UpstreamLinks,
+    states: StateList,
 }
 
-/// Sized, so that it can be swapped atomically.
-struct PortTarget(Arc<dyn Consumer>);
+/// The running instance behind a port.
+struct PortTarget {
+    consumer: Arc<dyn Consumer>,
+    drops_everything: TotalFailure,
+}
 
 impl ComponentPort {
     /// Creates a port without a consumer.
-    pub(super) fn new(id: Arc<str>, services: &Services) -> Self {
+    pub(super) fn new(id: Arc<str>, services: &Services, states: &StateList) -> Self {
         let flow = FlowCounters::new(&id, services.metrics());
         let (input_tap, _) = broadcast::channel(TAP_CAPACITY);
         let (output_tap, _) = broadcast::channel(TAP_CAPACITY);
@@ -76,13 +82,18 @@ impl ComponentPort {
             accepts_profiles: false,
             reload_state: OnceLock::new(),
             in_flight: Arc::default(),
+            upstream: UpstreamLinks::default(),
+            states: states.clone(),
         }
     }
 
     /// Switches to another consumer. Batches in flight are unaffected.
     pub(super) fn set_consumer(&self, consumer: Option<Arc<dyn Consumer>>) {
-        self.target
-            .store(consumer.map(|consumer| Arc::new(PortTarget(consumer))));
+        let target = consumer.map(|consumer| PortTarget {
+            consumer,
+            drops_everything: TotalFailure::new(&self.states, "dropped input"),
+        });
+        self.target.store(target.map(Arc::new));
     }
 
     /// Subscribes to incoming batches. A slow subscriber misses some and never causes backpressure.
@@ -172,6 +183,12 @@ impl ComponentPort {
                 "no_output",
                 batch.items(),
             );
+        } else if batch.items() > 0 {
+            let signal = batch.signal();
+            self.states.bad_input(
+                "no_output",
+                format_args!("its {signal} are discarded, because forward_to or output is empty"),
+            );
         }
         staged
     }
@@ -221,6 +238,21 @@ impl ComponentPort {
     }
 }
 
+/// Reports a component that has dropped all `items` of every batch so far.
+pub(crate) fn track_drops(failure: &TotalFailure, id: &str, staged: &StagedWrites, items: u64) {
+    let drops = staged.effects.drops().iter();
+    let mut drops = drops.filter(|dropped| *dropped.component == *id && dropped.items > 0);
+    let dropped_items: u64 = drops.clone().map(|dropped| dropped.items).sum();
+    if dropped_items < items {
+        failure.succeeded();
+    } else if let Some(dropped) = drops.next() {
+        failure.failed(format_args!(
+            "has dropped all {} so far (reason {})",
+            dropped.signal, dropped.reason
+        ));
+    }
+}
+
 /// Records a refusal in the current span.
 fn record_refusal(result: &Result<StagedWrites, Refusal>) {
     if let Err(refusal) = result {
@@ -266,9 +298,10 @@ impl Consumer for ComponentPort {
             let items = batch.items();
             let tracked = self.trace_tracker.watch(&batch);
 
-            let mut result = target.0.consume(batch).await;
+            let mut result = target.consumer.consume(batch).await;
             if let Ok(staged) = &mut result {
                 staged.under_way.push(in_flight);
+                track_drops(&target.drops_everything, &self.id, staged, items);
                 let has_dropped = staged
                     .effects
                     .drops()

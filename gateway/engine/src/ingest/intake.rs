@@ -13,7 +13,7 @@ use crate::{
         RefusalCause, RefusalKind, Signal, StagedWrites, Tenant,
     },
     delivery::batch_of,
-    graph::ComponentContext,
+    graph::{ComponentContext, StateList, TotalFailure, track_drops},
     ledger::ItemOutcome,
     services::Services,
     telemetry::RequestDurations,
@@ -103,6 +103,8 @@ enum Backpressure {
 pub struct Intake {
     component: Arc<str>,
     services: Services,
+    states: StateList,
+    drops_everything: Arc<TotalFailure>,
     /// Whether accepted items are counted in the ledger and deduplicated.
     counts_in_ledger: bool,
     /// Whether each large body has a buffer of its own.
@@ -118,6 +120,8 @@ impl Intake {
         Self {
             component: ctx.id().clone(),
             services: ctx.services().clone(),
+            states: ctx.states().clone(),
+            drops_everything: Arc::new(TotalFailure::new(ctx.states(), "dropped at the source")),
             counts_in_ledger: true,
             has_own_buffers: false,
             backpressure: Backpressure::Retry,
@@ -175,6 +179,11 @@ impl Intake {
     /// The component's request durations in the histogram `name`.
     pub fn request_durations(&self, name: &'static str) -> RequestDurations {
         RequestDurations::new(self.services.metrics(), &self.component, name)
+    }
+
+    /// The states of the component.
+    pub fn states(&self) -> &StateList {
+        &self.states
     }
 
     /// The limits and usage of tenants.
@@ -252,8 +261,15 @@ impl Intake {
         };
         let tracked = self.services.trace_tracker().watch(&batch).map(Box::new);
 
+        let mut rejected_by_reason = Vec::new();
         let result = match consumer.consume(batch).await {
             Ok(mut staged) => {
+                // The items that a source has dropped itself are not in its batch.
+                match items {
+                    0 => track_drops(&self.drops_everything, &self.component, &staged, 0),
+                    _ => self.drops_everything.succeeded(),
+                }
+                rejected_by_reason = std::mem::take(&mut staged.rejected_by_reason);
                 let effects = std::mem::take(&mut staged.effects);
                 let accepted = items.saturating_sub(staged.rejected);
                 if self.counts_in_ledger {
@@ -309,12 +325,32 @@ impl Intake {
             Err(refusal) => Err(refusal),
         };
 
-        let refused = |reason, items| self.refused(signal, &tenant, reason, items);
         match &result {
-            Ok(accepted) => refused("rejected", accepted.rejected),
-            Err(refusal) => refused(refusal.reason, items),
+            Ok(accepted) => self.count_rejected(signal, &tenant, accepted, &rejected_by_reason),
+            Err(refusal) => self.refuse(signal, &tenant, refusal, items),
         }
         result
+    }
+
+    /// Counts the rejected items of an accepted batch under their reasons.
+    fn count_rejected(
+        &self,
+        signal: Signal,
+        tenant: &Tenant,
+        accepted: &AcceptedBatch,
+        by_reason: &[(&'static str, u64)],
+    ) {
+        let mut remaining = accepted.rejected;
+        let mut message = accepted.message.as_ref().filter(|_| remaining > 0);
+        // A backend behind an exporter without a queue reports only a number.
+        for (reason, items) in by_reason.iter().copied().chain([("rejected", u64::MAX)]) {
+            let items = items.min(remaining);
+            remaining -= items;
+            self.refused(signal, tenant, reason, items);
+            if let Some(message) = message.take() {
+                self.states.bad_input(reason, message);
+            }
+        }
     }
 
     /// The ledger counts for items that processors dropped: accepted and dropped by the same
@@ -338,7 +374,19 @@ impl Intake {
         drops.collect()
     }
 
-    /// Counts items that were refused before a batch was built.
+    /// Counts refused items, and publishes the error message.
+    pub fn refuse(
+        &self,
+        signal: impl Into<Signal>,
+        tenant: &Tenant,
+        refusal: &Refusal,
+        items: u64,
+    ) {
+        self.refused(signal, tenant, refusal.reason, items);
+        self.states.bad_input(refusal.reason, refusal);
+    }
+
+    /// Counts refused items for which there is no error message.
     pub fn refused(
         &self,
         signal: impl Into<Signal>,

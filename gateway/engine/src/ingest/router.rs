@@ -351,8 +351,7 @@ impl ShardRouter {
 
         // Counted here because this node responds to the client.
         let tenant = &shard.context.tenant;
-        self.intake
-            .refused(shard.signal(), tenant, refusal.reason, items);
+        self.intake.refuse(shard.signal(), tenant, &refusal, items);
         Err(refusal)
     }
 

@@ -1,6 +1,10 @@
 //! The ledger as the web UI and CLI present it: one account per component, signal and tenant.
 
-use std::{cmp::Ordering, collections::BTreeMap, time::SystemTime};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, HashSet},
+    time::SystemTime,
+};
 
 use tokio::time::Instant;
 
@@ -58,6 +62,8 @@ pub struct QueueBacklog {
     pub last_failure: Option<RetryableFailure>,
     /// The part of the pending data that is parked.
     pub parked: Option<ParkedData>,
+    /// Whether it has pending data that no component reads.
+    pub has_no_consumer: bool,
 }
 
 impl LedgerAccount {
@@ -112,6 +118,30 @@ impl Ledger {
         self.shared
             .rates
             .observe(Instant::now(), delivered.collect());
+    }
+
+    /// Replaces the set of destinations whose queues no component reads.
+    pub fn set_without_consumer(&self, destinations: HashSet<String>) {
+        *self.shared.without_consumer.lock() = destinations;
+    }
+
+    /// The destinations with pending data that no component reads, sorted.
+    pub fn without_consumer(&self) -> Vec<String> {
+        if self.shared.without_consumer.lock().is_empty() {
+            return Vec::new();
+        }
+        let mut accounts = self.accounts();
+        accounts.retain(|account| {
+            account
+                .backlog
+                .as_ref()
+                .is_some_and(|backlog| backlog.has_no_consumer)
+        });
+        accounts.dedup_by(|one, other| one.component == other.component);
+        accounts
+            .into_iter()
+            .map(|account| account.component)
+            .collect()
     }
 
     /// All accounts, sorted by component.
@@ -202,6 +232,12 @@ impl Ledger {
             pause: self.paused_queues().find_pause(&labels.component),
             last_failure: self.last_failure(labels),
             parked: None,
+            has_no_consumer: stats.items > 0
+                && self
+                    .shared
+                    .without_consumer
+                    .lock()
+                    .contains(&labels.component),
         }
     }
 

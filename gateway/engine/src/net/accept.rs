@@ -52,6 +52,10 @@ pub async fn accept_evicting<F>(
         };
 
         if !connections.make_space() {
+            listener.client_errors().report(
+                "connections",
+                format_args!("was refused at the limit of {connections_max} connections"),
+            );
             // Closing the connection lets the client try another node instead of waiting.
             if !std::mem::replace(&mut is_full, true) {
                 tracing::warn!(

@@ -13,7 +13,7 @@ use std::{
     pin::Pin,
     str::FromStr,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
@@ -30,8 +30,15 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::connection_metrics::{ConnectionFamilies, ConnectionMetrics};
-use crate::{boxed, telemetry::MetricsRegistry};
+use super::{
+    client_errors::ClientErrors,
+    connection_metrics::{ConnectionFamilies, ConnectionMetrics},
+};
+use crate::{
+    boxed,
+    states::{StateKind, StateList, StatePublisher},
+    telemetry::MetricsRegistry,
+};
 
 /// The listen backlog, sized for a burst of clients that reconnect after a restart.
 const BACKLOG: u32 = 1024;
@@ -209,6 +216,7 @@ impl ListenerRegistry {
             socket: idle_socket,
             address,
             registry,
+            owner: None,
         };
 
         while listener.socket.is_none() {
@@ -301,9 +309,46 @@ pub struct Listener {
     socket: Option<BoundSocket>,
     address: ListenAddress,
     registry: ListenerRegistry,
+    owner: Option<ListenerOwner>,
+}
+
+/// What a component's listener publishes until it is dropped.
+#[derive(Debug)]
+struct ListenerOwner {
+    states: StateList,
+    _listening: StatePublisher,
+    _tcp_address: Option<Arc<SocketAddr>>,
 }
 
 impl Listener {
+    /// Publishes the listener to a component's states. Returns its TCP address, if it has one,
+    /// which lives as long as the listener.
+    pub(crate) fn assign_to(&mut self, states: &StateList) -> Weak<SocketAddr> {
+        let is_udp = self.datagrams().is_some();
+        let name = format!("{}{}", self.address, if is_udp { " (UDP)" } else { "" });
+        let listening = states.publisher();
+        listening.set(
+            &name,
+            StateKind::Working,
+            format_args!("listening on {name}"),
+        );
+
+        let tcp_address = self.local_address().filter(|_| !is_udp).map(Arc::new);
+        let link = tcp_address.as_ref().map(Arc::downgrade).unwrap_or_default();
+        self.owner = Some(ListenerOwner {
+            states: states.clone(),
+            _listening: listening,
+            _tcp_address: tcp_address,
+        });
+        link
+    }
+
+    /// Returns a handle that publishes the errors of this listener's clients.
+    pub fn client_errors(&self) -> ClientErrors {
+        let states = self.owner.as_ref().map(|owner| owner.states.clone());
+        ClientErrors::new(states.unwrap_or_default(), &self.address)
+    }
+
     /// Accepts the next connection.
     ///
     /// # Errors

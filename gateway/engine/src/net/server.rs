@@ -31,6 +31,7 @@ use tower::Service;
 use super::{
     accept::accept_evicting,
     activity::{ClientAddress, ConnectionActivity, CountedService},
+    client_errors::{ClientErrors, ProtocolCheck, UnroutedRequests},
     cors::CorsPolicy,
     grpc_server,
     http_health::HttpHealthService,
@@ -213,7 +214,10 @@ impl ServerConfig {
         B::Error: Into<AnyError>,
     {
         let service = cors.wrap(Arc::new(HttpHealthService {
-            inner: Arc::new(TowerAdapter(service)),
+            inner: Arc::new(UnroutedRequests {
+                inner: Arc::new(TowerAdapter(service)),
+                errors: listener.client_errors(),
+            }),
             shutdown: listener.shutdown(),
         }));
         self.serve_any(listener, RequestService::Http(service), stop)
@@ -237,9 +241,10 @@ impl ServerConfig {
     async fn serve_any(self, listener: Listener, handler: RequestService, stop: CancellationToken) {
         let this = Arc::new(self);
         let limit = this.limits.connections;
+        let errors = listener.client_errors();
         let serve = |stream, activity, stop| {
             this.clone()
-                .connection(stream, activity, handler.clone(), stop)
+                .connection(stream, activity, handler.clone(), errors.clone(), stop)
         };
         accept_evicting(listener, limit, stop, serve).await;
     }
@@ -249,6 +254,7 @@ impl ServerConfig {
         stream: AcceptedStream,
         activity: Arc<ConnectionActivity>,
         handler: RequestService,
+        errors: ClientErrors,
         stop: CancellationToken,
     ) {
         let client = stream.peer();
@@ -257,7 +263,7 @@ impl ServerConfig {
             sleep(FIRST_REQUEST).await;
         };
         let opened = tokio::select! {
-            opened = self.open(stream, &activity) => opened,
+            opened = self.open(stream, &activity, errors) => opened,
             () = shutdown_timeout => None,
         };
         let Some(wire) = opened else {
@@ -305,6 +311,7 @@ impl ServerConfig {
         &self,
         stream: AcceptedStream,
         activity: &Arc<ConnectionActivity>,
+        errors: ClientErrors,
     ) -> Option<Box<dyn ConnectionIo>> {
         let stream = LingeringStream::new(stream);
         let is_grpc = self.versions == HttpVersions::Http2;
@@ -318,7 +325,7 @@ impl ServerConfig {
             None => Box::new(stream),
         };
 
-        let mut wire = match self.tls.current() {
+        let wire = match self.tls.current() {
             None => stream,
             Some(tls) => {
                 let handshake = tls.accept(stream);
@@ -330,7 +337,7 @@ impl ServerConfig {
                         Box::new(stream.following(self.tls.clone()))
                     }
                     Ok(Err(error)) => {
-                        tracing::debug!(%error, "TLS handshake failed");
+                        errors.handshake_failed(&error);
                         return None;
                     }
                     Err(_) => return None,
@@ -338,11 +345,17 @@ impl ServerConfig {
             }
         };
 
+        let errors = Some(errors);
+        let wire = ProtocolCheck { errors, is_grpc }.over(wire);
         if is_grpc {
             let policy = self.limits.ping_policy;
-            wire = Box::new(PingLimitedStream::new(wire, policy, activity.clone()));
+            return Some(Box::new(PingLimitedStream::new(
+                wire,
+                policy,
+                activity.clone(),
+            )));
         }
-        Some(wire)
+        Some(Box::new(wire))
     }
 
     fn builder(&self, executor: RequestExecutor) -> auto::Builder<RequestExecutor> {

@@ -76,7 +76,7 @@ impl TenantGuard {
                 let rejected = items.saturating_sub(rest.as_ref().map_or(0, Payload::items));
                 match tenants.over_limit(&policy, &tenant, refusal, rejected) {
                     Ok(()) => (Some(payload), None),
-                    Err(refusal) => (rest, Some((rejected, refusal.message))),
+                    Err(refusal) => (rest, Some((rejected, refusal))),
                 }
             }
         };
@@ -95,9 +95,12 @@ impl TenantGuard {
                 .or_else(|refusal| tenants.over_limit(&policy, &tenant, refusal, items))?;
         }
 
-        if let Some((rejected @ 1.., message)) = rejection {
+        if let Some((rejected @ 1.., refusal)) = rejection {
             staged.rejected += rejected;
-            staged.rejection = Some(message.into_owned());
+            staged
+                .rejected_by_reason
+                .insert(0, (refusal.reason, rejected));
+            staged.rejection = Some(refusal.message.into_owned());
             staged.is_over_limit = true;
         }
         Ok(staged)

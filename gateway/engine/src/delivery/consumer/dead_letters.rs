@@ -56,6 +56,10 @@ impl QueueConsumer {
                 partly_stored = is_partly_stored.then_some(true),
                 "permanent error from the backend: {message}"
             );
+            self.ctx.states().bad_input(
+                reason,
+                format_args!("the backend rejected {signal} permanently: {message}"),
+            );
         }
 
         let store = DeadLetters::new(self.ctx.services().wal().clone())

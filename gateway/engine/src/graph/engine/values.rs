@@ -7,7 +7,7 @@ use syntax::{Evaluator, Object, Scope, Value, ast::Statement};
 use super::{Engine, follow::expression_scope};
 use crate::{
     boxed,
-    graph::{Health, module::parent, plan::PlannedNode},
+    graph::{Health, StateList, module::parent, plan::PlannedNode},
 };
 
 /// A component with its input and output values.
@@ -19,6 +19,8 @@ pub struct ComponentValues {
     pub name: String,
     /// The current health.
     pub health: Health,
+    /// The current states of its targets.
+    pub states: StateList,
     /// The evaluated value of the requested argument, if the block sets it.
     pub argument: Option<Value>,
     /// The current exports.
@@ -146,6 +148,7 @@ impl Engine {
                 id: planned.id.clone(),
                 name: planned.name(),
                 health: node.health.get(),
+                states: node.health.states().clone(),
                 argument: statements.find_map(|statement| match statement {
                     Statement::Attribute(attribute) if attribute.name.text.as_str() == argument => {
                         evaluator.evaluate(&attribute.value).ok()

@@ -13,7 +13,7 @@ use crate::{
     batch::Signal,
     boxed,
     graph::{
-        Health, TargetsDown,
+        Health, StateList,
         definition::LabelRequirement,
         module::{local, parent},
         node::GraphNode,
@@ -72,6 +72,8 @@ pub struct NodeView {
     pub health: Health,
     /// When it entered the current health state.
     pub since: SystemTime,
+    /// The current states of its targets.
+    pub states: StateList,
 }
 
 impl NodeView {
@@ -87,16 +89,6 @@ impl NodeView {
 }
 
 impl Engine {
-    /// The components with failing scrape targets.
-    #[boxed]
-    pub async fn targets_down(&self) -> Vec<(Arc<str>, TargetsDown)> {
-        let state = self.state.lock().await;
-        let down = |(id, node): (&Arc<str>, &GraphNode)| {
-            Some((id.clone(), node.work.as_ref()?.instance.targets_down()?))
-        };
-        state.nodes.iter().filter_map(down).collect()
-    }
-
     /// All components, including those in modules, sorted by ID.
     #[boxed]
     pub async fn view(&self) -> Vec<NodeView> {
@@ -152,6 +144,7 @@ impl Engine {
             modules: child_modules(node, &module_ids),
             health: node.health.get(),
             since: node.health.since(),
+            states: node.health.states().clone(),
         };
 
         let mut views: Vec<NodeView> = visible.iter().map(view).collect();

@@ -1,0 +1,385 @@
+//! The state of each target, listener and blocked queue of a component. Health, `corten status` and
+//! the web UI all derive from this list.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// How long an input error is listed after its last occurrence: two default scrape intervals.
+const INPUT_ERROR_LIFETIME: Duration = Duration::from_secs(120);
+
+/// An input error can occur for every item, so its message is formatted at most this often.
+const INPUT_ERROR_REFRESH: Duration = Duration::from_secs(1);
+
+/// The most input errors that one component lists.
+const INPUT_ERRORS_MAX: usize = 16;
+
+/// Messages can quote a client or a server.
+const MESSAGE_BYTES_MAX: usize = 4096;
+
+/// The number of failures that a health message names. The rest are counted.
+const NAMED_FAILURES_MAX: usize = 3;
+
+/// The kind of a state, from best to worst. Only [`StateKind::Failed`] affects health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StateKind {
+    /// Reading, scraping or listening.
+    Working,
+    /// There is nothing to read: no file matches, or there are no targets.
+    NoMatch,
+    /// A client's request or the data itself was recently refused, rejected or not parsed.
+    BadInput,
+    /// A monitored system cannot be scraped.
+    Down,
+    /// The component cannot read or deliver.
+    Failed,
+}
+
+impl StateKind {
+    /// The name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Working => "working",
+            Self::NoMatch => "no_match",
+            Self::BadInput => "bad_input",
+            Self::Down => "down",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// The state of one target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetState {
+    /// The kind of state.
+    pub kind: StateKind,
+    /// A path, pattern, address or queue, or an empty string for the whole component.
+    pub name: String,
+    /// A description that names the target and the cause. It is not redacted.
+    pub message: String,
+    /// When the target entered this kind of state.
+    pub since: SystemTime,
+}
+
+impl TargetState {
+    /// Creates a state that begins now.
+    pub fn new(name: &str, kind: StateKind, message: impl fmt::Display) -> Self {
+        let mut message = message.to_string();
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        message.shrink_to_fit();
+        Self {
+            kind,
+            name: name.to_owned(),
+            message,
+            since: SystemTime::now(),
+        }
+    }
+}
+
+/// The states of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateSummary {
+    /// The first of them.
+    pub first: TargetState,
+    /// Their number.
+    pub count: usize,
+}
+
+/// The states of one component. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct StateList(Arc<Mutex<StateTable>>);
+
+#[derive(Debug, Default)]
+struct StateTable {
+    /// By publisher and name.
+    targets: BTreeMap<(u64, String), TargetState>,
+    /// By name, with the time of the last occurrence.
+    input_errors: BTreeMap<String, (TargetState, Instant)>,
+    publishers: u64,
+}
+
+impl StateTable {
+    fn expire_input_errors(&mut self) {
+        self.input_errors
+            .retain(|_, (_, last)| last.elapsed() < INPUT_ERROR_LIFETIME);
+    }
+
+    fn remove_published_by(&mut self, publisher: u64) -> BTreeMap<String, TargetState> {
+        let keys = (publisher, String::new())..(publisher + 1, String::new());
+        let removed = self.targets.extract_if(keys, |_, _| true);
+        removed.map(|((_, name), state)| (name, state)).collect()
+    }
+
+    /// Returns whether `state` differs from `previous`.
+    fn insert(
+        &mut self,
+        publisher: u64,
+        mut state: TargetState,
+        previous: Option<TargetState>,
+    ) -> bool {
+        if let Some(previous) = previous
+            .as_ref()
+            .filter(|previous| previous.kind == state.kind)
+        {
+            state.since = previous.since;
+        }
+        let has_changed = previous.as_ref() != Some(&state);
+        self.targets.insert((publisher, state.name.clone()), state);
+        has_changed
+    }
+}
+
+impl StateList {
+    /// Creates a handle for publishing states. Publish only while the component runs, because each
+    /// run starts with an empty list.
+    pub fn publisher(&self) -> StatePublisher {
+        let mut table = self.0.lock();
+        table.publishers += 1;
+        StatePublisher {
+            list: self.clone(),
+            id: table.publishers,
+        }
+    }
+
+    /// Lists an error of one request or item for a short time. It replaces the previous one with the
+    /// same `name`, which must not come from a client.
+    pub fn bad_input(&self, name: &str, message: impl fmt::Display) {
+        let mut table = self.0.lock();
+        let previous = table.input_errors.get(name);
+        if previous.is_some_and(|(_, last)| last.elapsed() < INPUT_ERROR_REFRESH) {
+            return;
+        }
+
+        table.expire_input_errors();
+        let previous = table.input_errors.remove(name);
+        if table.input_errors.len() < INPUT_ERRORS_MAX {
+            let mut state = TargetState::new(name, StateKind::BadInput, message);
+            state.since = previous.map_or(state.since, |(previous, _)| previous.since);
+            table
+                .input_errors
+                .insert(name.to_owned(), (state, Instant::now()));
+        }
+    }
+
+    /// The recent input errors.
+    pub fn input_errors(&self) -> Vec<TargetState> {
+        let mut table = self.0.lock();
+        table.expire_input_errors();
+        table
+            .input_errors
+            .values()
+            .map(|(state, _)| state.clone())
+            .collect()
+    }
+
+    /// All states, worst first.
+    pub fn all(&self) -> Vec<TargetState> {
+        let mut all = self.input_errors();
+        all.extend(self.0.lock().targets.values().cloned());
+        all.sort_by_key(|state| std::cmp::Reverse(state.kind));
+        all
+    }
+
+    /// Returns the first `limit` published states of a kind, and the number of all of them.
+    pub fn of_kind(&self, kind: StateKind, limit: usize) -> (Vec<TargetState>, usize) {
+        let table = self.0.lock();
+        let states = table.targets.values().filter(|state| state.kind == kind);
+        (
+            states.clone().take(limit).cloned().collect(),
+            states.count(),
+        )
+    }
+
+    /// One entry for each kind except [`StateKind::Working`] and for each input error, worst first.
+    pub fn summary(&self) -> Vec<StateSummary> {
+        let summarize = |kind| {
+            let (mut states, count) = self.of_kind(kind, 1);
+            states.pop().map(|first| StateSummary { first, count })
+        };
+        let input_errors = self.input_errors().into_iter();
+        summarize(StateKind::Failed)
+            .into_iter()
+            .chain(summarize(StateKind::Down))
+            .chain(input_errors.map(|first| StateSummary { first, count: 1 }))
+            .chain(summarize(StateKind::NoMatch))
+            .collect()
+    }
+
+    /// Describes the failures in one message, and returns it with the start of the first.
+    pub(crate) fn failure(&self) -> Option<(String, SystemTime)> {
+        let (named, count) = self.of_kind(StateKind::Failed, NAMED_FAILURES_MAX);
+        let since = named.first()?.since;
+        let others = count - named.len();
+        let mut messages: Vec<String> = named.into_iter().map(|state| state.message).collect();
+        // The queues of a destination usually fail for the same reason.
+        messages.dedup();
+        messages.extend((others > 0).then(|| format!("and {others} more")));
+        Some((messages.join("; "), since))
+    }
+
+    pub(crate) fn clear(&self) {
+        let mut table = self.0.lock();
+        table.targets.clear();
+        table.input_errors.clear();
+    }
+}
+
+/// Publishes states to a [`StateList`]. Dropping it removes them.
+#[derive(Debug)]
+pub struct StatePublisher {
+    list: StateList,
+    id: u64,
+}
+
+impl StatePublisher {
+    /// Sets the state of a target. Returns whether it has changed, so that an error is logged once.
+    pub fn set(&self, name: &str, kind: StateKind, message: impl fmt::Display) -> bool {
+        let state = TargetState::new(name, kind, message);
+        let mut table = self.list.0.lock();
+        let previous = table.targets.remove(&(self.id, name.to_owned()));
+        table.insert(self.id, state, previous)
+    }
+
+    /// Whether this publisher has a state for the target.
+    pub fn contains(&self, name: &str) -> bool {
+        self.list
+            .0
+            .lock()
+            .targets
+            .contains_key(&(self.id, name.to_owned()))
+    }
+
+    /// Removes the state of a target.
+    pub fn remove(&self, name: &str) {
+        self.list
+            .0
+            .lock()
+            .targets
+            .remove(&(self.id, name.to_owned()));
+    }
+
+    /// Replaces all states of this publisher, and returns those that have changed.
+    pub fn replace(&self, mut states: Vec<TargetState>) -> Vec<TargetState> {
+        let mut table = self.list.0.lock();
+        let previous = table.remove_published_by(self.id);
+        states.retain(|state| {
+            table.insert(self.id, state.clone(), previous.get(&state.name).cloned())
+        });
+        states
+    }
+}
+
+impl Drop for StatePublisher {
+    fn drop(&mut self) {
+        self.list.0.lock().remove_published_by(self.id);
+    }
+}
+
+/// Lists the failures of a step that has never succeeded. A parser that fails on some lines, or a
+/// filter that drops some items, works as intended.
+#[derive(Debug, Default)]
+pub struct TotalFailure {
+    list: StateList,
+    name: String,
+    has_succeeded: AtomicBool,
+}
+
+impl TotalFailure {
+    /// Creates the tracker of a step. `name` must be unique within the component.
+    pub fn new(list: &StateList, name: impl Into<String>) -> Self {
+        Self {
+            list: list.clone(),
+            name: name.into(),
+            has_succeeded: AtomicBool::new(false),
+        }
+    }
+
+    /// Lists the failure, unless the step has succeeded before.
+    pub fn failed(&self, message: impl fmt::Display) {
+        if !self.has_succeeded.load(Ordering::Relaxed) {
+            self.list.bad_input(&self.name, message);
+        }
+    }
+
+    /// Removes the listed failure, and ignores later ones.
+    pub fn succeeded(&self) {
+        if !self.has_succeeded.load(Ordering::Relaxed) {
+            self.has_succeeded.store(true, Ordering::Relaxed);
+            self.list.0.lock().input_errors.remove(&self.name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn messages(list: &StateList) -> Vec<String> {
+        list.all().into_iter().map(|state| state.message).collect()
+    }
+
+    #[test]
+    fn each_publisher_owns_its_states() {
+        let list = StateList::default();
+        let one = list.publisher();
+        let other = list.publisher();
+        assert!(one.set("a", StateKind::Working, "reading"));
+        assert!(other.set("a", StateKind::Failed, "denied"));
+        assert!(!other.set("a", StateKind::Failed, "denied"));
+        assert_eq!(messages(&list), ["denied", "reading"]);
+
+        let no_match = || vec![TargetState::new("b", StateKind::NoMatch, "no file")];
+        assert_eq!(one.replace(no_match()).len(), 1);
+        assert!(one.replace(no_match()).is_empty());
+        assert_eq!(messages(&list), ["denied", "no file"]);
+
+        drop(other);
+        assert_eq!(messages(&list), ["no file"]);
+        assert_eq!(list.failure(), None);
+    }
+
+    #[test]
+    fn failure_names_the_first_errors_and_counts_the_rest() {
+        let list = StateList::default();
+        let publisher = list.publisher();
+        for name in ["a", "b", "c", "d", "e"] {
+            publisher.set(name, StateKind::Failed, name);
+        }
+        assert_eq!(list.failure().unwrap().0, "a; b; c; and 2 more");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn input_errors_are_bounded_and_expire() {
+        let list = StateList::default();
+        for number in 0..100 {
+            list.bad_input(&number.to_string(), "€".repeat(MESSAGE_BYTES_MAX));
+        }
+        assert_eq!(list.all().len(), INPUT_ERRORS_MAX);
+        assert!(list.all()[0].message.len() <= MESSAGE_BYTES_MAX);
+
+        tokio::time::advance(INPUT_ERROR_LIFETIME / 2).await;
+        list.bad_input("0", "again");
+        tokio::time::advance(INPUT_ERROR_LIFETIME / 2).await;
+        assert_eq!(messages(&list), ["again"]);
+    }
+
+    #[test]
+    fn total_failure_ends_with_the_first_success() {
+        let list = StateList::default();
+        let step = TotalFailure::new(&list, "stage");
+        step.failed("not JSON");
+        assert_eq!(messages(&list), ["not JSON"]);
+        step.succeeded();
+        step.failed("not JSON");
+        assert!(list.all().is_empty());
+    }
+}
