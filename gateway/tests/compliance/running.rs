@@ -74,6 +74,30 @@ fn each_component_reports_health_and_own_metrics() {
     });
 }
 
+#[test]
+fn each_source_publishes_a_state() {
+    sandbox::run(async |directory| {
+        let mut sources = 0;
+        let faults = check_each_example(directory, async |node, example| {
+            if !example.definition.is_source() || !start_example(node, example).await? {
+                return Ok(());
+            }
+            sources += 1;
+            let has_state = async || {
+                let view = node.engine.detail(&example.id).await.unwrap().view;
+                // The error of a source that cannot run at all is its health.
+                !view.states.all().is_empty() || view.health.state == HealthState::Unhealthy
+            };
+            require(wait_until(has_state).await, || {
+                "it publishes no state; see ComponentContext::states".into()
+            })
+        })
+        .await;
+        assert!(sources > 100, "{sources}");
+        faults
+    });
+}
+
 /// Checks that new metrics have help text, are documented, identify their component and have
 /// consistent labels.
 fn check_metrics(

@@ -175,12 +175,16 @@ impl DnsDiscovery {
 
     async fn refresh_with(&self, resolver: &DnsResolver, event_sink: &impl TargetSink) {
         let mut problem = None;
+        let mut unmatched = Vec::new();
         for names in self.arguments.names.chunks(CONCURRENT_LOOKUPS_MAX) {
             let lookups = names.iter().map(|name| self.look_up(resolver, name));
             for (name, result) in names.iter().zip(futures::future::join_all(lookups).await) {
                 match result {
                     Ok(targets) => {
                         let is_empty = targets.is_empty();
+                        if is_empty {
+                            unmatched.push(format!("DNS has no {} records for {name}", self.kind));
+                        }
                         let previous = self.found.lock().insert(name.clone(), targets);
                         if is_empty && previous.is_none_or(|previous| !previous.is_empty()) {
                             tracing::warn!(
@@ -194,6 +198,7 @@ impl DnsDiscovery {
             }
         }
         let targets: Vec<Target> = self.found.lock().values().flatten().cloned().collect();
+        event_sink.unmatched(unmatched);
         event_sink.update(targets, problem);
     }
 

@@ -116,12 +116,15 @@ impl PathPattern {
             paths.insert(self.path.clone());
             return Ok(());
         }
-        match std::fs::read_dir(&self.folder) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                let directory = self.folder.display();
-                return Err(format!("failed to list {directory}: {error}"));
-            }
-            _ => paths.extend(self.glob.files()),
+        if let Err(error) = std::fs::read_dir(&self.folder)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            return Err(format!("failed to list {}: {error}", self.folder.display()));
+        }
+        let found = self.glob.search();
+        paths.extend(found.files);
+        if let Some((path, error)) = found.errors.first() {
+            return Err(format!("failed to list {}: {error}", path.display()));
         }
         if paths.len() > FILES_MAX {
             Err(format!("more than {FILES_MAX} files match"))
@@ -221,9 +224,32 @@ impl FileDiscovery {
             let problems =
                 read.unwrap_or_else(|error| vec![format!("failed to read target files: {error}")]);
             let targets = self.found.lock().values().flatten().cloned().collect();
+            event_sink.unmatched(if problems.is_empty() {
+                self.unmatched_patterns()
+            } else {
+                Vec::new()
+            });
             event_sink.update(targets, problems.into_iter().next());
             any_changed(&mut watches).await;
         }
+    }
+
+    fn unmatched_patterns(&self) -> Vec<String> {
+        let found = self.found.lock();
+        let is_unmatched = |pattern: &&PathPattern| {
+            !found.keys().any(|path| {
+                let text = path.to_string_lossy();
+                // The search prefixes the matches of a relative pattern.
+                *path == pattern.path
+                    || pattern
+                        .glob
+                        .is_match(text.strip_prefix("./").unwrap_or(&text))
+            })
+        };
+        let unmatched = self.patterns.iter().filter(is_unmatched);
+        unmatched
+            .map(|pattern| format!("no file matches {}", pattern.path.display()))
+            .collect()
     }
 
     /// Reads all files and returns the errors.

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use engine::{
     cluster::PendingDiscovery,
     discovery::{DiscoveredTargets, TARGETS_MAX, Target},
-    graph::{ComponentContext, Health},
+    graph::{ComponentContext, Health, StateKind, StatePublisher, TargetState},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -22,6 +22,9 @@ pub trait TargetSink: Send + Sync {
 
     /// Reports a failed refresh. The previous targets remain.
     fn failed(&self, message: String);
+
+    /// Receives a message for each configured name or pattern that matches nothing.
+    fn unmatched(&self, _messages: Vec<String>) {}
 }
 
 /// Publishes a component's targets. They survive a reload, so scraping continues until the first
@@ -33,6 +36,7 @@ pub(super) struct DiscoveryState {
     last_error: Mutex<Option<String>>,
     /// Keeps this node from owning targets that only other nodes know.
     pending: Mutex<Option<PendingDiscovery>>,
+    unmatched: StatePublisher,
     ctx: ComponentContext,
 }
 
@@ -44,6 +48,7 @@ impl DiscoveryState {
             pending: Mutex::new(pending.filter(|_| refresh.targets().is_empty())),
             refresh,
             last_error: Mutex::default(),
+            unmatched: ctx.states().publisher(),
             ctx,
         }
     }
@@ -72,10 +77,18 @@ impl TargetSink for DiscoveryState {
                 *self.pending.lock() = None;
                 *self.last_error.lock() = None;
                 let found = format!("found {count} targets");
-                self.ctx.report(Health::healthy(found));
+                match count {
+                    0 => self.ctx.report_no_match(found),
+                    _ => self.ctx.report(Health::healthy(found)),
+                }
             }
             Some(message) => self.failed(message),
         }
+    }
+
+    fn unmatched(&self, messages: Vec<String>) {
+        let state = |message: &String| TargetState::new(message, StateKind::NoMatch, message);
+        self.unmatched.replace(messages.iter().map(state).collect());
     }
 
     fn failed(&self, message: String) {

@@ -11,7 +11,7 @@
 //! }
 //! ```
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use engine::{
     discovery::Target,
@@ -21,6 +21,7 @@ use engine::{
 use parking_lot::Mutex;
 use protos::prometheus::LabelSet;
 use support::blocks::rule::{self, RuleBlock};
+use tokio_util::sync::CancellationToken;
 
 /// Arguments of `discovery.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -48,6 +49,8 @@ pub struct Exports {
 /// rebuild it.
 #[derive(Debug)]
 pub struct Component {
+    ctx: ComponentContext,
+    input_count: usize,
     output: Vec<Target>,
     rules: RelabelRules,
 }
@@ -69,6 +72,8 @@ impl graph::Component for Component {
         Ok(Self {
             output: relabel_targets(&rules, &arguments.targets, &mut memory.known),
             rules,
+            input_count: arguments.targets.len(),
+            ctx,
         })
     }
 
@@ -77,6 +82,17 @@ impl graph::Component for Component {
             output: self.output.clone(),
             rules: self.rules.clone(),
         }
+    }
+
+    async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let all = self.input_count;
+        if self.output.is_empty() && all > 0 {
+            self.ctx.report_no_match(format!(
+                "the rules drop all {all} targets; the \"Why missing?\" page names the rule"
+            ));
+        }
+        stop.cancelled().await;
+        Ok(())
     }
 }
 

@@ -9,7 +9,6 @@ pub mod docker;
 pub mod file;
 pub mod gcplog;
 pub mod gelf;
-mod health;
 pub mod heroku;
 pub mod journal;
 #[cfg(feature = "kafka")]

@@ -227,6 +227,7 @@ impl EndpointSender {
                 ..
             } = rejected;
             self.metrics.dropped(tenant, reason, *entries, *bytes);
+            staged.rejected_by_reason.push((*reason, *entries));
         }
 
         let rejected = encoded

@@ -371,8 +371,12 @@ impl graph::Component for Component {
 
         let metrics = EbpfMetrics::new(&self.ctx);
         metrics.targets.set(self.targets.labels().len() as i64);
+        self.ctx
+            .report(Health::healthy("waiting for the first samples"));
         let state: Arc<ReloadState> = self.ctx.reload_state();
         if self.targets.labels().is_empty() {
+            self.ctx
+                .report_no_match("no target names a process or a container");
             state.put(None);
             stop.cancelled().await;
             return Ok(());

@@ -46,7 +46,7 @@ use engine::{
         PyroscopePayload,
     },
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, ErrorContext, Health},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, Health, StateKind},
 };
 use futures::future::join_all;
 use profiler::AsyncProfiler;
@@ -257,6 +257,7 @@ impl Component {
             match AsyncProfiler::find(&self.arguments.dist).map_err(|error| error.to_string()) {
                 Ok(profiler) => {
                     self.ctx.report(Health::healthy("profiling processes"));
+                    support::targets::report_unusable(&self.ctx, &self.arguments.targets, PID);
                     return Some(profiler);
                 }
                 Err(why) if why != last_error => {
@@ -285,28 +286,35 @@ struct JfrRecorder<'r> {
 impl JfrRecorder<'_> {
     /// Records repeatedly until the process exits.
     async fn follow(&self, pid: u32, labels: Labels, stop: &CancellationToken) {
-        let mut last_error = String::new();
+        let states = self.ctx.states().publisher();
+        let name = pid.to_string();
         while !stop.is_cancelled() {
             let recorded = self.record(pid, &labels, stop).await;
             if !files::process_exists(pid) {
-                return;
+                states.set(
+                    &name,
+                    StateKind::NoMatch,
+                    format_args!("process {pid} does not exist"),
+                );
+                return stop.cancelled().await;
             }
             let pause = match recorded {
-                Ok(()) => Duration::ZERO,
+                Ok(()) => {
+                    states.set(
+                        &name,
+                        StateKind::Working,
+                        format_args!("profiling process {pid}"),
+                    );
+                    Duration::ZERO
+                }
                 Err(why) => {
                     let message = format!("failed to profile process {pid}: {why}");
-                    if message != last_error {
-                        tracing::error!("{message}");
-                        self.ctx.report(Health::unhealthy(message.clone()));
-                        last_error = message;
+                    if states.set(&name, StateKind::Failed, &message) {
+                        tracing::error!(component = %self.ctx.id(), "{message}");
                     }
                     PAUSE
                 }
             };
-            if pause.is_zero() && !last_error.is_empty() {
-                last_error.clear();
-                self.ctx.report(Health::healthy("profiling processes"));
-            }
             let _ = timeout(pause, stop.cancelled()).await;
         }
     }

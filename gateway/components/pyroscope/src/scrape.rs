@@ -153,10 +153,6 @@ impl graph::Component for Component {
         self.statuses.debug_info(&self.arguments.job_name)
     }
 
-    fn targets_down(&self) -> Option<graph::TargetsDown> {
-        self.statuses.down()
-    }
-
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let pool: Arc<Pool> = self.ctx.reload_state();
         let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);

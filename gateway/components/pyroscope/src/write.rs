@@ -165,10 +165,7 @@ impl Consumer for Component {
                             staged.merge(sender.stage_alone(key, body, &headers).await?);
                         }
                     }
-                    Err(message) => {
-                        staged.rejected += 1;
-                        staged.rejection.get_or_insert(message);
-                    }
+                    Err(message) => staged.reject("invalid", 1, message),
                 }
             }
             Ok(staged)

@@ -17,13 +17,13 @@ use tail::{ReadPosition, TailStart, TailedLine};
 use tokio::sync::Semaphore;
 
 pub use file_positions::{FilePositions, numbers};
-pub use glob::Glob;
+pub use glob::{Glob, GlobMatches};
 pub use gocompat::glob::GlobError;
 pub use logs::TailedFiles;
 pub use pattern::LabeledPattern;
 pub use search::GlobSearch;
 
-use engine::{batch::Labels, services::Services};
+use engine::{batch::Labels, graph::ComponentContext};
 
 use crate::positions::TargetPosition;
 
@@ -113,17 +113,17 @@ pub struct TailContext {
     pauses: [Duration; 2],
     turns: Semaphore,
     reads: Semaphore,
-    services: Services,
+    ctx: ComponentContext,
 }
 
 impl TailContext {
-    pub fn new(positions: FilePositions, pauses: [Duration; 2], services: Services) -> Self {
+    pub fn new(positions: FilePositions, pauses: [Duration; 2], ctx: ComponentContext) -> Self {
         Self {
             positions,
             pauses,
             turns: Semaphore::new(TURNS),
             reads: Semaphore::new(READS),
-            services,
+            ctx,
         }
     }
 }

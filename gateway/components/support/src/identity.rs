@@ -107,15 +107,15 @@ impl ClientIdentifier {
         }
 
         // The tenant that an unidentified client names is not trusted.
-        let mut sender = sender
-            .inspect_err(|refusal| intake.refused(signal, &Tenant::default(), refusal.reason, 1))?;
+        let mut sender =
+            sender.inspect_err(|refusal| intake.refuse(signal, &Tenant::default(), refusal, 1))?;
         if let Some(policy) = policy.filter(|_| !sender.data_names_tenants) {
             let checked = intake
                 .tenants()
                 .check_rates(&policy, &sender.tenant, signal);
             checked.inspect_err(|refusal| {
                 let items = intake.tenants().estimate_items(&sender.tenant, signal);
-                intake.refused(signal, &sender.tenant, refusal.reason, items);
+                intake.refuse(signal, &sender.tenant, refusal, items);
             })?;
         }
         sender.client = head.extensions.get().map(|ClientAddress(address)| *address);

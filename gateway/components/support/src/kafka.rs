@@ -65,6 +65,7 @@ pub async fn keep_reading<R>(ctx: &ComponentContext, stop: &CancellationToken, r
 where
     R: Future<Output = Result<(), ComponentError>>,
 {
+    ctx.report(Health::healthy("joining the Kafka consumer group"));
     let mut backoff = BACKOFF;
     loop {
         let started = Instant::now();

@@ -12,6 +12,7 @@ pub mod enrich;
 pub mod files;
 pub mod handler;
 pub mod identity;
+pub mod journal_files;
 pub mod json_size;
 #[cfg(feature = "kafka")]
 pub mod kafka;
@@ -26,6 +27,7 @@ pub mod scrape;
 pub mod sharding;
 pub mod socket_listener;
 pub mod source_output;
+pub mod targets;
 pub mod tenant;
 pub mod tenant_admission;
 pub mod tenant_assignment;

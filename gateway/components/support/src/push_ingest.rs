@@ -153,8 +153,14 @@ impl PushIngest {
 
     /// Counts one refused item, or one refused request with an unknown number of items.
     pub fn refused(&self, tenant: &Tenant, refusal: Refusal) -> Refusal {
-        self.rejected(tenant, refusal.reason, 1);
+        self.intake.refuse(self.signal, tenant, &refusal, 1);
         refusal
+    }
+
+    /// Counts the invalid items of a request, and publishes the first error.
+    pub fn reject_invalid(&self, tenant: &Tenant, items: u64, error: &str) {
+        self.rejected(tenant, "invalid", items);
+        self.intake.states().bad_input("invalid", error);
     }
 
     /// Counts refused items.

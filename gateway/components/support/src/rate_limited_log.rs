@@ -1,7 +1,8 @@
 //! Rate limits the logging of errors that can occur for every item.
 
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, fmt, time::Duration};
 
+use engine::graph::{ComponentContext, StateList};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -10,7 +11,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tracks when each kind of error was last logged.
 #[derive(Debug, Default)]
-pub struct RateLimitedLog(Mutex<HashMap<String, LastLogged>>);
+pub struct RateLimitedLog {
+    logged: Mutex<HashMap<String, LastLogged>>,
+    states: StateList,
+}
 
 #[derive(Debug)]
 struct LastLogged {
@@ -20,10 +24,31 @@ struct LastLogged {
 }
 
 impl RateLimitedLog {
+    /// Creates a log that also publishes its errors to a component's states.
+    pub fn for_component(ctx: &ComponentContext) -> Self {
+        Self {
+            logged: Mutex::default(),
+            states: ctx.states().clone(),
+        }
+    }
+
+    /// Logs and publishes an error, unless one with the same `key` was logged recently.
+    pub fn warn(&self, component: &str, key: &str, message: impl fmt::Display) {
+        if let Some(times) = self.count(key, Instant::now()) {
+            tracing::warn!(component, times, "{message}");
+            self.publish(key, message);
+        }
+    }
+
+    /// Publishes an error that the caller has logged.
+    pub fn publish(&self, key: &str, message: impl fmt::Display) {
+        self.states.bad_input(key, message);
+    }
+
     /// Records an occurrence. If it should be logged, returns the number of occurrences since the
     /// last message.
     pub fn count(&self, message: &str, now: Instant) -> Option<u64> {
-        let mut logged = self.0.lock();
+        let mut logged = self.logged.lock();
         if let Some(last) = logged.get_mut(message) {
             last.since += 1;
             if now.saturating_duration_since(last.at) < LOG_INTERVAL {
@@ -38,13 +63,11 @@ impl RateLimitedLog {
 
     /// Logs that a message was truncated at the limit set by `argument`.
     pub fn cut_off(&self, component: &str, bytes_max: usize, argument: &str) {
-        if let Some(times) = self.count("length", Instant::now()) {
-            tracing::warn!(
-                component,
-                times,
-                "message truncated to {bytes_max} bytes; see {argument}"
-            );
-        }
+        self.warn(
+            component,
+            "length",
+            format_args!("message truncated to {bytes_max} bytes; see {argument}"),
+        );
     }
 }
 

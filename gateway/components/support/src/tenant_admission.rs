@@ -69,7 +69,7 @@ fn authorize_tenants(
     let signal = batch.signal();
     let sender = batch.context.tenant.clone();
     let items = batch.items();
-    let count = |refusal: &Refusal, items| intake.refused(signal, &sender, refusal.reason, items);
+    let count = |refusal: &Refusal, items| intake.refuse(signal, &sender, refusal, items);
     let parts = match policy.tenant_key(&batch.payload) {
         Some(key) if data_names_tenants => batch.split_by_tenant(key),
         _ => Ok(vec![batch]),
@@ -124,7 +124,7 @@ fn charge_parts(
                 charges.into_iter().for_each(RateCharge::refund);
                 for part in parts {
                     let tenant = &part.context.tenant;
-                    intake.refused(part.signal(), tenant, refusal.reason, part.items());
+                    intake.refuse(part.signal(), tenant, &refusal, part.items());
                 }
                 return Err(refusal);
             }

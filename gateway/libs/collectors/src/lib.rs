@@ -29,6 +29,7 @@ pub mod observability;
 #[cfg(feature = "oracledb")]
 pub mod oracledb;
 mod page;
+pub mod partial_errors;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 pub mod processes;

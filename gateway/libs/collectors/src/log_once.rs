@@ -17,6 +17,7 @@ impl LogOnce {
             logged.remove(part);
             return false;
         };
+        crate::partial_errors::record(format_args!("{part}: {error}"));
         let should_log = logged.get(part).is_none_or(|logged| logged != error);
         if should_log {
             logged.insert(part.to_owned(), error.to_owned());

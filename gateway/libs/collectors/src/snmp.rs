@@ -164,6 +164,7 @@ impl SnmpCollector {
         }
         if !errors.is_empty() {
             let error = crate::join_errors(&errors);
+            crate::partial_errors::record(&error);
             tracing::warn!(
                 device = request.device,
                 "failed to scrape some modules: {error}"

@@ -386,6 +386,11 @@ impl UnixCollector {
         }
     }
 
+    /// The current errors, by collector.
+    pub fn errors(&self) -> Vec<(&'static str, String)> {
+        self.error_log.lock().clone().into_iter().collect()
+    }
+
     fn log_error(&self, collector: &'static str, error: Option<CollectError>) {
         let mut logged = self.error_log.lock();
         match error {

@@ -248,6 +248,14 @@ impl TimeLayout {
         self.parts.iter().any(is_year)
     }
 
+    /// Whether the layout has anything but literal text.
+    #[must_use]
+    pub fn has_fields(&self) -> bool {
+        self.parts
+            .iter()
+            .any(|part| !matches!(part, LayoutElement::Text(_)))
+    }
+
     /// Parses `text` to Unix nanoseconds. `zone` applies if the text has none. A missing year is
     /// taken from `now`, adjusted around New Year.
     ///

@@ -184,6 +184,12 @@ impl<D: FileSystem> Tailer<D> {
         }
     }
 
+    /// The kind of error that currently prevents reading the file at the path.
+    #[must_use]
+    pub fn last_error(&self) -> Option<ErrorKind> {
+        self.last_error
+    }
+
     /// Returns the notices since the last call.
     pub fn take_notices(&mut self) -> Vec<TailNotice> {
         std::mem::take(&mut self.notices)
@@ -356,6 +362,9 @@ impl<D: FileSystem> Tailer<D> {
             let read = part.read(&self.disk, now);
             if matches!(read, Ok(ReadProgress::Lines(_))) {
                 self.known.read(part.end());
+                if part.is_current() {
+                    self.last_error = None;
+                }
             }
             if part.is_current() && matches!(read, Ok(ReadProgress::Lines(_) | ReadProgress::End)) {
                 self.known.settle(&self.real, self.polled_at);

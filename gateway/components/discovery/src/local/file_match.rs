@@ -13,7 +13,11 @@ use engine::{
     graph::{self, ComponentContext, ComponentError},
 };
 use parking_lot::Mutex;
-use support::{ArgumentError, files::LabeledPattern};
+use support::{
+    ArgumentError,
+    files::{GlobSearch, LabeledPattern},
+    targets::report_unusable,
+};
 use tokio_util::sync::CancellationToken;
 
 /// Arguments of `local.file_match`.
@@ -65,7 +69,6 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    patterns: Arc<[LabeledPattern]>,
     ctx: ComponentContext,
     targets: Mutex<Vec<Target>>,
 }
@@ -79,7 +82,6 @@ impl graph::Component for Component {
         let targets = LabeledPattern::find(&patterns, arguments.ignore_older_than);
         Ok(Self {
             arguments,
-            patterns,
             ctx,
             targets: Mutex::new(targets),
         })
@@ -93,16 +95,18 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let mut interval = tokio::time::interval(self.arguments.sync_period);
+        let arguments = &self.arguments;
+        report_unusable(&self.ctx, &arguments.path_targets, "__path__");
+        let mut search = GlobSearch::new(
+            &arguments.path_targets,
+            arguments.ignore_older_than,
+            arguments.sync_period,
+        )?;
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                _ = interval.tick() => {}
-            }
-            let patterns = self.patterns.clone();
-            let age = self.arguments.ignore_older_than;
-            let work = engine::task::run_blocking(move || LabeledPattern::find(&patterns, age));
-            let found = work.await.map_err(|error| error.to_string())?;
+            let Some(found) = stop.run_until_cancelled(search.find(&self.ctx)).await else {
+                return Ok(());
+            };
+            let found = found?;
             let changed = {
                 let mut targets = self.targets.lock();
                 let changed = *targets != found;

@@ -77,6 +77,7 @@ impl PipelineStage for DockerDecoder {
                 out.push(line);
                 continue;
             };
+            self.failures.succeeded();
             let is_part = parsed.is_part();
             let Some(log) = parsed.log.filter(|log| !log.is_empty()) else {
                 out.push(line);
@@ -201,6 +202,7 @@ impl PipelineStage for CriDecoder {
                 out.push(line);
                 continue;
             };
+            self.failures.succeeded();
 
             let values = &mut line.extracted;
             values.set_text("flags", if is_part { "P" } else { "F" });

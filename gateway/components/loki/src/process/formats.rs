@@ -98,6 +98,7 @@ impl PipelineStage for JsonSplitter {
                         .log("stage.split_json", "expected a JSON array");
                     return None;
                 };
+                self.failures.succeeded();
                 let bytes = elements.len() * line.header_size();
                 if !pass.memory.charge(bytes) {
                     return None;

@@ -97,6 +97,7 @@ impl LineStage for JsonExtractor {
                 return !self.drop_malformed;
             }
         };
+        self.failures.succeeded();
         for (name, path) in &self.expressions {
             if let Some(found) = path.search(&data) {
                 line.extracted.set(name, to_extracted_value(&found));

@@ -95,6 +95,8 @@ impl LineStage for LogfmtExtractor {
 
             if pairs.has_syntax_error() {
                 self.failures.log("stage.logfmt", "invalid logfmt syntax");
+            } else {
+                self.failures.succeeded();
             }
         });
         true

@@ -1,7 +1,8 @@
-//! Logs why a stage could not parse a line.
+//! Logs why a stage could not parse a line, and publishes a stage that fails on every line.
 
 use std::fmt;
 
+use engine::graph::{ComponentContext, TotalFailure};
 use support::rate_limited_log::RateLimitedLog;
 use tokio::time::Instant;
 use tracing::Level;
@@ -11,18 +12,28 @@ use tracing::Level;
 pub(super) struct ParseFailureLog {
     component_id: String,
     rate_limit: RateLimitedLog,
+    total_failure: TotalFailure,
 }
 
 impl ParseFailureLog {
-    pub(super) fn new(component_id: String) -> Self {
+    pub(super) fn new(ctx: &ComponentContext, number: usize) -> Self {
         Self {
-            component_id,
+            component_id: ctx.id().to_string(),
+            total_failure: TotalFailure::new(ctx.states(), format!("parser {number}")),
             rate_limit: RateLimitedLog::default(),
         }
     }
 
+    /// Records a line that was parsed.
+    pub(super) fn succeeded(&self) {
+        self.total_failure.succeeded();
+    }
+
     /// Logs at the debug level, because many pipelines receive lines in several formats.
     pub(super) fn log(&self, stage: &'static str, cause: impl fmt::Display) {
+        self.total_failure.failed(format_args!(
+            "{stage} has failed on every line so far: {cause}"
+        ));
         if tracing::event_enabled!(Level::DEBUG)
             && let Some(lines) = self.rate_limit.count(stage, Instant::now())
         {

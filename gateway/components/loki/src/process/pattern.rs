@@ -142,6 +142,7 @@ impl PatternExtractor {
                 }
             }
         }
+        self.failures.succeeded();
         values
     }
 }

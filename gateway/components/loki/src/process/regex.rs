@@ -79,6 +79,7 @@ impl RegexExtractor {
                 .log("stage.regex", "the expression does not match");
             return;
         };
+        self.failures.succeeded();
 
         for (name, value) in groups {
             let value = value.unwrap_or_default();

@@ -273,6 +273,8 @@ pub(super) struct StageBuilder {
     pub(super) blocking_limits: Vec<Arc<BlockingLimit>>,
     /// Number of joining stages built so far.
     joining: usize,
+    /// Number of parsing stages built so far.
+    parsers: usize,
     ctx: ComponentContext,
 }
 
@@ -284,6 +286,7 @@ impl StageBuilder {
             metrics: BTreeSet::new(),
             blocking_limits: Vec::new(),
             joining: 0,
+            parsers: 0,
             ctx: ctx.clone(),
         }
     }
@@ -307,8 +310,9 @@ impl StageBuilder {
         family.get_or_create(&labels).clone()
     }
 
-    pub(super) fn failure_log(&self) -> ParseFailureLog {
-        ParseFailureLog::new(self.ctx.id().to_string())
+    pub(super) fn failure_log(&mut self) -> ParseFailureLog {
+        self.parsers += 1;
+        ParseFailureLog::new(&self.ctx, self.parsers)
     }
 
     /// Allocates the index of a joining stage.

@@ -18,7 +18,7 @@ const STREAMS_MAX: usize = 10_000;
 
 /// Sets an entry's timestamp from an extracted value.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
+#[arguments(validate = Self::check, warnings = Self::warnings)]
 pub struct TimestampStage {
     /// What to do if a timestamp repeats in a stream: `fudge` adds a nanosecond, `keep` leaves it
     /// unchanged.
@@ -122,6 +122,13 @@ impl TimestampFormat {
         }
     }
 
+    fn has_fields(&self) -> bool {
+        match self {
+            Self::Seconds | Self::Units(_) => true,
+            Self::Layout { layout, .. } => layout.has_fields(),
+        }
+    }
+
     fn parse(&self, text: &str, zone: &TimeZone, now: Timestamp) -> Option<i64> {
         match self {
             Self::Units(unit) => text.parse::<i64>().ok()?.checked_mul(*unit),
@@ -156,6 +163,24 @@ fn parse_unix_seconds(text: &str) -> Option<i64> {
 }
 
 impl TimestampStage {
+    fn warnings(&self) -> Vec<(&'static str, String)> {
+        let fallbacks = self
+            .fallback_formats
+            .iter()
+            .map(|format| ("fallback_formats", format));
+        let formats = std::iter::once(("format", &self.format)).chain(fallbacks);
+        let advice = "write Go's reference time, as in \"2006-01-02 15:04:05\"";
+        formats
+            .filter(|(_, format)| !TimestampFormat::new(format).has_fields())
+            .map(|(argument, format)| {
+                (
+                    argument,
+                    format!("has the format {format:?}, which matches no timestamp; {advice}"),
+                )
+            })
+            .collect()
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         for (argument, text) in [("source", &self.source), ("format", &self.format)] {
             if text.is_empty() {
@@ -212,6 +237,8 @@ impl TimestampParser {
                 "stage.timestamp",
                 format_args!("no configured format matches {source} = {text:.64}"),
             );
+        } else {
+            self.failures.succeeded();
         }
         parsed
     }

@@ -174,6 +174,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        support::targets::report_unusable(&self.ctx, &self.arguments.targets, CONTAINER_ID);
         let log = self.ctx.services().wal().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
         let shared = SharedState {
@@ -195,6 +196,10 @@ impl graph::Component for Component {
         let containers = containers.map(|(id, target)| ContainerTailer::new(&shared, id, target));
         let mut containers = containers.collect::<Result<Vec<_>, _>>()?;
         shared.forget(&containers);
+        if containers.is_empty() && !self.arguments.targets.is_empty() {
+            self.ctx
+                .report_no_match(format!("no target has a container ID in {CONTAINER_ID}"));
+        }
         let follow = join_all(containers.iter_mut().map(ContainerTailer::follow));
         tokio::select! {
             () = stop.cancelled() => {}

@@ -212,7 +212,18 @@ impl Arguments {
         let enabled = from_end
             .into_iter()
             .filter(|(_, enabled)| archives && *enabled);
-        enabled.map(|(argument, _)| (argument, why)).collect()
+        let mut warnings: Vec<_> = enabled.map(|(argument, _)| (argument, why)).collect();
+
+        let mut paths = self.targets.iter().filter_map(LabeledPattern::path);
+        if self.file_match.as_ref().is_none_or(|block| !block.enabled)
+            && paths.any(|path| path.contains('*'))
+        {
+            warnings.push((
+                "targets",
+                "has a pattern in __path__, which needs file_match { enabled = true }",
+            ));
+        }
+        warnings
     }
 
     fn charset(&self) -> Result<Charset, String> {
@@ -243,6 +254,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        support::targets::report_unusable(&self.ctx, &self.arguments.targets, "__path__");
         let files = TailerContext::new(&self.arguments, &self.ctx).await?;
         let mut logs = TailedFiles::new(Arc::new(files));
         let found = self.arguments.file_match.as_ref();
@@ -260,7 +272,7 @@ impl graph::Component for Component {
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
-                targets = next_search(patterns.as_mut()) => logs.follow(labeled_paths(&targets?)).await?,
+                targets = next_search(patterns.as_mut(), &self.ctx) => logs.follow(labeled_paths(&targets?)).await?,
                 () = logs.until_due() => logs.poll_files().await?,
             }
         }
@@ -270,9 +282,12 @@ impl graph::Component for Component {
 }
 
 /// Waits for the next glob search. Never returns if glob matching is disabled.
-async fn next_search(patterns: Option<&mut GlobSearch>) -> Result<Vec<Target>, ComponentError> {
+async fn next_search(
+    patterns: Option<&mut GlobSearch>,
+    ctx: &ComponentContext,
+) -> Result<Vec<Target>, ComponentError> {
     match patterns {
-        Some(patterns) => Ok(patterns.find().await?),
+        Some(patterns) => Ok(patterns.find(ctx).await?),
         None => std::future::pending().await,
     }
 }
@@ -302,7 +317,7 @@ impl TailerContext {
         ];
         let charset = arguments.charset()?;
         Ok(Self {
-            work: TailContext::new(positions, poll_intervals, ctx.services().clone()),
+            work: TailContext::new(positions, poll_intervals, ctx.clone()),
             output: SourceOutput::new(ctx, &arguments.forward_to),
             metrics: FileSourceMetrics::new(ctx),
             options: tail::TailOptions {

@@ -118,7 +118,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let address = ListenAddress::Udp(self.arguments.listen_address.clone());
-        let socket = self.ctx.services().listeners().open(&address).await?;
+        let socket = self.ctx.listen(&address).await?;
         let Some(socket) = socket.datagrams() else {
             return Err("listener is not a UDP socket".into());
         };

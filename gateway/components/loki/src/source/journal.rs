@@ -177,9 +177,15 @@ impl graph::Component for Component {
         };
         let reader = JournalConverter::new(&self.arguments, &self.ctx, position, start);
         let reads = async { tokio::join!(reader.read(entries), last_error(stderr)) };
+        let state = support::journal_files::publish_state(
+            &self.ctx,
+            &self.arguments.path,
+            &self.arguments.matches,
+        );
         let (ended, last_error) = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             ended = reads => ended,
+            never = state => match never {},
         };
         let status = process.wait().await.map_err(|error| error.to_string())?;
         ended.map_err(|error| format!("failed to read the output of journalctl: {error}"))?;

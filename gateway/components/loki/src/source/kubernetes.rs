@@ -24,18 +24,15 @@ use std::sync::Arc;
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, Health},
 };
 use kubernetes::ServerArguments;
 use support::sharding::ClusteringBlock;
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    health::HealthErrors,
-    pods::{
-        Container, NamedContainer, TailerOptions, TailerState, name_containers, reader_targets,
-    },
+use super::pods::{
+    Container, NamedContainer, TailerOptions, TailerState, name_containers, reader_targets,
 };
 use crate::LogsReceiver;
 
@@ -106,16 +103,14 @@ impl graph::Component for Component {
         for fault in &self.faults {
             tracing::error!(component = %self.ctx.id(), "{fault}");
         }
-        let health = Arc::new(HealthErrors::new(&self.ctx, "tailing container logs"));
         if let Some(fault) = self.faults.first() {
-            health.add("", fault);
+            self.ctx.report(Health::unhealthy(fault));
         }
         let options = TailerOptions {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
             from_end: false,
             clustering: self.arguments.clustering.as_ref(),
-            health: &health,
         };
         let state = self.ctx.reload_state::<TailerState>();
         let mut readers = state.readers(&self.ctx, options).await?;

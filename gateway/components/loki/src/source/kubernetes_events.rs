@@ -27,7 +27,7 @@ use std::{
 
 use engine::{
     cluster::LoadMeter,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, StatePublisher},
 };
 use kube::Client;
 use kubernetes::ServerArguments;
@@ -39,7 +39,6 @@ use tokio_util::sync::CancellationToken;
 use watch::NamespaceEventWatch;
 
 use super::{
-    health::HealthErrors,
     positions::TargetPosition,
     positions_file,
     readers::{ReaderFactory, ReaderManager, ReaderState},
@@ -115,7 +114,7 @@ struct EventSource {
     instance: Arc<str>,
     times: LastEventTimes,
     /// Current errors by namespace.
-    health: HealthErrors,
+    states: StatePublisher,
     /// Positions imported from Alloy, as Unix microseconds by namespace.
     left: HashMap<String, String>,
 }
@@ -182,7 +181,7 @@ impl graph::Component for Component {
             wal: self.ctx.services().wal().clone(),
             instance: self.ctx.id().clone(),
             times: self.times.clone(),
-            health: HealthErrors::new(&self.ctx, "watching events"),
+            states: self.ctx.states().publisher(),
             left: positions_file::cursors_of_alloy(&self.ctx).await?,
             arguments: arguments.clone(),
         };

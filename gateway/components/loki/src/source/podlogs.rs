@@ -20,7 +20,7 @@ mod resource;
 
 use std::{sync::Arc, time::Duration};
 
-use engine::graph::{self, ComponentContext, ComponentError};
+use engine::graph::{self, ComponentContext, ComponentError, Health};
 use find::{ClusterSnapshot, ReconcileReport};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::Selector;
@@ -37,7 +37,6 @@ use tokio::{task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    health::HealthErrors,
     pods::{
         NamedContainer, PodLogSource, TailerOptions, TailerState, name_containers, reader_targets,
     },
@@ -172,16 +171,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let health = Arc::new(HealthErrors::new(
-            &self.ctx,
-            "tailing the logs selected by PodLogs resources",
-        ));
         let options = TailerOptions {
             server: &self.arguments.client,
             forward_to: &self.arguments.forward_to,
             from_end: self.arguments.tail_from_end,
             clustering: self.arguments.clustering.as_ref(),
-            health: &health,
         };
         let state = self.ctx.reload_state::<TailerState>();
         let mut readers = state.readers(&self.ctx, options).await?;
@@ -190,7 +184,7 @@ impl graph::Component for Component {
         let cluster = self.watch(&status, &mut tasks).await?;
         tokio::select! {
             () = stop.cancelled() => {}
-            failed = self.follow(&cluster, (&status, &health), &mut readers) => return Err(failed.into()),
+            failed = self.follow(&cluster, &status, &mut readers) => return Err(failed.into()),
             _ = tasks.join_next() => return Err("a Kubernetes watch ended unexpectedly".into()),
         }
         readers.end().await;
@@ -231,7 +225,7 @@ impl Component {
     async fn follow(
         &self,
         cluster: &PodLogsWatches,
-        (status, health): (&WatchStatus, &HealthErrors),
+        status: &WatchStatus,
         readers: &mut ReaderManager<PodLogSource, 3>,
     ) -> String {
         loop {
@@ -240,7 +234,7 @@ impl Component {
                 snapshot = cluster.snapshot() => snapshot,
                 () = status.changed() => {
                     // A watch failed before the initial lists completed.
-                    report_problem(health, status.problem());
+                    report_problem(&self.ctx, status.problem());
                     continue;
                 }
             };
@@ -249,7 +243,7 @@ impl Component {
             let (containers, reports) = snapshot.find(&self.namespaces, keeps_meta);
             drop(snapshot);
             let mut errors = reports.iter().filter_map(ReconcileReport::problem);
-            report_problem(health, status.problem().or_else(|| errors.next_back()));
+            report_problem(&self.ctx, status.problem().or_else(|| errors.next_back()));
             let containers = name_containers(containers);
             readers.set(reader_targets(&containers)).await;
             *self.found.lock() = (containers, reports);
@@ -266,11 +260,11 @@ impl Component {
 }
 
 /// Reports an error of the resources or the watches in the component's health.
-fn report_problem(health: &HealthErrors, problem: Option<String>) {
-    match problem {
-        Some(problem) => drop(health.add("", &problem)),
-        None => health.remove(""),
-    }
+fn report_problem(ctx: &ComponentContext, problem: Option<String>) {
+    ctx.report(match problem {
+        Some(problem) => Health::unhealthy(problem),
+        None => Health::healthy("tailing the logs selected by PodLogs resources"),
+    });
 }
 
 #[cfg(test)]

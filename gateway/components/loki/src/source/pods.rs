@@ -13,7 +13,7 @@ use std::{
 use engine::{
     cluster::LoadMeter,
     discovery::Target,
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, StateKind, StateList, StatePublisher},
 };
 use kube::Client;
 use kubernetes::ServerArguments;
@@ -23,7 +23,6 @@ use syntax::{Object, Value};
 use tokio::sync::Semaphore;
 
 use super::{
-    health::HealthErrors,
     positions::TargetPosition,
     positions_file,
     readers::{ReaderFactory, ReaderManager, ReaderState},
@@ -44,7 +43,6 @@ pub(super) struct TailerOptions<'a> {
     /// Whether to start at the end of logs that have no saved position.
     pub(super) from_end: bool,
     pub(super) clustering: Option<&'a ClusteringBlock>,
-    pub(super) health: &'a Arc<HealthErrors>,
 }
 
 /// State shared by all tailers.
@@ -58,7 +56,8 @@ pub(super) struct PodLogSource {
     opening: Semaphore,
     statuses: Arc<TailerStatuses>,
     /// Current errors by namespace, because a forbidden namespace may have thousands of containers.
-    health: Arc<HealthErrors>,
+    forbidden: StatePublisher,
+    states: StateList,
 }
 
 /// The status of each log that this node reads.
@@ -113,7 +112,8 @@ impl TailerState {
             left: positions_file::cursors_of_alloy(ctx).await?,
             opening: Semaphore::new(OPENING_MAX),
             statuses: self.statuses.clone(),
-            health: options.health.clone(),
+            forbidden: ctx.states().publisher(),
+            states: ctx.states().clone(),
         };
         ReaderManager::new(
             ctx,
@@ -170,7 +170,9 @@ impl PodLogSource {
     /// Reports that access to a namespace's logs is forbidden.
     fn refused(&self, namespace: &str, why: &str) {
         let why = format!("failed to read logs in namespace {namespace}: {why}");
-        if !self.health.has(namespace) && self.health.add(namespace, &why) {
+        if !self.forbidden.contains(namespace)
+            && self.forbidden.set(namespace, StateKind::Failed, &why)
+        {
             tracing::warn!("{why}");
         }
     }
@@ -179,8 +181,10 @@ impl PodLogSource {
         let mut statuses = self.statuses.0.lock();
         let status = statuses.remove(container);
         let namespace = &container.namespace;
-        if self.health.has(namespace) && statuses.keys().all(|it| it.namespace != *namespace) {
-            self.health.remove(namespace);
+        if self.forbidden.contains(namespace)
+            && statuses.keys().all(|it| it.namespace != *namespace)
+        {
+            self.forbidden.remove(namespace);
         }
         status.unwrap_or_default()
     }

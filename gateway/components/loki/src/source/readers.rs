@@ -17,7 +17,7 @@ use std::{
 use bytes::Buf;
 use engine::{
     cluster::{HandlerGuard, LoadMeter, RingKey},
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, StateKind, StatePublisher},
 };
 use parking_lot::Mutex;
 use protos::Signal;
@@ -144,6 +144,7 @@ pub(super) struct ReaderManager<S: ReaderFactory<N>, const N: usize> {
     /// Handoffs in flight.
     leaving: JoinSet<(u64, HandoffOutcome)>,
     next_checkpoint: Instant,
+    states: StatePublisher,
     _handlers: Option<[HandlerGuard; 2]>,
 }
 
@@ -191,13 +192,23 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             tasks: JoinSet::new(),
             leaving: JoinSet::new(),
             next_checkpoint: Instant::now(),
+            states: ctx.states().publisher(),
             _handlers: handlers,
         })
     }
 
     /// Replaces the targets. Each name must be the same on all nodes.
     pub(super) async fn set(&mut self, targets: Vec<(String, S::Target)>) {
+        self.states.replace(Vec::new());
+        if targets.is_empty() {
+            self.states.set("", StateKind::NoMatch, "has no targets");
+        }
         if targets.len() > TARGETS_MAX {
+            self.states.set(
+                "",
+                StateKind::Failed,
+                format_args!("skipping the targets above the limit of {TARGETS_MAX}"),
+            );
             tracing::error!(
                 component = %self.ctx.id(),
                 limit = TARGETS_MAX,
@@ -335,6 +346,13 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             Err(error) => {
                 let id = self.ctx.id();
                 tracing::error!(component = %id, "skipping target because its position cannot be loaded: {error}");
+                self.states.set(
+                    "position",
+                    StateKind::Failed,
+                    format_args!(
+                        "skipping a target because its position cannot be loaded: {error}"
+                    ),
+                );
                 return;
             }
         };

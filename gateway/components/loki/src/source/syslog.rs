@@ -412,7 +412,7 @@ impl graph::Component for Component {
             .iter()
             .map(ListenerBlock::listen_address);
         let addresses: Vec<ListenAddress> = addresses.collect();
-        let open = |address| self.ctx.services().listeners().open(address);
+        let open = |address| self.ctx.listen(address);
         let sockets = try_join_all(addresses.iter().map(open)).await?;
 
         let mut listeners = Vec::new();
@@ -427,7 +427,7 @@ impl graph::Component for Component {
                 },
                 counts: counts.clone(),
                 component: self.ctx.id().clone(),
-                failures: RateLimitedLog::default(),
+                failures: RateLimitedLog::for_component(&self.ctx),
             };
             listeners.push(Arc::new(listener).listen(socket, stop.clone()));
         }

@@ -98,6 +98,10 @@ impl LokiBackend {
 }
 
 impl Destination for LokiBackend {
+    fn url(&self, _: engine::batch::Signal) -> Option<&http::Uri> {
+        self.pusher.url().ok()
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }

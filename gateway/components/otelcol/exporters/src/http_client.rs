@@ -50,6 +50,10 @@ pub(crate) struct PostClient {
 }
 
 impl PostClient {
+    pub(crate) fn first_url(&self) -> Option<&Uri> {
+        self.urls.first().map(|(url, _)| url)
+    }
+
     pub(crate) fn new(
         block: &HttpClientBlock,
         urls: &[Url],

@@ -64,6 +64,11 @@ pub(crate) trait RecordStore: Send + Sync + 'static {
 
     /// The timeout of one write.
     fn timeout(&self) -> Duration;
+
+    /// As [`Destination::url`].
+    fn url(&self) -> Option<&http::Uri> {
+        None
+    }
 }
 
 /// The location of a record, and the index of its item.
@@ -250,6 +255,10 @@ impl RecordBackend {
 }
 
 impl Destination for RecordBackend {
+    fn url(&self, _: engine::batch::Signal) -> Option<&http::Uri> {
+        self.store.url()
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             self.attempt(request)

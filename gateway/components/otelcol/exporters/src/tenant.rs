@@ -120,6 +120,10 @@ pub(crate) struct TaggingDestination {
 }
 
 impl Destination for TaggingDestination {
+    fn url(&self, signal: engine::batch::Signal) -> Option<&http::Uri> {
+        self.backend.url(signal)
+    }
+
     fn send(&self, mut request: ExportRequest) -> SendFuture<'_> {
         Box::pin(async move {
             match self.tagger.tag(&mut request) {

@@ -24,10 +24,10 @@ impl OutputBlock {
     /// Builds the component's fanout for each signal.
     pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
         SignalRouter {
-            logs: build_fanout(ctx, &self.logs),
-            metrics: build_fanout(ctx, &self.metrics),
+            logs: build_fanout(ctx, Signal::Logs, &self.logs),
+            metrics: build_fanout(ctx, Signal::Metrics, &self.metrics),
             profiles: Fanout::default(),
-            traces: build_fanout(ctx, &self.traces),
+            traces: build_fanout(ctx, Signal::Traces, &self.traces),
         }
     }
 }
@@ -63,14 +63,14 @@ impl ProfilesOutputBlock {
     /// Builds the component's fanout for each signal.
     pub fn outputs(&self, ctx: &ComponentContext) -> SignalRouter {
         SignalRouter {
-            profiles: build_fanout(ctx, &self.profiles),
+            profiles: build_fanout(ctx, Signal::Profiles, &self.profiles),
             ..self.stable.outputs(ctx)
         }
     }
 }
 
-fn build_fanout(ctx: &ComponentContext, handles: &[ConsumerHandle]) -> Fanout {
-    Fanout::new(handles.iter().map(|handle| handle.0.clone())).for_component(ctx)
+fn build_fanout(ctx: &ComponentContext, signal: Signal, handles: &[ConsumerHandle]) -> Fanout {
+    Fanout::new(handles.iter().map(|handle| handle.0.clone())).for_signal_of(ctx, signal)
 }
 
 /// A consumer that routes each batch by its signal.

@@ -129,7 +129,7 @@ impl ReadOnlyServer {
             }
         });
         let address = ListenAddress::new("tcp", endpoint)?;
-        let listener = ctx.services().listeners().open(&address).await?;
+        let listener = ctx.listen(&address).await?;
         server.serve(listener, service, stop).await;
         Ok(())
     }

@@ -147,6 +147,10 @@ pub fn report_failures(
             times,
             "failed to execute statement: {failure}"
         );
+        failures.publish(
+            statement,
+            format_args!("failed to execute {statement}: {failure}"),
+        );
     }
 }
 

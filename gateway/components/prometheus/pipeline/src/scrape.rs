@@ -369,10 +369,6 @@ impl graph::Component for Component {
         self.statuses.debug_info(job)
     }
 
-    fn targets_down(&self) -> Option<graph::TargetsDown> {
-        self.statuses.down()
-    }
-
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let state: Arc<ReloadState> = self.ctx.reload_state();
         let failures = self.failure_log().await;

@@ -136,6 +136,10 @@ impl PyroscopeBackend {
 }
 
 impl Destination for PyroscopeBackend {
+    fn url(&self, _: Signal) -> Option<&Uri> {
+        self.pusher.url().ok()
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }

@@ -150,7 +150,7 @@ impl HttpServer {
     {
         let address = self.address()?;
         let server = self.server()?;
-        let listener = ctx.services().listeners().open(&address).await?;
+        let listener = ctx.listen(&address).await?;
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listening");
         }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     fs,
+    io::{self, ErrorKind},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -19,6 +20,44 @@ const DEPTH_MAX: usize = 64;
 
 /// Maximum number of patterns that braces may expand to.
 const ALTERNATIVES_MAX: usize = 1000;
+
+/// Maximum number of errors that one search keeps.
+const ERRORS_MAX: usize = 100;
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub struct GlobMatches {
+    /// The matching regular files.
+    pub files: BTreeSet<PathBuf>,
+    /// The paths that exist but cannot be listed or inspected.
+    pub errors: Vec<(PathBuf, io::Error)>,
+    /// The first match that is a directory, a broken symlink or a special file.
+    pub not_a_file: Option<PathBuf>,
+}
+
+impl GlobMatches {
+    fn add_error(&mut self, path: &Path, error: io::Error) {
+        let is_absent = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+        if !is_absent && self.errors.len() < ERRORS_MAX {
+            self.errors.push((path.to_owned(), error));
+        }
+    }
+
+    /// Adds a matching path of unknown type.
+    pub(super) fn add_path(&mut self, path: PathBuf) {
+        match fs::metadata(&path) {
+            Ok(about) if about.is_file() => {
+                self.files.insert(path);
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound || !path.is_symlink() => {
+                self.add_error(&path, error)
+            }
+            _ => {
+                self.not_a_file.get_or_insert(path);
+            }
+        }
+    }
+}
 
 /// A compiled glob pattern.
 #[derive(Clone, Debug)]
@@ -45,7 +84,7 @@ enum GlobSegment {
 #[derive(Default)]
 struct DirectoryWalk {
     seen: usize,
-    found: BTreeSet<PathBuf>,
+    found: GlobMatches,
     /// Device and inode of the ancestors matched by `**`, to detect symlink cycles.
     above: Vec<(u64, u64)>,
 }
@@ -62,7 +101,7 @@ struct DirectoryEntry {
 enum EntryKind {
     File,
     Folder,
-    /// Includes dangling symlinks.
+    /// Includes symlinks that cannot be followed.
     Other,
 }
 
@@ -104,12 +143,22 @@ impl Glob {
     /// Returns the matching files, sorted. Follows symlinks and skips unreadable entries. This does
     /// blocking I/O.
     pub fn files(&self) -> Vec<PathBuf> {
+        self.search().files.into_iter().collect()
+    }
+
+    /// Whether the pattern is a literal path, for which a search finds nothing.
+    pub(super) fn is_path(&self) -> bool {
+        self.is_path
+    }
+
+    /// Like [`Glob::files`], and also returns what could not be read.
+    pub fn search(&self) -> GlobMatches {
         let mut walk = DirectoryWalk::default();
         if !self.is_path {
             let expansions = self.expansions.iter();
             expansions.for_each(|(root, steps)| walk.visit(root.as_ref(), steps));
         }
-        walk.found.into_iter().collect()
+        walk.found
     }
 }
 
@@ -129,12 +178,7 @@ impl DirectoryWalk {
                 let path = directory.join(name);
                 // Only check the last segment: a `stat` per directory would double the cost of the
                 // walk.
-                let kind = if rest.is_empty() {
-                    EntryKind::at(&path)
-                } else {
-                    EntryKind::Folder
-                };
-                self.enter(path, kind, rest);
+                self.enter(path, EntryKind::Other, rest);
             }
             GlobSegment::Match(regex) => {
                 for entry in self.entries(directory) {
@@ -145,7 +189,10 @@ impl DirectoryWalk {
             }
             GlobSegment::Folders => {
                 let id = fs::metadata(directory).map(|about| (about.dev(), about.ino()));
-                let Ok(id) = id else { return };
+                let id = match id {
+                    Ok(id) => id,
+                    Err(error) => return self.found.add_error(directory, error),
+                };
                 if self.above.len() >= DEPTH_MAX || self.above.contains(&id) {
                     return;
                 }
@@ -166,31 +213,40 @@ impl DirectoryWalk {
 
     /// Records a file at the last segment, or descends into a directory before it.
     fn enter(&mut self, path: PathBuf, kind: EntryKind, rest: &[GlobSegment]) {
-        match kind {
-            EntryKind::Folder if !rest.is_empty() => self.visit(&path, rest),
-            EntryKind::File if rest.is_empty() => {
-                self.found.insert(path);
+        match (kind, rest) {
+            (EntryKind::File, []) => {
+                self.found.files.insert(path);
             }
-            _ => {}
+            (EntryKind::File, _) => {}
+            (_, []) => self.found.add_path(path),
+            _ => self.visit(&path, rest),
         }
     }
 
     fn entries(&mut self, directory: &Path) -> Vec<DirectoryEntry> {
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        let entries = entries.take(ENTRIES_MAX.saturating_sub(self.seen));
+        let remaining = ENTRIES_MAX.saturating_sub(self.seen);
+        let listed =
+            fs::read_dir(directory).map_err(|error| self.found.add_error(directory, error));
+        let entries = listed.into_iter().flatten().take(remaining);
         let named = entries.filter_map(|entry| {
+            let entry = entry
+                .map_err(|error| self.found.add_error(directory, error))
+                .ok()?;
             let name = entry.file_name().into_string().ok()?;
             let path = entry.path();
-            let found = entry.file_type().ok()?;
-            let kind = if found.is_symlink() {
-                EntryKind::at(&path)
-            } else {
-                EntryKind::from_file_type(found)
+            let kind = match entry.file_type() {
+                Ok(found) if !found.is_symlink() => EntryKind::from_file_type(found),
+                _ => EntryKind::at(&path),
             };
             Some(DirectoryEntry { name, path, kind })
         });
         let found: Vec<DirectoryEntry> = named.collect();
         self.seen += found.len();
+        if found.len() == remaining {
+            let message =
+                format!("the search stopped after {ENTRIES_MAX} entries; use a narrower pattern");
+            self.found.add_error(directory, io::Error::other(message));
+        }
         found
     }
 }

@@ -6,7 +6,7 @@
 //! ```
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -14,7 +14,7 @@ use std::{
 use engine::{
     batch::Labels,
     boxed,
-    graph::{ComponentError, ErrorContext},
+    graph::{ComponentError, ErrorContext, StateKind, StatePublisher},
 };
 use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
 use tokio::{
@@ -53,7 +53,8 @@ pub struct TailedFiles<S: TailSource> {
     /// `None` before the first search.
     old_before: Option<u64>,
     /// Files that cannot be read.
-    skipped: BTreeSet<TailerKey>,
+    skipped: BTreeMap<TailerKey, StatePublisher>,
+    states: StatePublisher,
     /// The files known to the tailers of each rank.
     known: Vec<Arc<FileRegistry>>,
     /// Recently active files, which are polled most often.
@@ -69,12 +70,13 @@ impl<S: TailSource> TailedFiles<S> {
     pub fn new(source: Arc<S>) -> Self {
         let now = Instant::now();
         Self {
+            states: source.work().ctx.states().publisher(),
             source,
             wanted: BTreeMap::new(),
             running: BTreeMap::new(),
             last_search: None,
             old_before: None,
-            skipped: BTreeSet::new(),
+            skipped: BTreeMap::new(),
             known: Vec::new(),
             active: Vec::new(),
             idle: Vec::new(),
@@ -100,7 +102,7 @@ impl<S: TailSource> TailedFiles<S> {
             (None, Some(since)) => since.min(new_since()),
             _ => 0,
         });
-        self.skipped.retain(|key| self.wanted.contains_key(key));
+        self.skipped.retain(|key, _| self.wanted.contains_key(key));
         let mut left = Vec::new();
         for tails in [&mut self.active, &mut self.idle] {
             let is_gone = |tail: &mut TailedFile<S::Lines>| {
@@ -143,11 +145,12 @@ impl<S: TailSource> TailedFiles<S> {
         }
 
         if wanted.len() > LOGS_MAX {
-            tracing::error!(
-                limit = LOGS_MAX,
-                "too many files; skipping those above the limit"
-            );
+            let message = format!("too many files; skipping those above the limit of {LOGS_MAX}");
+            tracing::error!(component = %self.source.work().ctx.id(), "{message}");
+            self.states.set("", StateKind::Failed, message);
             wanted = wanted.into_iter().take(LOGS_MAX).collect();
+        } else {
+            self.states.remove("");
         }
         wanted
     }
@@ -156,7 +159,7 @@ impl<S: TailSource> TailedFiles<S> {
     async fn begin(&mut self) -> Result<(), ComponentError> {
         let new = self.wanted.iter();
         let is_new =
-            |key: &TailerKey| !self.running.contains_key(key) && !self.skipped.contains(key);
+            |key: &TailerKey| !self.running.contains_key(key) && !self.skipped.contains_key(key);
         let new = new.filter(|(key, _)| is_new(key));
         let new: Vec<(TailerKey, Labels)> =
             new.map(|(key, set)| (key.clone(), set.clone())).collect();
@@ -166,21 +169,12 @@ impl<S: TailSource> TailedFiles<S> {
             let position = match self.source.work().positions.for_file(&key, &labels) {
                 Ok(position) => position,
                 Err(error) => {
-                    let path = &key.path;
-                    tracing::error!(
-                        path,
-                        "skipping file because its position cannot be loaded: {error}"
-                    );
-                    self.skipped.insert(key);
+                    self.skip(key, &format!("its position cannot be loaded: {error}"));
                     continue;
                 }
             };
             let Some(start) = self.start(&key, &labels, FilePositions::at(&position)) else {
-                tracing::error!(
-                    path = key.path,
-                    "skipping file because its legacy position is invalid"
-                );
-                self.skipped.insert(key);
+                self.skip(key, "its legacy position is invalid");
                 continue;
             };
 
@@ -207,7 +201,9 @@ impl<S: TailSource> TailedFiles<S> {
                 let disk = Arc::new(HostFileSystem);
                 let options = source.options(&key.path);
                 let tailer = Tailer::new(disk, known, options, key.path.as_ref(), start);
-                TailedFile::new(key, tailer, lines)
+                let mut tail = TailedFile::new(key, tailer, lines, &source.work().ctx);
+                tail.waits_at_end = matches!(start, TailStart::End { .. });
+                tail
             });
             // A rotated file belongs to its original tailer, so create all tailers before opening
             // any file.
@@ -225,6 +221,19 @@ impl<S: TailSource> TailedFiles<S> {
         opened.into_iter().for_each(|tail| self.schedule(tail));
         self.count();
         Ok(())
+    }
+
+    fn skip(&mut self, key: TailerKey, cause: &str) {
+        let ctx = &self.source.work().ctx;
+        let path = &key.path;
+        tracing::error!(component = %ctx.id(), path, "skipping file because {cause}");
+        let states = ctx.states().publisher();
+        states.set(
+            path,
+            StateKind::Failed,
+            format_args!("skipping {path} because {cause}"),
+        );
+        self.skipped.insert(key, states);
     }
 
     /// Returns where to start reading a file, or `None` to skip it.

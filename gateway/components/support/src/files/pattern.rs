@@ -6,7 +6,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use engine::discovery::Target;
+use engine::{
+    discovery::Target,
+    graph::{StateKind, TargetState},
+};
 
 use super::{Glob, GlobError};
 
@@ -16,7 +19,7 @@ pub struct LabeledPattern {
     target: Target,
     path: String,
     glob: Glob,
-    exclude: Option<Glob>,
+    excludes: Vec<Glob>,
 }
 
 impl LabeledPattern {
@@ -41,7 +44,7 @@ impl LabeledPattern {
                 target: target.clone(),
                 path: path.to_owned(),
                 glob: Glob::new(path)?,
-                exclude: exclude.map(Glob::new).transpose()?,
+                excludes: Vec::from_iter(exclude.map(Glob::new).transpose()?),
             })
         });
         patterns.collect()
@@ -51,34 +54,80 @@ impl LabeledPattern {
     pub fn find(patterns: &[Self], ignore_older_than: Duration) -> Vec<Target> {
         let patterns = patterns.iter();
         patterns
-            .flat_map(|pattern| pattern.targets(ignore_older_than))
+            .flat_map(|pattern| pattern.search(ignore_older_than).0)
             .collect()
     }
 
-    fn targets(&self, ignore_older_than: Duration) -> Vec<Target> {
-        let mut files = self.glob.files();
-        let path = PathBuf::from(&self.path);
-        if path.is_file() {
-            files.push(path);
+    pub(super) fn exclude(&mut self, globs: &[Glob]) {
+        self.excludes.extend_from_slice(globs);
+    }
+
+    fn is_excluded(&self, path: &Path) -> bool {
+        let path = std::path::absolute(path).unwrap_or_default();
+        self.excludes
+            .iter()
+            .any(|glob| glob.is_match(&path.to_string_lossy()))
+    }
+
+    /// Returns a target for each matching file, and the state of the pattern.
+    pub(super) fn search(&self, ignore_older_than: Duration) -> (Vec<Target>, TargetState) {
+        let pattern = &self.path;
+        let mut found = self.glob.search();
+        if self.glob.is_path() || Path::new(pattern).is_file() {
+            found.add_path(PathBuf::from(pattern));
         }
-        let targets = files.into_iter().filter_map(|file| {
-            let path = std::path::absolute(&file).ok()?;
-            let name = path.to_str()?;
-            if self
-                .exclude
-                .as_ref()
-                .is_some_and(|exclude| exclude.is_match(name))
-            {
-                return None;
-            }
+
+        let matched = found.files.len();
+        found.files.retain(|file| !self.is_excluded(file));
+        let targets = found.files.iter().filter_map(|file| {
+            let path = std::path::absolute(file).ok()?;
             // Avoid a `stat` per file unless it is needed.
             if !ignore_older_than.is_zero() && file_age(&path)? > ignore_older_than {
                 return None;
             }
-            let labels = self.target.iter().chain([("__path__", name)]);
+            let labels = self.target.iter().chain([("__path__", path.to_str()?)]);
             Some(Target::new(labels))
         });
-        targets.collect()
+        let targets: Vec<Target> = targets.collect();
+
+        let error = found
+            .errors
+            .iter()
+            .find(|(path, _)| !self.is_excluded(path) && !self.is_excluded(&path.join("*")));
+        let (kind, message) = match (error, targets.len()) {
+            (Some((path, error)), _) => (
+                StateKind::Failed,
+                format!("failed to search {} for {pattern}: {error}", path.display()),
+            ),
+            (None, 0) => {
+                let cause = match &found.not_a_file {
+                    _ if !found.files.is_empty() => format!(
+                        ": files older than {} are ignored",
+                        syntax::format_duration(ignore_older_than)
+                    ),
+                    _ if matched > 0 => ": all candidates are excluded".to_owned(),
+                    Some(path) => format!(": {} is {}", path.display(), describe_non_file(path)),
+                    None => String::new(),
+                };
+                (
+                    StateKind::NoMatch,
+                    format!("no file matches {pattern}{cause}"),
+                )
+            }
+            (None, 1) => (StateKind::Working, format!("1 file matches {pattern}")),
+            (None, count) => (StateKind::Working, format!("{count} files match {pattern}")),
+        };
+        (targets, TargetState::new(pattern, kind, message))
+    }
+}
+
+fn describe_non_file(path: &Path) -> &'static str {
+    if path.is_dir() {
+        "a directory"
+    } else if path.exists() {
+        "not a regular file"
+    } else {
+        "a symbolic link whose target does not exist"
     }
 }
 
@@ -126,5 +175,44 @@ mod tests {
                 .unwrap()
                 .is_empty()
         );
+    }
+
+    #[test]
+    fn state_names_why_no_file_is_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        std::fs::create_dir(root.join("logs")).unwrap();
+        std::fs::write(root.join("skip.log"), "").unwrap();
+        std::fs::File::create(root.join("old.log"))
+            .unwrap()
+            .set_modified(SystemTime::UNIX_EPOCH)
+            .unwrap();
+        // Unlike missing permissions, a cycle is an error for root too.
+        for (link, target) in [("broken", "gone"), ("cycle", "cycle"), ("skip", "skip")] {
+            std::os::unix::fs::symlink(target, root.join(link)).unwrap();
+        }
+
+        for (pattern, kind, cause) in [
+            ("gone/*.log", StateKind::NoMatch, "no file matches"),
+            ("logs", StateKind::NoMatch, "is a directory"),
+            ("bro*", StateKind::NoMatch, "target does not exist"),
+            ("s*.log", StateKind::NoMatch, "excluded"),
+            ("old.log", StateKind::NoMatch, "older than 1h"),
+            ("skip/*.log", StateKind::NoMatch, "no file matches"),
+            ("cycle/*.log", StateKind::Failed, "symbolic links"),
+            ("cycle/**", StateKind::Failed, "symbolic links"),
+            ("cycle/a.log", StateKind::Failed, "symbolic links"),
+        ] {
+            let target = Target::new([
+                ("__path__", format!("{}/{pattern}", root.display())),
+                ("__path_exclude__", format!("{}/skip*", root.display())),
+            ]);
+            let (_, state) =
+                LabeledPattern::all(&[target]).unwrap()[0].search(Duration::from_secs(3600));
+            assert!(
+                state.kind == kind && state.message.contains(cause),
+                "{state:?}"
+            );
+        }
     }
 }

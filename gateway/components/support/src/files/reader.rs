@@ -1,8 +1,9 @@
 //! Tails one file. Lines are read and forwarded before the position advances.
 
-use std::time::Duration;
+use std::{io::ErrorKind, sync::Arc, time::Duration};
 
-use tail::{HostFileSystem, TailedLine, Tailer};
+use engine::graph::{ComponentContext, StateKind, StatePublisher};
+use tail::{HostFileSystem, TailNotice, TailedLine, Tailer};
 use tokio::time::Instant;
 
 use super::{
@@ -28,12 +29,23 @@ pub(super) struct TailedFile<L> {
     unprocessed: std::vec::IntoIter<TailedLine>,
     lines: L,
     news: Instant,
+    component: Arc<str>,
+    states: StatePublisher,
+    /// The error in the published state, or `None` if the state must be published again.
+    published: Option<Option<ErrorKind>>,
+    /// Whether reading started at the end of the file, and no line has been read since.
+    pub(super) waits_at_end: bool,
     /// Whether the last poll found work to do.
     pub(super) is_due: bool,
 }
 
 impl<L: LineForwarder> TailedFile<L> {
-    pub(super) fn new(key: TailerKey, tailer: Tailer<HostFileSystem>, lines: L) -> Self {
+    pub(super) fn new(
+        key: TailerKey,
+        tailer: Tailer<HostFileSystem>,
+        lines: L,
+        ctx: &ComponentContext,
+    ) -> Self {
         Self {
             key,
             tailer: Some(tailer),
@@ -41,6 +53,10 @@ impl<L: LineForwarder> TailedFile<L> {
             lines,
             news: Instant::now(),
             is_due: false,
+            component: ctx.id().clone(),
+            states: ctx.states().publisher(),
+            published: None,
+            waits_at_end: false,
         }
     }
 
@@ -51,11 +67,8 @@ impl<L: LineForwarder> TailedFile<L> {
 
     /// Checks for new data. Blocks.
     pub(super) fn poll(&mut self, now: u64) {
-        let has_news = self.tailer.as_mut().is_some_and(|tailer| {
-            let has_news = tailer.poll(now);
-            log_error(tailer);
-            has_news
-        });
+        let has_news = self.tailer.as_mut().is_some_and(|tailer| tailer.poll(now));
+        self.publish_state();
         if has_news {
             self.news = Instant::now();
         }
@@ -109,7 +122,7 @@ impl<L: LineForwarder> TailedFile<L> {
             if self.lines.forward_full().await {
                 self.save_position(&work.positions);
                 pacer
-                    .wait_for_exporters(|| work.services.wal().pending_bytes())
+                    .wait_for_exporters(|| work.ctx.services().wal().pending_bytes())
                     .await;
             }
         }
@@ -121,17 +134,26 @@ impl<L: LineForwarder> TailedFile<L> {
         };
         let read = engine::task::run_blocking(move || {
             let lines = tailer.read(clock::nanoseconds());
-            log_error(&mut tailer);
             (tailer, lines)
         });
         match read.await {
             Ok((tailer, lines)) => {
                 self.lines.grown(tailer.size());
                 self.tailer = Some(tailer);
+                if !lines.is_empty() && std::mem::take(&mut self.waits_at_end) {
+                    self.published = None;
+                }
+                self.publish_state();
                 lines
             }
             Err(error) => {
-                tracing::error!(path = self.key.path, "stopped reading file: {error}");
+                let path = &self.key.path;
+                tracing::error!(component = %self.component, "stopped reading {path}: {error}");
+                self.states.set(
+                    path,
+                    StateKind::Failed,
+                    format_args!("stopped reading {path}: {error}"),
+                );
                 Vec::new()
             }
         }
@@ -149,10 +171,48 @@ impl<L: LineForwarder> TailedFile<L> {
         }
         positions.leave(tailer.take_left());
     }
-}
 
-fn log_error(tailer: &mut Tailer<HostFileSystem>) {
-    for notice in tailer.take_notices() {
-        tracing::warn!("{notice}");
+    /// Logs the tailer's notices, and publishes its state if that has changed.
+    fn publish_state(&mut self) {
+        let Some(tailer) = &mut self.tailer else {
+            return;
+        };
+        let mut cause = None;
+        for notice in tailer.take_notices() {
+            tracing::warn!(component = %self.component, "{notice}");
+            if let TailNotice::Unreadable { why, .. } = notice {
+                cause = Some(why);
+            }
+        }
+        let error = tailer.last_error();
+        if self.published.replace(error) == Some(error) {
+            return;
+        }
+
+        let path = &self.key.path;
+        let (kind, message) = match error {
+            None if self.waits_at_end => (
+                StateKind::Working,
+                format!(
+                    "waiting for new lines at the end of {path}; see start_at or tail_from_end"
+                ),
+            ),
+            None => (StateKind::Working, format!("reading {path}")),
+            Some(ErrorKind::NotFound) if path.contains(['*', '?', '[', '{']) => (
+                StateKind::NoMatch,
+                format!(
+                    "no file is named {path}; for a pattern, add file_match {{ enabled = true }}"
+                ),
+            ),
+            Some(ErrorKind::NotFound) => (
+                StateKind::NoMatch,
+                format!("the file {path} does not exist"),
+            ),
+            Some(error) => {
+                let cause = cause.unwrap_or_else(|| error.to_string());
+                (StateKind::Failed, format!("failed to read {path}: {cause}"))
+            }
+        };
+        self.states.set(path, kind, message);
     }
 }

@@ -2,13 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use engine::{boxed, discovery::Target};
+use engine::{
+    boxed,
+    discovery::Target,
+    graph::{ComponentContext, StateKind, StatePublisher, TargetState},
+};
 use tokio::{
     task::{JoinError, JoinHandle},
     time::{Instant, sleep_until},
 };
 
-use super::{GlobError, LabeledPattern};
+use super::{Glob, GlobError, LabeledPattern};
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
@@ -16,14 +20,18 @@ const SHARE: u32 = 100;
 /// Maximum interval that the CPU limit may impose.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
+/// The targets and the state of each pattern.
+type SearchResults = Vec<(Vec<Target>, TargetState)>;
+
 /// Glob patterns and the schedule for searching them.
 pub struct GlobSearch {
     patterns: Arc<[LabeledPattern]>,
     ignore_older_than: Duration,
     period: Duration,
     next: Instant,
+    states: Option<StatePublisher>,
     /// The search in progress and its start time.
-    search: Option<(Instant, JoinHandle<Vec<Target>>)>,
+    search: Option<(Instant, JoinHandle<SearchResults>)>,
 }
 
 impl GlobSearch {
@@ -39,23 +47,34 @@ impl GlobSearch {
             ignore_older_than,
             period,
             next: Instant::now(),
+            states: None,
             search: None,
         })
     }
 
-    /// Waits for the next search and returns the matching files. Cancel-safe.
+    /// Skips the paths that match one of `globs`.
+    pub fn exclude(&mut self, globs: &[Glob]) {
+        for pattern in Arc::make_mut(&mut self.patterns) {
+            pattern.exclude(globs);
+        }
+    }
+
+    /// Waits for the next search and returns the matching files. It publishes the state of each
+    /// pattern for the component in `ctx`. Cancel-safe.
     ///
     /// # Errors
     /// Fails if the search panics.
     #[boxed]
-    pub async fn find(&mut self) -> Result<Vec<Target>, JoinError> {
+    pub async fn find(&mut self, ctx: &ComponentContext) -> Result<Vec<Target>, JoinError> {
         if self.search.is_none() {
             sleep_until(self.next).await;
         }
         let patterns = self.patterns.clone();
         let age = self.ignore_older_than;
         let begin = || {
-            let find = move || LabeledPattern::find(&patterns, age);
+            let find = move || -> SearchResults {
+                patterns.iter().map(|pattern| pattern.search(age)).collect()
+            };
             (Instant::now(), tokio::task::spawn_blocking(find))
         };
         let (since, search) = self.search.get_or_insert_with(begin);
@@ -63,6 +82,14 @@ impl GlobSearch {
         let took = since.elapsed();
         self.search = None;
         self.next = Instant::now() + self.period.max((took * SHARE).min(PAUSE_MAX));
-        found
+
+        let (targets, states): (Vec<_>, Vec<_>) = found?.into_iter().unzip();
+        let publisher = self.states.get_or_insert_with(|| ctx.states().publisher());
+        for state in publisher.replace(states) {
+            if state.kind == StateKind::Failed {
+                tracing::warn!(component = %ctx.id(), "{}", state.message);
+            }
+        }
+        Ok(targets.into_iter().flatten().collect())
     }
 }

@@ -50,6 +50,7 @@ impl ScrapeOutput {
             };
             let is_late = stop.is_cancelled() || Instant::now() + PAUSE_MAX > deadline;
             if !refusal.is_retryable() || is_late {
+                self.intake.states().bad_input(refusal.reason, &refusal);
                 return Err(refusal);
             }
             tokio::select! {

@@ -9,7 +9,7 @@ use std::{
 
 use engine::{
     cluster::{LoadMeter, OwnershipLease, PeerRequest, RingKey, Workload},
-    graph::{ComponentContext, ComponentError, Health, catch_panic},
+    graph::{ComponentContext, ComponentError, Health, StateKind, StatePublisher, catch_panic},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -170,6 +170,7 @@ pub async fn follow<W: Scraper>(
 ) {
     let shard = LocalShard::new(ctx, clustering);
     let mut loops = ScrapeLoops {
+        states: ctx.states().publisher(),
         ctx: ctx.clone(),
         seed: xxh64(&shard.seed(), 0),
         common,
@@ -216,6 +217,7 @@ pub async fn follow<W: Scraper>(
 
 /// The scrape loops of the targets that this node owns.
 struct ScrapeLoops<W: Scraper> {
+    states: StatePublisher,
     ctx: ComponentContext,
     common: Arc<W>,
     workload: Workload,
@@ -260,6 +262,13 @@ impl<W> RunningTarget<W> {
 impl<W: Scraper> ScrapeLoops<W> {
     /// Applies a new plan. Returns the state that is no longer needed.
     async fn apply_plan(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
+        if plan.is_empty() {
+            self.states
+                .set("", StateKind::NoMatch, "has no targets to scrape");
+        } else {
+            self.states.remove("");
+        }
+
         let targets = plan.iter().map(|(target, _)| target.clone());
         self.statuses.set(targets.collect());
         let wanted = plan.into_iter().map(|(target, work)| {
@@ -442,6 +451,13 @@ impl<W: Scraper> ScrapeLoop<W> {
         let mut timer = interval_at(Instant::now() + offset, interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut was_up = true;
+        let states = self.ctx.states().publisher();
+        let url = self.target.url.to_string();
+        states.set(
+            &url,
+            StateKind::Working,
+            format_args!("waiting for the first scrape of {url}"),
+        );
         let mut keys_released = Some(Box::pin(keys_released));
         let mut has_moved_here = self.pool.catch_up_candidates.lock().contains(&self.hash);
         let mut catch_up = CatchUp::plan(interval, offset).filter(|_| has_moved_here);
@@ -500,6 +516,10 @@ impl<W: Scraper> ScrapeLoop<W> {
                 }
                 _ => {}
             }
+            match &result {
+                Ok(()) => states.set(&url, StateKind::Working, format_args!("scraping {url}")),
+                Err(error) => states.set(&url, StateKind::Down, format_args!("{url}: {error}")),
+            };
             was_up = result.is_ok();
             let took = started.elapsed();
             let error = result.err().map(|error| error.to_string());
@@ -520,6 +540,10 @@ impl<W: Scraper> ScrapeLoop<W> {
     /// Reports the target as down, and returns new state for the loop that replaces this one.
     fn recover_from_panic(&self, error: &ComponentError) -> W::Memory {
         tracing::error!(component = %self.ctx.id(), "restarting the scrape loop of {}: {error}", self.target.url);
+        self.ctx.states().bad_input(
+            "panic",
+            format_args!("failed to scrape {}: {error}", self.target.url),
+        );
         let failure = LastScrape {
             at: SystemTime::now(),
             took: Duration::ZERO,

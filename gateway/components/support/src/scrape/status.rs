@@ -6,7 +6,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use engine::graph::TargetsDown;
 use parking_lot::Mutex;
 use syntax::{Object, Value, format_duration};
 
@@ -67,23 +66,6 @@ impl TargetStatuses {
     /// Records a scrape result.
     pub(super) fn record(&self, hash: u64, last: LastScrape) {
         self.0.lock().last.insert(hash, last);
-    }
-
-    /// Summarizes this node's targets whose last scrape failed, if any.
-    pub fn down(&self) -> Option<TargetsDown> {
-        let known = self.0.lock();
-        let is_here = |target: &&ResolvedTarget| !known.elsewhere.contains_key(&target.hash());
-        let here = known.targets.iter().filter(is_here);
-        let mut down = here.clone().filter_map(|target| {
-            let error = known.last.get(&target.hash())?.error.as_ref()?;
-            Some((target, error))
-        });
-        let (target, error) = down.next()?;
-        Some(TargetsDown {
-            first: format!("{}: {error}", target.url),
-            count: 1 + down.count(),
-            all: here.count(),
-        })
     }
 
     /// Returns a `target` block for each target.

@@ -6,6 +6,7 @@ use engine::net::{
     Listener,
     accept::accept_evicting,
     activity::ConnectionActivity,
+    client_errors::ClientErrors,
     listener::AcceptedStream,
     server::{HEADER_TIMEOUT, connection_limit},
 };
@@ -47,8 +48,16 @@ pub(super) async fn accept_connections<S: LineProtocol>(
     stop: CancellationToken,
 ) {
     let memory = Arc::new(ListenerMemory::new(&service.context().memory));
+    let errors = socket.client_errors();
     let serve = |stream, activity, stop| {
-        serve_connection(service.clone(), memory.clone(), stream, activity, stop)
+        serve_connection(
+            service.clone(),
+            memory.clone(),
+            errors.clone(),
+            stream,
+            activity,
+            stop,
+        )
     };
     accept_evicting(socket, connection_limit(max_connections), stop, serve).await;
 }
@@ -56,20 +65,29 @@ pub(super) async fn accept_connections<S: LineProtocol>(
 async fn serve_connection<S: LineProtocol>(
     service: Arc<S>,
     memory: Arc<ListenerMemory>,
+    errors: ClientErrors,
     stream: AcceptedStream,
     activity: Arc<ConnectionActivity>,
     stop: CancellationToken,
 ) {
     let reader = service.connection(stream.ends()).await;
     match service.context().encryption.current() {
-        None => read_messages(&*service, &memory, stream, reader, &activity, &stop).await,
+        None => {
+            read_messages(
+                &*service, &memory, &errors, stream, reader, &activity, &stop,
+            )
+            .await
+        }
         Some(tls) => {
             let handshake = tls.accept(stream);
             match timeout(HEADER_TIMEOUT, handshake).await {
                 Ok(Ok(stream)) => {
-                    read_messages(&*service, &memory, stream, reader, &activity, &stop).await
+                    read_messages(
+                        &*service, &memory, &errors, stream, reader, &activity, &stop,
+                    )
+                    .await
                 }
-                Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
+                Ok(Err(error)) => errors.handshake_failed(&error),
                 Err(_) => {}
             }
         }
@@ -81,6 +99,7 @@ async fn serve_connection<S: LineProtocol>(
 async fn read_messages<S: LineProtocol>(
     service: &S,
     shared: &ListenerMemory,
+    errors: &ClientErrors,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     mut reader: S::Reader,
     activity: &Arc<ConnectionActivity>,
@@ -122,6 +141,9 @@ async fn read_messages<S: LineProtocol>(
             () = stop.cancelled() => (true, false),
         };
 
+        if activity.answered() == 0 {
+            errors.check_plaintext(reader.buffer());
+        }
         let _busy = activity.begin();
         last_reads += usize::from(stop.is_cancelled());
         ends |= last_reads > LAST_READS;

@@ -72,6 +72,7 @@ const INTERNAL_TOPICS: [&str; 3] = [
 pub(super) enum MemberEvent {
     Assigned(String, Vec<PartitionId>),
     Failed(KafkaError),
+    NoTopics,
     Start(PartitionId, Option<i64>, mpsc::Sender<Option<i64>>),
     Records(
         BTreeMap<PartitionId, FetchedRecords>,
@@ -372,6 +373,7 @@ impl GroupMember {
 
         if topics.is_empty() {
             context.warn("topics", "no matching topic exists yet");
+            self.send(MemberEvent::NoTopics);
         } else if topics != self.topics {
             self.consumer
                 .subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>())?;

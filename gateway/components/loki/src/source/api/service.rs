@@ -134,6 +134,10 @@ impl PushService {
         self.intake.refused(Signal::Logs, &tenant, reason, refused);
         self.intake
             .refused(Signal::Logs, &tenant, "malformed", malformed);
+        if let Some(fault) = &fault {
+            let reason = if refused > 0 { reason } else { "malformed" };
+            self.intake.states().bad_input(reason, fault);
+        }
 
         let loki = LokiPayload::new(streams);
         let entries = loki.entries();
@@ -180,7 +184,7 @@ impl PushService {
 
     /// Counts a request that was refused before it was parsed.
     fn refuse(&self, tenant: &Tenant, refusal: Refusal) -> Refusal {
-        self.intake.refused(Signal::Logs, tenant, refusal.reason, 1);
+        self.intake.refuse(Signal::Logs, tenant, &refusal, 1);
         refusal
     }
 

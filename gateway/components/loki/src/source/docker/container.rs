@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use decoders::docker::{DockerLine, InvalidStreamError, LogDecoder, OutputStream};
 use docker_client::DockerClient;
-use engine::{batch::LokiEntry, discovery::Target, graph::ComponentError, net::client::PooledBody};
+use engine::{
+    batch::LokiEntry,
+    discovery::Target,
+    graph::{ComponentError, StateKind, StatePublisher},
+    net::client::PooledBody,
+};
 use http_body_util::BodyExt;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh64::xxh64;
@@ -34,6 +39,7 @@ const NANOSECONDS: u64 = 1_000_000_000;
 pub(super) struct ContainerTailer<'w> {
     shared: &'w SharedState,
     id: String,
+    states: StatePublisher,
     /// Stdout and stderr. `None` if relabeling drops the stream.
     streams: [Option<StreamState>; 2],
 }
@@ -100,6 +106,7 @@ impl<'w> ContainerTailer<'w> {
         Ok(Self {
             shared,
             id: id.to_owned(),
+            states: shared.component.ctx.states().publisher(),
             streams: [stream_state("stdout")?, stream_state("stderr")?],
         })
     }
@@ -114,13 +121,13 @@ impl<'w> ContainerTailer<'w> {
 
     /// Reads until the container is removed.
     pub(super) async fn follow(&mut self) {
-        let mut last_error = String::new();
         // A fully read log is not requested again until the container's state changes.
         let mut ended = None;
         loop {
             let read = match self.inspect().await {
                 Ok(None) => {
                     tracing::info!(container = self.id, "container was removed");
+                    self.publish(StateKind::NoMatch, "does not exist");
                     return;
                 }
                 Ok(Some(state)) if !state.is_running && ended.as_ref() == Some(&state.times) => {
@@ -134,16 +141,29 @@ impl<'w> ContainerTailer<'w> {
                 Err(why) => Err(why),
             };
 
-            match read.map_err(|error| error.to_string()) {
-                Ok(()) => last_error.clear(),
-                Err(why) if why == last_error => {}
+            match read {
+                Ok(()) => {
+                    self.publish(StateKind::Working, "has been read to its end");
+                }
                 Err(why) => {
-                    tracing::warn!(container = self.id, "failed to read container logs: {why}");
-                    last_error = why;
+                    if self.publish(StateKind::Failed, &format!("cannot be read: {why}")) {
+                        let component = self.shared.component.ctx.id();
+                        tracing::warn!(%component, container = self.id, "failed to read container logs: {why}");
+                    }
                 }
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns whether the state has changed.
+    fn publish(&self, kind: StateKind, predicate: &str) -> bool {
+        let host = &self.shared.component.arguments.host;
+        self.states.set(
+            &self.id,
+            kind,
+            format_args!("container {:.12} at {host} {predicate}", self.id),
+        )
     }
 
     /// Inspects the container. Returns `None` if it does not exist.
@@ -179,6 +199,12 @@ impl<'w> ContainerTailer<'w> {
             .await?;
         if !response.status().is_success() {
             return Err(format!("Docker daemon returned {}", response.status()).into());
+        }
+
+        if self.streams.iter().any(Option::is_some) {
+            self.publish(StateKind::Working, "is being read");
+        } else {
+            self.publish(StateKind::NoMatch, "is dropped by relabel_rules");
         }
 
         let mut body = response.into_body();

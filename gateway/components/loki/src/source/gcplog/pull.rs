@@ -71,6 +71,10 @@ pub(super) async fn run_subscriber(
                 Err(why) => {
                     // Redelivery would not fix the message.
                     tracing::warn!("skipping message that is not a valid log entry: {why}");
+                    ctx.states().bad_input(
+                        "malformed",
+                        format_args!("a message is not a valid log entry: {why}"),
+                    );
                     errors.inc();
                     *drops.entry("malformed").or_default() += 1;
                 }

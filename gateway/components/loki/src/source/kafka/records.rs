@@ -242,6 +242,11 @@ impl RecordHandler for RecordConverter {
         }
     }
 
+    fn no_topics(&self) {
+        self.ctx
+            .report_no_match("no Kafka topic matches the configured topics");
+    }
+
     fn failed(&self, error: &KafkaError) {
         self.ctx.report(Health::unhealthy(error.to_string()));
     }

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use engine::{
     batch::{self, Labels, LokiPayload},
     cluster::LoadMeter,
+    graph::StateKind,
 };
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Event;
@@ -122,7 +123,11 @@ impl NamespaceEventWatch {
         let api = self.api();
         let params = WatchParams::default().timeout(WATCH_SECONDS);
         let stream = with_timeout(watch_events(&api, &params, &version)).await?;
-        self.events.health.remove(&self.namespace);
+        self.events.states.set(
+            &self.namespace,
+            StateKind::Working,
+            format!("watching events {}", self.namespace).trim_end(),
+        );
         let mut stream = std::pin::pin!(stream.ready_chunks(BATCH_EVENTS));
         while let Ok(Some(found)) = timeout(IDLE_TIMEOUT, stream.next()).await {
             self.handle_events(found).await?;
@@ -264,7 +269,11 @@ impl TargetReader for NamespaceEventWatch {
                             format!("failed to read events in namespace {namespace}: {why}")
                         }
                     };
-                    if self.events.health.add(&self.namespace, &why) {
+                    if self
+                        .events
+                        .states
+                        .set(&self.namespace, StateKind::Failed, &why)
+                    {
                         tracing::warn!(component = %self.events.instance, "{why}");
                     }
                 }
@@ -275,7 +284,7 @@ impl TargetReader for NamespaceEventWatch {
 
     fn rest(self) -> Option<ReusableState> {
         self.events.times().remove(&self.namespace);
-        self.events.health.remove(&self.namespace);
+        self.events.states.remove(&self.namespace);
         None
     }
 }

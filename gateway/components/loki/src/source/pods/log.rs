@@ -11,7 +11,11 @@ use std::{
 };
 
 use decoders::pod_logs::{LineDecoder, TimestampedLine};
-use engine::{batch::LokiEntry, cluster::LoadMeter};
+use engine::{
+    batch::LokiEntry,
+    cluster::LoadMeter,
+    graph::{StateKind, StatePublisher},
+};
 use futures::{AsyncBufRead, AsyncBufReadExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -59,6 +63,9 @@ pub(in super::super) struct ContainerTailer {
     rest: ReusableState,
     /// The last logged error.
     last_error: String,
+    states: StatePublisher,
+    /// Whether the last error means that the API server, not only this container, is unreachable.
+    is_disconnected: bool,
 }
 
 /// State that survives a change of the container's labels or receivers.
@@ -132,6 +139,8 @@ impl ContainerTailer {
         });
         pods.record(&container, rest.status.clone());
         Self {
+            states: pods.states.publisher(),
+            is_disconnected: false,
             pending: PendingEntries::new(pods.output.clone(), labels, position),
             pods,
             container,
@@ -240,7 +249,8 @@ impl ContainerTailer {
             (Err(error), _) => return Err(self.explain(&error)),
         };
 
-        self.pods.health.remove(&self.container.namespace);
+        self.pods.forbidden.remove(&self.container.namespace);
+        self.publish(StateKind::Working, "reading");
         self.pending.clear();
         self.rest.log_stream = Some(LogStream {
             stream,
@@ -314,6 +324,7 @@ impl ContainerTailer {
     /// Describes an API error. Authorization errors are logged once per namespace.
     fn explain(&mut self, error: &kube::Error) -> String {
         let why = explain(error);
+        self.is_disconnected = !matches!(error, kube::Error::Api(_));
         if matches!(error, kube::Error::Api(status) if matches!(status.code, 401 | 403)) {
             self.last_error.clone_from(&why);
             self.pods.refused(&self.container.namespace, &why);
@@ -321,8 +332,20 @@ impl ContainerTailer {
         why
     }
 
+    fn publish(&self, kind: StateKind, message: &str) {
+        let path = self.container.path();
+        self.states
+            .set(&path, kind, format_args!("container {path}: {message}"));
+    }
+
     /// Reports an error, logging it only when it changes.
     fn report_error(&mut self, why: String) {
+        let kind = if std::mem::take(&mut self.is_disconnected) {
+            StateKind::Failed
+        } else {
+            StateKind::Down
+        };
+        self.publish(kind, &why);
         let path = self.container.path();
         self.pods
             .record(&self.container, TailerStatus::failed(why.clone()));
@@ -343,6 +366,7 @@ impl TargetReader for ContainerTailer {
             let _ = self.pods.wal.commit(Vec::new()).await;
         }
 
+        self.publish(StateKind::Working, "reading");
         let mut idle_backoff = IDLE_BACKOFF;
         let mut error_backoff = ERROR_BACKOFF;
         while !self.rest.is_finished {
@@ -359,10 +383,12 @@ impl TargetReader for ContainerTailer {
                     continue;
                 }
                 Ok(NextStep::Over) => {
+                    self.publish(StateKind::Working, "has ended or does not exist");
                     self.rest.is_finished = true;
                     return;
                 }
                 Ok(NextStep::Later) => {
+                    self.publish(StateKind::Working, "waiting for it to run or log");
                     self.last_error.clear();
                     error_backoff.reset();
                     idle_backoff.next_delay()

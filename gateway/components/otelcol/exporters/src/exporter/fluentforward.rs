@@ -210,6 +210,10 @@ impl ForwardStore {
 
 #[async_trait]
 impl RecordStore for ForwardStore {
+    fn url(&self) -> Option<&Uri> {
+        self.urls.first()
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

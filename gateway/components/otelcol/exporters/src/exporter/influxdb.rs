@@ -191,6 +191,10 @@ pub(crate) struct InfluxStore {
 
 #[async_trait]
 impl RecordStore for InfluxStore {
+    fn url(&self) -> Option<&http::Uri> {
+        self.client.first_url()
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -95,6 +95,10 @@ pub(crate) struct JaegerStore {
 
 #[async_trait]
 impl RecordStore for JaegerStore {
+    fn url(&self) -> Option<&http::Uri> {
+        self.client.url(Signal::Traces.into())
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -193,6 +193,10 @@ fn encode_u32(value: usize) -> [u8; 4] {
 
 #[async_trait]
 impl RecordStore for LogstashStore {
+    fn url(&self) -> Option<&Uri> {
+        self.urls.first()
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -174,7 +174,7 @@ impl Consumer for Component {
             staged.effects.add(&self.total, items);
             staged.effects.add(&self.processed, entries);
             staged.effects.add(&self.failed, failed.count);
-            staged.reject(failed.count, failed.reason.unwrap_or_default());
+            staged.reject("invalid", failed.count, failed.reason.unwrap_or_default());
             Ok(staged)
         })
     }

@@ -237,6 +237,7 @@ const PING_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Sends requests to a gRPC backend.
 pub struct GrpcBackend {
     channel: GrpcChannel,
+    url: Uri,
     has_endpoint: bool,
     tls: Option<Arc<ClientTls>>,
     headers: HeaderMap,
@@ -340,6 +341,7 @@ impl GrpcBackend {
         Ok(Self {
             durations: None,
             has_endpoint: !endpoint.is_empty(),
+            url: settings.destination.clone(),
             tls: settings.dial.tls.clone(),
             channel: GrpcChannel::new(settings, authority, client.wait_for_ready),
             headers: header_map(&client.headers)?,
@@ -440,6 +442,10 @@ impl GrpcBackend {
 }
 
 impl Destination for GrpcBackend {
+    fn url(&self, _: Signal) -> Option<&Uri> {
+        Some(&self.url)
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }

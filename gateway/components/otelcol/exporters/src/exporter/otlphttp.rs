@@ -389,6 +389,10 @@ impl OtlpHttpBackend {
 }
 
 impl Destination for OtlpHttpBackend {
+    fn url(&self, signal: Signal) -> Option<&Uri> {
+        self.urls[signal as usize].as_ref().ok()
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }

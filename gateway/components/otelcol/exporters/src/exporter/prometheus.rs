@@ -271,7 +271,7 @@ impl Component {
             staged
                 .effects
                 .dropped(self.ctx.id(), signal, &tenant, reason, items);
-            staged.reject(items, message);
+            staged.reject(reason, items, message);
         }
         Ok(staged)
     }

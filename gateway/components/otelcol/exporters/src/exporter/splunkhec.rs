@@ -247,6 +247,10 @@ fn size_limit(bytes: u64) -> usize {
 
 #[async_trait]
 impl RecordStore for SplunkStore {
+    fn url(&self) -> Option<&http::Uri> {
+        self.client.first_url()
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

@@ -215,6 +215,10 @@ impl SyslogStore {
 
 #[async_trait]
 impl RecordStore for SyslogStore {
+    fn url(&self) -> Option<&Uri> {
+        (self.arguments.network == SyslogNetwork::Tcp).then_some(&self.url)
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

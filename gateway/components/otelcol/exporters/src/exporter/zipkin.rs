@@ -98,6 +98,10 @@ pub(crate) struct ZipkinStore {
 
 #[async_trait]
 impl RecordStore for ZipkinStore {
+    fn url(&self) -> Option<&http::Uri> {
+        self.client.first_url()
+    }
+
     fn encode(
         &self,
         context: &ItemContext<'_>,

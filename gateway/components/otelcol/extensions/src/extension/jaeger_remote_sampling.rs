@@ -224,7 +224,7 @@ impl Component {
             }
         });
         let address = ListenAddress::new("tcp", &http.endpoint)?;
-        let listener = self.ctx.services().listeners().open(&address).await?;
+        let listener = self.ctx.listen(&address).await?;
         let cors = http.settings.cors_policy()?;
         server.serve_receiver(listener, service, cors, stop).await;
         Ok(())
@@ -246,7 +246,7 @@ impl Component {
             provider,
         };
         let address = grpc.settings.address(&grpc.endpoint)?;
-        let listener = self.ctx.services().listeners().open(&address).await?;
+        let listener = self.ctx.listen(&address).await?;
         let names = vec!["jaeger.api_v2.SamplingManager"];
         let service = GrpcHealthService::new(service, names, &listener, &stop);
         server.serve_grpc(listener, service, stop).await;

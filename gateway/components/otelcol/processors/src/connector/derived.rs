@@ -28,6 +28,7 @@ pub(super) async fn forward_derived(
     // Rejections of derived items do not apply to the sender's items.
     Ok(StagedWrites {
         rejected: 0,
+        rejected_by_reason: Vec::new(),
         rejection: None,
         is_over_limit: false,
         ..staged

@@ -91,7 +91,7 @@ impl graph::Component for Component {
         let table = RoutingTable {
             routes,
             default: arguments.output.outputs(&ctx),
-            failures: RateLimitedLog::default(),
+            failures: RateLimitedLog::for_component(&ctx),
             ctx,
         };
         Ok(Self {

@@ -327,8 +327,9 @@ impl Processor for FilterProcessor {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let rules =
+        let mut rules =
             FilterRules::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
+        rules.failures = RateLimitedLog::for_component(ctx);
         Ok(Self {
             rules: Arc::new(rules),
             unparsed: arguments.unparsed,

@@ -195,8 +195,9 @@ impl Processor for TransformProcessor {
     }
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let program =
+        let mut program =
             TransformProgram::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
+        program.failures = RateLimitedLog::for_component(ctx);
         Ok(Self {
             program: Arc::new(program),
         })

@@ -109,7 +109,11 @@ impl RequestAdmission {
         self.outputs.for_signal(signal).is_empty().then(|| {
             let nobody = Tenant::default();
             self.intake.refused(signal, &nobody, "no_consumer", 1);
-            format!("{signal} are not accepted: the receiver's output has no consumer of {signal}")
+            let message = format!(
+                "{signal} are not accepted: the receiver's output has no consumer of {signal}"
+            );
+            self.intake.states().bad_input("no_consumer", &message);
+            message
         })
     }
 
@@ -148,6 +152,7 @@ impl RequestAdmission {
         // again.
         if let Some((items, reason)) = rejected {
             self.intake.refused(signal, &tenant, INVALID, items);
+            self.intake.states().bad_input(INVALID, &reason);
             accepted.rejected += items;
             accepted.message.get_or_insert(reason);
         }
@@ -162,7 +167,7 @@ impl RequestAdmission {
         tenant: &Tenant,
         refusal: Refusal,
     ) -> Refusal {
-        self.intake.refused(signal, tenant, refusal.reason, 1);
+        self.intake.refuse(signal, tenant, &refusal, 1);
         refusal
     }
 }

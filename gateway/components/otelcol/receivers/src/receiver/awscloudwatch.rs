@@ -151,6 +151,9 @@ impl Component {
             match response_memory::scope(budget, self.poll(&mut client, &positions, &mut overlaps))
                 .await
             {
+                Ok(()) if overlaps.is_empty() => self
+                    .ctx
+                    .report_no_match("no CloudWatch log group matches the groups block"),
                 Ok(()) => self.ctx.report(Health::healthy("the last poll succeeded")),
                 Err(error) => {
                     tracing::warn!(component = %self.ctx.id(), "{error}; retrying at the next poll");

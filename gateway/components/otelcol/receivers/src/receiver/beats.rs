@@ -138,7 +138,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let listener = Arc::new(BeatsListener::new(&self.arguments, &self.ctx)?);
         let address = ListenAddress::Tcp(self.arguments.endpoint.clone());
-        let socket = self.ctx.services().listeners().open(&address).await?;
+        let socket = self.ctx.listen(&address).await?;
         let serve = move |stream, activity, stop| listener.clone().serve(stream, activity, stop);
         accept_evicting(
             socket,

@@ -37,7 +37,7 @@ use std::{
 use engine::{
     batch::Labels,
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, ErrorContext},
+    graph::{self, ComponentContext, ComponentError, ErrorContext, StateKind},
     relabel::search,
 };
 use filebeat::{FileInputs, FileSelector, FilebeatBlock};
@@ -466,16 +466,18 @@ impl graph::Component for Component {
 
         let mut logs = TailedFiles::new(Arc::new(files));
         let mut known = None;
+        let states = self.ctx.states().publisher();
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
-                found = search.find() => {
+                found = search.find(&self.ctx) => {
                     let is_excluded = |path: &String| exclude.iter().any(|glob| glob.is_match(path));
                     let found = found?.into_iter();
                     let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
                     let found = found.chain(rotated_away.iter().cloned());
                     let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
                     let found: Vec<String> = found.into_iter().collect();
+                    let has_candidates = !found.is_empty();
                     let found = match &order {
                         Some(order) => order.choose(found),
                         None => found,
@@ -484,6 +486,12 @@ impl graph::Component for Component {
                         Some(selector) => selector.select(found),
                         None => found.into_iter().map(|path| (path, Labels::default())).collect(),
                     };
+                    if has_candidates && found.is_empty() {
+                        let message = "ordering_criteria or the filebeat block selects none of the matching files";
+                        states.set("", StateKind::NoMatch, message);
+                    } else {
+                        states.remove("");
+                    }
                     if known.as_ref() != Some(&found) {
                         logs.follow(found.clone()).await?;
                         known = Some(found);
@@ -545,12 +553,14 @@ impl FilelogSource {
             .map(|pattern| Target::new([("__path__", pattern.as_str())]))
             .collect();
         let exclude = arguments.exclude.iter().map(|pattern| Glob::new(pattern));
-        let search = GlobSearch::new(
+        let mut search = GlobSearch::new(
             &include,
             arguments.exclude_older_than,
             arguments.poll_interval,
-        );
-        Ok((search?, exclude.collect::<Result<_, _>>()?))
+        )?;
+        let exclude: Vec<Glob> = exclude.collect::<Result<_, _>>()?;
+        search.exclude(&exclude);
+        Ok((search, exclude))
     }
 
     /// Returns the included logs that were rotated during the switch and have no new file yet.
@@ -606,7 +616,7 @@ impl FilelogSource {
             arguments.poll_interval.max(QUIET_PAUSE),
         ];
         Ok(Self {
-            work: TailContext::new(file_positions, pauses, ctx.services().clone()),
+            work: TailContext::new(file_positions, pauses, ctx.clone()),
             settings: Arc::new(FilelogSettings {
                 pinned_resource: pinned_resource.clone(),
                 ..FilelogSettings::new(arguments)?
@@ -626,7 +636,7 @@ impl FilelogSource {
             first_run,
             from_end_before: (arguments.start_at == StartAt::End).then_some(first_run),
             component: ctx.id().clone(),
-            failures: Arc::default(),
+            failures: Arc::new(RateLimitedLog::for_component(ctx)),
         })
     }
 }

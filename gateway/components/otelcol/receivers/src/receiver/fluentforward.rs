@@ -157,14 +157,13 @@ impl graph::Component for Component {
             } else {
                 RecordBody::Message
             },
-            failures: RateLimitedLog::default(),
+            failures: RateLimitedLog::for_component(ctx),
         });
 
-        let listeners = ctx.services().listeners();
-        let socket = listeners.open(&address).await?;
+        let socket = ctx.listen(&address).await?;
         let heartbeats = match &address {
             ListenAddress::Tcp(address) => {
-                Some(listeners.open(&ListenAddress::Udp(address.clone())).await?)
+                Some(ctx.listen(&ListenAddress::Udp(address.clone())).await?)
             }
             _ => None,
         };
@@ -266,17 +265,11 @@ impl ForwardConnection {
                 memory,
                 &mut self.translated,
             )?;
-            if let Some(reason) = &event.reason
-                && let Some(times) = self
-                    .listener
-                    .failures
-                    .count("records", tokio::time::Instant::now())
-            {
-                let component = &*self.listener.component;
-                tracing::warn!(
-                    component,
-                    times,
-                    "skipping invalid Fluent Forward data: {reason}"
+            if let Some(reason) = &event.reason {
+                self.listener.failures.warn(
+                    &self.listener.component,
+                    "records",
+                    format_args!("skipping invalid Fluent Forward data: {reason}"),
                 );
             }
 
@@ -384,14 +377,11 @@ impl StreamParser for ForwardConnection {
                 failures,
                 ..
             } = &*self.listener;
-            if let Some(times) = failures.count("events", tokio::time::Instant::now()) {
-                let component = &**component;
-                tracing::warn!(
-                    component,
-                    times,
-                    "closing a Fluent Forward connection: {why}"
-                );
-            }
+            failures.warn(
+                component,
+                "events",
+                format_args!("closing a Fluent Forward connection: {why}"),
+            );
             self.is_lost = true;
         }
     }

@@ -222,7 +222,7 @@ impl graph::Component for Component {
             encoding: MessageEncoding::named(&arguments.encoding)?,
             compression: arguments.compression.clone(),
             drops_malformed: arguments.ignore_encoding_error,
-            log: RateLimitedLog::default(),
+            log: RateLimitedLog::for_component(&ctx),
         };
         // Every message would otherwise be acknowledged and dropped.
         if let Some(signal) = forwarder.encoding.map(MessageEncoding::signal)

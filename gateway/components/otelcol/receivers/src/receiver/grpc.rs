@@ -156,7 +156,8 @@ impl GrpcService {
             .identify(&call.head, intake, signal)
             .await;
         let sender = sender.map_err(|refusal| grpc::status(&refusal))?;
-        let encoding = encoding(&call.head.headers)?;
+        let encoding = encoding(&call.head.headers)
+            .inspect_err(|status| intake.states().bad_input("gRPC encoding", status.message()))?;
         let mut reservation = self.admission.new_reservation(&sender.tenant);
         let (codec, body) = grpc::read_message(
             &mut call.body(),
@@ -190,6 +191,10 @@ impl GrpcMethodService for GrpcService {
         let head = &call.head;
         let path = call.head.uri.path();
         if head.method != http::Method::POST || !is_grpc(&head.headers) {
+            self.admission.intake.states().bad_input(
+                "not gRPC",
+                "a client sent plain HTTP to the gRPC port; use the HTTP port",
+            );
             let mut response = Response::new(GrpcResponseBody::default());
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return response;
@@ -202,6 +207,10 @@ impl GrpcMethodService for GrpcService {
                 return Box::pin(self.reflect(reflection, call)).await;
             }
             let message = format!("unknown method {}", grpc::shorten(path));
+            self.admission.intake.states().bad_input(
+                "gRPC method",
+                format_args!("a gRPC client called the {message}"),
+            );
             return grpc::refuse(Status::unimplemented(message));
         };
         let _timer = self.durations.start();

@@ -64,13 +64,12 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let listeners = self.ctx.services().listeners();
         let arguments = &self.arguments;
         let server = arguments.settings().server()?;
         let ingest = build_ingest(arguments, &self.ctx)?;
         let service = service(arguments.clone().handler(ingest));
         let address = ListenAddress::new("tcp", arguments.endpoint())?;
-        let listener = listeners.open(&address).await?;
+        let listener = self.ctx.listen(&address).await?;
         let cors = arguments.settings().cors_policy()?;
         server.serve_receiver(listener, service, cors, stop).await;
         Ok(())

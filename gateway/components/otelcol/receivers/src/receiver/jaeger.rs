@@ -298,10 +298,9 @@ impl Component {
         let Some(GrpcBlock { endpoint, settings }) = grpc else {
             return Ok(());
         };
-        let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
         let service = self.grpc(settings)?;
-        let listener = listeners.open(&settings.address(endpoint)?).await?;
+        let listener = self.ctx.listen(&settings.address(endpoint)?).await?;
         service.serve(server, listener, stop).await;
         Ok(())
     }
@@ -317,15 +316,15 @@ impl Component {
         else {
             return Ok(());
         };
-        let listeners = self.ctx.services().listeners();
         let server = settings.server()?;
         let service = service(SpanRouteHandler {
             ingest: self.ingest(settings)?,
             path: Some("/api/traces"),
             format,
         });
-        let listener = listeners
-            .open(&ListenAddress::new("tcp", endpoint)?)
+        let listener = self
+            .ctx
+            .listen(&ListenAddress::new("tcp", endpoint)?)
             .await?;
         let cors = settings.cors_policy()?;
         server.serve_receiver(listener, service, cors, stop).await;

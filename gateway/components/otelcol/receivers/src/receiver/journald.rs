@@ -22,7 +22,7 @@ mod reader;
 
 use std::{collections::BTreeMap, process::Stdio, sync::Arc};
 
-use engine::graph::{self, ComponentContext, ComponentError, ErrorContext};
+use engine::graph::{self, ComponentContext, ComponentError, ErrorContext, Health};
 use otelcol_shared::OutputBlock;
 use stanza::journal_cursor::{self, JournalCursor};
 use support::{ArgumentError, clock, positions::PositionStore};
@@ -214,8 +214,10 @@ impl graph::Component for Component {
                 self.log_errors(stderr)
             )
         };
-        let Some(result) = stop.run_until_cancelled(reading).await else {
-            return Ok(());
+        let result = tokio::select! {
+            () = stop.cancelled() => return Ok(()),
+            result = reading => result,
+            never = self.publish_state() => match never {},
         };
         let ((), last_error) = result?;
         let status = process.wait().await?;
@@ -224,6 +226,26 @@ impl graph::Component for Component {
 }
 
 impl Component {
+    async fn publish_state(&self) -> std::convert::Infallible {
+        let arguments = &self.arguments;
+        // `journalctl` exits if a named file is missing.
+        if arguments.directory.is_none() && !arguments.files.is_empty() {
+            self.ctx.report(Health::healthy(format!(
+                "reading {}",
+                arguments.files.join(", ")
+            )));
+            return std::future::pending().await;
+        }
+
+        let units = match arguments.units.as_slice() {
+            [] => "all units".to_owned(),
+            units => units.join(", "),
+        };
+        let filters = format!("{units} from priority {}", arguments.priority);
+        let directory = arguments.directory.as_deref().unwrap_or_default();
+        support::journal_files::publish_state(&self.ctx, directory, &filters).await
+    }
+
     /// Returns the last line.
     async fn log_errors(&self, stderr: ChildStderr) -> Result<String, ComponentError> {
         let mut lines = BufReader::new(stderr).lines();

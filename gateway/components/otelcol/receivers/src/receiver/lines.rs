@@ -84,7 +84,7 @@ impl LineListener {
                     .for_default_tenant(),
             },
             component: ctx.id().clone(),
-            failures: RateLimitedLog::default(),
+            failures: RateLimitedLog::for_component(ctx),
             transport,
         }
     }

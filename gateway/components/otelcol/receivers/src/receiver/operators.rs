@@ -232,6 +232,10 @@ pub(super) fn log_failures(failures: &RateLimitedLog, component: &str, state: &m
                 times,
                 "an operator failed to process an entry: {why}"
             );
+            failures.publish(
+                operator,
+                format_args!("the operator {operator} failed: {why}"),
+            );
         }
     }
 }

@@ -29,7 +29,7 @@ use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError, ErrorContext, TenantRole},
     ingest::Intake,
-    net::{ListenAddress, Listener, ListenerRegistry, ServerConfig, cors::CorsPolicy},
+    net::{ListenAddress, Listener, ServerConfig, cors::CorsPolicy},
 };
 use otelcol_shared::{AuthHandler, output::SignalRouter, sharding::ShardRouter};
 use support::identity::ClientIdentifier;
@@ -104,13 +104,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let listeners = self.ctx.services().listeners();
         let shard_router = self.shard_router(&self.outputs()).map(Arc::new);
         let cluster = self.ctx.services().cluster();
         let _registration =
             shard_router.map(|shard_router| cluster.register_handler(self.ctx.id(), shard_router));
-        let grpc = open_listener(listeners, self.grpc()?).await?;
-        let http = open_listener(listeners, self.http()?).await?;
+        let grpc = open_listener(&self.ctx, self.grpc()?).await?;
+        let http = open_listener(&self.ctx, self.http()?).await?;
         let cors = match &self.arguments.http {
             Some(http) => http.settings.cors_policy()?,
             None => CorsPolicy::default(),
@@ -136,13 +135,13 @@ impl graph::Component for Component {
 type Ready<S> = (ListenAddress, ServerConfig, S);
 
 async fn open_listener<S>(
-    listeners: &ListenerRegistry,
+    ctx: &ComponentContext,
     ready: Option<Ready<S>>,
 ) -> Result<Option<(Listener, ServerConfig, S)>, ComponentError> {
     let Some((address, server, service)) = ready else {
         return Ok(None);
     };
-    Ok(Some((listeners.open(&address).await?, server, service)))
+    Ok(Some((ctx.listen(&address).await?, server, service)))
 }
 
 impl Component {

@@ -156,7 +156,7 @@ impl Component {
             staged
                 .effects
                 .dropped(self.ctx.id(), Signal::Metrics, &tenant, reason, items);
-            staged.reject(items, message);
+            staged.reject(reason, items, message);
         }
         Ok(staged)
     }

@@ -136,12 +136,14 @@ impl Component {
 
         let mut ticks = tokio::time::interval(HEALTH_INTERVAL);
         let mut listed = HashSet::new();
+        let states = self.ctx.states().publisher();
         let mut failure: Option<(Instant, Health)> = None;
         loop {
             let event = tokio::select! {
                 Some(event) = events.next() => event,
                 _ = ticks.tick() => {
                     receivers.release_drained();
+                    states.replace(receivers.states());
                     self.ctx.report(match &failure {
                         Some((at, health)) if at.elapsed() < FAILURE_LIFETIME => health.clone(),
                         _ => receivers.health(),

@@ -134,7 +134,7 @@ impl graph::Component for Component {
             StatsdTransport::Tcp => ListenAddress::Tcp(endpoint),
         };
         let listener = Arc::new(StatsdListener::new(&self.arguments, &self.ctx)?);
-        let socket = self.ctx.services().listeners().open(&address).await?;
+        let socket = self.ctx.listen(&address).await?;
 
         let closed = CancellationToken::new();
         let receive = async {

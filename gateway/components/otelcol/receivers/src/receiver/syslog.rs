@@ -346,7 +346,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let arguments = &self.arguments;
         let ctx = &self.ctx;
-        let open = async |address| ctx.services().listeners().open(&address).await;
+        let open = async |address| ctx.listen(&address).await;
         let tcp = match &arguments.tcp {
             None => None,
             Some(tcp) => {

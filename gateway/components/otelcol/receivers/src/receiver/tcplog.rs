@@ -172,7 +172,7 @@ impl graph::Component for Component {
         let settings = arguments.settings()?;
         let encryption = load_tls(arguments.tls.as_ref())?;
         let listener = LineListener::new(ctx, &arguments.output, encryption, settings, "IP.TCP");
-        let socket = ctx.services().listeners().open(&address).await?;
+        let socket = ctx.listen(&address).await?;
         socket_listener::serve(Arc::new(listener), socket, arguments.max_connections, stop).await;
         Ok(())
     }

@@ -154,6 +154,7 @@ impl ApacheSource {
         let mut state = self.failure_state.lock();
         if let Some(why) = &why {
             state.failures += 1.0;
+            collectors::partial_errors::record(why);
             if state.last_error.as_ref() != Some(why) {
                 tracing::warn!("failed to collect Apache metrics: {why}");
             }

@@ -143,6 +143,7 @@ impl AzureSource {
             if errors.len() == total && samples.is_empty() {
                 return Err(error.clone());
             }
+            collectors::partial_errors::record(error);
             tracing::warn!(
                 component = self.instance.as_str(),
                 failed_requests = errors.len(),

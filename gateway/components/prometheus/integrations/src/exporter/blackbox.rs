@@ -349,6 +349,9 @@ impl BlackboxSource {
         let component = &self.id;
         let module = request.module;
         let probed = without_userinfo(request.target);
+        if let Some(why) = &failure {
+            collectors::partial_errors::record(format_args!("the probe of {probed} failed: {why}"));
+        }
         match failure {
             Some(why) if has_changed => {
                 tracing::warn!(%component, module, probed, "probe failed: {why}");

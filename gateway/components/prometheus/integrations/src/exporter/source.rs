@@ -5,7 +5,7 @@ use std::{collections::HashMap, fmt, sync::Arc, time::SystemTime};
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError, Health, StateKind, StatePublisher},
     telemetry::{MetricsEndpoint, ScrapeQuery},
 };
 use futures::{
@@ -19,6 +19,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Exports;
+
+/// The most targets whose states are listed, because a request can name any target.
+const STATES_MAX: usize = 1000;
 
 /// The part of a `prometheus.exporter.*` component that is specific to the monitored system.
 pub trait MetricsSource: Sized + Send + Sync + 'static {
@@ -81,6 +84,7 @@ struct CollectionCache<S> {
     /// Collections in progress, by query. Concurrent scrapes with the same query share the result.
     in_flight: Mutex<HashMap<ScrapeQuery, WeakShared<CollectionFuture>>>,
     last: Mutex<Option<LastCollection>>,
+    states: StatePublisher,
 }
 
 /// Outcome of the last collection.
@@ -100,6 +104,7 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
             source: S::new(arguments, &ctx)?,
             in_flight: Mutex::default(),
             last: Mutex::default(),
+            states: ctx.states().publisher(),
         });
         Ok(Self { ctx, shared })
     }
@@ -125,6 +130,8 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.ctx
+            .report(Health::healthy("waiting for the first scrape"));
         let ctx = self.ctx.clone();
         let shared = self.shared.clone();
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
@@ -162,6 +169,23 @@ impl<S: MetricsSource> CollectionCache<S> {
         collection
     }
 
+    fn publish_target(&self, query: &ScrapeQuery, error: Option<String>, ctx: &ComponentContext) {
+        let target = query.get("target").unwrap_or(S::JOB);
+        let count = |kind| ctx.states().of_kind(kind, 0).1;
+        if self.states.contains(target)
+            || count(StateKind::Working) + count(StateKind::Down) < STATES_MAX
+        {
+            match error {
+                Some(error) => self.states.set(target, StateKind::Down, error),
+                None => self.states.set(
+                    target,
+                    StateKind::Working,
+                    format_args!("collecting metrics from {target}"),
+                ),
+            };
+        }
+    }
+
     async fn collect(
         &self,
         query: &ScrapeQuery,
@@ -170,7 +194,9 @@ impl<S: MetricsSource> CollectionCache<S> {
         let at = SystemTime::now();
         let begun = Instant::now();
         let mut page = Exposition::new();
-        let result = self.source.collect(query, &mut page).await;
+        let collection = self.source.collect(query, &mut page).boxed();
+        let (result, partial_error) = collectors::partial_errors::capture(collection).await;
+        self.publish_target(query, partial_error.filter(|_| result.is_ok()), ctx);
         let error = result.as_ref().err().map(ToString::to_string);
         ctx.report(match &error {
             Some(error) => Health::unhealthy(error.clone()),

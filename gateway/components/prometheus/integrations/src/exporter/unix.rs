@@ -27,7 +27,7 @@ use collectors::unix::{
     collectors, default_collectors,
 };
 use engine::{
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, StateList},
     relabel,
     telemetry::ScrapeQuery,
 };
@@ -752,6 +752,7 @@ fn anchored_filter(
 #[derive(Debug)]
 pub struct HostSource {
     unix: Arc<UnixCollector>,
+    states: StateList,
 }
 
 impl MetricsSource for HostSource {
@@ -759,10 +760,13 @@ impl MetricsSource for HostSource {
 
     const JOB: &'static str = "unix";
 
-    fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         let options = arguments.options(&mut Vec::new())?;
         let unix = Arc::new(UnixCollector::new(options));
-        Ok(Self { unix })
+        Ok(Self {
+            unix,
+            states: ctx.states().clone(),
+        })
     }
 
     async fn collect(&self, _: &ScrapeQuery, page: &mut Exposition) -> Result<(), ComponentError> {
@@ -776,6 +780,12 @@ impl MetricsSource for HostSource {
         *page = look
             .await
             .map_err(|error| format!("collector task failed: {error}"))?;
+        for (collector, error) in self.unix.errors() {
+            self.states.bad_input(
+                collector,
+                format_args!("the collector {collector} failed: {error}"),
+            );
+        }
         Ok(())
     }
 }

@@ -87,10 +87,6 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             .collect()
     }
 
-    fn targets_down(&self) -> Option<graph::TargetsDown> {
-        self.statuses.down()
-    }
-
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let common = M::common(&self.arguments);
         let state: Arc<ReloadState> = self.ctx.reload_state();

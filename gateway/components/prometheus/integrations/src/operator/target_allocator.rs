@@ -143,10 +143,6 @@ impl graph::Component for Component {
         self.statuses.debug_info("")
     }
 
-    fn targets_down(&self) -> Option<graph::TargetsDown> {
-        self.statuses.down()
-    }
-
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let state: Arc<ReloadState> = self.ctx.reload_state();
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.

@@ -115,8 +115,11 @@ impl RemoteWriteService {
             rejected: accepted.rejected,
             reason: accepted.reason,
         };
-        self.push_ingest
-            .rejected(&tenant, "rejected", outcome.rejected);
+        if outcome.rejected > 0 {
+            let error = outcome.reason.as_deref().unwrap_or("a series is invalid");
+            self.push_ingest
+                .reject_invalid(&tenant, outcome.rejected, error);
+        }
         if outcome.written == Written::default() {
             return Ok(outcome);
         }

@@ -401,6 +401,10 @@ impl RemoteWriteBackend {
 }
 
 impl Destination for RemoteWriteBackend {
+    fn url(&self, _: engine::batch::Signal) -> Option<&Uri> {
+        Some(&self.url)
+    }
+
     fn send(&self, request: ExportRequest) -> SendFuture<'_> {
         Box::pin(self.attempt(request))
     }

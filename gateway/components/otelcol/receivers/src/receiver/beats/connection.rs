@@ -401,8 +401,7 @@ impl BeatsListener {
     }
 
     fn count(&self, sender: &ClientIdentity, refusal: &Refusal) {
-        self.intake
-            .refused(Signal::Logs, &sender.tenant, refusal.reason, 1);
+        self.intake.refuse(Signal::Logs, &sender.tenant, refusal, 1);
     }
 
     fn warn(&self, action: &str, client: Option<IpAddr>, refusal: &Refusal) {
@@ -410,6 +409,9 @@ impl BeatsListener {
             let component = &**self.intake.component();
             let client = client.map(tracing::field::display);
             tracing::warn!(component, client, times, "{action}: {refusal}");
+            self.intake
+                .states()
+                .bad_input(refusal.reason, format_args!("{action}: {refusal}"));
         }
     }
 }

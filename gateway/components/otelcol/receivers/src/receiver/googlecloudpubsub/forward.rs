@@ -146,6 +146,8 @@ impl MessageForwarder {
         if let Some(times) = self.log.count(action, Instant::now()) {
             let message_id = message.message_id.as_str();
             tracing::warn!(times, message_id, "{action} a Pub/Sub message: {why}");
+            self.log
+                .publish(action, format_args!("{action} a Pub/Sub message: {why}"));
         }
     }
 }

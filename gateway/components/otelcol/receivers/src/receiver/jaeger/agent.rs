@@ -76,7 +76,7 @@ impl UdpAgentServer {
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
         let address = ListenAddress::Udp(endpoint.to_owned());
-        let listener = ctx.services().listeners().open(&address).await?;
+        let listener = ctx.listen(&address).await?;
         let Some(socket) = listener.datagrams() else {
             return Err(format!("{endpoint} is not a UDP endpoint").into());
         };

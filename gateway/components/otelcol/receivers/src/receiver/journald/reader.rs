@@ -37,7 +37,7 @@ impl Component {
                 .clone(),
         );
         let component = &**self.ctx.id();
-        let failures = RateLimitedLog::default();
+        let failures = RateLimitedLog::for_component(&self.ctx);
 
         let mut last_cursor = position.get().map(JournalCursor);
         let mut buffer = Vec::new();

@@ -89,7 +89,7 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
                     Ok(next) => staged.add_part(next),
                     Err(refusal) if refusal.is_retryable() => return Err(refusal),
                     // One bad record must not drop the others.
-                    Err(refusal) => staged.reject(part.items, refusal.message),
+                    Err(refusal) => staged.reject(refusal.reason, part.items, refusal.message),
                 }
             }
             Ok(staged)

@@ -7,7 +7,8 @@ use std::{
 };
 
 use engine::graph::{
-    Component, ComponentContext, ComponentError, Health, HealthReport, HealthState,
+    Component, ComponentContext, ComponentError, Health, HealthReport, HealthState, StateKind,
+    TargetState,
 };
 use futures::{FutureExt, future::BoxFuture};
 use otelcol_shared::OutputBlock;
@@ -174,6 +175,24 @@ impl PodReceivers {
                 child.stop().await;
             }
         }
+    }
+
+    /// The states of the children that [`Self::health`] does not cover.
+    pub(super) fn states(&self) -> Vec<TargetState> {
+        let children: Vec<_> = self.by_pod.values().flatten().collect();
+        if children.is_empty() {
+            return vec![TargetState::new(
+                "",
+                StateKind::NoMatch,
+                "no pod matches a rule or has an annotation",
+            )];
+        }
+        let states = children
+            .iter()
+            .flat_map(|child| child.health.states().all());
+        states
+            .filter(|state| state.kind != StateKind::Failed && !state.name.is_empty())
+            .collect()
     }
 
     pub(super) fn health(&self) -> Health {

@@ -58,7 +58,7 @@ impl StatsdListener {
                 output,
             },
             component: ctx.id().clone(),
-            failures: RateLimitedLog::default(),
+            failures: RateLimitedLog::for_component(ctx),
         })
     }
 
@@ -117,10 +117,11 @@ impl StatsdListener {
                 continue;
             };
             aggregator.count_drop("unparsed");
-            if let Some(times) = self.failures.count("unparsed", Instant::now()) {
-                let component = &*self.component;
-                tracing::warn!(component, times, "dropping an invalid StatsD line: {error}");
-            }
+            self.failures.warn(
+                &self.component,
+                "unparsed",
+                format_args!("dropping an invalid StatsD line: {error}"),
+            );
         }
     }
 }

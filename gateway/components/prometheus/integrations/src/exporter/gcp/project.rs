@@ -91,6 +91,7 @@ impl MonitoredProject {
         self.scrapes.fetch_add(1, Relaxed);
         if let Some(error) = errors.first() {
             self.failed_scrapes.fetch_add(1, Relaxed);
+            collectors::partial_errors::record(error);
             tracing::warn!(
                 component = source.instance.as_str(),
                 failed_requests = errors.len(),

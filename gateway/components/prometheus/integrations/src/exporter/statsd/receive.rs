@@ -98,7 +98,7 @@ async fn open_listener(
         return Ok(None);
     }
     let address = address(configured.to_owned());
-    Ok(ctx.services().listeners().open(&address).await.map(Some)?)
+    Ok(ctx.listen(&address).await.map(Some)?)
 }
 
 impl LineSinks {
