@@ -199,6 +199,9 @@ async fn serve_health(State(app): State<Arc<App>>) -> Response {
         .filter(ill)
         .map(|view| view.id.to_string())
         .collect();
+    let stranded = app.services().ledger().without_consumer().into_iter();
+    problems
+        .extend(stranded.map(|destination| format!("{destination} (queue without a consumer)")));
     problems.extend(app.log_problems());
     let gossip = app.services().cluster().gossip_fault();
     problems.extend(gossip.map(|fault| format!("cluster gossip: {fault}")));

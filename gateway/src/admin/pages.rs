@@ -15,6 +15,7 @@ mod overview;
 mod parked;
 mod pipeline;
 mod queues;
+pub(super) mod states;
 mod tenants;
 mod trace;
 mod trial;

@@ -42,6 +42,12 @@ pub(super) async fn status(
     status["cluster"] = query.cluster.into();
     status["unreachable"] = selection.unreachable.into();
     status["queues"] = queues.iter().map(|row| queue_json(row, now)).collect();
+    let views = app.components().await;
+    let sources = views.iter().filter_map(|view| {
+        let message = pages::states::describe_source(view)?;
+        Some(json!({ "component": &*view.id, "message": message }))
+    });
+    status["sources"] = sources.collect();
     Json(status)
 }
 
@@ -65,32 +71,32 @@ fn queue_json(queue: &QueueRow, now: SystemTime) -> Value {
         "oldestSeconds": queue.oldest.map(|oldest| seconds_between(oldest, now)),
         "paused": queue.paused.is_some(),
         "setback": failure,
+        "noConsumer": queue.has_no_consumer,
         "parkedItems": queue.parked.as_ref().map_or(0, |parked| parked.items),
     })
 }
 
 fn overview_json(overview: &OverviewPage) -> Value {
     let (state, summary) = overview.sentence();
-    let targets = overview
-        .targets_down
+    let mut problems = Vec::new();
+    for (list, flag) in [
+        (&overview.losses, None),
+        (&overview.pipeline_problems, None),
+        (&overview.refusals, Some("refused")),
+        (&overview.parked, Some("parked")),
+        (&overview.targets_down, Some("targetDown")),
+    ] {
+        for mut problem in list.iter().map(problem_json) {
+            if let Some(flag) = flag {
+                problem[flag] = true.into();
+            }
+            problems.push(problem);
+        }
+    }
+    let warnings: Vec<_> = overview
+        .warnings
         .iter()
-        .map(problem_json)
-        .map(|mut problem| {
-            problem["targetDown"] = true.into();
-            problem
-        });
-    let parked = overview.parked.iter().map(problem_json).map(|mut problem| {
-        problem["parked"] = true.into();
-        problem
-    });
-    let problems: Vec<_> = overview
-        .losses
-        .iter()
-        .chain(&overview.pipeline_problems)
-        .chain(&overview.refusals)
-        .map(problem_json)
-        .chain(parked)
-        .chain(targets)
+        .map(|warning| json!({ "component": warning.component, "message": warning.message }))
         .collect();
 
     let mut status = json!({
@@ -98,6 +104,7 @@ fn overview_json(overview: &OverviewPage) -> Value {
         "summary": summary,
         "components": overview.components,
         "problems": problems,
+        "warnings": warnings,
         "signals": overview.flows.iter().map(|flow| signal_json(flow, &overview.accounts)).collect::<Vec<_>>(),
         "destinations": overview.accounts.iter().map(destination_json).collect::<Vec<_>>(),
         "disk": {

@@ -7,9 +7,12 @@ use crate::batch::{QueueKey, component_of};
 
 impl App {
     /// Marks the queues of components and endpoints that are not in the configuration, so that the
-    /// WAL evicts them first when it runs out of space. Returns their pending items by destination.
+    /// WAL evicts them first when it runs out of space. Returns the pending items of those
+    /// destinations that no longer deliver.
     pub(super) async fn mark_orphans(&self) -> BTreeMap<String, u64> {
         let views = self.components().await;
+        let mut leaving = self.engine.leaving().await;
+        leaving.extend(self.remote.leaving().await);
         // A decommissioned node has no components, but its data must not be evicted.
         if self.stopping.is_cancelled() {
             return BTreeMap::new();
@@ -21,7 +24,7 @@ impl App {
             .send_replace(configured.iter().map(|id| (*id).into()).collect());
 
         let wal = self.services.wal();
-        let mut orphans = BTreeMap::new();
+        let mut orphans: BTreeMap<String, u64> = BTreeMap::new();
         for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
             let Some((destination, _)) = QueueKey::parse(&stats.name) else {
                 continue;
@@ -41,22 +44,26 @@ impl App {
                 *orphans.entry(destination.to_owned()).or_default() += stats.items;
             }
         }
+
+        // A component that a reload has removed still delivers its queues for a while.
+        orphans
+            .retain(|destination, _| leaving.iter().all(|id| **id != *component_of(destination)));
+        self.services
+            .ledger()
+            .set_without_consumer(orphans.keys().cloned().collect());
         orphans
     }
 
-    /// Logs a warning for each orphan, except those that are still delivering after a reload.
+    /// Logs a warning for each orphan.
     pub(super) async fn warn_about_orphans(&self) {
-        let leaving = self.engine.leaving().await;
         for (component, items) in self.mark_orphans().await {
-            if leaving.iter().all(|id| **id != *component_of(&component)) {
-                tracing::warn!(
-                    component,
-                    items,
-                    "the WAL has data queued for a component that is not in the configuration; it \
-                     is kept until space runs out. Restore the component, or use `corten queue move` \
-                     or `corten queue drop`"
-                );
-            }
+            tracing::warn!(
+                component,
+                items,
+                "the WAL has data queued for a component that is not in the configuration; it \
+                 is kept until space runs out. Restore the component, or use `corten queue move` \
+                 or `corten queue drop`"
+            );
         }
     }
 }

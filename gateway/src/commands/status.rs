@@ -14,6 +14,9 @@ use crate::cli::GatewayStatusOptions;
 /// Names are not shortened below this width, even if the table then overflows.
 const NAME_WIDTH_MIN: usize = 12;
 
+/// The most sources that are listed without `--json`.
+const SOURCES_MAX: usize = 30;
+
 /// The API's state for problems that need operator action.
 const UNHEALTHY: &str = "unhealthy";
 
@@ -37,7 +40,7 @@ pub fn status(options: &GatewayStatusOptions) -> ExitCode {
     let text = if options.status.json {
         format!("{response:#}\n")
     } else {
-        format_status(&response, usize::MAX)
+        format_status(&response, usize::MAX) + &format_sources(&response)
     };
     match write_out(&text) {
         Err(reason) => fail(reason),
@@ -63,10 +66,16 @@ pub(super) fn format_status(status: &Value, columns: usize) -> String {
             "target down"
         } else if problem["parked"] == true {
             "parked data"
+        } else if problem["refused"] == true {
+            "refusing"
         } else {
             &state
         };
         let _ = writeln!(text, "  {state}: {}: {message}", escape_control(component));
+    }
+
+    for warning in json_array(&status["warnings"]) {
+        let _ = writeln!(text, "  warning: {}", component_line(warning));
     }
 
     text.extend(
@@ -104,6 +113,27 @@ pub(super) fn format_status(status: &Value, columns: usize) -> String {
         );
     }
     text
+}
+
+fn component_line(entry: &Value) -> String {
+    format!(
+        "{}: {}",
+        json_string(&entry["component"]),
+        json_string(&entry["message"])
+    )
+}
+
+/// Lists what each source is reading, which reveals a wrong address or filter that causes no error.
+fn format_sources(status: &Value) -> String {
+    let mut lines: Vec<String> = json_array(&status["sources"]).map(component_line).collect();
+    if lines.is_empty() {
+        return String::new();
+    }
+    if lines.len() > SOURCES_MAX {
+        let others = lines.split_off(SOURCES_MAX).len();
+        lines.push(format!("and {others} more; pass --json for all"));
+    }
+    format!("\nSources on this node:\n  {}\n", lines.join("\n  "))
 }
 
 /// Returns a line that names the members that the figures cover, or nothing without a cluster.
@@ -177,7 +207,9 @@ fn queues_table(status: &Value, columns: usize) -> String {
     let rows = json_array(&status["queues"]).map(|queue| {
         let rate = |name: &str| queue[name].as_f64().unwrap_or_default();
         let failure = &queue["setback"];
-        let state = if queue["paused"] == true {
+        let state = if queue["noConsumer"] == true {
+            "no consumer".to_owned()
+        } else if queue["paused"] == true {
             "paused".to_owned()
         } else if failure.is_object() {
             format!("retrying in {} s", json_number(&failure["retryInSeconds"]))

@@ -13,4 +13,5 @@ mod remote;
 mod self_telemetry;
 mod server_certificates;
 mod source_maps;
+mod status;
 mod tenancy;

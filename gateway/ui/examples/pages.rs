@@ -150,6 +150,7 @@ fn overview_page(frame: &PageContext) -> OverviewPage {
         }],
         parked: Vec::new(),
         targets_down: Vec::new(),
+        warnings: Vec::new(),
         components: 14,
         members: Some((3, 3)),
         flows: vec![
@@ -339,6 +340,7 @@ fn component_page(frame: &PageContext) -> ComponentDetails {
 
     ComponentDetails {
         id: "prometheus.scrape.shop".into(),
+        targets: Vec::new(),
         name: "prometheus.scrape".into(),
         purpose: "Scrapes targets and forwards their metrics.".into(),
         health: vec![

@@ -14,6 +14,9 @@ use crate::{
 /// Maximum number of source lines shown. A component may embed a whole module as a string.
 const LINES_MAX: usize = 400;
 
+/// Maximum number of targets shown.
+const TARGETS_MAX: usize = 20;
+
 /// The data for a component's page.
 #[derive(Clone, Debug, Default)]
 pub struct ComponentDetails {
@@ -27,6 +30,8 @@ pub struct ComponentDetails {
     pub purpose: String,
     /// The health history, newest first.
     pub health: Vec<HealthChange>,
+    /// The current state of each target, worst first.
+    pub targets: Vec<HealthChange>,
     /// Items received per second, by signal.
     pub rates: Vec<(String, f64)>,
     /// The components that it references.
@@ -102,6 +107,8 @@ impl ComponentDetails {
                     }
                 }
             }
+            @if !self.targets.is_empty() { (state_table("States", &self.targets[..self.targets.len().min(TARGETS_MAX)])) }
+            @if self.targets.len() > TARGETS_MAX { p.note { "Showing " (TARGETS_MAX) " of " (self.targets.len()) ". Search for the others on the Why missing? page." } }
             @if !self.info.is_empty() { section { h2 { "Debug info" } (value::tables(&self.info, &self.search)) } }
             @if !self.accounts.is_empty() {
                 section { h2 { "Delivery" } (account::table(frame, &self.accounts)) }
@@ -113,7 +120,7 @@ impl ComponentDetails {
             }
             @if !self.exports.is_empty() { section { h2 { "Exports" } (value::code(&self.exports)) } }
             @if !self.source.text.is_empty() { (self.source.draw()) }
-            @if self.health.len() > 1 { (self.history()) }
+            @if self.health.len() > 1 { (state_table("Health history", &self.health)) }
         };
         frame.page(NavigationTab::Pipeline, &self.id, &content)
     }
@@ -145,19 +152,19 @@ impl ComponentDetails {
             }
         }
     }
+}
 
-    fn history(&self) -> Markup {
-        html! {
-            section {
-                h2 { "Health history" }
-                div.scroll {
-                    table.history {
-                        tbody {
-                            @for change in &self.health {
-                                tr {
-                                    td.nowrap { (units::moment(change.at)) }
-                                    td { (change.state.mark()) " " (change.message) }
-                                }
+fn state_table(title: &str, rows: &[HealthChange]) -> Markup {
+    html! {
+        section {
+            h2 { (title) }
+            div.scroll {
+                table.history {
+                    tbody {
+                        @for row in rows {
+                            tr {
+                                td.nowrap { (units::moment(row.at)) }
+                                td { (row.state.mark()) " " (row.message) }
                             }
                         }
                     }

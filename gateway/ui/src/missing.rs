@@ -30,7 +30,7 @@ pub struct MissingDataPage {
     pub scraped: Vec<ScrapedTarget>,
     /// The matching metrics and services that reached a destination in the last hour.
     pub recent: Vec<RecentData>,
-    /// A matching file pattern without files, and the ID of its component.
+    /// The message of a matching pattern or file that yields nothing, and the ID of its component.
     pub unmatched: Option<(String, String)>,
     /// Possible causes if the data was not found: items by component ID and outcome.
     pub losses: BTreeMap<(String, String), u64>,
@@ -139,13 +139,15 @@ impl MissingDataPage {
 
     /// Returns the headline.
     pub(crate) fn sentence(&self) -> (DisplayState, String) {
-        if let Some((pattern, component)) = &self.unmatched
+        if let Some((message, component)) = &self.unmatched
             && self.recent.is_empty()
+            && self.scraped.is_empty()
         {
-            return (
-                DisplayState::Bad,
-                format!("No file matches {pattern} in {component}."),
-            );
+            let mut message = message.clone();
+            if let Some(first) = message.get_mut(..1) {
+                first.make_ascii_uppercase();
+            }
+            return (DisplayState::Bad, format!("{message} ({component})."));
         }
 
         let dropped = self
@@ -160,6 +162,10 @@ impl MissingDataPage {
             .iter()
             .find(|target| target.state == DisplayState::Bad);
         match (down, self.scraped.first(), dropped) {
+            (Some(down), _, _) if down.address.starts_with('/') => (
+                DisplayState::Bad,
+                format!("The source cannot read it: {}", down.error),
+            ),
             (Some(down), _, _) => (
                 DisplayState::Bad,
                 format!("The scrape is failing: {}", down.error),

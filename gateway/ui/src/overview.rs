@@ -34,6 +34,8 @@ pub struct OverviewPage {
     /// Components with targets that cannot be scraped. They are healthy, and no accepted data is at
     /// risk.
     pub targets_down: Vec<HealthProblem>,
+    /// Other causes of missing data that do not affect health, such as a pattern without files.
+    pub warnings: Vec<HealthProblem>,
     /// The number of running components.
     pub components: usize,
     /// The number of active and of known cluster members, or `None` without a cluster.
@@ -134,6 +136,7 @@ impl OverviewPage {
             .chain(&self.parked)
             .chain(&self.refusals)
             .chain(&self.targets_down)
+            .chain(&self.warnings)
     }
 
     /// Returns the overall state and a headline.
@@ -158,7 +161,8 @@ impl OverviewPage {
                 headline("Some data was dropped in the last hour", &self.losses),
                 DisplayState::Bad,
             ),
-            DisplayState::Bad => match self.problems().count() + usize::from(self.dead_letters > 0)
+            DisplayState::Bad => match self.problems().count() - self.warnings.len()
+                + usize::from(self.dead_letters > 0)
             {
                 1 => (
                     "One problem needs your attention.".to_owned(),
@@ -204,14 +208,22 @@ impl OverviewPage {
                 "Some components are still starting.".to_owned(),
                 DisplayState::Unknown,
             ),
-            DisplayState::Good if self.has_undated_loss => (
-                "Healthy. No data was lost since the last restart.".to_owned(),
-                DisplayState::Good,
-            ),
-            DisplayState::Good => (
-                "Healthy. No data was lost in the last hour.".to_owned(),
-                DisplayState::Good,
-            ),
+            DisplayState::Good => {
+                let warnings = match self.warnings.len() {
+                    0 => String::new(),
+                    1 => ", with one warning".to_owned(),
+                    many => format!(", with {many} warnings"),
+                };
+                let period = if self.has_undated_loss {
+                    "since the last restart"
+                } else {
+                    "in the last hour"
+                };
+                (
+                    format!("Healthy{warnings}. No data was lost {period}."),
+                    DisplayState::Good,
+                )
+            }
         };
         (state, sentence)
     }
@@ -233,7 +245,11 @@ impl OverviewPage {
             Some((active, all)) if active == all => format!(", all {all} nodes are active"),
             Some((active, all)) => format!(", {active} of {all} nodes are active"),
         };
-        let balance = if self.accounts.iter().all(DestinationAccount::balances) {
+        let lacks_nodes = !self.selection.unreachable.is_empty()
+            || self.members.is_some_and(|(active, all)| active < all);
+        let balance = if lacks_nodes {
+            ". These totals omit any data that is queued on a node that is down; see the Cluster page."
+        } else if self.accounts.iter().all(DestinationAccount::balances) {
             ", and every accepted item is accounted for."
         } else {
             "."
@@ -459,5 +475,19 @@ mod tests {
         );
         overview.flows[0].lost = TimeSeries(vec![0.0, 1.0, 0.0]);
         assert!(overview.sentence().1.contains("dropped"));
+    }
+
+    #[test]
+    fn items_are_not_accounted_for_while_a_node_is_down() {
+        let summary = |active| {
+            OverviewPage {
+                members: Some((active, 3)),
+                ..OverviewPage::default()
+            }
+            .more()
+            .into_string()
+        };
+        assert!(summary(3).contains("accounted for"));
+        assert!(!summary(2).contains("accounted for"));
     }
 }

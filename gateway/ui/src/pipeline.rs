@@ -66,7 +66,7 @@ const WIDTH_FITTED: f64 = 1700.0;
 /// Approximate character limits for a node's label with its figures, and for its type. Wide fonts
 /// are clipped.
 const LABEL_MAX: usize = 26;
-const NAME_MAX: usize = 28;
+const NAME_MAX: usize = 25;
 
 /// The characters that the clip path reserves for figures, however short they are.
 const FIGURES_MIN: usize = 7;
@@ -339,7 +339,7 @@ impl PipelineNode {
                 title { (self.local) @if !is_good { ": " (self.message) } }
                 use href="#n" {}
                 @if !is_good { g.(self.state.class()) transform="translate(-6 -5)" { (self.state.shape()) } }
-                text x="11" y="18" clip-path="url(#l)" { (shorten_name(&self.name, NAME_MAX)) }
+                text x="11" y="18" clip-path="url(#l)" { (shorten_type(&self.name)) }
                 @if !figures.is_empty() { text.r x="194" y="33" { (figures) } }
                 text.t x="11" y="33" clip-path=(clip) { (shorten_name(&self.label, room)) }
             }
@@ -355,6 +355,14 @@ fn arrowheads(layout: &GraphLayout) -> String {
         let _ = write!(path, "M{} {}l-8-4v8z", x.round(), y.round());
         path
     })
+}
+
+/// Shortens a component type. Its family is omitted first, because that is the least specific part.
+fn shorten_type(name: &str) -> String {
+    match name.split_once('.') {
+        Some((_, rest)) if name.len() > NAME_MAX => shorten_name(&format!("…{rest}"), NAME_MAX),
+        _ => shorten_name(name, NAME_MAX),
+    }
 }
 
 /// Shortens a name to `length_max` characters by removing its middle, because similar names differ

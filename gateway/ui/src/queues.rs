@@ -64,6 +64,9 @@ pub struct QueueRow {
     /// The part of the queued data that is parked, if any.
     #[serde(default)]
     pub parked: Option<ParkedSummary>,
+    /// Whether it has data that no component reads.
+    #[serde(default)]
+    pub has_no_consumer: bool,
 }
 
 /// Queued data that is retried separately, because the backend keeps failing on it.
@@ -285,6 +288,7 @@ impl QueueRow {
                                 @else { "A pause applies to one node; resume delivery there." }
                             }
                         },
+                        (None, _) if self.has_no_consumer => { (DisplayState::Bad.mark()) " no consumer: the destination is not in the configuration" },
                         (None, None) => { (DisplayState::Good.mark()) " delivering" },
                         (None, Some(setback)) => {
                             (DisplayState::Waiting.mark()) " " (setback.message)

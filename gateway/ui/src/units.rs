@@ -19,6 +19,8 @@ pub fn short(number: f64) -> String {
     match unit {
         Some((size, name)) => format!("{}{name}", three_digits(number / size)),
         None if number > 0.0 && number < 9.95 => three_digits((number * 10.0).round() / 10.0),
+        // The sum of no rates is negative zero.
+        None if number == 0.0 => "0".to_owned(),
         None => format!("{number:.0}"),
     }
 }

@@ -26,6 +26,7 @@ pub(super) fn sum_nodes(
                 .chain(&mut node.losses)
                 .chain(&mut node.refusals)
                 .chain(&mut node.targets_down)
+                .chain(&mut node.warnings)
             {
                 problem.message = format!("{name}: {}", problem.message);
             }
@@ -38,6 +39,7 @@ pub(super) fn sum_nodes(
         }
         add_node(&mut total, node);
     }
+    group_outages(&mut total.pipeline_problems);
 
     total
         .pipeline_problems
@@ -56,10 +58,31 @@ pub(super) fn sum_nodes(
     total
 }
 
+/// Lists a failing destination once, however many members report it.
+fn group_outages(problems: &mut Vec<HealthProblem>) {
+    let mut counts: BTreeMap<Option<String>, usize> = BTreeMap::new();
+    problems.retain(|problem| {
+        if problem.state != DisplayState::Waiting {
+            return true;
+        }
+        let count = counts.entry(problem.component.clone()).or_default();
+        *count += 1;
+        *count == 1
+    });
+    for problem in problems {
+        if problem.state == DisplayState::Waiting
+            && let count @ 2.. = counts[&problem.component]
+        {
+            problem.message = format!("failing on {count} nodes, including {}", problem.message);
+        }
+    }
+}
+
 fn add_node(total: &mut OverviewPage, node: OverviewPage) {
     total.pipeline_problems.extend(node.pipeline_problems);
     total.parked.extend(node.parked);
     total.targets_down.extend(node.targets_down);
+    total.warnings.extend(node.warnings);
     total.losses.extend(node.losses);
     total.refusals.extend(node.refusals);
     total.has_undated_loss |= node.has_undated_loss;
@@ -175,6 +198,7 @@ pub(super) fn sum_queues(queues: impl IntoIterator<Item = QueueRow>) -> Vec<Queu
     for queue in queues {
         let sum = totals.entry((queue.destination, queue.signal)).or_default();
         sum.items += queue.items;
+        sum.has_no_consumer |= queue.has_no_consumer;
         sum.bytes += queue.bytes;
         sum.items_rate += queue.items_rate;
         sum.bytes_rate += queue.bytes_rate;
@@ -296,5 +320,22 @@ mod tests {
             (7, 2)
         );
         assert_eq!(total.sentence().0, DisplayState::Bad);
+    }
+
+    #[test]
+    fn one_outage_is_one_problem() {
+        let node = OverviewPage {
+            pipeline_problems: vec![HealthProblem {
+                state: DisplayState::Waiting,
+                component: Some("loki.write.a".into()),
+                message: "503".into(),
+                since: None,
+            }],
+            ..OverviewPage::default()
+        };
+        let nodes = [("a".into(), node.clone()), ("b".into(), node)];
+        let total = sum_nodes(nodes.into(), "a", PageSelection::default());
+        let messages: Vec<_> = total.problems().map(|problem| &*problem.message).collect();
+        assert_eq!(messages, ["failing on 2 nodes, including a: 503"]);
     }
 }

@@ -11,7 +11,7 @@ use ui::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
 
 use super::{
     PageRequest, StallReason, component_id, display_state, overview::destination_accounts,
-    value::display_statements, with_remote,
+    states::display_kind, value::display_statements, with_remote,
 };
 use crate::{
     admin::redact,
@@ -77,6 +77,16 @@ pub(super) async fn page(
         exports: display_statements(detail.exports),
         info: display_statements(detail.debug_info),
         search: search.q,
+        targets: view
+            .states
+            .all()
+            .into_iter()
+            .map(|state| HealthChange {
+                at: state.since,
+                state: display_kind(state.kind),
+                message: redact::text(&state.message).into_owned(),
+            })
+            .collect(),
         accounts: destination_accounts(&views, &accounts),
         can_be_watched: view.can_be_watched,
         can_be_tried: App::can_be_tried(&view.name),

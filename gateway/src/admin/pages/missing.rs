@@ -1,7 +1,7 @@
 //! The search page for missing data. It follows a target through discovery, relabeling and
 //! scraping, or looks up a trace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
@@ -18,7 +18,7 @@ use crate::{
     admin::{peer_queries::trace_id, redact},
     app::App,
     discovery::Target,
-    graph::ComponentValues,
+    graph::{ComponentValues, StateKind, TargetState},
     relabel::{RelabelRules, RelabelScratch},
 };
 
@@ -49,9 +49,18 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
         nodes.extend(request.app.remote().values("targets").await);
         page.looked = nodes.len();
         terms.are_whole = nodes.iter().any(|node| has_matching_target(node, &terms));
+        let mut matchers = request.app.engine().values("path_targets").await;
+        matchers.extend(request.app.remote().values("path_targets").await);
         for node in &nodes {
+            let patterns = matchers
+                .iter()
+                .find(|matcher| matcher.id == node.id)
+                .and_then(|matcher| matcher.argument.as_ref());
+            let has_states =
+                add_states(&mut page, node, node.argument.as_ref().or(patterns), &terms);
             match node.name.as_str() {
                 RELABEL => page.relabelled.extend(relabelled_targets(node, &terms)),
+                _ if node.argument.is_some() && has_states => {}
                 _ if node.argument.is_some() => page.scraped.extend(scraped_targets(node, &terms)),
                 _ => page.found.extend(discovered_targets(node, &terms)),
             }
@@ -63,7 +72,6 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
         if page.recent.is_empty() {
             page.recent = missing_data::recent_labels(&request.app, &query);
         }
-        page.unmatched = unmatched_patterns(&request.app, &nodes, &terms).await;
 
         // Problems come first.
         page.scraped
@@ -100,33 +108,88 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
     request.respond(page.render(&request.frame))
 }
 
-/// Returns a file pattern and its component, if the terms match only patterns without files.
-async fn unmatched_patterns(
-    app: &App,
-    nodes: &[ComponentValues],
+/// Adds the states that match the terms, by name or through one of `targets`. Returns whether there
+/// are any.
+fn add_states(
+    page: &mut MissingDataPage,
+    node: &ComponentValues,
+    targets: Option<&Value>,
     terms: &SearchTerms,
-) -> Option<(String, String)> {
-    let mut matchers = app.engine().values("path_targets").await;
-    matchers.extend(app.remote().values("path_targets").await);
-    let mut patterns = Vec::new();
-    for node in matchers.iter().chain(nodes) {
-        for target in decode_targets(node.argument.as_ref()) {
-            if let Some(path) = target
-                .get("__path__")
-                .filter(|_| terms.are_in(target.iter()))
-            {
-                patterns.push((path.to_owned(), node.id.to_string()));
-            }
-        }
+) -> bool {
+    // A scraper also reports each target's labels and owner.
+    if node.name.ends_with(".scrape") {
+        return false;
     }
-    let search = engine::task::run_blocking(move || {
-        let has_files = |(path, _): &(String, String)| {
-            Glob::new(path).is_ok_and(|glob| !glob.files().is_empty())
-        };
-        let is_unmatched = patterns.len() <= SHOWN_MAX && !patterns.iter().any(has_files);
-        patterns.into_iter().next().filter(|_| is_unmatched)
+
+    let targets = decode_targets(targets);
+    let matching = targets.iter().filter(|target| terms.are_in(target.iter()));
+    let by_name: HashMap<&str, &Target> = matching
+        .filter_map(|target| {
+            Some((
+                target
+                    .get("__path__")
+                    .or_else(|| target.get("__meta_docker_container_id"))?,
+                target,
+            ))
+        })
+        .collect();
+    let query = page.query.trim();
+    let is_match = |state: &TargetState| match state.kind {
+        StateKind::BadInput => false,
+        _ if state.name.is_empty() => false,
+        // Only the state of a file shows whether it is read.
+        StateKind::Working if node.name == "local.file_match" => false,
+        StateKind::NoMatch | StateKind::Failed
+            if state.name.contains('*')
+                && Glob::new(&state.name).is_ok_and(|glob| glob.is_match(query)) =>
+        {
+            true
+        }
+        _ => {
+            by_name.contains_key(&*state.name)
+                || terms.are_in([("filename", &*state.name)].into_iter())
+        }
+    };
+    let mut states = node.states.all();
+    // The files of a pattern have the labels of its target.
+    let patterns = by_name
+        .keys()
+        .filter(|name| name.contains('*'))
+        .take(SHOWN_MAX);
+    let globs: Vec<Glob> = patterns
+        .filter_map(|pattern| Glob::new(pattern).ok())
+        .collect();
+    states.retain(|state| {
+        is_match(state)
+            || state.kind == StateKind::Failed
+                && globs.iter().any(|glob| glob.is_match(&state.name))
     });
-    search.await.ok()?
+
+    for state in &states {
+        let message = redact::text(&state.message).into_owned();
+        if state.kind == StateKind::NoMatch {
+            page.unmatched.get_or_insert((message, node.id.to_string()));
+            continue;
+        }
+        let is_working = state.kind == StateKind::Working;
+        page.scraped.push(ScrapedTarget {
+            component: node.id.to_string(),
+            address: redact::text(&state.name).into_owned(),
+            labels: by_name
+                .get(&*state.name)
+                .map(|target| redacted_labels(target.iter()))
+                .unwrap_or_default(),
+            state: if is_working {
+                DisplayState::Good
+            } else {
+                DisplayState::Bad
+            },
+            last: String::new(),
+            error: if is_working { String::new() } else { message },
+            node: String::new(),
+        });
+    }
+    !states.is_empty()
 }
 
 /// Search terms, all of which must occur in the labels.

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
-    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +14,7 @@ use ui::{
 
 use super::{
     PageRequest, StallReason, cluster_totals, component_id, display_state, parked::describe_parked,
+    states,
 };
 use crate::{
     admin::{
@@ -24,7 +24,7 @@ use crate::{
     app::App,
     batch::Signal,
     delivery::DeadLetters,
-    graph::{HealthState, NodeView, TargetsDown},
+    graph::{HealthState, NodeView},
     ledger::{self, HistorySample, INTERVAL, Incident, ManualPause, SignalTotals},
 };
 
@@ -98,11 +98,12 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
             .refusals
             .iter()
             .take(INCIDENTS_MAX)
-            .map(describe_refusal)
+            .map(|(refusal, _)| describe_refusal(refusal, &views))
             .collect(),
         pipeline_problems: pipeline_problems(app, &views, &accounts),
         parked: parked_data(&accounts),
-        targets_down: targets_down(app).await,
+        targets_down: views.iter().filter_map(states::targets_down).collect(),
+        warnings: states::warnings(&views, &incidents.refusals),
         components: views.len(),
         members: cluster_status.map(|cluster_status| {
             let works = |peer: &&crate::cluster::PeerStatus| peer.state == "participant";
@@ -140,7 +141,10 @@ fn describe_loss((loss, items): &(Incident, u64)) -> HealthProblem {
 }
 
 /// It has no count, because a request that is refused unread has an unknown number of items.
-fn describe_refusal((refusal, _): &(Incident, u64)) -> HealthProblem {
+fn describe_refusal(refusal: &Incident, views: &[NodeView]) -> HealthProblem {
+    let error = states::refusal_message(views, refusal)
+        .map(|message| format!("; last error: {message}"))
+        .unwrap_or_default();
     let sender = match refusal.tenant.as_str() {
         "" => String::new(),
         tenant => format!(" from tenant {tenant}"),
@@ -149,7 +153,7 @@ fn describe_refusal((refusal, _): &(Incident, u64)) -> HealthProblem {
         state: DisplayState::Waiting,
         component: Some(component_id(&refusal.component).to_owned()),
         message: format!(
-            "refused {}{sender} (reason {})",
+            "refused {}{sender} (reason {}){error}",
             refusal.signal, refusal.reason
         ),
         since: None,
@@ -227,6 +231,7 @@ fn pipeline_problems(
         }
     }
 
+    pipeline_problems.extend(queues_without_consumer(accounts));
     pipeline_problems.extend(paused_destinations(app, accounts));
     pipeline_problems.sort_by_key(|problem| std::cmp::Reverse(problem.state));
     pipeline_problems
@@ -250,24 +255,28 @@ fn parked_data(accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
         .collect()
 }
 
-async fn targets_down(app: &App) -> Vec<HealthProblem> {
-    let mut down = app.engine().targets_down().await;
-    down.extend(app.remote().targets_down().await);
-    let problem = |(id, down): (Arc<str>, TargetsDown)| {
-        let TargetsDown { count, all, first } = down;
-        let message = match (count, all) {
-            (1, 1) => format!("its target is down: {first}"),
-            (1, _) => format!("1 of {all} targets is down: {first}"),
-            _ => format!("{count} of {all} targets are down, including {first}"),
-        };
-        HealthProblem {
-            state: DisplayState::Waiting,
-            component: Some(id.to_string()),
-            message: redact::text(&message).into_owned(),
-            since: None,
+/// Returns the destinations with queued data that no component reads.
+fn queues_without_consumer(accounts: &[ledger::LedgerAccount]) -> Vec<HealthProblem> {
+    let mut stranded: BTreeMap<&str, u64> = BTreeMap::new();
+    for account in accounts {
+        if let Some(backlog) = account
+            .backlog
+            .as_ref()
+            .filter(|backlog| backlog.has_no_consumer)
+        {
+            *stranded.entry(&account.component).or_default() += backlog.items;
         }
+    }
+    let problem = |(destination, items): (&str, u64)| HealthProblem {
+        state: DisplayState::Bad,
+        component: None,
+        message: format!(
+            "the queue of {destination} has no consumer ({items} items queued); add it to the \
+             configuration again, or use `corten queue move` or `corten queue drop`"
+        ),
+        since: None,
     };
-    down.into_iter().map(problem).collect()
+    stranded.into_iter().map(problem).collect()
 }
 
 /// Returns the destinations that an operator has paused, including those without queued data.

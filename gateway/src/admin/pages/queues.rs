@@ -153,6 +153,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         seconds_to_full,
         pause,
         last_failure: failure,
+        has_no_consumer,
         ..
     } = account.backlog?;
     let failure = failure.map(|failure| RetryableFailure {
@@ -175,6 +176,7 @@ fn queue_row(account: ledger::LedgerAccount) -> Option<QueueRow> {
         paused: pause.map(|pause| (pause.name, pause.since)),
         can_be_paused: false,
         setback: failure,
+        has_no_consumer,
         parked,
     })
 }

@@ -1,0 +1,123 @@
+//! Presents the components' lists of states. Failures are omitted from the overview's entries,
+//! because they are already part of a component's health.
+
+use ui::{DisplayState, HealthProblem};
+
+use crate::{
+    admin::redact,
+    app::App,
+    graph::{NodeKind, NodeView, StateKind, TargetState},
+    ledger::Incident,
+};
+
+/// The most patterns and files without a match that one component lists on the overview.
+const UNMATCHED_MAX: usize = 3;
+
+/// The most warnings that one node lists.
+const WARNINGS_MAX: usize = 100;
+
+/// The exports through which a component passes targets or receives data.
+const LINKING_EXPORTS: [&str; 3] = ["input", "receiver", "targets"];
+
+pub(super) fn display_kind(kind: StateKind) -> DisplayState {
+    match kind {
+        StateKind::Working => DisplayState::Good,
+        StateKind::NoMatch | StateKind::BadInput | StateKind::Down => DisplayState::Waiting,
+        StateKind::Failed => DisplayState::Bad,
+    }
+}
+
+fn to_problem(view: &NodeView, state: &TargetState) -> HealthProblem {
+    HealthProblem {
+        state: display_kind(state.kind),
+        component: Some(view.id.to_string()),
+        message: redact::text(&state.message).into_owned(),
+        since: Some(state.since),
+    }
+}
+
+/// Summarizes a component's targets that are down.
+pub(super) fn targets_down(view: &NodeView) -> Option<HealthProblem> {
+    let (first, count) = view.states.of_kind(StateKind::Down, 1);
+    let mut problem = to_problem(view, first.first()?);
+    let (working, _) = view.states.of_kind(StateKind::Working, usize::MAX);
+    let all = count
+        + working
+            .iter()
+            .filter(|state| !state.name.is_empty())
+            .count();
+    let first = &problem.message;
+    problem.message = match (count, all) {
+        (1, 1) => format!("its target is down: {first}"),
+        (1, _) => format!("1 of {all} targets is down: {first}"),
+        _ => format!("{count} of {all} targets are down, including {first}"),
+    };
+    Some(problem)
+}
+
+/// The last error message of a kind of refusal.
+pub(super) fn refusal_message(views: &[NodeView], refusal: &Incident) -> Option<String> {
+    let view = views.iter().find(|view| *view.id == *refusal.component)?;
+    let mut errors = view.states.input_errors().into_iter();
+    let error = errors.find(|error| error.name == refusal.reason)?;
+    Some(redact::text(&error.message).into_owned())
+}
+
+/// Returns the states that can explain missing data, except those that `refusals` already shows.
+pub(super) fn warnings(views: &[NodeView], refusals: &[(Incident, u64)]) -> Vec<HealthProblem> {
+    let of_component = |view: &NodeView| -> Vec<HealthProblem> {
+        let mut states = view.states.input_errors();
+        states.retain(|state| {
+            !refusals
+                .iter()
+                .any(|(refusal, _)| *refusal.component == *view.id && refusal.reason == state.name)
+        });
+
+        let (mut unmatched, count) = view.states.of_kind(StateKind::NoMatch, UNMATCHED_MAX);
+        if let Some(last) = unmatched.last_mut().filter(|_| count > UNMATCHED_MAX) {
+            last.message = format!("{} (and {} more)", last.message, count - UNMATCHED_MAX);
+        }
+        states.extend(unmatched);
+
+        let unconnected = is_unconnected(view).then(|| HealthProblem {
+            state: DisplayState::Waiting,
+            component: Some(view.id.to_string()),
+            message: "no other component refers to it, so it is not part of a pipeline".to_owned(),
+            since: None,
+        });
+        states
+            .iter()
+            .map(|state| to_problem(view, state))
+            .chain(unconnected)
+            .collect()
+    };
+    views
+        .iter()
+        .flat_map(of_component)
+        .take(WARNINGS_MAX)
+        .collect()
+}
+
+/// In a module, an `export` block may refer to the component, and those are not listed.
+fn is_unconnected(view: &NodeView) -> bool {
+    view.kind == NodeKind::Component
+        && view.referenced_by.is_empty()
+        && view.module_id().is_empty()
+        && App::definition(&view.name).is_some_and(|definition| {
+            let exports = (definition.exports)();
+            LINKING_EXPORTS
+                .iter()
+                .any(|name| exports.field(name).is_some())
+        })
+}
+
+/// Describes what a source is reading, or returns `None` if it reads nothing or is not a source.
+pub(in crate::admin) fn describe_source(view: &NodeView) -> Option<String> {
+    App::definition(&view.name).filter(|definition| definition.is_source())?;
+    let (first, count) = view.states.of_kind(StateKind::Working, 2);
+    let mut messages: Vec<String> = first.into_iter().map(|state| state.message).collect();
+    if count > messages.len() {
+        messages.push(format!("and {} more", count - messages.len()));
+    }
+    (count > 0).then(|| redact::text(&messages.join("; ")).into_owned())
+}

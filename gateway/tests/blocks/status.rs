@@ -1,0 +1,249 @@
+//! `corten status` names the cause of common mistakes.
+
+use std::{fs, path::Path};
+
+use http::Method;
+use test_support::{Gateway, capture, corten, free_address, http_request, wait_until};
+use tokio::{io::AsyncWriteExt, net::TcpStream};
+
+const LOG_RECORD: &str =
+    r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"paid"}}]}]}]}"#;
+
+async fn start(directory: &Path, configuration: &str) -> Gateway {
+    let flags = ["--stability.level=experimental"];
+    Gateway::start(directory, configuration, &flags)
+        .await
+        .unwrap()
+}
+
+/// Waits until `corten status` exits with `code` and prints all of `texts`.
+async fn expect_status(gateway: &Gateway, code: i32, texts: &[&str]) {
+    let server = format!("--server={}", gateway.admin);
+    let mut last = String::new();
+    let is_expected = wait_until(async || {
+        let (status, output) = capture(corten().args(["status", &server]));
+        last = output;
+        status.code() == Some(code) && texts.iter().all(|text| last.contains(text))
+    })
+    .await;
+    assert!(is_expected, "expected {code} and {texts:?}:\n{last}");
+    assert_eq!(gateway.get("/-/healthy").await.unwrap().0 == 200, code == 0);
+}
+
+async fn post(address: &str, path: &str, body: &'static str) -> u16 {
+    let headers = [("content-type", "application/json")];
+    http_request(address, Method::POST, path, &headers, body)
+        .await
+        .unwrap()
+        .0
+}
+
+/// A receiver whose logs go to an OTLP/HTTP exporter with the given label.
+fn relay(from: &str, label: &str, to: &str) -> String {
+    format!(
+        r#"otelcol.receiver.otlp "in" {{
+            http {{ endpoint = "{from}" }}
+            output {{ logs = [otelcol.processor.transform.none.input] }}
+        }}
+        otelcol.processor.transform "none" {{
+            output {{ logs = [otelcol.exporter.otlphttp.{label}.input] }}
+        }}
+        otelcol.exporter.otlphttp "{label}" {{
+            client {{ endpoint = "http://{to}" }}
+        }}
+        "#
+    )
+}
+
+/// A receiver that prints log lines.
+fn sink(address: &str) -> String {
+    format!(
+        r#"otelcol.receiver.otlp "sink" {{
+            http {{ endpoint = "{address}" }}
+            output {{ logs = [otelcol.exporter.loki.sink.input] }}
+        }}
+        otelcol.exporter.loki "sink" {{ forward_to = [loki.echo.sink.receiver] }}
+        loki.echo "sink" {{ }}"#
+    )
+}
+
+#[tokio::test]
+async fn sources_without_data_are_shown_and_stay_healthy() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().display();
+    let closed = free_address();
+    fs::write(directory.path().join("a.log"), "paid\n").unwrap();
+    let configuration = format!(
+        r#"loki.source.file "a" {{
+            targets    = [{{__path__ = "{root}/a.log"}}, {{__path__ = "{root}/*.txt"}}, {{path = "b"}}]
+            forward_to = [loki.process.a.receiver]
+        }}
+        loki.process "a" {{
+            stage.json {{ expressions = {{level = ""}} }}
+            stage.drop {{ expression = ".*" }}
+            forward_to = [loki.echo.a.receiver]
+        }}
+        loki.echo "a" {{ }}
+        discovery.file "a" {{ files = ["{root}/*.json"] }}
+        discovery.relabel "a" {{
+            targets = [{{__address__ = "{closed}"}}]
+            rule {{
+                source_labels = ["__address__"]
+                action        = "drop"
+            }}
+        }}
+        prometheus.exporter.redis "a" {{ redis_addr = "{closed}" }}
+        prometheus.scrape "a" {{
+            targets         = prometheus.exporter.redis.a.targets
+            forward_to      = []
+            scrape_interval = "1s"
+            scrape_timeout  = "1s"
+        }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    let causes = [
+        "add file_match",
+        "lack the label __path__",
+        "stage.json has failed on every line",
+        "loki.process.a: has dropped all logs",
+        "discovery.file.a: no file matches",
+        "discovery.file.a: no other component refers to it",
+        "the rules drop all 1 targets",
+        "target down: prometheus.exporter.redis.a",
+        "forward_to or output is empty",
+    ];
+    expect_status(&gateway, 0, &causes).await;
+    gateway
+        .until(&format!("/missing?q={root}/a.log"), "The target is healthy")
+        .await
+        .unwrap();
+    gateway
+        .until(&format!("/missing?q={root}/b.txt"), "add file_match")
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn unreadable_file_is_unhealthy_until_it_can_be_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.log");
+    // Unlike missing permissions, a cycle is an error for root too.
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    let configuration = format!(
+        r#"loki.source.file "a" {{
+            targets    = [{{__path__ = {path:?}}}]
+            forward_to = [loki.echo.a.receiver]
+        }}
+        loki.echo "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    expect_status(&gateway, 1, &["failed to read", "symbolic links"]).await;
+
+    fs::remove_file(&path).unwrap();
+    fs::write(&path, "paid\n").unwrap();
+    expect_status(&gateway, 0, &["Healthy. ", "loki.source.file.a: reading"]).await;
+}
+
+#[tokio::test]
+async fn mistakes_of_clients_are_shown_with_their_reason() {
+    let directory = tempfile::tempdir().unwrap();
+    let grpc = free_address().to_string();
+    let http = free_address().to_string();
+    let configuration = format!(
+        r#"otelcol.receiver.otlp "in" {{
+            grpc {{ endpoint = "{grpc}" }}
+            http {{ endpoint = "{http}" }}
+            output {{ metrics = [otelcol.exporter.prometheus.a.input] }}
+        }}
+        otelcol.exporter.prometheus "a" {{ forward_to = [prometheus.echo.a.receiver] }}
+        prometheus.echo "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    expect_status(&gateway, 0, &["Healthy. ", &format!("listening on {grpc}")]).await;
+
+    let delta = r#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[
+        {"name":"a","sum":{"aggregationTemporality":1,"dataPoints":[{"asInt":"3"}]}}]}]}]}"#;
+    assert_eq!(post(&http, "/v1/metrics", delta).await, 200);
+    assert_eq!(post(&http, "/metrics?token=a", delta).await, 404);
+    let mut connections = Vec::new();
+    for (address, first_bytes) in [
+        (&grpc, "POST /v1/logs HTTP/1.1\r\n\r\n"),
+        (&http, "\x16\x03\x01"),
+    ] {
+        let mut connection = TcpStream::connect(address).await.unwrap();
+        connection.write_all(first_bytes.as_bytes()).await.unwrap();
+        connections.push(connection);
+    }
+    let causes = [
+        "(reason delta_temporality); last error: Prometheus does not support",
+        "404 Not Found for POST /metrics;",
+        "sent HTTP/1 to this gRPC port",
+        "uses TLS, but the listener does not",
+    ];
+    expect_status(&gateway, 0, &causes).await;
+}
+
+#[tokio::test]
+async fn loop_is_refused_but_another_pipeline_of_the_node_is_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let own = free_address().to_string();
+    let gateway = start(directory.path(), &relay(&own, "out", &own)).await;
+    assert_eq!(post(&own, "/v1/logs", LOG_RECORD).await, 200);
+    expect_status(&gateway, 1, &["own receiver otelcol.receiver.otlp.in"]).await;
+    gateway.kill().await.unwrap();
+
+    let other = free_address().to_string();
+    let gateway = start(
+        directory.path(),
+        &(relay(&own, "out", &other) + &sink(&other)),
+    )
+    .await;
+    assert!(wait_until(async || gateway.log().contains("paid")).await);
+    expect_status(&gateway, 0, &["Healthy. "]).await;
+}
+
+#[tokio::test]
+async fn backlog_has_no_consumer_unless_only_the_label_changed() {
+    let directory = tempfile::tempdir().unwrap();
+    let own = free_address().to_string();
+    let backend = free_address().to_string();
+    let gateway = start(directory.path(), &relay(&own, "old", &backend)).await;
+    assert_eq!(post(&own, "/v1/logs", LOG_RECORD).await, 200);
+    gateway.kill().await.unwrap();
+
+    let elsewhere = free_address().to_string();
+    let gateway = start(directory.path(), &relay(&own, "other", &elsewhere)).await;
+    expect_status(
+        &gateway,
+        1,
+        &["otlphttp.old has no consumer", " no consumer\n"],
+    )
+    .await;
+    gateway.kill().await.unwrap();
+
+    let gateway = start(
+        directory.path(),
+        &(relay(&own, "new", &backend) + &sink(&backend)),
+    )
+    .await;
+    assert!(wait_until(async || gateway.log().contains("paid")).await);
+    expect_status(&gateway, 0, &["Healthy. "]).await;
+}
+
+#[test]
+fn validate_warns_about_a_time_layout_without_fields() {
+    let file = tempfile::Builder::new()
+        .suffix(".alloy")
+        .tempfile()
+        .unwrap();
+    for (layout, warns) in [("%Y-%m-%d", true), ("2006-01-02", false), ("UnixMs", false)] {
+        let stage = format!("stage.timestamp {{\nsource = \"t\"\nformat = \"{layout}\"\n}}");
+        fs::write(
+            &file,
+            format!("loki.process \"a\" {{\nforward_to = []\n{stage}\n}}"),
+        )
+        .unwrap();
+        let (_, output) = capture(corten().arg("validate").arg(file.path()));
+        assert_eq!(output.contains("matches no timestamp"), warns, "{output}");
+    }
+}
