@@ -46,6 +46,8 @@ const EXEMPT: &[&str] = &[
     // The value is read as a number.
     "processor/span.rs SpanStatusCode",
     "tail_sampling/arguments.rs SpanStatusCode",
+    // The value is read as a string.
+    "prometheus/conversion.rs LegacyAttribute",
     // It is the remaining case after the others are tested for.
     "redaction/summary.rs SummaryLevel.Info",
     // It only describes the block.

@@ -7,7 +7,9 @@
 mod buckets;
 mod family;
 mod group;
+mod options;
 mod resource;
+mod scrape_report;
 mod write;
 
 use std::collections::HashMap;
@@ -17,10 +19,11 @@ use crate::field;
 use family::{FamilyBuilder, OtlpType};
 use resource::ResourceBuilder;
 
+pub use options::ConversionOptions;
 pub use resource::Origin;
 
-/// Default scope name, the same as in the Collector's receiver.
-const SCOPE: &str = "otelcol/prometheusreceiver";
+/// The prefix of all labels that describe a scope.
+const SCOPE_PREFIX: &str = "otel_scope_";
 
 /// Labels that identify a series' scope.
 const SCOPE_LABELS: [&str; 3] = [
@@ -59,9 +62,19 @@ impl Dropped {
 /// Converts a request in the internal format. `origin` describes the scraped target, if any, and
 /// `version` is the version of the default scope.
 pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
+    let options = ConversionOptions {
+        scope_version: version,
+        ..ConversionOptions::default()
+    };
+    convert_with(body, origin, options)
+}
+
+/// Like [`convert`], with other settings than Alloy's.
+pub fn convert_with(body: &[u8], origin: &Origin, options: ConversionOptions<'_>) -> Converted {
     let request_metadata = request_metadata(body);
     let mut conversion = ConversionState {
         origin,
+        options,
         request_metadata: &request_metadata,
         resources: Vec::new(),
         index: HashMap::new(),
@@ -73,7 +86,7 @@ pub fn convert(body: &[u8], origin: &Origin, version: &str) -> Converted {
         conversion.series(series);
     }
     let mut dropped = conversion.dropped;
-    let (body, points, incomplete) = write::request(conversion.resources, version);
+    let (body, points, incomplete) = write::request(conversion.resources, &options);
     dropped.incomplete += incomplete;
     Converted {
         body,
@@ -111,6 +124,7 @@ fn request_metadata(body: &[u8]) -> Families {
 
 /// State of one conversion.
 struct ConversionState<'a> {
+    options: ConversionOptions<'a>,
     origin: &'a Origin,
     request_metadata: &'a Families,
     resources: Vec<ResourceBuilder<'a>>,
@@ -129,6 +143,8 @@ struct SeriesKey<'a> {
     instance: &'a str,
     /// Name, version and schema URL.
     scope: [&'a str; 3],
+    /// All labels, if any of them is a scope attribute.
+    scope_labels: Option<Labels<'a>>,
 }
 
 impl<'a> SeriesKey<'a> {
@@ -139,10 +155,12 @@ impl<'a> SeriesKey<'a> {
                 NAME => key.name = value,
                 "job" => key.job = value,
                 "instance" => key.instance = value,
+                _ if !name.starts_with(SCOPE_PREFIX) => {}
                 _ => {
                     let part = SCOPE_LABELS.iter().position(|label| *label == name);
-                    if let Some(part) = part {
-                        key.scope[part] = value;
+                    match part {
+                        Some(part) => key.scope[part] = value,
+                        None => key.scope_labels = Some(labels),
                     }
                 }
             }
@@ -154,6 +172,9 @@ impl<'a> SeriesKey<'a> {
 impl<'a> ConversionState<'a> {
     /// Looks up a series' metadata, preferring the target's over the request's.
     fn family_of(&self, name: &'a str) -> Option<(&'a str, &'a super::Family)> {
+        if let Some(family) = scrape_report::find_family(name) {
+            return Some((name, family));
+        }
         let origin: &'a Origin = self.origin;
         let request_metadata: &'a Families = self.request_metadata;
         origin
@@ -207,7 +228,7 @@ impl<'a> ConversionState<'a> {
         let resource = self.resource(key);
         match key.name {
             "target_info" => return self.resources[resource].add_info(labels),
-            "otel_scope_info" => {
+            "otel_scope_info" if !self.options.reads_scope_labels => {
                 return self.resources[resource].add_scope_info(key.scope, labels);
             }
             name if self.created_stem(name).is_some() => return,
@@ -273,8 +294,12 @@ impl<'a> ConversionState<'a> {
             return self.resources.len() - 1;
         }
         *self.index.entry((job, instance)).or_insert_with(|| {
-            self.resources
-                .push(ResourceBuilder::new(job, instance, origin));
+            self.resources.push(ResourceBuilder::new(
+                job,
+                instance,
+                origin,
+                self.options.legacy_attributes,
+            ));
             self.resources.len() - 1
         })
     }
@@ -292,8 +317,9 @@ impl<'a> ConversionState<'a> {
             _ => known.map_or(key.name, |(family, _)| family),
         };
         let known = known.map(|(_, family)| family);
+        let scope_labels = key.scope_labels.filter(|_| self.options.reads_scope_labels);
         self.resources[resource]
-            .scope(key.scope)
+            .scope(key.scope, scope_labels)
             .family(name, form, known)
     }
 }

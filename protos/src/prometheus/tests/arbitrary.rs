@@ -27,7 +27,7 @@ pub(super) fn exposition() -> impl Strategy<Value = Vec<u8>> {
 /// Sorted, unique labels with a metric name.
 fn labels() -> impl Strategy<Value = Vec<v1::Label>> {
     btree_map("[a-z]{1,5}", text(), 0..5).prop_map(|mut labels| {
-        labels.insert("__name__".to_owned(), "up".to_owned());
+        labels.insert("__name__".to_owned(), "rx".to_owned());
         labels
             .into_iter()
             .map(|(name, value)| v1::Label { name, value })
@@ -130,7 +130,7 @@ fn series() -> impl Strategy<Value = v1::TimeSeries> {
 pub(super) fn request() -> impl Strategy<Value = v1::WriteRequest> {
     let metadata = (1i32..8, text(), text()).prop_map(|(kind, help, unit)| v1::MetricMetadata {
         kind,
-        metric_family_name: "up".to_owned(),
+        metric_family_name: "rx".to_owned(),
         help,
         unit,
     });

@@ -95,9 +95,10 @@ fn assert_converted(exposition: &str, expected: &str) {
 #[test]
 fn gauges_and_counters() {
     assert_converted(
-        "# TYPE g gauge\n# UNIT g_seconds seconds\n# HELP g It \\\"is\\\".\ng{a=\"b\"} 0\nup 1\n# EOF\n",
+        "# TYPE g gauge\n# UNIT g_seconds seconds\n# HELP g It \\\"is\\\".\ng{a=\"b\"} 0\nu 1\nscrape_duration_seconds 2\n# EOF\n",
         r#"{"name":"g","description":"It \"is\".","gauge":{"dataPoints":[{"timeUnixNano":"5000000","asDouble":0,"attributes":[{"key":"a","value":{"stringValue":"b"}}]}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"gauge"}}]},
-           {"name":"up","gauge":{"dataPoints":[{"timeUnixNano":"5000000","asDouble":1}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"unknown"}}]}"#,
+           {"name":"u","gauge":{"dataPoints":[{"timeUnixNano":"5000000","asDouble":1}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"unknown"}}]},
+           {"name":"scrape_duration_seconds","description":"Time that the scrape took.","unit":"s","gauge":{"dataPoints":[{"timeUnixNano":"5000000","asDouble":2}]},"metadata":[{"key":"prometheus.type","value":{"stringValue":"gauge"}}]}"#,
     );
     assert_converted(
         "# TYPE c_seconds counter\n# UNIT c_seconds seconds\n\

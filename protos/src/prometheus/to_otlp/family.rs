@@ -1,7 +1,7 @@
 //! Builds one OTLP metric from a family of series.
 
 use super::buckets;
-use super::group::{PointBuilder, encode_attributes, write_exemplars};
+use super::group::{PointBuilder, encode_attributes_except, write_exemplars};
 use super::write::{force_fixed64, nanoseconds, text_attribute, write_fixed64, write_text};
 use crate::prometheus::histogram::{CUSTOM, write_bytes, write_varint};
 use crate::prometheus::{
@@ -117,6 +117,7 @@ pub(super) struct FamilyBuilder<'a> {
     name: &'a str,
     form: OtlpType,
     known: Option<&'a Description>,
+    omits_scope_labels: bool,
     /// The encoded finished points.
     points: Vec<u8>,
     count: u64,
@@ -126,11 +127,17 @@ pub(super) struct FamilyBuilder<'a> {
 }
 
 impl<'a> FamilyBuilder<'a> {
-    pub(super) fn new(name: &'a str, form: OtlpType, known: Option<&'a Description>) -> Self {
+    pub(super) fn new(
+        name: &'a str,
+        form: OtlpType,
+        known: Option<&'a Description>,
+        omits_scope_labels: bool,
+    ) -> Self {
         Self {
             name,
             form,
             known,
+            omits_scope_labels,
             points: Vec::new(),
             count: 0,
             groups: Vec::new(),
@@ -187,12 +194,34 @@ impl<'a> FamilyBuilder<'a> {
         } else {
             force_fixed64(&mut point, 4, sample.value.to_bits())
         }
-        point.extend_from_slice(&encode_attributes(labels, self.form));
+        point.extend_from_slice(&self.encode_attributes(labels));
         if let Some(series) = series {
             write_exemplars(&mut point, 5, series);
         }
         self.push(&point);
         true
+    }
+
+    fn encode_attributes(&self, labels: Labels<'_>) -> Vec<u8> {
+        encode_attributes_except(labels, self.form, self.omits_scope_labels)
+    }
+
+    /// The name without `_total` and the declared unit.
+    fn trimmed_name(&self) -> &'a str {
+        let mut name = self.name;
+        let total = matches!(self.form, OtlpType::Sum { .. }).then_some("total");
+        let unit = self.known.map(|known| &*known.unit);
+        for suffix in total
+            .into_iter()
+            .chain(unit)
+            .filter(|suffix| !suffix.is_empty())
+        {
+            let stem = name
+                .strip_suffix(suffix)
+                .and_then(|stem| stem.strip_suffix('_'));
+            name = stem.filter(|stem| !stem.is_empty()).unwrap_or(name);
+        }
+        name
     }
 
     fn push(&mut self, point: &[u8]) {
@@ -202,7 +231,7 @@ impl<'a> FamilyBuilder<'a> {
 
     /// Returns the point that a histogram or summary series belongs to.
     fn group(&mut self, labels: Labels<'a>, time: i64) -> &mut PointBuilder {
-        let attributes = encode_attributes(labels, self.form);
+        let attributes = self.encode_attributes(labels);
         let is_last = self
             .groups
             .last()
@@ -227,7 +256,7 @@ impl<'a> FamilyBuilder<'a> {
             self.end_native(labels, histogram.timestamp());
             return;
         }
-        let mut point = encode_attributes(labels, self.form);
+        let mut point = self.encode_attributes(labels);
         write_fixed64(&mut point, 2, nanoseconds(histogram.start()));
         write_fixed64(&mut point, 3, nanoseconds(histogram.timestamp()));
         match self.form {
@@ -240,7 +269,7 @@ impl<'a> FamilyBuilder<'a> {
 
     /// Adds a staleness marker for a native histogram.
     pub(super) fn end_native(&mut self, labels: Labels<'a>, time: i64) -> bool {
-        let mut point = encode_attributes(labels, self.form);
+        let mut point = self.encode_attributes(labels);
         write_fixed64(&mut point, 3, nanoseconds(time));
         write_varint(&mut point, 10, NO_VALUE);
         self.push(&point);
@@ -249,7 +278,7 @@ impl<'a> FamilyBuilder<'a> {
 
     /// Appends the metric to its scope unless it is empty. Returns the number of points and of
     /// dropped samples.
-    pub(super) fn write(mut self, out: &mut Vec<u8>) -> (u64, u64) {
+    pub(super) fn write(mut self, out: &mut Vec<u8>, trims_suffixes: bool) -> (u64, u64) {
         let mut dropped = 0;
         for group in std::mem::take(&mut self.groups) {
             match group.finish(self.form) {
@@ -262,7 +291,12 @@ impl<'a> FamilyBuilder<'a> {
         }
 
         let mut metric = Vec::with_capacity(self.points.len() + 256);
-        write_text(&mut metric, 1, self.name);
+        let name = if trims_suffixes {
+            self.trimmed_name()
+        } else {
+            self.name
+        };
+        write_text(&mut metric, 1, name);
         let kind = match (self.form, self.known) {
             (OtlpType::Exponential | OtlpType::Custom, _) => MetricKind::Histogram,
             (_, known) => known.map(|known| known.kind).unwrap_or_default(),

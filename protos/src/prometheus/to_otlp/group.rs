@@ -1,8 +1,8 @@
 //! Groups the series of a histogram or summary into one data point.
 
-use super::SCOPE_LABELS;
 use super::family::{NO_VALUE, OtlpType};
 use super::write::{force_fixed64, nanoseconds, text_attribute, write_fixed64};
+use super::{SCOPE_LABELS, SCOPE_PREFIX};
 use crate::prometheus::histogram::{write_bytes, write_varint};
 use crate::prometheus::{
     ExemplarView, Labels, NAME, SampleView, SeriesView, is_stale, parse_float,
@@ -151,6 +151,15 @@ impl PointBuilder {
 
 /// Encodes the labels that become point attributes.
 pub(super) fn encode_attributes(labels: Labels<'_>, form: OtlpType) -> Vec<u8> {
+    encode_attributes_except(labels, form, false)
+}
+
+/// Like [`encode_attributes`], but can omit the labels that became scope attributes.
+pub(super) fn encode_attributes_except(
+    labels: Labels<'_>,
+    form: OtlpType,
+    omits_scope_labels: bool,
+) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(labels.encoded().len() + 32);
     let (number, _) = form.fields();
     for (name, value) in labels.iter() {
@@ -158,6 +167,7 @@ pub(super) fn encode_attributes(labels: Labels<'_>, form: OtlpType) -> Vec<u8> {
             name,
             NAME | "job" | "instance" | "__scheme__" | "__metrics_path__"
         ) || SCOPE_LABELS.contains(&name)
+            || omits_scope_labels && name.starts_with(SCOPE_PREFIX)
             || form.bound_label() == Some(name);
         if !is_elsewhere && !value.is_empty() {
             text_attribute(&mut encoded, number, name, value);

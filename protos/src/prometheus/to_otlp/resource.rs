@@ -6,8 +6,9 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 
 use super::family::{FamilyBuilder, OtlpType};
+use super::options::{ConversionOptions, LEGACY_ATTRIBUTES};
 use super::write::{text_attribute, write_text};
-use super::{SCOPE, SCOPE_LABELS};
+use super::{SCOPE_LABELS, SCOPE_PREFIX};
 use crate::prometheus::histogram::write_bytes;
 use crate::prometheus::{Families, Labels, NAME};
 
@@ -56,8 +57,9 @@ pub(super) struct ResourceBuilder<'a> {
     instance: &'a str,
     /// For duplicate names the last value wins.
     attributes: IndexMap<&'a str, &'a str>,
-    scopes: IndexMap<[&'a str; 3], ScopeBuilder<'a>>,
-    /// Encoded scope attributes.
+    /// By name, version, schema URL and the encoded attributes from labels.
+    scopes: IndexMap<([&'a str; 3], Vec<u8>), ScopeBuilder<'a>>,
+    /// Encoded scope attributes from `otel_scope_info`.
     scope_attributes: HashMap<[&'a str; 3], Vec<u8>>,
 }
 
@@ -65,13 +67,19 @@ pub(super) struct ResourceBuilder<'a> {
 pub(super) struct ScopeBuilder<'a> {
     /// Name, version and schema URL.
     key: [&'a str; 3],
+    has_label_attributes: bool,
     families: Vec<FamilyBuilder<'a>>,
     index: HashMap<(&'a str, bool), usize>,
 }
 
 impl<'a> ResourceBuilder<'a> {
     /// Creates the resource for a target. `job` and `instance` may be empty for pushed series.
-    pub(super) fn new(job: &'a str, instance: &'a str, origin: &'a Origin) -> Self {
+    pub(super) fn new(
+        job: &'a str,
+        instance: &'a str,
+        origin: &'a Origin,
+        legacy: &[&str],
+    ) -> Self {
         let mut attributes = Vec::new();
         if !job.is_empty() {
             attributes.push(("service.name", job));
@@ -89,6 +97,8 @@ impl<'a> ResourceBuilder<'a> {
                 ("server.port", port),
                 ("url.scheme", scheme),
             ]);
+            attributes
+                .retain(|(name, _)| legacy.contains(name) || !LEGACY_ATTRIBUTES.contains(name));
         }
 
         for (label, attribute) in KUBERNETES {
@@ -133,13 +143,33 @@ impl<'a> ResourceBuilder<'a> {
         self.scope_attributes.insert(key, encoded);
     }
 
-    pub(super) fn scope(&mut self, key: [&'a str; 3]) -> &mut ScopeBuilder<'a> {
+    /// Returns a scope, whose attributes are the other `otel_scope_*` labels among `labels`.
+    pub(super) fn scope(
+        &mut self,
+        key: [&'a str; 3],
+        labels: Option<Labels<'a>>,
+    ) -> &mut ScopeBuilder<'a> {
+        let mut attributes = Vec::new();
+        for (name, value) in labels.into_iter().flat_map(Labels::iter) {
+            if let Some(attribute) = name.strip_prefix(SCOPE_PREFIX)
+                && !SCOPE_LABELS.contains(&name)
+            {
+                text_attribute(&mut attributes, 3, attribute, value);
+            }
+        }
+
         // Most targets have one scope, which this finds without hashing.
-        if self.scopes.first().is_some_and(|(first, _)| *first == key) {
+        let identity = (key, attributes);
+        if self
+            .scopes
+            .first()
+            .is_some_and(|(first, _)| *first == identity)
+        {
             return &mut self.scopes[0];
         }
-        self.scopes.entry(key).or_insert_with(|| ScopeBuilder {
+        self.scopes.entry(identity).or_insert_with(|| ScopeBuilder {
             key,
+            has_label_attributes: labels.is_some(),
             families: Vec::new(),
             index: HashMap::new(),
         })
@@ -147,7 +177,7 @@ impl<'a> ResourceBuilder<'a> {
 
     /// Appends the resource to a request unless it is empty. Returns the number of points and of
     /// dropped samples.
-    pub(super) fn write(self, out: &mut Vec<u8>, version: &str) -> (u64, u64) {
+    pub(super) fn write(self, out: &mut Vec<u8>, options: &ConversionOptions<'_>) -> (u64, u64) {
         let mut message = Vec::new();
         let mut attributes = Vec::new();
         for (name, value) in &self.attributes {
@@ -156,12 +186,9 @@ impl<'a> ResourceBuilder<'a> {
         write_bytes(&mut message, 1, &attributes);
         let mut points = 0;
         let mut dropped = 0;
-        for (key, scope) in self.scopes {
-            let attributes = self
-                .scope_attributes
-                .get(&key)
-                .map_or(&[][..], Vec::as_slice);
-            let (written, lost) = scope.write(&mut message, attributes, version);
+        for ((key, from_labels), scope) in self.scopes {
+            let attributes = self.scope_attributes.get(&key).unwrap_or(&from_labels);
+            let (written, lost) = scope.write(&mut message, attributes, options);
             points += written;
             dropped += lost;
         }
@@ -188,19 +215,29 @@ impl<'a> ScopeBuilder<'a> {
             return &mut self.families[index];
         }
         let index = *self.index.entry((name, is_native)).or_insert_with(|| {
-            self.families.push(FamilyBuilder::new(name, form, known));
+            self.families.push(FamilyBuilder::new(
+                name,
+                form,
+                known,
+                self.has_label_attributes,
+            ));
             self.families.len() - 1
         });
         &mut self.families[index]
     }
 
-    fn write(self, out: &mut Vec<u8>, attributes: &[u8], version: &str) -> (u64, u64) {
+    fn write(
+        self,
+        out: &mut Vec<u8>,
+        attributes: &[u8],
+        options: &ConversionOptions<'_>,
+    ) -> (u64, u64) {
         let mut message = Vec::new();
         let mut identity = Vec::new();
-        let is_unnamed = self.key == [""; 3];
+        let is_unnamed = self.key == [""; 3] && !self.has_label_attributes;
         let [name, own_version, schema] = self.key;
         let (name, version) = if is_unnamed {
-            (SCOPE, version)
+            (options.scope_name, options.scope_version)
         } else {
             (name, own_version)
         };
@@ -212,7 +249,7 @@ impl<'a> ScopeBuilder<'a> {
         let mut points = 0;
         let mut dropped = 0;
         for family in self.families {
-            let (written, lost) = family.write(&mut message);
+            let (written, lost) = family.write(&mut message, options.trims_suffixes);
             points += written;
             dropped += lost;
         }

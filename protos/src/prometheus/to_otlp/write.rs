@@ -1,16 +1,20 @@
 //! Helpers for encoding OTLP fields.
 
+use super::ConversionOptions;
 use super::resource::ResourceBuilder;
 use crate::prometheus::histogram::write_bytes;
 use crate::varint;
 
 /// Encodes a request. Also returns the number of points and of dropped samples.
-pub(super) fn request(resources: Vec<ResourceBuilder<'_>>, version: &str) -> (Vec<u8>, u64, u64) {
+pub(super) fn request(
+    resources: Vec<ResourceBuilder<'_>>,
+    options: &ConversionOptions<'_>,
+) -> (Vec<u8>, u64, u64) {
     let mut out = Vec::new();
     let mut points = 0;
     let mut dropped = 0;
     for resource in resources {
-        let (written, lost) = resource.write(&mut out, version);
+        let (written, lost) = resource.write(&mut out, options);
         points += written;
         dropped += lost;
     }

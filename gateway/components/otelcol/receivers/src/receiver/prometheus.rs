@@ -17,6 +17,8 @@
 //! }
 //! ```
 
+mod conversion;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
@@ -29,13 +31,17 @@ use otelcol_shared::{
 use protos::{
     Signal,
     otlp::{ExportMetricsServiceRequest, Message},
-    prometheus::to_otlp::{Dropped, Origin, convert, converted_size},
+    prometheus::to_otlp::{Dropped, Origin},
 };
 use support::receivers::prometheus::{MetricsReceiver, ReceiverExports};
+
+pub(crate) use self::conversion::ConversionArguments;
 
 /// Arguments of `otelcol.receiver.prometheus`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct Arguments {
+    #[squash]
+    conversion: ConversionArguments,
     /// Where to send the metrics.
     #[block]
     output: OutputBlock,
@@ -49,6 +55,7 @@ pub struct Arguments {
 pub struct Component {
     ctx: ComponentContext,
     outputs: SignalRouter,
+    conversion: ConversionArguments,
     /// Added to each resource that lacks them.
     pod_attributes: BTreeMap<String, String>,
 }
@@ -62,6 +69,7 @@ impl graph::Component for Component {
         Ok(Self {
             ctx,
             outputs,
+            conversion: arguments.conversion,
             pod_attributes: BTreeMap::new(),
         })
     }
@@ -87,6 +95,7 @@ impl Component {
     /// Creates the receiver for the scrapes of a `receiver_creator` template.
     pub(crate) fn for_pod(
         output: &OutputBlock,
+        conversion: ConversionArguments,
         pod_attributes: BTreeMap<String, String>,
         ctx: ComponentContext,
     ) -> Self {
@@ -94,6 +103,7 @@ impl Component {
         Self {
             ctx,
             outputs,
+            conversion,
             pod_attributes,
         }
     }
@@ -123,12 +133,8 @@ impl Component {
         let origin = batch.context.origin.take();
         let body = batch.payload.prometheus()?.body();
         let mut memory = self.ctx.working_memory(&batch);
-        memory.reserve(converted_size(body))?;
-        let converted = convert(
-            body,
-            origin.as_deref().unwrap_or(&unknown),
-            env!("CARGO_PKG_VERSION"),
-        );
+        let origin = origin.as_deref().unwrap_or(&unknown);
+        let converted = self.conversion.convert(body, origin, &mut memory)?;
 
         let mut staged = match converted.points {
             0 => StagedWrites::nothing(),

@@ -20,6 +20,8 @@ use crate::receiver::prometheus;
 /// The converted settings of a template.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub(super) struct TemplateJobs {
+    #[squash]
+    conversion: prometheus::ConversionArguments,
     /// The scrape jobs.
     #[block(name = "job")]
     jobs: Vec<TemplateJob>,
@@ -43,7 +45,12 @@ impl TemplateJobs {
         attributes: &BTreeMap<String, String>,
         ctx: &ComponentContext,
     ) -> Result<RunReceiver, ComponentError> {
-        let converter = prometheus::Component::for_pod(output, attributes.clone(), ctx.clone());
+        let converter = prometheus::Component::for_pod(
+            output,
+            self.conversion,
+            attributes.clone(),
+            ctx.clone(),
+        );
         let input = ctx.with_own_port(Some(Arc::new(converter))).input();
 
         let mut scrapers = Vec::new();
