@@ -126,6 +126,8 @@ pub struct MountInfo {
     pub major: String,
     pub minor: String,
     pub is_read_only: bool,
+    /// Whether only a part of a disk's file system is mounted, other than a Btrfs subvolume.
+    pub is_bind: bool,
 }
 
 /// Lists the host's mounts.
@@ -143,7 +145,8 @@ fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
     let (fields, source) = text.split_once(" - ")?;
     let mut fields = fields.split(' ').skip(2);
     let (major, minor) = fields.next()?.split_once(':')?;
-    let options = fields.nth(2)?;
+    let subtree = fields.next()?;
+    let options = fields.nth(1)?;
     let mut source = source.split(' ');
     let kind = source.next()?;
     let device = source.next()?;
@@ -174,6 +177,9 @@ fn parse_mount(line: &[u8], paths: &HostPaths) -> Option<MountInfo> {
         major: major.to_owned(),
         minor: minor.to_owned(),
         is_read_only: has_option("ro") || has_option("emergency_ro"),
+        is_bind: device.starts_with('/')
+            && subtree != "/"
+            && !has_option(&format!("subvol={subtree}")),
     })
 }
 

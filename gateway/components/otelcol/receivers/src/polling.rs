@@ -1,5 +1,6 @@
 //! The scrape loop and helpers of the receivers that poll another system.
 
+pub(crate) mod aggregation;
 pub(crate) mod catalog;
 pub(crate) mod endpoint;
 pub(crate) mod json;

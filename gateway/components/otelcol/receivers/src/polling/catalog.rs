@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use crate::polling::aggregation::{AggregationBlock, PointAggregator};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetricKind {
     Gauge,
@@ -51,6 +53,8 @@ pub(crate) enum CatalogError {
 #[derive(Debug, Default)]
 pub(crate) struct MetricCatalog {
     pub(crate) metrics: Vec<MetricDefinition>,
+    /// Each with the index of its metric.
+    pub(crate) aggregators: Vec<(usize, PointAggregator)>,
     indexes: BTreeMap<String, usize>,
     groups: HashMap<&'static str, Vec<SourceField>>,
     attributes: BTreeMap<String, bool>,
@@ -132,6 +136,13 @@ impl MetricCatalog {
             lookup_name("resource_attributes", &self.attributes, name)?;
             self.attributes.insert(name.clone(), *is_enabled);
         }
+        Ok(())
+    }
+
+    pub(crate) fn add_aggregation(&mut self, block: &AggregationBlock) -> Result<(), CatalogError> {
+        let index = lookup_name("aggregation", &self.indexes, &block.metric)?;
+        self.aggregators
+            .push((index, PointAggregator::new(block, &self.metrics[index])));
         Ok(())
     }
 

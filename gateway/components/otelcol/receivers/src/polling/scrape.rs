@@ -198,6 +198,24 @@ impl ScrapedResource {
         });
     }
 
+    /// Applies the `aggregation` blocks.
+    pub(crate) fn aggregate(&mut self) {
+        for (metric, aggregator) in &self.catalog.aggregators {
+            let points = self.points.extract_if(.., |point| point.metric == *metric);
+            let merged = aggregator.merge(
+                points
+                    .map(|point| (point.attributes, point.value))
+                    .collect(),
+            );
+            self.points
+                .extend(merged.into_iter().map(|(attributes, value)| ScrapedPoint {
+                    metric: *metric,
+                    value,
+                    attributes,
+                }));
+        }
+    }
+
     pub(crate) fn into_otlp(self, scope: &str, receiver_start: u64, time: u64) -> ResourceMetrics {
         let mut by_metric: BTreeMap<usize, Vec<NumberDataPoint>> = BTreeMap::new();
         for point in self.points {

@@ -18,6 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::polling::{
+    aggregation::AggregationBlock,
     catalog::{CatalogError, MetricCatalog, MetricDefinition},
     ownership::Ownership,
     scrape::{Scrape, ScrapedResource},
@@ -45,6 +46,9 @@ pub(crate) struct ScrapeArguments {
     /// Enables or disables resource attributes by name.
     #[attr(default)]
     resource_attributes: BTreeMap<String, bool>,
+    /// Removes attributes from a metric, and merges its data points.
+    #[block(name = "aggregation")]
+    aggregations: Vec<AggregationBlock>,
     /// Where to send the metrics.
     #[block]
     output: OutputBlock,
@@ -70,6 +74,9 @@ impl ScrapeArguments {
             catalog.add(metric);
         }
         catalog.configure(&self.metrics, &self.resource_attributes)?;
+        for block in &self.aggregations {
+            catalog.add_aggregation(block)?;
+        }
         Ok(Arc::new(catalog))
     }
 }
@@ -271,6 +278,7 @@ fn encode_batches(
     start: u64,
 ) -> impl Iterator<Item = Payload> + Send {
     resources.retain(|resource| resource.point_count() > 0);
+    resources.iter_mut().for_each(ScrapedResource::aggregate);
     let mut resources = resources.into_iter();
     let time = clock::nanoseconds();
     std::iter::from_fn(move || {

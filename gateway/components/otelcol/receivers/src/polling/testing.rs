@@ -33,7 +33,8 @@ pub(crate) fn format_scrape(scrape: Scrape) -> String {
         .iter()
         .map(|error| format!("error: {error}"))
         .collect();
-    for resource in scrape.resources {
+    for mut resource in scrape.resources {
+        resource.aggregate();
         let mut resource = resource.into_otlp("", 0, 0);
         let prefix = print_attributes(resource.resource.unwrap().attributes);
         for metric in resource.scope_metrics.remove(0).metrics {

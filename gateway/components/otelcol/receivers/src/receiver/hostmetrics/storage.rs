@@ -2,7 +2,9 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
+    fs,
     io::ErrorKind,
+    path::Path,
     time::Duration,
 };
 
@@ -28,6 +30,12 @@ pub(super) struct FilesystemBlock {
     /// Includes file systems without a block device, such as `tmpfs` and `nfs`.
     #[attr(default = false)]
     include_virtual_filesystems: bool,
+    /// Includes bind mounts, which repeat the usage of another mount.
+    #[attr(default = true)]
+    include_bind_mounts: bool,
+    /// Replaces `/dev/mapper/NAME` and `/dev/root` with the kernel's device name, before filtering.
+    #[attr(default = false)]
+    resolve_device_names: bool,
     /// The devices to keep.
     #[block]
     include_devices: Option<NameListBlock>,
@@ -83,6 +91,8 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
         block.exclude_mount_points.as_ref(),
     )?;
     let includes_virtual = block.include_virtual_filesystems;
+    let includes_binds = block.include_bind_mounts;
+    let resolves_devices = block.resolve_device_names;
     let pending = PendingMounts::default();
 
     Ok(Box::new(move |files, scrape| {
@@ -96,7 +106,14 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
             .collect();
 
         let path = files.paths.proc.join("1/mountinfo");
-        let all = mounts(&files.paths).map_err(|source| ReadError { path, source })?;
+        let mut all = mounts(&files.paths).map_err(|source| ReadError { path, source })?;
+        all.retain(|mount| includes_binds || !mount.is_bind);
+        for mount in &mut all {
+            if resolves_devices && let Some(device) = resolve_device(mount, &files.paths.root) {
+                mount.device = device;
+            }
+        }
+
         // A later mount hides an earlier one at the same path.
         let visible: BTreeMap<_, _> = all
             .into_iter()
@@ -122,6 +139,20 @@ pub(super) fn filesystem_reader(block: &FilesystemBlock) -> Result<ReadSubsystem
         scrape.resources.push(resource);
         Ok(())
     }))
+}
+
+/// As in the Collector, the name of a mapped device includes `root`.
+fn resolve_device(mount: &MountInfo, root: &Path) -> Option<String> {
+    if mount.device == "/dev/root" {
+        let link = root.join(format!("sys/dev/block/{}:{}", mount.major, mount.minor));
+        return Some(format!(
+            "/dev/{}",
+            fs::read_link(link).ok()?.file_name()?.display()
+        ));
+    }
+    let name = mount.device.strip_prefix("/dev/mapper/")?;
+    let path = root.join("dev/mapper").join(name).canonicalize().ok()?;
+    Some(path.display().to_string())
 }
 
 fn record_mount(
