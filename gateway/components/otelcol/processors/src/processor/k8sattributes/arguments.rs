@@ -126,16 +126,24 @@ pub(super) struct ExtractBlock {
     /// `false`, ReplicaSets are watched, which needs RBAC permission.
     #[attr(default = true)]
     pub(super) deployment_name_from_replicaset: bool,
+    /// Whether to use the stable semantic conventions, as the Collector does: `k8s.pod.label.KEY`
+    /// instead of `k8s.pod.labels.KEY`, and support for `container.image.tags`. Specific to Corten.
+    #[attr(default = false)]
+    pub(super) current_attribute_names: bool,
+    /// Prefixes of plural names, such as `k8s.pod.labels.app`, that are still set with
+    /// `current_attribute_names`. Specific to Corten.
+    #[attr(default)]
+    pub(super) legacy_attributes: Vec<String>,
 }
 
 impl ExtractBlock {
     fn warnings(&self) -> Option<(&'static str, &'static str)> {
         let why = "contains container.image.tags, which is ignored as in Alloy; use \
-             container.image.tag";
+             container.image.tag, or set current_attribute_names";
         let has_tags = self
             .metadata
             .contains(&MetadataAttribute::ContainerImageTags);
-        has_tags.then_some(("metadata", why))
+        (has_tags && !self.current_attribute_names).then_some(("metadata", why))
     }
 }
 

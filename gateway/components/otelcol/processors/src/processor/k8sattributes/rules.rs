@@ -68,6 +68,8 @@ pub(super) struct ExtractionRules {
     metadata: Vec<MetadataAttribute>,
     /// Whether Deployments are found through the ReplicaSet's owner.
     asks_replica_sets: bool,
+    uses_current_names: bool,
+    legacy_prefixes: Vec<String>,
     labels: Vec<ExtractionRule>,
     annotations: Vec<ExtractionRule>,
     /// The kinds other than pods whose labels or annotations are extracted.
@@ -95,6 +97,8 @@ impl ExtractionRules {
         let kinds = kinds.filter(|kind| *kind != ObjectKind::Pod);
         Ok(Self {
             metadata: extract.metadata.clone(),
+            uses_current_names: extract.current_attribute_names,
+            legacy_prefixes: extract.legacy_attributes.clone(),
             asks_replica_sets: !extract.deployment_name_from_replicaset,
             marked: Vec::from_iter(BTreeSet::from_iter(kinds)),
             labels,
@@ -146,6 +150,7 @@ impl ExtractionRules {
             M::ContainerImageName,
             M::ContainerImageRepoDigests,
             M::ContainerImageTag,
+            M::ContainerImageTags,
             M::ContainerName,
             M::ServiceInstanceId,
             M::ServiceVersion,
@@ -207,7 +212,7 @@ impl ExtractionRules {
         }
 
         add(M::NodeName, &pod.node);
-        extract_key_values(
+        self.extract_key_values(
             &self.labels,
             ObjectKind::Pod,
             "label",
@@ -219,7 +224,7 @@ impl ExtractionRules {
                 attributes.set(metadata.as_str(), value);
             }
         }
-        extract_key_values(
+        self.extract_key_values(
             &self.annotations,
             ObjectKind::Pod,
             "annotation",
@@ -287,8 +292,11 @@ impl ExtractionRules {
             M::ContainerImageName,
             image.map(|image| image.repository.into()),
         );
-        let tag = image.map(|image| image.tag.unwrap_or("latest").into());
-        add(M::ContainerImageTag, tag);
+        let tag = image.map(|image| image.tag.unwrap_or("latest"));
+        add(M::ContainerImageTag, tag.map(Into::into));
+        if self.uses_current_names {
+            add(M::ContainerImageTags, tag.map(|tag| Encoded::texts([tag])));
+        }
         let instance = run.map(|_| format!("{}.{}.{name}", object.namespace, object.name));
         add(M::ServiceInstanceId, instance.map(|id| (&*id).into()));
         let version = image.and_then(|image| image.version());
@@ -311,8 +319,8 @@ impl ExtractionRules {
     /// Returns the attributes from the labels and annotations of an object other than a pod.
     pub(super) fn of_marks(&self, kind: ObjectKind, object: &CachedObject) -> Vec<Attribute> {
         let mut attributes = AttributeValues::default();
-        extract_key_values(&self.labels, kind, "label", &object.labels, &mut attributes);
-        extract_key_values(
+        self.extract_key_values(&self.labels, kind, "label", &object.labels, &mut attributes);
+        self.extract_key_values(
             &self.annotations,
             kind,
             "annotation",
@@ -321,23 +329,96 @@ impl ExtractionRules {
         );
         attributes.encode()
     }
+
+    /// Adds the attributes from an object's labels or annotations.
+    fn extract_key_values(
+        &self,
+        rules: &[ExtractionRule],
+        kind: ObjectKind,
+        what: &str,
+        marks: &KeyValues,
+        attributes: &mut AttributeValues,
+    ) {
+        for rule in rules.iter().filter(|rule| rule.kind == kind) {
+            match &rule.key {
+                KeyMatcher::Name(key) => {
+                    let Some(value) = marks.get(key) else {
+                        continue;
+                    };
+                    let names = match &rule.name {
+                        Some(name) => vec![name.clone()],
+                        None => self.default_names(kind, what, key),
+                    };
+                    for name in names {
+                        attributes.set(name, value);
+                    }
+                }
+                KeyMatcher::Pattern(pattern) => {
+                    for (key, value) in marks.iter().filter(|(_, value)| !value.is_empty()) {
+                        let Some(groups) = pattern.captures(key) else {
+                            continue;
+                        };
+                        let names = match &rule.name {
+                            Some(template) if groups.len() > 1 => {
+                                let mut name = String::new();
+                                syntax::pattern::expand(pattern, &groups, template, &mut name);
+                                vec![name]
+                            }
+                            _ => self.default_names(kind, what, key),
+                        };
+                        for name in names
+                            .into_iter()
+                            .filter(|name| !rule.reserved.contains(name))
+                        {
+                            attributes.set(name, value);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// The attribute names of a label or annotation whose rule has no `tag_name`.
+    fn default_names(&self, kind: ObjectKind, what: &str, key: &str) -> Vec<String> {
+        let name = |plural: &str| format!("k8s.{}.{what}{plural}.{key}", kind.as_str());
+        if !matches!(
+            kind,
+            ObjectKind::Pod | ObjectKind::Namespace | ObjectKind::Node
+        ) {
+            return vec![name("")];
+        }
+
+        let legacy = name("s");
+        if !self.uses_current_names {
+            vec![legacy]
+        } else if self
+            .legacy_prefixes
+            .iter()
+            .any(|prefix| legacy.starts_with(prefix))
+        {
+            vec![name(""), legacy]
+        } else {
+            vec![name("")]
+        }
+    }
 }
 
 /// With a pattern, a pod's author chooses the attribute names. The namespace and its attributes can
 /// determine the tenant, so they are off limits.
 fn reserve_namespace_attributes(labels: &mut [ExtractionRule], annotations: &mut [ExtractionRule]) {
     let mut reserved = vec![MetadataAttribute::NamespaceName.as_str().to_owned()];
-    for (kind, rules) in [("labels", &*labels), ("annotations", &*annotations)] {
+    for (kind, rules) in [("label", &*labels), ("annotation", &*annotations)] {
         for rule in rules
             .iter()
             .filter(|rule| rule.kind == ObjectKind::Namespace)
         {
             if let KeyMatcher::Name(key) = &rule.key {
-                reserved.push(
-                    rule.name
-                        .clone()
-                        .unwrap_or_else(|| format!("k8s.namespace.{kind}.{key}")),
-                );
+                match &rule.name {
+                    Some(name) => reserved.push(name.clone()),
+                    None => reserved.extend(
+                        ["", "s"].map(|plural| format!("k8s.namespace.{kind}{plural}.{key}")),
+                    ),
+                }
             }
         }
     }
@@ -367,50 +448,6 @@ fn cron_job(job: &str) -> Option<&str> {
     let (name, time) = job.rsplit_once('-')?;
     let is_time = !time.is_empty() && time.bytes().all(|byte| byte.is_ascii_digit());
     is_time.then_some(name)
-}
-
-/// Adds the attributes from an object's labels or annotations.
-fn extract_key_values(
-    rules: &[ExtractionRule],
-    kind: ObjectKind,
-    what: &str,
-    marks: &KeyValues,
-    attributes: &mut AttributeValues,
-) {
-    // The Collector still uses the legacy plural names for these kinds.
-    let plural = match kind {
-        ObjectKind::Pod | ObjectKind::Namespace | ObjectKind::Node => "s",
-        _ => "",
-    };
-    let own = |key: &str| format!("k8s.{}.{what}{plural}.{key}", kind.as_str());
-
-    for rule in rules.iter().filter(|rule| rule.kind == kind) {
-        match &rule.key {
-            KeyMatcher::Name(key) => {
-                if let Some(value) = marks.get(key) {
-                    attributes.set(rule.name.clone().unwrap_or_else(|| own(key)), value);
-                }
-            }
-            KeyMatcher::Pattern(pattern) => {
-                for (key, value) in marks.iter().filter(|(_, value)| !value.is_empty()) {
-                    let Some(groups) = pattern.captures(key) else {
-                        continue;
-                    };
-                    let name = match &rule.name {
-                        Some(template) if groups.len() > 1 => {
-                            let mut name = String::new();
-                            syntax::pattern::expand(pattern, &groups, template, &mut name);
-                            name
-                        }
-                        _ => own(key),
-                    };
-                    if !rule.reserved.contains(&name) {
-                        attributes.set(name, value);
-                    }
-                }
-            }
-        }
-    }
 }
 
 impl ExtractionRule {

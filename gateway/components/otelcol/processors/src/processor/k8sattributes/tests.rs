@@ -315,6 +315,19 @@ async fn extracts_configured_pod_metadata() {
             shop_pod(),
             "t=a",
         ),
+        (
+            only("current_attribute_names = true\nlabel { key = \"team\" }"),
+            shop_pod(),
+            "k8s.pod.label.team=a",
+        ),
+        (
+            only(
+                "current_attribute_names = true\nlegacy_attributes = [\"k8s.pod.labels\"]\n\
+                 label { key_regex = \"t.*\" }",
+            ),
+            shop_pod(),
+            "k8s.pod.label.team=a k8s.pod.labels.team=a",
+        ),
         (only("label {\nkey = \"other\"\n}"), shop_pod(), ""),
         (
             only("annotation {\nkey = \"note\"\n}"),
