@@ -23,7 +23,10 @@ impl FeatureGates {
                 }
                 "pkg.stanza.addDefaultScopeName" => gates.omits_log_scope = !is_enabled,
                 // These only permit configurations that Corten always accepts.
-                "" | "ottl.functions.enableLambda" | "service.profilesSupport" => {}
+                ""
+                | "ottl.functions.enableLambda"
+                | "service.profilesSupport"
+                | "transform.flatten.logs" => {}
                 _ => gates.unsupported.push(flag.to_owned()),
             }
         }

@@ -427,7 +427,7 @@ const FILTER: &[FieldMapping] = &[
 ];
 
 const TRANSFORM: &[FieldMapping] = &[
-    unsupported("flatten_data", "add a `groupbyattrs` processor"),
+    boolean("flatten_data"),
     group(
         "flatten",
         &[unsupported("log", "add a `groupbyattrs` processor")],

@@ -24,6 +24,8 @@
 //! }
 //! ```
 
+mod flatten;
+
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -55,6 +57,10 @@ pub struct Arguments {
     /// continues without logging, and `propagate` refuses the whole request.
     #[attr(default = ErrorMode::Ignore)]
     error_mode: ErrorMode,
+    /// Whether each log record gets its own copy of its resource and scope, so that statements can
+    /// set them per record. Equal copies are merged afterwards. Specific to Corten.
+    #[attr(default = false)]
+    flatten_data: bool,
     /// Statements for traces.
     #[block(name = "trace_statements")]
     trace_statements: Vec<StatementBlock<TRACES>>,
@@ -269,6 +275,7 @@ fn resource_cost(body: &[u8]) -> usize {
 struct TransformProgram {
     component: String,
     groups: Vec<(BatchSignal, StatementSequence)>,
+    flattens_logs: bool,
     failures: RateLimitedLog,
     /// Calls of `report_unparsed` that have not been added to the metric yet.
     unparsed: AtomicU64,
@@ -298,6 +305,7 @@ impl TransformProgram {
         Ok(Self {
             component: component.to_owned(),
             groups,
+            flattens_logs: arguments.flatten_data,
             failures: RateLimitedLog::default(),
             unparsed: AtomicU64::new(0),
         })
@@ -324,8 +332,28 @@ impl TransformProgram {
         client: &ClientInfo,
         meter: &mut dyn MemoryMeter,
     ) -> Result<Option<Vec<u8>>, EvalError> {
+        let signal: BatchSignal = signal.into();
+        if !self.flattens_logs || signal != BatchSignal::Logs || self.edits_only_resources(signal) {
+            return self.apply_statements(signal, body, client, meter);
+        }
+
+        // If the meter denies memory, its owner refuses the request.
+        let Some(flat) = flatten::flatten(body, meter) else {
+            return Ok(None);
+        };
+        let changed = self.apply_statements(signal, &flat, client, meter)?;
+        Ok(changed.and_then(|body| flatten::regroup(&body, meter)))
+    }
+
+    fn apply_statements(
+        &self,
+        signal: BatchSignal,
+        body: &[u8],
+        client: &ClientInfo,
+        meter: &mut dyn MemoryMeter,
+    ) -> Result<Option<Vec<u8>>, EvalError> {
         let mut changed: Option<Vec<u8>> = None;
-        for statements in self.statements_for(signal.into()) {
+        for statements in self.statements_for(signal) {
             let body = changed.as_deref().unwrap_or(body);
             let mut note = |text: &str, failure: &EvalError| {
                 if *failure == EvalError::UNPARSED {

@@ -137,3 +137,27 @@ fn errors_point_to_their_position() {
         assert!(error.contains(words), "{words}: {error}");
     }
 }
+
+#[test]
+fn flatten_data_sets_the_resource_per_record() {
+    let text = r#"flatten_data = true
+        statements { log = [`set(resource.attributes["app"], log.body)`] }"#;
+    let scopes = |bodies: &[&str]| {
+        let records: Vec<_> = bodies
+            .iter()
+            .map(|body| json!({"body": {"stringValue": body}}))
+            .collect();
+        json!([{"scope": {"name": "files"}, "logRecords": records}])
+    };
+    let resource = |bodies: &[&str]| {
+        let attribute = json!({"key": "app", "value": {"stringValue": bodies[0]}});
+        json!({"resource": {"attributes": [attribute]}, "scopeLogs": scopes(bodies)})
+    };
+
+    let request = json!({"resourceLogs": [{"scopeLogs": scopes(&["a", "b", "a"])}]});
+    let expected = json!({"resourceLogs": [resource(&["a", "a"]), resource(&["b"])]});
+    assert_eq!(
+        transform_request(text, Signal::Logs, &request),
+        Ok(Some(expected))
+    );
+}
