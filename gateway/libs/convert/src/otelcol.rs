@@ -9,6 +9,7 @@ mod agent;
 pub(crate) mod annotation;
 mod clickhouse;
 mod connectors;
+mod conventions;
 mod cycles;
 mod defaults;
 pub(crate) mod documents;
@@ -173,6 +174,7 @@ fn convert_with(
     };
 
     defaults::apply_defaults(&mut converter, &mut root, gates);
+    conventions::apply_conventions(&mut root, gates);
     legacy::upgrade_config(&mut converter, &mut root);
     let root = &root;
     converter.convert(FILE, root);

@@ -3,6 +3,7 @@
 
 pub(crate) mod allocated_job;
 mod files;
+pub(crate) mod otlp_output;
 mod target_labels;
 pub(crate) mod template_jobs;
 

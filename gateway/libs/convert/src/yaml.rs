@@ -469,6 +469,17 @@ impl YamlNode {
         }
     }
 
+    /// Returns the elements of a list or the values of a map.
+    pub(crate) fn children(&self) -> impl Iterator<Item = &Self> {
+        let elements: &[Self] = match &self.content {
+            NodeContent::List(elements) => elements,
+            _ => &[],
+        };
+        elements
+            .iter()
+            .chain(self.entries().iter().map(|entry| &entry.value))
+    }
+
     /// The text of a scalar.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.content {

@@ -47,10 +47,14 @@ impl YamlNode {
         Some(&mut entry.value)
     }
 
+    /// Whether keys can be added without replacing a value.
+    pub(crate) fn is_section(&self) -> bool {
+        self.is_null() || matches!(self.content, NodeContent::Map(_))
+    }
+
     /// Sets a key of a map, or of an empty section, unless it has a value.
     pub(crate) fn set_default(&mut self, key: &str, text: &str) {
-        let is_section = self.is_null() || matches!(self.content, NodeContent::Map(_));
-        if is_section && self.get(key).is_none() {
+        if self.is_section() && self.get(key).is_none() {
             self.overlay_at(&[key], Self::string(self.line, text));
         }
     }

@@ -517,10 +517,11 @@ fn collector_scraper_options() {
         ("k8s_cluster", "distribution: openshift", "`distribution`"),
         ("k8s_cluster", "k8s_leader_elector: missing", "not defined"),
         ("kubeletstats", "auth_type: kubeConfig", "`auth_type`"),
+        ("redis", "metrics: {redis.db.keys: {attributes: [db]}}", ""),
         (
             "redis",
-            "metrics: {redis.db.keys: {attributes: [db]}}",
-            "`attributes`",
+            "resource_attributes: {redis.version: {metrics_include: [{strict: a}]}}",
+            "`metrics_include`",
         ),
     ] {
         let source = format!(

@@ -69,11 +69,16 @@ pub(super) fn apply_defaults(converter: &mut Converter, root: &mut YamlNode, gat
 
         let reads_logs = matches!(kind.as_str(), "filelog" | "journald" | "syslog" | "tcplog");
         if kind == "statsd" || reads_logs && !gates.omits_log_scope {
-            settings.set_default(
-                "scope_name",
-                &format!("{CONTRIB_MODULE}/receiver/{kind}receiver"),
-            );
-            settings.set_default("scope_version", COLLECTOR_VERSION);
+            set_scope(settings, &kind);
         }
     }
+}
+
+/// Gives a receiver's output the Collector's instrumentation scope.
+pub(super) fn set_scope(receiver: &mut YamlNode, kind: &str) {
+    receiver.set_default(
+        "scope_name",
+        &format!("{CONTRIB_MODULE}/receiver/{kind}receiver"),
+    );
+    receiver.set_default("scope_version", COLLECTOR_VERSION);
 }

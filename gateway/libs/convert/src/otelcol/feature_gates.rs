@@ -6,6 +6,8 @@ use crate::report::{ConversionReport, DiagnosticLevel};
 #[derive(Default)]
 pub(super) struct FeatureGates {
     pub(super) appends_lists: bool,
+    pub(super) keeps_legacy_kubernetes_names: bool,
+    pub(super) omits_current_kubernetes_names: bool,
     pub(super) omits_instance_id: bool,
     pub(super) omits_log_scope: bool,
     unsupported: Vec<String>,
@@ -22,6 +24,12 @@ impl FeatureGates {
                     gates.omits_instance_id = !is_enabled
                 }
                 "pkg.stanza.addDefaultScopeName" => gates.omits_log_scope = !is_enabled,
+                "processor.k8sattributes.DontEmitV0K8sConventions" => {
+                    gates.keeps_legacy_kubernetes_names = !is_enabled
+                }
+                "processor.k8sattributes.EmitV1K8sConventions" => {
+                    gates.omits_current_kubernetes_names = !is_enabled
+                }
                 // These only permit configurations that Corten always accepts.
                 ""
                 | "ottl.functions.enableLambda"

@@ -11,9 +11,12 @@ use super::{
     CollectorComponent, SIGNALS, kafka, profiles, prometheus,
     transport::{GRPC_SERVER, HTTP_SERVER, HTTP_SETTINGS},
 };
-use crate::table::{
-    FieldMapping, also, any, block, blocks, boolean, bytes, duration, elsewhere, group, ignored,
-    number, section, text, unsupported,
+use crate::{
+    prometheus::otlp_output,
+    table::{
+        FieldMapping, also, any, block, blocks, boolean, bytes, duration, elsewhere, group,
+        ignored, number, section, text, unsupported,
+    },
 };
 
 pub(super) const ALL: &[CollectorComponent] = &[
@@ -69,9 +72,9 @@ pub(super) const ALL: &[CollectorComponent] = &[
             &["prometheus"],
             "otelcol.receiver.prometheus",
             &[
-                elsewhere("config"),
+                otlp_output::EXTERNAL_LABELS,
                 elsewhere("target_allocator"),
-                unsupported("trim_metric_suffixes", "add a `transform` processor"),
+                also(otlp_output::FIELDS),
                 unsupported("use_start_time_metric", "add a `metricstarttime` processor"),
             ],
             METRICS,

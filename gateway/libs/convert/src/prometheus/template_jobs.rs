@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{GLOBALS, JOB, target_labels::preset_rules, with_global_defaults};
+use super::{GLOBALS, JOB, otlp_output, target_labels::preset_rules, with_global_defaults};
 use crate::{
     body::{BlockBody, list},
     discovery::static_targets,
@@ -12,10 +12,15 @@ use crate::{
     yaml::YamlNode,
 };
 
-const RECEIVER: &[FieldMapping] = &[group(
-    "config",
-    &[group("global", GLOBALS), elsewhere("scrape_configs")],
-)];
+const OUTPUT: &[FieldMapping] = &[otlp_output::EXTERNAL_LABELS, also(otlp_output::FIELDS)];
+
+const RECEIVER: &[FieldMapping] = &[
+    also(OUTPUT),
+    group(
+        "config",
+        &[group("global", GLOBALS), elsewhere("scrape_configs")],
+    ),
+];
 
 const TLS: &[FieldMapping] = &[
     elsewhere("ca_file"),
@@ -25,6 +30,7 @@ const TLS: &[FieldMapping] = &[
 ];
 
 const SIMPLE_RECEIVER: &[FieldMapping] = &[
+    also(otlp_output::FIELDS),
     elsewhere("collection_interval"),
     elsewhere("endpoint"),
     elsewhere("job_name"),
@@ -51,7 +57,7 @@ pub(crate) fn convert_receiver(converter: &mut Converter, receiver: &YamlNode) -
             .error(receiver.line, "`config.scrape_configs` has no jobs");
     }
 
-    let mut blocks = BlockBody::default();
+    let mut blocks = converter.part(OUTPUT, receiver);
     for job in jobs {
         blocks.append(convert_job(converter, &with_global_defaults(&config, job)));
     }
@@ -64,7 +70,7 @@ pub(crate) fn convert_simple_receiver(
     receiver: &YamlNode,
     target: &str,
 ) -> BlockBody {
-    converter.convert(SIMPLE_RECEIVER, receiver);
+    let mut arguments = converter.convert(SIMPLE_RECEIVER, receiver);
     let read_text = |key: &str| receiver.get(key).and_then(YamlNode::text);
     let endpoint = read_text("endpoint").unwrap_or(target);
     let interval = read_text("collection_interval").unwrap_or("10s");
@@ -98,7 +104,8 @@ pub(crate) fn convert_simple_receiver(
         job.overlay_at(&["tls_config"], tls);
         job.set_default("scheme", "https");
     }
-    convert_job(converter, &job)
+    arguments.append(convert_job(converter, &job));
+    arguments
 }
 
 /// Reports service discovery, which would run once for every matching endpoint.

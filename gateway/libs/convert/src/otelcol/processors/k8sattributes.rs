@@ -14,6 +14,8 @@ pub(super) const FIELDS: &[FieldMapping] = &[
             blocks("labels", KEY).named("label"),
             boolean("otel_annotations"),
             boolean("deployment_name_from_replicaset").default("true"),
+            boolean("current_attribute_names"),
+            texts("legacy_attributes"),
         ],
     ),
     block(

@@ -74,6 +74,8 @@ const INTERFACES: &[FieldMapping] = &name_list("interfaces");
 const FILESYSTEM: &[FieldMapping] = &[
     METRICS,
     boolean("include_virtual_filesystems"),
+    boolean("include_bind_mounts").default("true"),
+    boolean("resolve_device_names"),
     block("include_devices", DEVICES),
     block("exclude_devices", DEVICES),
     block("include_fs_types", &name_list("fs_types")),

@@ -1,7 +1,7 @@
 //! Converts the receivers that scrape a service, and the settings that all scrapers share.
 
 use crate::{
-    body::{BlockBody, list},
+    body::{BlockBody, list, quote},
     otelcol::{kafka, transport::CLIENT_TLS},
     table::{
         Converter, FieldKind, FieldMapping, also, block, blocks, boolean, custom, duration,
@@ -27,17 +27,17 @@ pub(super) const SCRAPER: &[FieldMapping] = &[
 ];
 
 const USE_FILTER: &str = "add a `filter` processor";
-const USE_AGGREGATION: &str = "add a `metricstransform` processor with `aggregate_labels`";
 
 const SWITCH: &[FieldMapping] = &[
     elsewhere("enabled"),
-    unsupported("attributes", USE_AGGREGATION),
-    unsupported("aggregation_strategy", USE_AGGREGATION),
+    elsewhere("attributes"),
+    text("aggregation_strategy").named("strategy"),
     unsupported("metrics_include", USE_FILTER),
     unsupported("metrics_exclude", USE_FILTER),
 ];
 
-/// Merges the `NAME: {enabled: BOOL}` entries under `key` in all `parents` into one map.
+/// Merges the `NAME: {enabled: BOOL}` entries under `key` in all `parents` into one map, and
+/// adds a block for each metric that lists its `attributes`.
 pub(super) fn merge_enabled_flags(
     converter: &mut Converter,
     parents: &[&YamlNode],
@@ -45,12 +45,25 @@ pub(super) fn merge_enabled_flags(
     body: &mut BlockBody,
 ) {
     let mut fields = Vec::new();
+    let mut aggregations = BlockBody::default();
     for entry in parents
         .iter()
         .filter_map(|parent| parent.get(key))
         .flat_map(YamlNode::entries)
     {
-        converter.convert(SWITCH, &entry.value);
+        let strategy = converter.convert(SWITCH, &entry.value);
+        if let Some(attributes) = entry.value.get("attributes")
+            && entry.value.text_of("enabled") != "false"
+        {
+            let mut aggregation = BlockBody::default();
+            aggregation.set("metric", quote(&entry.key));
+            aggregation.set(
+                "attributes",
+                converter.collection(FieldKind::Texts, attributes),
+            );
+            aggregation.append(strategy);
+            aggregations.block("aggregation", aggregation);
+        }
         if let Some(enabled) = entry.value.entry("enabled")
             && let Some(value) = converter.value(FieldKind::Bool, enabled)
         {
@@ -60,6 +73,7 @@ pub(super) fn merge_enabled_flags(
     if !fields.is_empty() {
         body.set(key, sorted_object(fields));
     }
+    body.append(aggregations);
 }
 
 pub(super) const TLS_FILES: &[FieldMapping] =
