@@ -1,5 +1,5 @@
-//! The top-level blocks of Alloy v1.19. A name listed here but not in the component table is not
-//! implemented in Corten yet.
+//! The top-level blocks of Alloy v1.19, and later ones that Corten has. A name listed here but not
+//! in the component table is not implemented in Corten yet.
 
 use crate::graph::{
     AlloyComponent,
@@ -93,6 +93,7 @@ pub(crate) static BLOCKS: &[AlloyComponent] = &[
     AlloyComponent::new("otelcol.auth.oauth2", GenerallyAvailable),
     AlloyComponent::new("otelcol.auth.sigv4", GenerallyAvailable),
     AlloyComponent::new("otelcol.connector.count", Experimental),
+    AlloyComponent::new("otelcol.connector.exceptions", Experimental),
     AlloyComponent::new("otelcol.connector.host_info", GenerallyAvailable),
     AlloyComponent::new("otelcol.connector.servicegraph", GenerallyAvailable),
     AlloyComponent::new("otelcol.connector.signaltometrics", Experimental),
@@ -224,8 +225,9 @@ mod tests {
     fn names_are_unique_and_sorted() {
         let names: Vec<&str> = BLOCKS.iter().map(|known| known.name).collect();
         assert!(names.is_sorted_by(|a, b| a < b), "{names:?}");
-        // 184 components and 13 configuration blocks, as Alloy v1.19 registers them.
-        assert_eq!(names.len(), 184 + 13);
+        // 184 components and 13 configuration blocks, as Alloy v1.19 registers them, and
+        // `otelcol.connector.exceptions`.
+        assert_eq!(names.len(), 184 + 13 + 1);
         let has_stability = |stability| move |known: &&AlloyComponent| known.stability == stability;
         assert_eq!(BLOCKS.iter().filter(has_stability(None)).count(), 5);
         let preview = BLOCKS.iter().filter(has_stability(Some(PublicPreview)));

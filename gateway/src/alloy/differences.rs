@@ -105,6 +105,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("otelcol.auth.google", GOOGLE_SOURCES),
     ("otelcol.connector.count", SCOPE_NAME),
     (
+        "otelcol.connector.exceptions",
+        "counters start with a zero sample, and are sent at most once per second",
+    ),
+    (
         "otelcol.connector.servicegraph",
         "counters start with a zero sample, and a span that ends before it starts has the duration 0",
     ),

@@ -7,6 +7,7 @@
 #![warn(missing_docs)]
 
 mod dimension;
+pub mod exceptions;
 mod histogram;
 pub mod host_info;
 mod labels;

@@ -2,7 +2,7 @@
 
 mod resource;
 mod sampled;
-mod settings;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 

@@ -206,6 +206,7 @@ def otelcol() -> Iterator[Case]:
     yield after_otlp("connector.forward", (LOGS,), TO_LOGS)
     route = block("route", 'context = "log"', 'condition = `IsMatch(attributes["id"], "[13579]$")`', TO_LOGS)
     yield after_otlp("connector.routing", (LOGS,), route, TO_LOGS)
+    yield after_otlp("connector.exceptions", (TRACES,), TO_METRICS)
     yield after_otlp("connector.host_info", (TRACES,), 'host_identifiers = ["id"]', flush, TO_METRICS)
     yield after_otlp("connector.servicegraph", (only(TRACES, "spans"),), flush, TO_METRICS)
     yield after_otlp("connector.signaltometrics", SIGNALS, *sums, TO_METRICS)

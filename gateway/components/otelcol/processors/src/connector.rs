@@ -3,6 +3,7 @@
 pub mod aggregation;
 pub mod count;
 mod derived;
+pub mod exceptions;
 pub(crate) mod failover;
 pub mod forward;
 pub mod host_info;

@@ -11,6 +11,11 @@ pub static TABLE: &[Definition] = &[
         Stability::Experimental,
     )
     .runs_in_tests(),
+    Definition::component::<connector::exceptions::Component>(
+        "otelcol.connector.exceptions",
+        Stability::Experimental,
+    )
+    .runs_in_tests(),
     component::<connector::failover::Component>("otelcol.connector.failover").runs_in_tests(),
     component::<connector::forward::Component>("otelcol.connector.forward")
         .with_profiles()

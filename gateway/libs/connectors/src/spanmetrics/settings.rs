@@ -152,7 +152,7 @@ impl SpanMetricsSettings {
 }
 
 /// The Collector's name for a span kind.
-fn kind_name(number: i32) -> &'static str {
+pub(crate) fn kind_name(number: i32) -> &'static str {
     match number {
         0 => "SPAN_KIND_UNSPECIFIED",
         1 => "SPAN_KIND_INTERNAL",
@@ -164,7 +164,7 @@ fn kind_name(number: i32) -> &'static str {
     }
 }
 
-fn status_name(number: i32) -> &'static str {
+pub(crate) fn status_name(number: i32) -> &'static str {
     match number {
         0 => "STATUS_CODE_UNSET",
         1 => "STATUS_CODE_OK",

@@ -29,6 +29,13 @@ pub(super) const ALL: &[CollectorComponent] = &[
         companions: None,
     },
     CollectorComponent {
+        names: &["exceptions"],
+        component: "otelcol.connector.exceptions",
+        fields: EXCEPTIONS,
+        signals: &["metrics", "logs"],
+        companions: None,
+    },
+    CollectorComponent {
         names: &["signaltometrics", "signal_to_metrics"],
         component: "otelcol.connector.signaltometrics",
         fields: SIGNALTOMETRICS,
@@ -49,6 +56,19 @@ pub(super) const ALL: &[CollectorComponent] = &[
         signals: &["metrics"],
         companions: None,
     },
+];
+
+const EXCEPTIONS: &[FieldMapping] = &[
+    custom("dimensions", |_, connector, body| {
+        if connector
+            .get("dimensions")
+            .is_some_and(|list| list.elements().is_empty())
+        {
+            body.set("disable_default_dimensions", "true");
+        }
+    }),
+    blocks("dimensions", &[text("name"), text("default").required()]).named("dimension"),
+    block("exemplars", &[boolean("enabled")]),
 ];
 
 const COUNT: &[FieldMapping] = &[

@@ -147,6 +147,8 @@ connectors:
         attributes:
           - key: service.name
             default_value: unknown
+  exceptions:
+    dimensions: [{name: exception.type}]
   servicegraph:
     dimensions: [region]
   signaltometrics:
@@ -164,6 +166,8 @@ exporters:
     logs:
       topic: out
   loadbalancing:
+    routing_key: attributes
+    routing_attributes: [service.name, span.kind]
     protocol:
       otlp:
         tls:
@@ -214,9 +218,9 @@ service:
     traces:
       receivers: [datadog, jaeger, otlp, zipkin]
       processors: [probabilistic_sampler, span, tail_sampling, redaction, k8sattributes]
-      exporters: [otlp, otlphttp/google, otlphttp/xray, loadbalancing, servicegraph, signaltometrics]
+      exporters: [otlp, otlphttp/google, otlphttp/xray, loadbalancing, exceptions, servicegraph, signaltometrics]
     metrics:
-      receivers: [influxdb, otlp, splunk_hec, count, servicegraph, signaltometrics]
+      receivers: [influxdb, otlp, splunk_hec, count, exceptions, servicegraph, signaltometrics]
       processors: [metric_start_time, cumulativetodelta, interval, deltatocumulative]
       exporters: [otlphttp, prometheusremotewrite]
     logs:

@@ -31,8 +31,8 @@ pub use component::{AggregationArguments, Component};
 use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
 use engine::{
     batch::{
-        Batch, BatchContext, BatchRouting, Consumer, OtlpPayload, Payload, QueueKey, QueueLocation,
-        Refusal, RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
+        Batch, BatchContext, BatchRouting, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey,
+        QueueLocation, Refusal, RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
     },
     graph::{ComponentContext, ComponentError},
     ingest::Intake,
@@ -167,6 +167,12 @@ impl<A: SpanAggregator> SpanAggregation<A> {
             let name = key.queue_name(ctx.id(), QueueLocation::First);
             ctx.services().wal().find_queue(&name).is_some()
         });
+    }
+}
+
+impl<A: SpanAggregator> Consumer for SpanAggregation<A> {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move { self.accept(&batch).await })
     }
 }
 

@@ -85,6 +85,6 @@ impl<A: AggregationArguments> graph::Component for Component<A> {
 
 impl<A: AggregationArguments> Consumer for Component<A> {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
-        Box::pin(async move { self.aggregation.accept(&batch).await })
+        self.aggregation.consume(batch)
     }
 }
