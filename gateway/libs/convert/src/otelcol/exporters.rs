@@ -284,6 +284,7 @@ const LOADBALANCING: &[FieldMapping] = &[
         ],
     ),
     text("routing_key").default("traceID"),
+    texts("routing_attributes"),
     duration("timeout"),
     block("sending_queue", QUEUE),
     block("retry_on_failure", RETRY),

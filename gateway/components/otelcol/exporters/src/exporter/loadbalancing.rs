@@ -27,6 +27,7 @@
 //! }
 //! ```
 
+mod attribute_keys;
 mod placement;
 mod resolver;
 mod routing;
@@ -56,6 +57,7 @@ use otelcol_shared::{
     storage::queue_import::QueueImporter,
 };
 use parking_lot::Mutex;
+use support::ArgumentError;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -87,11 +89,17 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// Arguments of `otelcol.exporter.loadbalancing`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+#[arguments(validate = Self::check)]
 pub struct Arguments {
-    /// What to route by: `traceID` (logs and traces), `service` (all signals), or `resource`,
-    /// `metric` or `streamID` (metrics).
+    /// What to route by: `traceID` (logs and traces), `service` or `attributes` (all signals), or
+    /// `resource`, `metric` or `streamID` (metrics).
     #[attr(default = "traceID")]
     routing_key: RoutingKey,
+    /// The attributes that the routing key `attributes` uses. Each is read from the resource, or
+    /// else the scope, or else the item. `span.name`, `span.kind`, `log.severity` and `log.body`
+    /// select those fields.
+    #[attr(default)]
+    routing_attributes: Vec<String>,
     /// Timeout for routing a request to its backends.
     #[attr(default = "0s", unused = "set the timeout in `protocol`")]
     timeout: Duration,
@@ -110,6 +118,20 @@ pub struct Arguments {
     /// Configures the component's own metrics.
     #[block(default)]
     debug_metrics: DebugMetrics,
+}
+
+impl Arguments {
+    fn check(&self) -> Result<(), ArgumentError> {
+        let reason = match (
+            self.routing_key == RoutingKey::Attributes,
+            self.routing_attributes.is_empty(),
+        ) {
+            (true, true) => "must not be empty if routing_key is \"attributes\"",
+            (false, false) => "requires routing_key = \"attributes\"",
+            _ => return Ok(()),
+        };
+        Err(ArgumentError::new("routing_attributes", reason))
+    }
 }
 
 /// The protocol for the backends. Only OTLP over gRPC is available.
@@ -491,7 +513,12 @@ impl Component {
         let body = otlp
             .bytes()
             .map_err(|error| Refusal::malformed(error.to_string()))?;
-        let parts = key.split(signal, &body, &pool.placement);
+        let parts = key.split(
+            &self.arguments.routing_attributes,
+            signal,
+            &body,
+            &pool.placement,
+        );
         let role = QueueRole::Share(self.ctx.id().clone());
         if let [part] = &parts[..] {
             // Forward the original frame without re-encoding.

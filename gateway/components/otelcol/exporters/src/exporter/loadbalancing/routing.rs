@@ -8,7 +8,7 @@ use protos::{
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::placement::BackendRing;
+use super::{attribute_keys::item_owners, placement::BackendRing};
 
 /// What to route by.
 #[derive(syntax::Keyword, Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,13 +28,16 @@ pub(super) enum RoutingKey {
     /// The metric stream (series).
     #[keyword("streamID")]
     StreamId,
+    /// The values of `routing_attributes`.
+    #[keyword("attributes")]
+    Attributes,
 }
 
 impl RoutingKey {
     /// Whether this key applies to `signal`.
     pub(super) fn applies_to(self, signal: Signal) -> bool {
         match self {
-            Self::Service => true,
+            Self::Attributes | Self::Service => true,
             Self::TraceId => signal != Signal::Metrics,
             Self::Resource | Self::Metric | Self::StreamId => signal == Signal::Metrics,
         }
@@ -43,6 +46,7 @@ impl RoutingKey {
     /// Splits a request by backend index.
     pub(super) fn split(
         self,
+        attributes: &[String],
         signal: Signal,
         body: &Bytes,
         placement: &BackendRing,
@@ -51,6 +55,12 @@ impl RoutingKey {
         let hashed = |key: u64| owner(&key.to_be_bytes());
 
         match self {
+            Self::Attributes => {
+                let mut owners = item_owners(attributes, signal, body, owner).into_iter();
+                protos::split(signal, body, SplitGranularity::Item, |_| {
+                    owners.next().unwrap_or_default()
+                })
+            }
             Self::Service => protos::split(signal, body, SplitGranularity::Resource, |resource| {
                 let name = Resource::new(resource).attribute("service.name");
                 owner(
@@ -186,7 +196,7 @@ mod tests {
     #[test]
     fn series_goes_to_one_backend() {
         let placement = BackendRing::new(["a", "b", "c"]);
-        let parts = RoutingKey::StreamId.split(Signal::Metrics, &sample_request(), &placement);
+        let parts = RoutingKey::StreamId.split(&[], Signal::Metrics, &sample_request(), &placement);
         assert!(parts.len() > 1, "{parts:?}");
         let mut owners = std::collections::BTreeMap::new();
         for part in &parts {
@@ -212,7 +222,7 @@ mod tests {
             (RoutingKey::Resource, 1),
             (RoutingKey::Service, 1),
         ] {
-            let parts = key.split(Signal::Metrics, &sample_request(), &placement);
+            let parts = key.split(&[], Signal::Metrics, &sample_request(), &placement);
             assert!(parts.len() <= most, "{key:?}");
             assert_eq!(parts.iter().map(|part| part.items).sum::<u64>(), 40);
         }
@@ -230,9 +240,31 @@ mod tests {
         let ring = BackendRing::new(["a", "b"]);
         assert_eq!(
             RoutingKey::TraceId
-                .split(Signal::Logs, &body.into(), &ring)
+                .split(&[], Signal::Logs, &body.into(), &ring)
                 .len(),
             2
         );
+    }
+
+    #[test]
+    fn points_with_equal_routing_attributes_go_to_one_backend() {
+        let placement = BackendRing::new(["a", "b", "c"]);
+        let parts = RoutingKey::Attributes.split(
+            &["pod".to_owned()],
+            Signal::Metrics,
+            &sample_request(),
+            &placement,
+        );
+        assert!(parts.len() > 1);
+        assert_eq!(parts.iter().map(|part| part.items).sum::<u64>(), 40);
+
+        for part in &parts {
+            let scopes = resources(&part.body).flat_map(|resource| resource.scopes());
+            let metrics = scopes.flat_map(|scope| scope.entries());
+            for point in metrics.flat_map(|metric| protos::Metric::new(metric).points()) {
+                let key = format!("pod={}|", point.time_unix_nano() % 10);
+                assert_eq!(placement.owner(key.as_bytes()), Some(part.bucket as usize));
+            }
+        }
     }
 }
