@@ -100,7 +100,7 @@ impl<A: ExporterArguments> graph::Component for QueuedExporter<A> {
             queue,
             retry: blocks.retry_on_failure.settings(),
             codec: Codec::Identity,
-            context_keys: arguments.context_keys(),
+            context_keys: blocks.sending_queue.context_keys(arguments.context_keys()),
         };
         let backend: Arc<dyn Destination> = match blocks.tenant_attribute.as_str() {
             "" => Arc::new(backend),

@@ -226,10 +226,7 @@ pub(super) const QUEUE: &[FieldMapping] = &[
             duration("flush_timeout").default("200ms"),
             number("min_size").required(),
             number("max_size").required().absent("0"),
-            ignored(
-                "partition",
-                "requests are merged only if their tenant and forwarded headers are equal",
-            ),
+            block("partition", &[texts("metadata_keys")]),
             text("sizer"),
         ],
     ),

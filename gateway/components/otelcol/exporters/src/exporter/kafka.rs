@@ -496,6 +496,7 @@ impl graph::Component for Component {
             routes.push(arguments.route(signal)?);
         }
         let context_keys = routes.iter().flat_map(SignalRoute::context_keys).collect();
+        let context_keys = arguments.sending_queue.context_keys(context_keys);
 
         let bytes_max = arguments.producer.max_message_bytes;
         let mut queue = arguments.sending_queue.settings();

@@ -157,10 +157,12 @@ impl Arguments {
             queue: self.sending_queue.settings(),
             retry: self.retry_on_failure.settings(),
             codec: self.client.connection.compression.for_grpc()?,
-            context_keys: backend
-                .auth
-                .as_ref()
-                .map_or_else(Vec::new, |auth| auth.context_keys()),
+            context_keys: self.sending_queue.context_keys(
+                backend
+                    .auth
+                    .as_ref()
+                    .map_or_else(Vec::new, |auth| auth.context_keys()),
+            ),
         };
         Ok((settings, backend))
     }

@@ -213,10 +213,12 @@ impl graph::Component for Component {
             queue: arguments.sending_queue.settings(),
             retry: arguments.retry_on_failure.settings(),
             codec: backend.format.input_codec(),
-            context_keys: backend
-                .auth
-                .as_ref()
-                .map_or_else(Vec::new, |auth| auth.context_keys()),
+            context_keys: arguments.sending_queue.context_keys(
+                backend
+                    .auth
+                    .as_ref()
+                    .map_or_else(Vec::new, |auth| auth.context_keys()),
+            ),
         };
         let sender = Arc::new(QueueSender::new(ctx.clone(), settings, Arc::new(backend)));
         Ok(Self {

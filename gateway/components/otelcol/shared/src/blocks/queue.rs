@@ -152,9 +152,35 @@ pub struct QueueBatch {
     /// `flush_timeout` expires or the batch reaches `max_size` (`min_size` if `max_size` is 0).
     #[attr(default = "items")]
     pub sizer: QueueSizeUnit,
+    /// Keeps requests with different client metadata in separate batches.
+    #[block]
+    pub partition: Option<BatchPartition>,
+}
+
+/// Keeps requests with different client metadata in separate batches. Tenants and forwarded headers
+/// are always kept apart.
+#[derive(syntax::Arguments, Clone, Debug, PartialEq)]
+pub struct BatchPartition {
+    /// Client headers whose values must be equal within a batch. They are stored in the WAL, and
+    /// need `include_metadata` in the receiver.
+    #[attr(default)]
+    pub metadata_keys: Vec<String>,
 }
 
 impl SendingQueue {
+    /// Returns the client headers to store with each record, given those that the exporter reads.
+    /// Records are merged only if their stored headers are equal.
+    pub fn context_keys(&self, mut keys: Vec<String>) -> Vec<String> {
+        if let Some(partition) = self
+            .batch
+            .as_ref()
+            .and_then(|batch| batch.partition.as_ref())
+        {
+            keys.extend_from_slice(&partition.metadata_keys);
+        }
+        keys
+    }
+
     /// Returns the queue settings, or `None` for synchronous delivery.
     pub fn settings(&self) -> Option<QueueSettings> {
         if !self.enabled || self.wait_for_result {
