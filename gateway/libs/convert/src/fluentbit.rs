@@ -254,11 +254,11 @@ pub(crate) fn convert(root: &YamlNode, exists: Exists) -> (Converter, BlockBody)
     // Fluent Bit connects a single input to a single output without `match`.
     if let ([_], [output]) = (inputs.as_slice(), outputs.as_mut_slice()) {
         let line = output.line;
-        output.inherit(yaml::MapEntry {
-            key: "match".to_owned(),
+        output.inherit(yaml::MapEntry::new(
+            "match".to_owned(),
             line,
-            value: YamlNode::string(line, "*"),
-        });
+            YamlNode::string(line, "*"),
+        ));
     }
 
     let parsers = list(root, "parsers");

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::yaml::{MapEntry, ReadFlag};
+
 /// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiagnosticLevel {
@@ -56,6 +58,8 @@ impl fmt::Display for Diagnostic {
 #[derive(Debug, Default)]
 pub(crate) struct ConversionReport {
     diagnostics: Vec<Diagnostic>,
+    /// The keys that must be read before the conversion ends, with their lines.
+    expected_reads: Vec<(String, usize, ReadFlag)>,
 }
 
 impl ConversionReport {
@@ -88,6 +92,15 @@ impl ConversionReport {
         self.add(DiagnosticLevel::Warning, line, message);
     }
 
+    /// Adds a warning at the end of the conversion if a key has a value that was never read.
+    pub(crate) fn expect_read(&mut self, entry: &MapEntry) {
+        let value = &entry.value;
+        if value.text().is_some_and(|text| !text.is_empty()) || value.children().next().is_some() {
+            self.expected_reads
+                .push((entry.key.clone(), entry.line, entry.read.clone()));
+        }
+    }
+
     /// Returns the number of errors.
     pub(crate) fn errors(&self) -> usize {
         let errors = self
@@ -99,6 +112,12 @@ impl ConversionReport {
 
     /// Returns the diagnostics in source order.
     pub(crate) fn finish(mut self) -> Vec<Diagnostic> {
+        for (key, line, read) in std::mem::take(&mut self.expected_reads) {
+            if !read.is_set() {
+                let reason = "it has no effect on the converted configuration";
+                self.warn(line, format!("`{key}` is ignored: {reason}"));
+            }
+        }
         self.diagnostics.sort_by_key(|diagnostic| diagnostic.line);
         self.diagnostics
     }

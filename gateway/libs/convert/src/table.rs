@@ -66,7 +66,7 @@ pub(crate) enum FieldKind {
     Also(&'static [FieldMapping]),
     /// A function that receives the whole map.
     Custom(fn(&mut Converter, &YamlNode, &mut BlockBody)),
-    /// A key that other code converts.
+    /// A key that other code converts. Reported as a warning if no code reads it.
     Elsewhere,
     /// An unsupported key, with an alternative. Reported as an error.
     Unsupported(&'static str),
@@ -308,9 +308,12 @@ impl Converter {
                 FieldKind::Text | FieldKind::Any | FieldKind::Custom(_) => !entry.value.is_null(),
                 _ => !entry.value.is_null() && !self.is_blank(&entry.value),
             };
-            let entry = map.entry(field.key).filter(counts);
+            let entry = map.peek(field.key).filter(counts);
             match entry {
                 Some(entry) => {
+                    if !matches!(field.kind, FieldKind::Elsewhere) {
+                        entry.read.set();
+                    }
                     let start = body.len();
                     match self.decode_variable(field, entry) {
                         Some(expression) => body.set(field.name, expression),
@@ -373,7 +376,8 @@ impl Converter {
                 let inner = self.same(value);
                 body.block(field.name, inner);
             }
-            FieldKind::Elsewhere | FieldKind::Also(_) | FieldKind::Within(_) => {}
+            FieldKind::Elsewhere => self.report.expect_read(entry),
+            FieldKind::Also(_) | FieldKind::Within(_) => {}
             FieldKind::Unsupported(_)
             | FieldKind::ByHand(..)
             | FieldKind::Ignored(_)
@@ -624,5 +628,35 @@ impl FieldKind {
             Self::Bytes | Self::Mebibytes => "a size, such as `5MiB`",
             _ => "a string",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_no_code_reads_gets_a_warning() {
+        let root =
+            crate::yaml::read("before: 1\nafter: 1\ntable: 1\nempty: []\nlost: false").unwrap();
+        let copy = root.clone();
+        let mut converter = Converter::new(VariableSyntax::None, |_| true);
+
+        root.get("before");
+        converter.convert(
+            &["before", "after", "table", "empty", "lost"].map(elsewhere),
+            &root,
+        );
+        copy.text_of("after");
+        converter.part(&[number("table")], &root);
+
+        let diagnostics = converter.report.finish();
+        let lines: Vec<_> = diagnostics.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            lines,
+            [
+                "(Warning) line 5: `lost` is ignored: it has no effect on the converted configuration"
+            ]
+        );
     }
 }

@@ -67,10 +67,12 @@ impl LineIndex<'_> {
     fn table(&self, table: &DeTable<'_>, line: usize) -> YamlNode {
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
-        let entries = entries.into_iter().map(|(key, value)| MapEntry {
-            key: key.get_ref().to_string(),
-            line: self.at(key.span().start),
-            value: self.value(value),
+        let entries = entries.into_iter().map(|(key, value)| {
+            MapEntry::new(
+                key.get_ref().to_string(),
+                self.at(key.span().start),
+                self.value(value),
+            )
         });
         let content = NodeContent::Map(entries.collect());
         YamlNode { line, content }

@@ -1,7 +1,13 @@
 //! Parses YAML into a tree with line numbers, resolving aliases and merge keys. Scalars stay
 //! strings, and each converter interprets them.
 
-use std::collections::HashMap;
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
@@ -37,6 +43,33 @@ pub(crate) struct MapEntry {
     pub(crate) key: String,
     pub(crate) line: usize,
     pub(crate) value: YamlNode,
+    pub(crate) read: ReadFlag,
+}
+
+impl MapEntry {
+    pub(crate) fn new(key: String, line: usize, value: YamlNode) -> Self {
+        Self {
+            key,
+            line,
+            value,
+            read: ReadFlag::default(),
+        }
+    }
+}
+
+/// Whether a key was read. Copies of an entry share it. A lookup by name sets it, and code that
+/// iterates over the entries must do so itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadFlag(Arc<AtomicBool>);
+
+impl ReadFlag {
+    pub(crate) fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// The source file cannot be parsed.
@@ -334,7 +367,7 @@ impl<'a> YamlComposer<'a> {
                 );
                 return Err(SyntaxError::new(line, reason));
             } else {
-                entries.push(MapEntry { key, line, value });
+                entries.push(MapEntry::new(key, line, value));
             }
         }
 
@@ -386,13 +419,7 @@ impl YamlNode {
         line: usize,
         entries: impl IntoIterator<Item = (String, Option<Self>)>,
     ) -> Self {
-        let entry = |(key, value): (String, Option<Self>)| {
-            Some(MapEntry {
-                key,
-                line,
-                value: value?,
-            })
-        };
+        let entry = |(key, value): (String, Option<Self>)| Some(MapEntry::new(key, line, value?));
         let content = NodeContent::Map(entries.into_iter().filter_map(entry).collect());
         Self { line, content }
     }
@@ -435,6 +462,11 @@ impl YamlNode {
     }
 
     pub(crate) fn entry(&self, key: &str) -> Option<&MapEntry> {
+        self.peek(key).inspect(|entry| entry.read.set())
+    }
+
+    /// Like [`entry`](Self::entry), but does not count as reading the key.
+    pub(crate) fn peek(&self, key: &str) -> Option<&MapEntry> {
         self.entries().iter().find(|entry| entry.key == key)
     }
 
@@ -446,7 +478,7 @@ impl YamlNode {
 
     /// Adds an entry unless the key already exists.
     pub(crate) fn inherit(&mut self, entry: MapEntry) {
-        let has_key = self.entry(&entry.key).is_some();
+        let has_key = self.peek(&entry.key).is_some();
         if let NodeContent::Map(entries) = &mut self.content
             && !has_key
         {

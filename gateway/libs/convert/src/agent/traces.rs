@@ -185,7 +185,7 @@ fn set_default_endpoints(receiver: &MapEntry) -> YamlNode {
             settings.clone()
         };
         let value = YamlNode::string(line, &format!("0.0.0.0:{port}"));
-        settings.inherit(MapEntry { key, line, value });
+        settings.inherit(MapEntry::new(key, line, value));
         settings
     };
 
@@ -237,7 +237,7 @@ fn convert_processor(instance: &YamlNode, id: &str) -> Option<YamlNode> {
         let line = processor.line;
         let key = "decision_wait".to_owned();
         let value = YamlNode::string(line, "5s");
-        processor.inherit(MapEntry { key, line, value });
+        processor.inherit(MapEntry::new(key, line, value));
         name_policies(&mut processor);
     }
     Some(processor)
@@ -254,7 +254,7 @@ fn name_policies(processor: &mut YamlNode) {
         let line = policy.line;
         let key = "name".to_owned();
         let value = YamlNode::string(line, &format!("{}/{at}", policy.text_of("type")));
-        policy.inherit(MapEntry { key, line, value });
+        policy.inherit(MapEntry::new(key, line, value));
         policy
     });
     let content = NodeContent::List(named.collect());
@@ -357,7 +357,7 @@ impl CollectorConfig {
         // Traffic between nodes is uncompressed by default.
         let key = "compression".to_owned();
         let value = YamlNode::string(line, "none");
-        client.inherit(MapEntry { key, line, value });
+        client.inherit(MapEntry::new(key, line, value));
 
         let kinds = balancing.get("resolver").map(YamlNode::entries);
         let kinds = kinds.unwrap_or_default().iter().map(|kind| {
@@ -452,7 +452,7 @@ impl CollectorConfig {
 
         let key = "metrics_flush_interval".to_owned();
         let value = YamlNode::string(line, "15s");
-        connector.inherit(MapEntry { key, line, value });
+        connector.inherit(MapEntry::new(key, line, value));
 
         let id = "spanmetrics".to_owned();
         let exporter_id = "metrics_instance".to_owned();

@@ -52,11 +52,7 @@ pub(super) fn set_strings(map: &mut YamlNode, key: &str, texts: &[impl AsRef<str
         },
     };
     map.remove(key);
-    map.inherit(MapEntry {
-        key: key.to_owned(),
-        line,
-        value,
-    });
+    map.inherit(MapEntry::new(key.to_owned(), line, value));
 }
 
 fn expand_dotted_keys(node: &mut YamlNode, depth: usize) -> Result<(), SyntaxError> {
@@ -85,7 +81,10 @@ fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError>
     let mut groups = Vec::<MapEntry>::new();
     let mut indexes = HashMap::new();
 
-    for MapEntry { key, line, value } in entries {
+    for MapEntry {
+        key, line, value, ..
+    } in entries
+    {
         let (key, value) = match key.split_once('.') {
             Some((first, rest)) => (
                 first.to_owned(),
@@ -96,7 +95,7 @@ fn group_by_prefix(entries: Vec<MapEntry>) -> Result<Vec<MapEntry>, SyntaxError>
 
         let index = *indexes.entry(key.clone()).or_insert(groups.len());
         match groups.get_mut(index) {
-            None => groups.push(MapEntry { key, line, value }),
+            None => groups.push(MapEntry::new(key, line, value)),
             Some(_) if value.is_null() => {}
             Some(group) if group.value.is_null() => group.value = value,
             Some(group) => match (&mut group.value.content, value.content) {

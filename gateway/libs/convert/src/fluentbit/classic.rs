@@ -102,7 +102,7 @@ fn push_setting(map: &mut YamlNode, line: usize, key: &str, value: &str) {
         },
         None => {
             let key = key.to_owned();
-            entries.push(MapEntry { key, line, value });
+            entries.push(MapEntry::new(key, line, value));
         }
     }
 }
@@ -119,7 +119,7 @@ fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), Yam
         parent => {
             let key = parent.to_owned();
             let value = YamlNode::empty(line);
-            root.inherit(MapEntry { key, line, value });
+            root.inherit(MapEntry::new(key, line, value));
             let NodeContent::Map(entries) = &mut root.content else {
                 return;
             };
@@ -136,7 +136,7 @@ fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), Yam
     if *name == "service" {
         let key = (*key).to_owned();
         let value = settings;
-        map.inherit(MapEntry { key, line, value });
+        map.inherit(MapEntry::new(key, line, value));
         return;
     }
 
@@ -150,7 +150,7 @@ fn insert_section(root: &mut YamlNode, section: Option<(&(&str, &str, &str), Yam
             let content = NodeContent::List(vec![settings]);
             let key = (*key).to_owned();
             let value = YamlNode { line, content };
-            entries.push(MapEntry { key, line, value });
+            entries.push(MapEntry::new(key, line, value));
         }
     }
 }

@@ -44,11 +44,11 @@ pub(super) fn convert(
     client.set("endpoint", converter.variables.expression(url));
     let mut settings = otlp.clone();
     if component == "otelcol.exporter.otlp" && url.starts_with("http://") {
-        settings.inherit(MapEntry {
-            key: "insecure".to_owned(),
-            line: otlp.line,
-            value: YamlNode::string(otlp.line, "true"),
-        });
+        settings.inherit(MapEntry::new(
+            "insecure".to_owned(),
+            otlp.line,
+            YamlNode::string(otlp.line, "true"),
+        ));
     }
     client.append(converter.part(CLIENT, &settings).without_empty_blocks());
     // Unlike the exporter, the reader appends nothing to a URL that has a path.

@@ -65,14 +65,14 @@ pub(super) fn include_jobs(
     }
 
     root.remove(JOBS);
-    root.inherit(MapEntry {
-        key: JOBS.to_owned(),
+    root.inherit(MapEntry::new(
+        JOBS.to_owned(),
         line,
-        value: YamlNode {
+        YamlNode {
             line,
             content: NodeContent::List(jobs),
         },
-    });
+    ));
 }
 
 fn list_jobs(file: &YamlNode) -> Vec<YamlNode> {

@@ -82,13 +82,12 @@ pub(crate) fn convert_simple_receiver(
         "static_configs": { "targets": [endpoint] },
     });
     let mut job = YamlNode::from_json(receiver.line, &defaults);
-    for entry in receiver.entries() {
-        match entry.key.as_str() {
-            "labels" => job.overlay_at(&["static_configs", "labels"], entry.value.clone()),
-            key @ ("job_name" | "metrics_path" | "params") => {
-                job.overlay_at(&[key], entry.value.clone())
-            }
-            _ => {}
+    if let Some(labels) = receiver.get("labels") {
+        job.overlay_at(&["static_configs", "labels"], labels.clone());
+    }
+    for key in ["job_name", "metrics_path", "params"] {
+        if let Some(value) = receiver.get(key) {
+            job.overlay_at(&[key], value.clone());
         }
     }
     if read_text("use_service_account").and_then(parse_boolean) == Some(true) {

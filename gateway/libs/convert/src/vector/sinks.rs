@@ -569,6 +569,12 @@ fn convert_otlp<'a>(
     let empty_node = YamlNode::default();
     let protocol = sink.value.get("protocol").unwrap_or(&empty_node);
     converter.convert(PROTOCOL, protocol);
+    if !matches!(protocol.text_of("type"), "" | "http") {
+        converter.report.warn(
+            protocol.line,
+            "`type` is ignored: the sink uses OTLP over HTTP",
+        );
+    }
     if let Some(encoding) = protocol.get("encoding") {
         converter.part(ENCODING, encoding);
     }

@@ -87,6 +87,7 @@ fn set_conditions(
             .entries()
             .iter()
             .filter(|property| property.key != unused_key)
+            .inspect(|property| property.read.set())
             .map(|property| list_alternatives(converter, property, is_regexp))
             .filter(|tests| !tests.is_empty())
             .collect();

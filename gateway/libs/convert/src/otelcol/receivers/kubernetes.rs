@@ -36,7 +36,6 @@ fn api_client(converter: &mut Converter, receiver: &YamlNode, body: &mut BlockBo
 }
 
 const LEASE: &[FieldMapping] = &[
-    // The lease uses the receiver's connection.
     elsewhere("auth_type"),
     text("lease_name"),
     text("lease_namespace"),
@@ -57,7 +56,16 @@ pub(super) fn leader_election(
             .get("extensions")
             .and_then(|all| all.get(name.text()?))
         {
-            Some(lease) => body.block("leader_election", converter.convert(LEASE, lease)),
+            Some(lease) => {
+                let uses_kubeconfig =
+                    |settings: &YamlNode| settings.text_of("auth_type") == "kubeConfig";
+                if uses_kubeconfig(lease) != uses_kubeconfig(source.settings) {
+                    let message =
+                        "`auth_type` is ignored: the lease uses the receiver's connection";
+                    converter.report.warn(lease.line, message);
+                }
+                body.block("leader_election", converter.convert(LEASE, lease));
+            }
             None => converter.report.error(
                 name.line,
                 "`k8s_leader_elector` refers to an extension that is not defined",
