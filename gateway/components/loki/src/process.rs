@@ -29,6 +29,7 @@
 //! }
 //! ```
 
+mod constant_tenants;
 mod containers;
 mod filter;
 mod formats;
@@ -302,8 +303,16 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let mut builder = StageBuilder::new(&ctx);
+        let mut pipeline = StagePipeline::new(&arguments.stages, &mut builder)?;
+        let tenants: Arc<[Tenant]> =
+            constant_tenants::find_constant_tenants(&arguments.stages).into();
+        if !tenants.is_empty() {
+            let marker = constant_tenants::UntrustedTenantMarker(tenants.clone());
+            pipeline.0.push(Box::new(marker));
+        }
+
         Ok(Self {
-            pipeline: StagePipeline::new(&arguments.stages, &mut builder)?,
+            pipeline,
             joining: JoinScope::from_stages(&arguments.stages, &mut true),
             backlog: InputBacklog::new(ctx.clone()),
             blocking_limits: builder.blocking_limits,
@@ -312,7 +321,8 @@ impl graph::Component for Component {
             outputs: TenantAssigner::new(
                 &ctx,
                 Arc::new(fanout(&arguments.forward_to).for_component(&ctx)),
-            ),
+            )
+            .with_constants(tenants),
             ctx,
         })
     }

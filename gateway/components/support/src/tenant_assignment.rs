@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use engine::{
     batch::{
-        Batch, BatchContext, ConsumeFuture, Consumer, Refusal, StagedWrites, TENANT_LABEL,
-        TenantSource,
+        Batch, BatchContext, ConsumeFuture, Consumer, LokiPayload, LokiStream, Payload, Refusal,
+        StagedWrites, TENANT_LABEL, Tenant, TenantSource,
     },
     graph::ComponentContext,
     tenancy::{RateCharge, TenantGuard, TenantPolicy},
@@ -14,12 +14,17 @@ use tokio::time::Instant;
 
 use crate::rate_limited_log::RateLimitedLog;
 
+/// Marks a stream whose tenant has the name of a [constant](TenantAssigner::with_constants), but
+/// was read from the data. The assigner removes it.
+pub const UNTRUSTED_TENANT_LABEL: &str = "__untrusted_tenant__";
+
 /// The outputs of a processor that assigns tenants. Cheap to clone.
 #[derive(Clone)]
 pub struct TenantAssigner {
     ctx: ComponentContext,
     outputs: Arc<dyn Consumer>,
     warnings: Arc<RateLimitedLog>,
+    constants: Arc<[Tenant]>,
 }
 
 impl TenantAssigner {
@@ -29,7 +34,15 @@ impl TenantAssigner {
             ctx: ctx.clone(),
             outputs,
             warnings: Arc::default(),
+            constants: Arc::default(),
         }
+    }
+
+    /// Exempts tenants that the operator's configuration assigns from `allowed_tenants`. Their
+    /// limits still apply.
+    #[must_use]
+    pub fn with_constants(self, constants: Arc<[Tenant]>) -> Self {
+        Self { constants, ..self }
     }
 
     /// Forwards each part of a batch as the tenant that its attribute or label `key` names.
@@ -55,6 +68,32 @@ impl TenantAssigner {
         Ok(staged)
     }
 
+    /// Forwards the marked streams without the exemption, and the others with it.
+    async fn forward_by_trust(&self, batch: Batch) -> Result<StagedWrites, Refusal> {
+        let (mut untrusted, others): (Vec<_>, Vec<_>) = batch
+            .payload
+            .loki()?
+            .streams()
+            .iter()
+            .cloned()
+            .partition(is_untrusted);
+        for stream in &mut untrusted {
+            stream.labels.remove(UNTRUSTED_TENANT_LABEL);
+        }
+        let part = |streams| Batch {
+            context: batch.context.clone(),
+            payload: Payload::Loki(LokiPayload::new(streams)),
+        };
+
+        let strict = self.clone().with_constants(Arc::default());
+        let mut staged = StagedWrites::nothing();
+        staged.add_part(strict.consume(part(untrusted)).await?);
+        if !others.is_empty() {
+            staged.add_part(self.consume(part(others)).await?);
+        }
+        Ok(staged)
+    }
+
     /// The policy does not apply to scrapes and files, which have neither a tenant nor its source.
     fn find_policy(&self, sender: &BatchContext) -> Option<Arc<TenantPolicy>> {
         if sender.tenant.is_none() && !sender.metadata.has_tenant_from(TenantSource::Default) {
@@ -72,6 +111,7 @@ impl TenantAssigner {
     ) -> Result<StagedWrites, Refusal> {
         // An identified client was authorised by its receiver.
         if sender.metadata.has_tenant_from(TenantSource::Default)
+            && !self.constants.contains(&part.context.tenant)
             && let Err(refusal) = policy.resolve(&part.context.tenant)
         {
             return Ok(self.drop_part(sender, &part, &refusal));
@@ -109,10 +149,23 @@ impl TenantAssigner {
     }
 }
 
+fn is_untrusted(stream: &LokiStream) -> bool {
+    stream.labels.get(UNTRUSTED_TENANT_LABEL).is_some()
+}
+
 /// Forwards Loki streams, whose tenant label a stage may have set. Without a policy the batch stays
 /// whole, because exporters read the label themselves.
 impl Consumer for TenantAssigner {
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        if !self.constants.is_empty()
+            && batch
+                .payload
+                .loki()
+                .is_ok_and(|loki| loki.streams().iter().any(is_untrusted))
+        {
+            return Box::pin(self.forward_by_trust(batch));
+        }
+
         let is_reassigned = self.find_policy(&batch.context).is_some()
             && batch
                 .payload

@@ -207,3 +207,44 @@ async fn listener_data_cannot_name_a_tenant_that_is_not_allowed() {
     let (_, metrics) = gateway.gateway.get("/metrics").await.unwrap();
     assert!(!metrics.contains("tenant=\"b\""), "{metrics}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn constant_tenant_is_allowed_unless_the_data_names_it() {
+    // Joined lines pass through the component's own queue.
+    for joining in [
+        "",
+        "stage.multiline {\nfirstline = \".\"\nmax_wait_time = \"10ms\"\n}",
+    ] {
+        let address = format!("127.0.0.1:{}", free_port());
+        let gateway = TenantGateway::start(&format!(
+            r#"tenancy {{ allowed_tenants = ["a"] }}
+            loki.source.syslog "in" {{
+                listener {{
+                    address = "{address}"
+                    labels  = {{job = "syslog"}}
+                }}
+                forward_to = [loki.process.teams.receiver]
+            }}
+            loki.process "teams" {{
+                stage.match {{
+                    selector = `{{job="syslog"}} |= "link"`
+                    stage.tenant {{ value = "network" }}
+                }}
+                {joining}
+                stage.regex {{ expression = "team=(?P<team>.+)" }}
+                stage.tenant {{ source = "team" }}
+                forward_to = [loki.write.out.receiver]
+            }}"#
+        ))
+        .await;
+
+        let lines = ["team=network", "link down", "team=a"]
+            .map(|line| format!("<13>1 - - - - - - {line}\n"));
+        let mut connection = TcpStream::connect(address).await.unwrap();
+        connection
+            .write_all(lines.concat().as_bytes())
+            .await
+            .unwrap();
+        gateway.expect_stored(&[("a", 1), ("network", 1)]).await;
+    }
+}

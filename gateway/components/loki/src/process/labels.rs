@@ -128,6 +128,10 @@ impl LineStage for LabelsStage {
 }
 
 impl StaticLabelsStage {
+    pub(super) fn constant_tenant(&self) -> Option<&str> {
+        self.values.get(TENANT)?.as_deref()
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         check_names(self.values.keys())
     }
@@ -137,7 +141,7 @@ impl LineStage for StaticLabelsStage {
     fn apply(&self, line: &mut PipelineLine) -> bool {
         for (name, value) in &self.values {
             if let Some(value) = value.as_deref().filter(|value| !value.is_empty()) {
-                line.set_label(name, value);
+                line.set_constant_label(name, value);
             }
         }
         true
@@ -171,6 +175,10 @@ impl LineStage for LabelKeepStage {
 }
 
 impl TenantStage {
+    pub(super) fn constant_tenant(&self) -> Option<&str> {
+        Some(self.value.as_str()).filter(|value| !value.is_empty())
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         let given = [&self.label, &self.source, &self.value];
         match given.iter().filter(|text| !text.is_empty()).count() {
@@ -196,7 +204,8 @@ impl LineStage for TenantStage {
         } else if !self.label.is_empty() {
             line.labels.get(&self.label).map(str::to_owned)
         } else {
-            Some(self.value.clone())
+            line.set_constant_label(TENANT, &self.value);
+            return true;
         };
         if let Some(tenant) = tenant.filter(|tenant| !tenant.is_empty()) {
             line.set_label(TENANT, &tenant);

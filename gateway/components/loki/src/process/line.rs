@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap, rc::Rc, sync::Arc};
 
-use engine::batch::{Labels, LokiEntry, LokiStream};
+use engine::batch::{Labels, LokiEntry, LokiStream, TENANT_LABEL};
 use indexmap::IndexMap;
 
 use super::sets::LabelSets;
@@ -21,6 +21,8 @@ pub(super) struct PipelineLine {
     sets: Rc<LabelSets>,
     pub(super) entry: LokiEntry,
     pub(super) extracted: ExtractedValues,
+    /// Whether the tenant label was last set from the configuration instead of the data.
+    pub(super) has_constant_tenant: bool,
     /// Sequence number of the line, or of the first line if it was joined.
     pub(super) origin: usize,
     /// Sequence numbers of the lines that were joined into this one.
@@ -34,6 +36,7 @@ pub(super) struct LineHeader {
     timestamp_nanoseconds: i64,
     metadata: Vec<(String, String)>,
     extracted: ExtractedValues,
+    has_constant_tenant: bool,
 }
 
 /// A value that a stage extracted.
@@ -81,6 +84,7 @@ impl PipelineLine {
                     shared: shared.clone(),
                     own: IndexMap::new(),
                 },
+                has_constant_tenant: false,
                 origin,
                 joined: Vec::new(),
             })
@@ -104,6 +108,7 @@ impl PipelineLine {
             timestamp_nanoseconds: self.entry.timestamp_nanoseconds,
             metadata: self.entry.metadata.clone(),
             extracted: self.extracted.clone(),
+            has_constant_tenant: self.has_constant_tenant,
         }
     }
 
@@ -115,7 +120,14 @@ impl PipelineLine {
         }
     }
 
+    /// Sets a label to a value from the configuration.
+    pub(super) fn set_constant_label(&mut self, name: &str, value: &str) {
+        self.set_label(name, value);
+        self.has_constant_tenant |= name == TENANT_LABEL;
+    }
+
     pub(super) fn set_label(&mut self, name: &str, value: &str) {
+        self.has_constant_tenant &= name != TENANT_LABEL;
         if self.labels.get(name) != Some(value) {
             self.labels = self.sets.change(&self.labels, name, Some(value));
         }
@@ -188,6 +200,7 @@ impl LineHeader {
             sets: sets.clone(),
             entry,
             extracted: self.extracted.clone(),
+            has_constant_tenant: self.has_constant_tenant,
             origin: joined.first().copied().unwrap_or_default(),
             joined,
         }
