@@ -1,5 +1,5 @@
 # Build from the root of the repository: docker build --file gateway/Dockerfile .
-# The default target is the gateway; `--target load` is the load generator.
+# The default target is the gateway. `--target alloy` replaces Alloy's image, and `--target load` is the load generator.
 
 FROM rust:1.95-bookworm AS build
 # RocksDB is compiled from source, and libclang generates its bindings. OpenSSL, for librdkafka, needs Perl.
@@ -45,10 +45,10 @@ FROM base AS load
 COPY --from=build /out/loadtest /usr/local/bin/loadtest
 ENTRYPOINT ["loadtest"]
 
-FROM base AS corten
+FROM base AS gateway
 # For manifests that use the entry point of Alloy's or the Collector's image.
 USER root
-RUN for link in /bin/alloy /otelcol /otelcol-contrib /otelcol-k8s; do \
+RUN for link in /bin/alloy /bin/otelcol /otelcol /otelcol-contrib /otelcol-k8s; do \
         ln --symbolic /usr/local/bin/corten "$link"; \
     done
 USER 10001
@@ -56,11 +56,26 @@ COPY --from=build /out/corten /usr/local/bin/corten
 COPY --from=profiler /out /usr/local
 # async-profiler has the same licence as Corten.
 COPY LICENSE /usr/share/doc/async-profiler/copyright
+
+# Alloy's user, paths and command. Like Alloy's image, it runs as root and also has the account 473.
+FROM gateway AS alloy
+USER root
+# useradd would find the ID in use, because libnss-unknown resolves every ID.
+RUN echo 'alloy:x:473:473::/var/lib/alloy:/usr/sbin/nologin' >>/etc/passwd \
+    && echo 'alloy:x:473:' >>/etc/group \
+    && install --directory --owner=473 --group=473 --mode=0770 /var/lib/alloy /var/lib/alloy/data
+COPY --from=build /out/config.alloy /etc/alloy/config.alloy
+# A VOLUME would hide Alloy's data in a deployment that mounts the parent directory.
+ENV CORTEN_STORAGE_PATH=/var/lib/alloy/data NSS_UNKNOWN_HOME=/var/lib/alloy
+ENTRYPOINT ["/bin/alloy"]
+CMD ["run", "/etc/alloy/config.alloy"]
+
+FROM gateway AS corten
 COPY --from=build /out/config.alloy /etc/corten/config.alloy
 # The write-ahead log holds undelivered data, so it must outlive the container.
 VOLUME /var/lib/corten
-# The arguments of the Collector's Helm chart and Operator replace CMD and its storage path.
-ENV CORTEN_COLLECTOR_STORAGE_PATH=/var/lib/corten
+# Not a flag, because any argument replaces all of CMD.
+ENV CORTEN_STORAGE_PATH=/var/lib/corten
 EXPOSE 4317 4318 12345
 ENTRYPOINT ["corten"]
-CMD ["run", "/etc/corten/config.alloy", "--storage.path=/var/lib/corten", "--server.http.listen-addr=0.0.0.0:12345"]
+CMD ["run", "/etc/corten/config.alloy", "--server.http.listen-addr=0.0.0.0:12345"]

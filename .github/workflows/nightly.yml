@@ -52,3 +52,6 @@ jobs:
       - uses: actions/checkout@v5
       - run: docker build --file gateway/Dockerfile --tag corten .
       - run: docker run --rm corten --version
+      - run: docker build --file gateway/Dockerfile --target alloy --tag corten-alloy .
+      - run: docker run --detach --name alloy --user 473 corten-alloy
+      - run: timeout 60 sh -c 'until docker exec alloy corten queue list; do sleep 1; done'

@@ -214,12 +214,11 @@ def configuration(architecture: str, version: str, layers: list[str]) -> dict[st
         "created": created,
         "config": {
             "User": str(USER),
-            "Env": ["PATH=/usr/bin", f"CORTEN_COLLECTOR_STORAGE_PATH=/{DATA}", f"NSS_UNKNOWN_HOME=/{DATA}"],
+            "Env": ["PATH=/usr/bin", f"CORTEN_STORAGE_PATH=/{DATA}", f"NSS_UNKNOWN_HOME=/{DATA}"],
             "Entrypoint": ["corten"],
             "Cmd": [
                 "run",
                 "/etc/corten/config.alloy",
-                f"--storage.path=/{DATA}",
                 "--server.http.listen-addr=0.0.0.0:12345",
             ],
             "Volumes": {f"/{DATA}": {}},

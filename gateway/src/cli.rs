@@ -9,18 +9,15 @@ mod ignored;
 mod ottl;
 mod queue;
 mod replay;
+mod storage;
 mod test;
 mod wal;
 mod watch;
 
-use std::{
-    ffi::OsString,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{
-    ArgAction, Args, CommandFactory, Parser, Subcommand, ValueEnum,
+    ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
     builder::{ArgPredicate, BoolishValueParser},
 };
 
@@ -67,33 +64,19 @@ impl Cli {
     /// # Errors
     /// Returns a usage error, or the help text if it was requested.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let arguments = collector::add_run_command(
-            arguments.into_iter().collect(),
-            std::env::var_os(collector::STORAGE_VARIABLE),
-        );
+        let mut arguments: Vec<_> = arguments.into_iter().collect();
+        let is_collector = collector::add_run_command(&mut arguments)?;
+        let program = arguments.first().map(PathBuf::from).unwrap_or_default();
+        // clap accepts only static defaults.
+        let path = storage::default_path(&program, is_collector).leak();
+        let definition = storage::with_default(command(), path);
+
         let (arguments, mut warnings) = ignored::remove_ignored(arguments);
-        let mut arguments = ignored::remove_run_flags(arguments, &command());
-        let is = |at: usize, word: &str| arguments.get(at).is_some_and(|found| found == word);
-        if is(1, "run") && arguments.first().is_some_and(is_alloy) {
-            // Insert the default before the user's flags, so that they override it.
-            let storage = format!("--storage.path={ALLOY_STORAGE}");
-            arguments.insert(2, storage.into());
-        }
-        let cli = Self::try_parse_from(arguments)?;
+        let arguments = ignored::remove_run_flags(arguments, &definition);
+        let cli = Self::from_arg_matches(&definition.try_get_matches_from(arguments)?)?;
         warnings.extend(collector::check_feature_gates(&cli.command));
         Ok(Self { warnings, ..cli })
     }
-}
-
-/// Alloy's default storage path. A drop-in replacement must use it, because deployments mount and
-/// back up that directory.
-const ALLOY_STORAGE: &str = "data-alloy/";
-
-/// Whether the binary was invoked as `alloy`, for example through a symlink.
-fn is_alloy(program: &OsString) -> bool {
-    Path::new(program)
-        .file_name()
-        .is_some_and(|name| name == "alloy")
 }
 
 /// Returns the clap definition, for generating documentation and completions.
@@ -213,7 +196,8 @@ pub struct RunOptions {
     )]
     pub has_pprof: bool,
 
-    /// Directory for the write-ahead log (WAL)
+    /// Directory for the write-ahead log (WAL). $CORTEN_STORAGE_PATH replaces the default for all
+    /// commands, unless the default directory exists
     #[arg(
         long = "storage.path",
         default_value = "data-corten/",
@@ -564,6 +548,8 @@ fn prefix(text: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use clap::CommandFactory;
 
     use super::*;

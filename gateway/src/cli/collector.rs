@@ -1,32 +1,41 @@
-//! Accepts the command line of the OpenTelemetry Collector, which has no subcommand.
+//! Accepts the command line of the OpenTelemetry Collector, which has no subcommand, and that of
+//! `alloy otel`.
 
 use std::ffi::OsString;
 
+use clap::error::ErrorKind;
+
 use super::{Command, ConfigFormat};
 
-/// The default storage path for such a command line. The image sets it, because the arguments of
-/// the Collector's Helm chart and Operator replace the image's own.
-pub(super) const STORAGE_VARIABLE: &str = "CORTEN_COLLECTOR_STORAGE_PATH";
-
-/// Inserts `run` if the command line starts with a flag and has `--config`.
-pub(super) fn add_run_command(
-    mut arguments: Vec<OsString>,
-    storage: Option<OsString>,
-) -> Vec<OsString> {
+/// Removes `otel`, and inserts `run` if the command line starts with a flag and has `--config`.
+/// Returns whether it inserted `run`.
+pub(super) fn add_run_command(arguments: &mut Vec<OsString>) -> Result<bool, clap::Error> {
     let is_flag = |argument: &OsString| argument.as_encoded_bytes().starts_with(b"--");
-    let is_config = |argument: &OsString| {
+    let has_config = arguments.iter().any(|argument| {
         argument == "--config" || argument.as_encoded_bytes().starts_with(b"--config=")
-    };
-    if !arguments.get(1).is_some_and(is_flag) || !arguments.iter().any(is_config) {
-        return arguments;
+    });
+
+    if arguments.get(1).is_some_and(|word| word == "otel") {
+        arguments.remove(1);
+        match arguments.get(1).and_then(|word| word.to_str()) {
+            Some("--help" | "-h") => arguments.insert(1, "run".into()),
+            Some("--version" | "validate") => {}
+            _ if has_config => {}
+            _ => {
+                let message = "otel requires --config=FILE, and its only subcommand is validate\n";
+                return Err(clap::Error::raw(
+                    ErrorKind::MissingRequiredArgument,
+                    message,
+                ));
+            }
+        }
     }
 
-    // The user's flags follow, so they override the default.
-    if let Some(storage) = storage.filter(|path| !path.is_empty()) {
-        arguments.splice(1..1, ["--storage.path".into(), storage]);
+    let is_collector = has_config && arguments.get(1).is_some_and(is_flag);
+    if is_collector {
+        arguments.insert(1, "run".into());
     }
-    arguments.insert(1, "run".into());
-    arguments
+    Ok(is_collector)
 }
 
 /// Returns a warning if feature gates are set for another format.

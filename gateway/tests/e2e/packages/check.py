@@ -300,7 +300,7 @@ def image(archive: Path, folder: Path) -> None:
     check_notices(folder)
     for entry_point in ("/bin/alloy", "/otelcol", "/otelcol-contrib", "/otelcol-k8s"):
         subprocess.run(["/usr/sbin/chroot", folder, entry_point, "--version"], check=True, stdout=subprocess.DEVNULL)
-    assert f"CORTEN_COLLECTOR_STORAGE_PATH={DATA}" in config["Env"]
+    assert f"CORTEN_STORAGE_PATH={DATA}" in config["Env"]
     apart = ["unshare", "--mount", "--pid", "--fork", "env", "-i", *config["Env"]]
     apart.append("CORTEN_LOGS_ENDPOINT=http://127.0.0.1:4000")
     user = f"{config['User']}:{config['User']}"
