@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use corten::cli::{Cli, Command};
+use corten::cli::Command;
 use pprof_alloc::{Allocator, PprofAlloc};
 
 /// Heap sampling for `/debug/pprof/heap` is off unless enabled through the environment, because it
@@ -14,7 +14,8 @@ static ALLOCATOR: PprofAlloc = PprofAlloc::new()
 
 fn main() -> ExitCode {
     corten::commands::disable_huge_pages();
-    let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let cli = corten::commands::read_command_line(std::env::args_os().collect())
+        .unwrap_or_else(|error| error.exit());
     match cli.command {
         Command::Run(options) => corten::commands::run(*options, &cli.warnings),
         Command::Validate(options) => corten::commands::validate(&options, &cli.warnings),

@@ -183,6 +183,60 @@ impl ConfigSources {
         options: &ConfigOptions,
         report: fn(&str, &Diagnostic),
     ) -> Result<Vec<SourceFile>, CommandError> {
+        let (documents, conversion) = self.convert_collector(options)?;
+        let name = match documents.as_slice() {
+            [document] => document.name(),
+            _ => "--config",
+        };
+        let converted = accept_conversion(&conversion, name, options, report)?;
+        let mut files = vec![source_map::add_header(&converted, &documents)];
+
+        let may_be_missing = options.bypass_conversion_errors
+            || matches!(self.missing_values, MissingValues::Unknown);
+        for engine in conversion.alloy_engines {
+            files.extend(
+                engine
+                    .content
+                    .map(|text| SourceFile::new("alloyengine", text)),
+            );
+            let Some(path) = engine.path else {
+                continue;
+            };
+            match Self::new(Some(path)).read_unconverted() {
+                Ok(more) => files.extend(more),
+                Err(error) if may_be_missing => {
+                    let diagnostic = Diagnostic {
+                        level: DiagnosticLevel::Warning,
+                        line: None,
+                        message: format!("`alloyengine` is skipped: {error}"),
+                    };
+                    report(name, &diagnostic);
+                }
+                Err(error) => return Err(format!("alloyengine: {error}").into()),
+            }
+        }
+        Ok(files)
+    }
+
+    /// Returns the flags of the `alloyengine` extensions. The first load reports any errors.
+    pub(super) fn peek_engine_flags(&self) -> Option<Vec<(String, String)>> {
+        let options = self.options.as_ref()?;
+        let mut locations = self.path.iter().chain(&options.collector_files);
+        if options.format.converted()? != Format::Otelcol
+            || !locations.all(|location| collector_sources::is_rereadable(location))
+        {
+            return None;
+        }
+        let (_, conversion) = self.convert_collector(options).ok()?;
+        let engines = conversion.alloy_engines.into_iter();
+        Some(engines.flat_map(|engine| engine.flags).collect())
+    }
+
+    /// Returns the Collector's documents and their conversion.
+    fn convert_collector(
+        &self,
+        options: &ConfigOptions,
+    ) -> Result<(Vec<SourceFile>, ConversionResult), CommandError> {
         let mut documents = match &self.path {
             Some(path) if path == Path::new("-") => self.read_unconverted()?,
             path => collector_sources::read_documents(path.as_slice(), &[])?,
@@ -204,12 +258,7 @@ impl ConfigSources {
         };
         let conversion =
             ::convert::convert_merged(&documents, collector, super::convert::is_implemented);
-        let name = match documents.as_slice() {
-            [document] => document.name(),
-            _ => "--config",
-        };
-        let converted = accept_conversion(&conversion, name, options, report)?;
-        Ok(vec![source_map::add_header(&converted, &documents)])
+        Ok((documents, conversion))
     }
 
     fn read_unconverted(&self) -> Result<Vec<SourceFile>, CommandError> {

@@ -39,6 +39,7 @@ mod yaml_edit;
 
 pub use body::ORIGIN_COMMENT;
 pub use otelcol::{
+    alloy_engine::AlloyEngine,
     annotation::{AnnotatedReceiver, AnnotationError},
     documents::{CollectorOptions, convert_merged},
     providers::{MissingValues, ValueProviders},
@@ -93,6 +94,8 @@ pub struct ConversionResult {
     pub text: Option<String>,
     /// The diagnostics, in source order.
     pub diagnostics: Vec<Diagnostic>,
+    /// The configurations to load alongside the text.
+    pub alloy_engines: Vec<AlloyEngine>,
 }
 
 impl ConversionResult {
@@ -266,6 +269,7 @@ fn failed_conversion(line: Option<usize>, reason: String) -> ConversionResult {
     ConversionResult {
         text: None,
         diagnostics: report.finish(),
+        alloy_engines: Vec::new(),
     }
 }
 
@@ -298,5 +302,6 @@ fn finish_with_origins(
     ConversionResult {
         text: printed.ok().filter(|_| !critical),
         diagnostics,
+        alloy_engines: Vec::new(),
     }
 }

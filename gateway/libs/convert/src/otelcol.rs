@@ -6,6 +6,7 @@
 //! which has a port, only once.
 
 mod agent;
+pub(crate) mod alloy_engine;
 pub(crate) mod annotation;
 mod clickhouse;
 mod connectors;
@@ -153,6 +154,7 @@ fn convert_with(
 ) -> (Converter, BlockBody) {
     let mut converter = Converter::new(VariableSyntax::Collector, exists);
     converter.program = SourceProgram::Collector;
+    converter.alloy_engines = providers.map(|_| Vec::new());
     gates.report_unsupported(&mut converter.report);
 
     let mut root = manifest::extract_configuration(&mut converter, root);

@@ -8,7 +8,7 @@ mod collector_types;
 use std::collections::HashMap;
 
 use crate::{
-    Exists,
+    AlloyEngine, Exists,
     body::{self, BlockBody, quote},
     report::{ConversionReport, DiagnosticLevel},
     scalar::{self, VariableSyntax},
@@ -218,6 +218,8 @@ pub(crate) struct Converter {
     /// Reports which components are available.
     pub(crate) exists: Exists,
     pub(crate) program: SourceProgram,
+    /// `None` unless the result is loaded directly, because a converted file cannot refer to them.
+    pub(crate) alloy_engines: Option<Vec<AlloyEngine>>,
     /// The text of each substituted list or map, by its line and serialised form.
     substituted_texts: HashMap<(usize, String), String>,
 }
@@ -229,6 +231,7 @@ impl Converter {
             variables,
             references: HashMap::new(),
             program: SourceProgram::Other,
+            alloy_engines: None,
             substituted_texts: HashMap::new(),
             exists,
         }

@@ -44,9 +44,12 @@ pub fn convert_merged(
     let mut result = match merge_documents(&offsets, &gates) {
         Ok(root) => {
             let (converter, body) = super::convert_with(&root, &gates, options.providers, exists);
-            finish_with_origins(converter.report, &body, &|line| {
-                options.providers.and(locate(line))
-            })
+            ConversionResult {
+                alloy_engines: converter.alloy_engines.unwrap_or_default(),
+                ..finish_with_origins(converter.report, &body, &|line| {
+                    options.providers.and(locate(line))
+                })
+            }
         }
         Err(error) => failed_conversion(Some(error.line), error.message),
     };

@@ -350,6 +350,10 @@ pub(super) fn convert(
         if matches!(kind, "k8s_leader_elector" | "k8s_observer") {
             continue;
         }
+        if kind == "alloyengine" {
+            super::alloy_engine::read_extension(converter, entry);
+            continue;
+        }
         // It only reports the agent's status, so the pipelines work without it.
         if kind == "opamp" {
             let message =
