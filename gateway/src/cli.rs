@@ -170,6 +170,27 @@ pub struct RunOptions {
     )]
     pub prefix: String,
 
+    /// File with the password of the admin server's user `admin`, which is read at startup. Without
+    /// it, $CORTEN_ADMIN_PASSWORD sets the password. A user in the http block replaces this one
+    #[arg(
+        long = "server.http.password-file",
+        env = "CORTEN_ADMIN_PASSWORD_FILE",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    pub password_file: Option<PathBuf>,
+
+    /// Comma-separated path prefixes that do not need that password
+    #[arg(
+        long = "server.http.public-paths",
+        env = "CORTEN_ADMIN_PUBLIC_PATHS",
+        hide_env_values = true,
+        default_value = "/-/ready,/-/healthy,/metrics",
+        value_delimiter = ',',
+        value_name = "PATHS"
+    )]
+    pub public_paths: Vec<String>,
+
     /// Disable the support bundle endpoint, /-/support
     #[arg(
         long = "server.http.disable-support-bundle",

@@ -1,6 +1,7 @@
 //! Implementations of the subcommands.
 
 mod admin;
+mod admin_password;
 mod allocator;
 mod cluster;
 mod collector_sources;

@@ -340,7 +340,7 @@ fn handoff_uses_either_the_hook_or_the_flag() {
 }
 
 #[test]
-fn authentication_is_not_added_where_it_would_break_the_configuration() {
+fn http_block_is_not_added_where_it_would_break_the_configuration() {
     if !has_helm() {
         return;
     }
@@ -353,7 +353,10 @@ fn authentication_is_not_added_where_it_would_break_the_configuration() {
             release.config().trim_end(),
             values["config"].as_str().unwrap().trim_end()
         );
-        assert!(release.variable("CORTEN_ADMIN_TOKEN").is_null());
+        for name in ["TOKEN", "PASSWORD", "PUBLIC_PATHS"] {
+            let is_unset = release.variable(&format!("CORTEN_ADMIN_{name}")).is_null();
+            assert_eq!(is_unset, values["extraArgs"].is_null(), "{name}");
+        }
     }
 }
 

@@ -102,8 +102,8 @@ admin:
   # Set to HTTPS if your configuration enables TLS in an `http` block. The probe and the ServiceMonitor use it.
   scheme: HTTP
   auth:
-    # Require the user `admin` and a token as its password, by appending an `http` block to the configuration.
-    # This is skipped if the configuration has its own `http` block or uses --config.format.
+    # Require the user `admin` and a token as its password.
+    # This is skipped if the configuration has its own `http` block.
     enabled: true
     # A Secret with the token in its entry `token`. By default, the chart generates one. Set this if you render
     # the chart without cluster access, as Argo CD does, or the token changes on every render.

@@ -132,7 +132,8 @@ pub fn warn_if_unprotected(app: &App, listen: SocketAddr) {
         tracing::warn!(
             admin = %listen,
             "the admin server is reachable from other hosts without authentication, so anyone can \
-             pause delivery or delete dead letters; set a user in http {{ auth {{ basic {{ ... }} }} }}"
+             pause delivery or delete dead letters; set CORTEN_ADMIN_PASSWORD, or a user in \
+             http {{ auth {{ basic {{ ... }} }} }}"
         );
     }
 }

@@ -20,7 +20,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CommandError, allocator, cluster::node_options, critical_tasks,
+    CommandError, admin_password, allocator, cluster::node_options, critical_tasks,
     ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit,
     sources::ConfigSources,
 };
@@ -120,6 +120,9 @@ async fn run_gateway(
     let memory = MemoryBudget::new(options.memory_budget);
     engine::task::spawn(huge_pages::enable_under_load(memory.clone()));
     let services = Services::new(memory, logs);
+    if let Some(credentials) = admin_password::read_credentials(&options)? {
+        services.admin_auth().set_default(credentials);
+    }
     let report = memory_limit::limit_state(services.state_budget().clone(), &options);
     let purge_budget = memory_limit::purge_budget(options.memory_budget, options.memory_limit);
     allocator::purge_under_pressure(purge_budget, report);

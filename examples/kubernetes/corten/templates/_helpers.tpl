@@ -55,14 +55,19 @@ the braces outside strings and comments.
 {{- end -}}
 {{- end -}}
 
-{{/* Non-empty if the chart adds authentication. A configuration can have only one `http` block, in Alloy's syntax. */}}
+{{/*
+How the chart adds authentication: "block", "variable" or empty. Only Alloy's syntax has the `http` block, which is
+preferred because a pinned older image would ignore the variable.
+*/}}
 {{- define "corten.adminAuth" -}}
 {{- $converted := false -}}
 {{- range .Values.extraArgs -}}
 {{- if and (hasPrefix "--config.format" .) (ne . "--config.format=alloy") }}{{ $converted = true }}{{ end -}}
 {{- end -}}
 {{- $hasBlock := include "corten.hasHttpBlock" . -}}
-{{- if and .Values.admin.auth.enabled (not $converted) (not $hasBlock) }}true{{ end -}}
+{{- if .Values.admin.auth.enabled -}}
+{{- if $converted }}variable{{ else if not $hasBlock }}block{{ end -}}
+{{- end -}}
 {{- end -}}
 
 {{- define "corten.adminSecret" -}}
@@ -71,7 +76,7 @@ the braces outside strings and comments.
 
 {{- define "corten.config" -}}
 {{ .Values.config | trimSuffix "\n" }}
-{{- if include "corten.adminAuth" . }}
+{{- if eq (include "corten.adminAuth" .) "block" }}
 
 // Added by the Helm chart. See admin.auth in its values.
 http {
@@ -96,7 +101,7 @@ plain HTTP and a token that is valid in a URL.
 */}}
 {{- define "corten.handoff" -}}
 {{- if and (include "corten.clustered" .) (regexMatch "[1-9]" (.Values.handoffTimeout | default "")) -}}
-{{- if and (include "corten.adminAuth" .) (eq .Values.admin.scheme "HTTP") (not .Values.admin.auth.existingSecret) -}}
+{{- if and (eq (include "corten.adminAuth" .) "block") (eq .Values.admin.scheme "HTTP") (not .Values.admin.auth.existingSecret) -}}
 preStop
 {{- else -}}
 sigterm

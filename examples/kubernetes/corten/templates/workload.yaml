@@ -144,6 +144,12 @@ spec:
                   name: {{ include "corten.adminSecret" . }}
                   key: token
             {{- end }}
+            {{- if eq (include "corten.adminAuth" .) "variable" }}
+            - name: CORTEN_ADMIN_PASSWORD
+              value: $(CORTEN_ADMIN_TOKEN)
+            - name: CORTEN_ADMIN_PUBLIC_PATHS
+              value: {{ append .Values.admin.auth.publicPaths "/-/ready" | uniq | join "," | quote }}
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -6,7 +6,7 @@
 //! authentication stays enforced.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -32,6 +32,8 @@ pub struct AdminAuth {
 struct AdminAuthState {
     encryption: ServerTlsHandle,
     credentials: ArcSwapOption<AdminCredentials>,
+    /// The login that applies while the `http` block has none.
+    default_credentials: OnceLock<Arc<AdminCredentials>>,
     /// Whether a configuration has been loaded.
     configured: AtomicBool,
     holders: Mutex<HandleCount>,
@@ -68,6 +70,15 @@ impl AdminAuth {
         AdminAuthHandle {
             shared: self.shared.clone(),
         }
+    }
+
+    /// Sets the login that applies while the `http` block has none. Call it once, before the first
+    /// configuration is loaded.
+    pub fn set_default(&self, credentials: AdminCredentials) {
+        self.shared
+            .default_credentials
+            .get_or_init(|| Arc::new(credentials));
+        self.shared.set(None, None);
     }
 
     /// Records that a configuration is loaded and has applied its settings.
@@ -142,7 +153,8 @@ impl Drop for AdminAuthHandle {
 impl AdminAuthState {
     fn set(&self, tls: Option<Arc<ServerTls>>, credentials: Option<Arc<AdminCredentials>>) {
         self.encryption.set(tls);
-        self.credentials.store(credentials);
+        self.credentials
+            .store(credentials.or_else(|| self.default_credentials.get().cloned()));
     }
 
     fn holders(&self) -> MutexGuard<'_, HandleCount> {
