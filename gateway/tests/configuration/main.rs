@@ -5,7 +5,9 @@
 mod aggregation;
 mod collector;
 mod collector_flags;
+mod collector_output;
 mod collector_settings;
+mod container;
 mod convert;
 mod convert_behaviour;
 mod converted_pipelines;
