@@ -183,7 +183,7 @@ bench-aggregation: build aggregation-tools
 bench-collector: build
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
-	CGO_ENABLED=0 go build -C $(E2E)/collector/server -buildvcs=false -gcflags=all=-dwarf=false -o $(TOOLS)/$@/otelcol .
+	CGO_ENABLED=0 go build -C $(E2E)/collector/server -tags remove_all_sd -buildvcs=false -gcflags=all=-dwarf=false -o $(TOOLS)/$@/otelcol .
 	$(TOOLS)/$@/bin/python -B loadtest/collector/compare.py $(CORTEN) $(TOOLS)/$@/otelcol $(ARGS)
 
 chart: tools kubernetes-tools
@@ -193,9 +193,10 @@ chart-install: tested kubernetes-tools
 	PATH=$(KUBERNETES)/bin:$$PATH python3 -B $(E2E)/kubernetes/install_chart.py $(TESTED)
 
 collector: tested
-	CGO_ENABLED=0 go build -C $(E2E)/collector/server -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(TOOLS)/otelcol .
+	CGO_ENABLED=0 go build -C $(E2E)/collector/server -tags remove_all_sd -buildvcs=false -gcflags='all=-N -l -dwarf=false' -o $(TOOLS)/otelcol .
 	$(PYTHON) $(E2E)/collector/defaults.py $(TESTED) $(TOOLS)/otelcol
 	$(PYTHON) $(E2E)/collector/endpoints.py $(TESTED) $(TOOLS)/otelcol
+	$(PYTHON) $(E2E)/collector/scrapers.py $(TESTED) $(TOOLS)/otelcol
 	$(PYTHON) $(E2E)/collector/compare.py $(TESTED) $(TOOLS)/otelcol
 
 alloy-mixin: tested

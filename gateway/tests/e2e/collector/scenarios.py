@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from telemetry import Json
 
 ALL = ("logs", "traces", "metrics")
-CONNECTORS = ("spanmetrics", "servicegraph", "count", "signaltometrics")
+CONNECTORS = ("spanmetrics", "servicegraph", "count", "signaltometrics", "exceptions")
 
 
 @dataclass
@@ -287,6 +287,7 @@ SCENARIOS = [
         streams=True,
     ),
     Scenario("servicegraph", ("traces",), SERVICEGRAPH, streams=True),
+    Scenario("exceptions", ("traces",), {"dimensions": [{"name": "g", "default": "none"}]}, streams=True),
     Scenario("count", ALL, COUNT),
     Scenario(
         "count/types", ("logs",), {"logs": {"seen": {"attributes": [{"key": "t"}]}}}

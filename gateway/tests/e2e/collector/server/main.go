@@ -5,6 +5,7 @@ import (
 	"log"
 
 	"github.com/open-telemetry/opentelemetry-collector-contrib/connector/countconnector"
+	"github.com/open-telemetry/opentelemetry-collector-contrib/connector/exceptionsconnector"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/connector/signaltometricsconnector"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/connector/spanmetricsconnector"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/exporter/prometheusexporter"
@@ -23,7 +24,9 @@ import (
 	"github.com/open-telemetry/opentelemetry-collector-contrib/processor/tailsamplingprocessor"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/processor/transformprocessor"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/filelogreceiver"
+	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/hostmetricsreceiver"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/journaldreceiver"
+	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/prometheusreceiver"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/statsdreceiver"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/syslogreceiver"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/zipkinreceiver"
@@ -58,8 +61,10 @@ func listFactories() (otelcol.Factories, error) {
 		Telemetry: otelconftelemetry.NewFactory(),
 		Receivers: indexByType[receiver.Factory](
 			filelogreceiver.NewFactory(),
+			hostmetricsreceiver.NewFactory(),
 			journaldreceiver.NewFactory(),
 			otlpreceiver.NewFactory(),
+			prometheusreceiver.NewFactory(),
 			statsdreceiver.NewFactory(),
 			syslogreceiver.NewFactory(),
 			zipkinreceiver.NewFactory(),
@@ -83,6 +88,7 @@ func listFactories() (otelcol.Factories, error) {
 		),
 		Connectors: indexByType[connector.Factory](
 			countconnector.NewFactory(),
+			exceptionsconnector.NewFactory(),
 			signaltometricsconnector.NewFactory(),
 			spanmetricsconnector.NewFactory(),
 		),

@@ -1,0 +1,160 @@
+"""Compares the scraping receivers of Corten and the OpenTelemetry Collector.
+
+Usage: scrapers.py CORTEN COLLECTOR [SCENARIO...]
+"""
+
+import http.server
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import threading
+from pathlib import Path
+
+from compare import PATIENCE, Handler, Sink, free
+from endpoints import wait_for
+from items import differences, items
+from telemetry import Json
+
+PAGE = b"""# TYPE sent_bytes counter
+# UNIT sent_bytes bytes
+sent_bytes_total{cluster="own"} 5
+sent_bytes_created{cluster="own"} 1700000000
+# TYPE queue gauge
+queue{otel_scope_name="cart",otel_scope_version="1",otel_scope_tier="web"} 1
+queue{otel_scope_name="cart",otel_scope_version="1",otel_scope_tier="db"} 2
+queue{otel_scope_tier="db"} 3
+# TYPE otel_scope info
+otel_scope_info{otel_scope_name="cart",owner="shop"} 1
+# TYPE wait_seconds histogram
+# UNIT wait_seconds seconds
+wait_seconds_bucket{le="0.5",otel_scope_tier="db"} 1
+wait_seconds_bucket{le="+Inf",otel_scope_tier="db"} 3
+wait_seconds_count{otel_scope_tier="db"} 3
+wait_seconds_sum{otel_scope_tier="db"} 4.5
+# TYPE target info
+target_info{region="north"} 1
+untyped_total 7
+# EOF
+"""
+
+HOST_FILES = {
+    "bound/file": "",
+    "dev/dm-0": "",
+    "home/file": "",
+    "proc/1/mountinfo": "1 0 8:1 / / rw - ext4 /dev/root rw\n"
+    "2 1 253:0 / /home ro - ext4 /dev/mapper/home ro\n"
+    "3 1 8:1 /var /bound rw - ext4 /dev/root rw\n",
+    "proc/diskstats": "8 0 sda 1 2 3 4 5 6 7 8 9 1500 11\n8 16 sdb 2 3 4 5 6 7 8 9 10 2500 12\n",
+    "proc/filesystems": "nodev\ttmpfs\n\text4\n",
+    "proc/loadavg": "3.0 2.0 1.0 1/2 3\n",
+    "proc/meminfo": "MemTotal: 80 kB\nMemFree: 30 kB\nMemAvailable: 60 kB\nCached: 20 kB\nSReclaimable: 1 kB\n",
+    "proc/stat": "cpu  300 0 50 100 0 0 0 0\ncpu0 100 0 50 100 0 0 0 0\ncpu1 200 0 0 0 0 0 0 0\nbtime 1700000000\n",
+    "proc/uptime": "60.5 1\n",
+}
+HOST_LINKS = {"dev/mapper/home": "../dm-0", "sys/dev/block/8:1": "../../devices/sda1"}
+
+# Fields that differ between runs or programs, as `METRIC FIELD`.
+IGNORED = re.compile(
+    r" timeUnixNano$| metric.description$|^system.* (startTimeUnixNano|scope.version)$"
+    r"|^(scrape_duration|system.filesystem).* as(Int|Double)$"
+)
+
+
+class TargetHandler(Handler):
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.send_header("Content-Type", "application/openmetrics-text; version=1.0.0")
+        self.send_header("Content-Length", str(len(PAGE)))
+        self.end_headers()
+        self.wfile.write(PAGE)
+
+
+def create_host(root: Path) -> None:
+    for name, content in (HOST_FILES | HOST_LINKS).items():
+        path = root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if name in HOST_LINKS:
+            path.symlink_to(content)
+        else:
+            path.write_text(content)
+
+
+def list_receivers(target: str, root: str) -> dict[str, Json]:
+    def prometheus(labels: Json, external: Json) -> Json:
+        job = {"job_name": "shop", "static_configs": [{"targets": [target], "labels": labels}]}
+        return {"config": {"global": {"scrape_interval": "3s", "external_labels": external}, "scrape_configs": [job]}}
+
+    def host(**scrapers: Json) -> Json:
+        return {"root_path": root, "scrapers": scrapers}
+
+    disk_metrics = {
+        "system.disk.io": {"attributes": ["direction"]},
+        "system.disk.io_time": {"attributes": [], "aggregation_strategy": "min"},
+        "system.disk.merged": {"attributes": ["direction"], "aggregation_strategy": "avg"},
+    }
+    return {
+        "prometheus": prometheus({}, {}),
+        "prometheus/labels": prometheus({"instance": "shop-1:80"}, {"cluster": "eu"}),
+        "prometheus/trimmed": prometheus({}, {}) | {"trim_metric_suffixes": True},
+        "hostmetrics": host(cpu={}, disk={}, filesystem={}, load={}, memory={}),
+        "hostmetrics/attributes": host(
+            cpu={"metrics": {"system.cpu.time": {"attributes": ["cpu", "state"]}}},
+            disk={"metrics": disk_metrics},
+            filesystem={"include_virtual_filesystems": True},
+        ),
+    }
+
+
+def scrape_once(command: list[str], name: str, settings: Json) -> dict[str, Json]:
+    """Returns the points of the first request, by their metric and attributes."""
+    with tempfile.TemporaryDirectory() as directory, Sink() as sink:
+        threading.Thread(target=sink.serve_forever, args=(0.02,), daemon=True).start()
+        exporter = {"endpoint": f"http://127.0.0.1:{sink.server_port}", "encoding": "json", "compression": "none"}
+        pipelines = {"metrics": {"receivers": [name], "exporters": ["otlp_http"]}}
+        config = {
+            "receivers": {name: settings},
+            "exporters": {"otlp_http": exporter},
+            "service": {"telemetry": {"metrics": {"level": "none"}}, "pipelines": pipelines},
+        }
+
+        log = Path(directory, "log")
+        with log.open("wb") as output:
+            arguments = [*command, f"--config=yaml:{json.dumps(config)}"]
+            process = subprocess.Popen(arguments, cwd=directory, stdout=output, stderr=output)
+        try:
+            assert wait_for(lambda: sink.bodies), log.read_text()
+        finally:
+            process.terminate()
+            process.wait(PATIENCE)
+            sink.shutdown()
+
+    points: dict[str, Json] = {}
+    for point in items(json.loads(sink.bodies[0])):
+        identity = sorted(pair for pair in point.items() if re.match(r"(scope.)?attributes|metric.name", pair[0]))
+        points.setdefault(str(identity), point)
+    return points
+
+
+def main(corten: str, collector: str, *names: str) -> int:
+    failures = 0
+    with tempfile.TemporaryDirectory() as root, http.server.ThreadingHTTPServer(("127.0.0.1", 0), TargetHandler) as target:
+        threading.Thread(target=target.serve_forever, daemon=True).start()
+        create_host(Path(root))
+        receivers = list_receivers(f"127.0.0.1:{target.server_port}", root)
+
+        for name in names or receivers:
+            admin = f"--server.http.listen-addr=127.0.0.1:{free()}"
+            ours = scrape_once([str(Path(corten).resolve()), admin], name, receivers[name])
+            theirs = scrape_once([str(Path(collector).resolve())], name, receivers[name])
+            print(f"{name}: {len(ours)} and {len(theirs)} points", flush=True)
+            for field, examples in differences(ours, theirs).items():
+                if not IGNORED.search(field):
+                    failures += 1
+                    print(f"  {field}: {next(iter(examples.values()))[:700]}")
+    return int(failures > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
