@@ -497,8 +497,13 @@ impl Component {
             encoded.into_iter().map(compress).collect::<Vec<_>>()
         };
         // Compression is slow even for small profiles, so always offload it.
-        let Ok(encoded) = offload(usize::MAX, work).await else {
-            return;
+        let encoded = match offload(usize::MAX, work).await {
+            Ok(encoded) => encoded,
+            Err(error) => {
+                return self.ctx.report(Health::unhealthy(format!(
+                    "failed to encode profiles: {error}"
+                )));
+            }
         };
         if encoded.is_empty() {
             return;

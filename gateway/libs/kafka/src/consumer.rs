@@ -72,8 +72,8 @@ pub trait RecordHandler: Send + Sync {
     /// Called when consuming fails. The error is already logged, and the member keeps retrying.
     fn failed(&self, error: &KafkaError);
 
-    /// Called while no topic matches the configured patterns.
-    fn no_topics(&self) {}
+    /// Called with a message while a configured topic does not exist, and with `None` once all do.
+    fn missing_topics(&self, _message: Option<String>) {}
 
     /// Chooses a partition's start offset, given its committed offset.
     fn start(&self, _partition: &PartitionId, committed: Option<i64>) -> Option<i64> {
@@ -164,7 +164,7 @@ async fn dispatch_events(
         match event {
             MemberEvent::Assigned(member, partitions) => handler.assigned(&member, &partitions),
             MemberEvent::Failed(error) => handler.failed(&error),
-            MemberEvent::NoTopics => handler.no_topics(),
+            MemberEvent::MissingTopics(message) => handler.missing_topics(message),
             MemberEvent::Start(partition, committed, reply) => {
                 let _ = reply.send(handler.start(&partition, committed));
             }

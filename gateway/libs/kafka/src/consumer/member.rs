@@ -72,7 +72,7 @@ const INTERNAL_TOPICS: [&str; 3] = [
 pub(super) enum MemberEvent {
     Assigned(String, Vec<PartitionId>),
     Failed(KafkaError),
-    NoTopics,
+    MissingTopics(Option<String>),
     Start(PartitionId, Option<i64>, mpsc::Sender<Option<i64>>),
     Records(
         BTreeMap<PartitionId, FetchedRecords>,
@@ -373,7 +373,7 @@ impl GroupMember {
 
         if topics.is_empty() {
             context.warn("topics", "no matching topic exists yet");
-            self.send(MemberEvent::NoTopics);
+            self.report_missing_topics();
         } else if topics != self.topics {
             self.consumer
                 .subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>())?;
@@ -381,6 +381,20 @@ impl GroupMember {
             self.refresh_partition_counts();
         }
         Ok(())
+    }
+
+    fn report_missing_topics(&self) {
+        let topics = self.topics.iter().map(String::as_str);
+        let missing: Vec<&str> = topics
+            .filter(|topic| !self.partition_counts.contains_key(*topic))
+            .collect();
+        let message = if self.topics.is_empty() {
+            Some("no Kafka topic matches the configured patterns".to_owned())
+        } else {
+            (!missing.is_empty())
+                .then(|| format!("Kafka has no topic named {}", missing.join(" or ")))
+        };
+        self.send(MemberEvent::MissingTopics(message));
     }
 
     /// Returns whether a subscribed topic has gained partitions since the last call.
@@ -396,6 +410,7 @@ impl GroupMember {
                 has_grown |= previous.is_some_and(|previous| previous < count);
             }
         }
+        self.report_missing_topics();
         has_grown
     }
 
@@ -409,6 +424,8 @@ impl GroupMember {
             if error.code != ErrorCode::UnknownTopicOrPartition {
                 self.has_failed = true;
                 self.send(MemberEvent::Failed(error));
+            } else {
+                self.report_missing_topics();
             }
         }
         batch

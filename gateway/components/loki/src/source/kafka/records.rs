@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
     batch::{Labels, LokiEntry, LokiPayload, Tenant},
-    graph::{ComponentContext, ComponentError, Health},
+    graph::{ComponentContext, ComponentError, Health, StateKind, StatePublisher, TargetState},
 };
 use futures::future::join_all;
 use kafka::{
@@ -62,6 +62,7 @@ pub(in crate::source) struct ConverterSettings {
 
 /// Converts records to entries.
 pub(in crate::source) struct RecordConverter {
+    topic_states: StatePublisher,
     ctx: ComponentContext,
     group: String,
     output: SourceOutput,
@@ -91,6 +92,7 @@ impl RecordConverter {
         let positions = PositionStore::open(ctx.services().wal(), ctx.id(), names).await?;
         Ok(Self {
             ctx: ctx.clone(),
+            topic_states: ctx.states().publisher(),
             group: group.to_owned(),
             output: settings.output,
             keeps_time: settings.keeps_time,
@@ -242,9 +244,9 @@ impl RecordHandler for RecordConverter {
         }
     }
 
-    fn no_topics(&self) {
-        self.ctx
-            .report_no_match("no Kafka topic matches the configured topics");
+    fn missing_topics(&self, message: Option<String>) {
+        let state = message.map(|message| TargetState::new("topics", StateKind::NoMatch, message));
+        self.topic_states.replace(Vec::from_iter(state));
     }
 
     fn failed(&self, error: &KafkaError) {

@@ -38,7 +38,10 @@ use std::{
 use encoding::RecordEncoding;
 use engine::{
     batch::{self, Codec, RefusalKind, Tenant},
-    graph::{self, ComponentContext, ComponentError, ErrorContext, Health, TenantRole},
+    graph::{
+        self, ComponentContext, ComponentError, ErrorContext, Health, StateKind, StatePublisher,
+        TargetState, TenantRole,
+    },
 };
 use futures::future::{join_all, try_join_all};
 use group::{RecordBatchSplitter, RecordGroup};
@@ -537,6 +540,7 @@ impl Component {
 
 /// Converts records to OTLP requests and forwards them.
 struct RecordForwarder {
+    topic_states: StatePublisher,
     signal: Signal,
     encoding: RecordEncoding,
     /// The headers to copy to resource attributes.
@@ -568,6 +572,7 @@ impl RecordForwarder {
             tenant_header: arguments.tenant_header.clone(),
             admission,
             ctx: component.ctx.clone(),
+            topic_states: component.ctx.states().publisher(),
             stop,
             has_warned: AtomicBool::new(false),
             forwarding_bytes: AtomicUsize::new(0),
@@ -756,9 +761,9 @@ impl RecordHandler for RecordForwarder {
         self.ctx.report(health);
     }
 
-    fn no_topics(&self) {
-        self.ctx
-            .report_no_match("no Kafka topic matches the configured topics");
+    fn missing_topics(&self, message: Option<String>) {
+        let state = message.map(|message| TargetState::new("topics", StateKind::NoMatch, message));
+        self.topic_states.replace(Vec::from_iter(state));
     }
 
     fn failed(&self, error: &KafkaError) {

@@ -106,6 +106,8 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.ctx
+            .report(Health::healthy("waiting for the first samples"));
         let (sender, mut intervals) = mpsc::channel(1);
         let rate = self.arguments.samples_per_second;
         let interval = self.arguments.reporter_interval;

@@ -4,7 +4,7 @@ use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 
 use engine::{
     batch::Labels,
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, StateKind, StateList, StatePublisher},
 };
 use otelcol_shared::statements;
 use parking_lot::{Mutex, MutexGuard};
@@ -42,6 +42,7 @@ impl FileInputs {
 pub(crate) struct FileSelector {
     block: FilebeatBlock,
     component: Arc<str>,
+    states: StateList,
     operators: Vec<Value>,
     condition: Option<ContainerCondition>,
     latest: watch::Receiver<Arc<NodeMetadata>>,
@@ -59,6 +60,8 @@ struct MatchedFile {
     hints: Option<Map<String, Value>>,
     /// Set while the file is read. They change with the hints, which reopens the file at its offset.
     labels: Option<Labels>,
+    /// Holds the state of a file with invalid hints.
+    states: Option<StatePublisher>,
 }
 
 impl FileSelector {
@@ -81,6 +84,7 @@ impl FileSelector {
         Ok(Self {
             block: block.clone(),
             component: ctx.id().clone(),
+            states: ctx.states().clone(),
             operators: operators.collect::<Result<_, String>>()?,
             condition: block
                 .autodiscover
@@ -106,6 +110,7 @@ impl FileSelector {
                 is_excluded: !self.block.symlinks && Path::new(&path).is_symlink(),
                 hints: None,
                 labels: None,
+                states: None,
             });
             if !file.is_excluded {
                 self.update(&node, &path, &mut file);
@@ -163,6 +168,15 @@ impl FileSelector {
                     path,
                     "skipping a container with invalid hints: {error}"
                 );
+            });
+            file.states = opened.as_ref().err().map(|error| {
+                let states = self.states.publisher();
+                states.set(
+                    path,
+                    StateKind::NoMatch,
+                    format_args!("skipping {path}, whose container has invalid hints: {error}"),
+                );
+                states
             });
             file.labels = opened.ok();
         }
