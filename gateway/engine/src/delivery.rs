@@ -55,7 +55,6 @@ pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
 pub use partitioning::{first_sample_time, partition_record};
-pub use pauses::BlockedQueues;
 pub use payload_format::{PayloadFamily, PayloadFormat};
 pub use record::{RecordError, describe};
 pub use sender::QueueSender;

@@ -69,7 +69,6 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let queues = arguments.queues(ctx.id())?;
         let mut endpoints: Vec<EndpointSender> = Vec::new();
-        let blocked_queues = Arc::default();
         for (number, endpoint) in arguments.endpoints.iter().enumerate() {
             let metrics = WriteMetrics::new(&ctx, &endpoint.push.host());
             let backend = LokiBackend::new(endpoint, metrics.clone())?;
@@ -83,7 +82,7 @@ impl graph::Component for Component {
                 Arc::new(backend),
             );
             endpoints.push(EndpointSender {
-                sender: Arc::new(sender.sharing(&blocked_queues)),
+                sender: Arc::new(sender),
                 tenant: endpoint.tenant()?,
                 batch_bytes: usize::try_from(endpoint.batch_size.0).unwrap_or(usize::MAX),
                 metrics,

@@ -79,7 +79,6 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let endpoints = &arguments.endpoints;
         let queues = push_endpoint::endpoints(ctx.id(), endpoints.iter().map(|one| (one, "")))?;
-        let blocked_queues = Arc::default();
 
         let sender = |(number, endpoint): (usize, &PushEndpoint)| {
             let metrics = WriteMetrics::new(
@@ -106,7 +105,7 @@ impl graph::Component for Component {
                 settings,
                 backend,
             );
-            Ok(sender.sharing(&blocked_queues))
+            Ok(sender)
         };
 
         let senders: Result<Vec<QueueSender>, ComponentError> =

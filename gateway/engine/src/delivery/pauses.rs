@@ -6,7 +6,7 @@ use crate::graph::{ComponentContext, StateKind, StatePublisher};
 
 /// The queues that cannot make progress without an operator.
 #[derive(Debug, Default)]
-pub struct BlockedQueues(OnceLock<StatePublisher>);
+pub(super) struct BlockedQueues(OnceLock<StatePublisher>);
 
 impl BlockedQueues {
     /// Marks a queue as stuck, which makes the component unhealthy.

@@ -116,13 +116,6 @@ impl QueueSender {
         }
     }
 
-    /// Shares the health state with the component's other destinations.
-    #[must_use]
-    pub fn sharing(self, pauses: &Arc<BlockedQueues>) -> Self {
-        let pauses = pauses.clone();
-        Self { pauses, ..self }
-    }
-
     /// Delivers queued data until `stop` is cancelled.
     ///
     /// # Errors

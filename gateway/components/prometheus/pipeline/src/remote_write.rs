@@ -35,8 +35,8 @@ use engine::{
         RequestMetadata, StagedWrites, copy_cost, offload,
     },
     delivery::{
-        self, BlockedQueues, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName,
-        QueueSender, admit,
+        self, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName, QueueSender,
+        admit,
     },
     graph::{self, ComponentContext, ComponentError, TenantRole},
 };
@@ -90,12 +90,10 @@ impl graph::Component for Component {
         });
         let queues = EndpointSet::new(ctx.id(), identities.collect())?;
 
-        let blocked_queues = Arc::default();
         for (number, (endpoint, key)) in arguments.endpoints.iter().zip(&keys).enumerate() {
             let options = EncodingOptions::new(&arguments, endpoint)?;
             let queue = QueueName::Endpoint(queues.clone(), number);
-            let built = EndpointQueue::new(&arguments, (endpoint, key), queue, &ctx)?
-                .sharing(&blocked_queues);
+            let built = EndpointQueue::new(&arguments, (endpoint, key), queue, &ctx)?;
             match routes
                 .iter_mut()
                 .find(|route| route.outgoing.is_for(&options))
@@ -197,12 +195,6 @@ impl EndpointQueue {
     fn build_metadata(&self, replica: &str) -> RequestMetadata {
         let pairs = self.applied_rules.iter().chain([(HA_REPLICA, replica)]);
         RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
-    }
-
-    /// Shares the health state with the component's other endpoints.
-    fn sharing(self, blocked_queues: &Arc<BlockedQueues>) -> Self {
-        let sender = self.sender.sharing(blocked_queues);
-        Self { sender, ..self }
     }
 }
 

@@ -45,7 +45,7 @@ use engine::{
         Batch, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey, QueueRole, Refusal,
         RefusalKind, StagedWrites,
     },
-    delivery::{BlockedQueues, PayloadFamily, QueueSender, batch_of},
+    delivery::{PayloadFamily, QueueSender, batch_of},
     graph::{self, ComponentContext, ComponentError, ConsumerHandle, Health, TenantRole},
     ingest::Intake,
     ledger::ItemOutcome,
@@ -205,7 +205,6 @@ pub struct Component {
     ctx: ComponentContext,
     arguments: Arguments,
     pool: ArcSwap<BackendPool>,
-    blocked_queues: Arc<BlockedQueues>,
 }
 
 impl fmt::Debug for Component {
@@ -223,7 +222,6 @@ impl graph::Component for Component {
             ctx,
             arguments,
             pool: ArcSwap::default(),
-            blocked_queues: Arc::default(),
         };
         // Build a trial sender, so that invalid client arguments fail at load time.
         component.sender("localhost")?;
@@ -297,7 +295,7 @@ impl Component {
         let ctx = self.ctx.clone();
         let destination = Arc::new(destination);
         let sender = QueueSender::for_family(PayloadFamily::Otlp, name, ctx, settings, destination);
-        Ok(sender.sharing(&self.blocked_queues))
+        Ok(sender)
     }
 
     fn known(&self) -> BTreeSet<String> {

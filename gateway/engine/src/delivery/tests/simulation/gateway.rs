@@ -21,10 +21,8 @@ use super::{
 };
 use crate::{
     batch::{MemoryBudget, QueueKey, QueueLocation, Tenant, dead_letters_of},
-    delivery::{
-        BlockedQueues, DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender,
-    },
-    graph::ComponentContext,
+    delivery::{DeadLetter, DeadLetterSelection, DeadLetters, DeliverySettings, QueueSender},
+    graph::{ComponentContext, StateList},
     ingest::Intake,
     services::Services,
     telemetry::LogHandle,
@@ -52,7 +50,8 @@ pub(super) struct SimulatedGateway {
     pub(super) plain_senders: Vec<Arc<PlainSender>>,
     pub(super) history: SharedHistory,
     pub(super) services: Services,
-    pub(super) pauses: Arc<BlockedQueues>,
+    /// The states of each destination.
+    pub(super) states: Vec<StateList>,
     options: wal::Options,
     running: Option<Running>,
     /// The timestamp of the latest batch, in milliseconds.
@@ -178,7 +177,7 @@ impl SimulatedGateway {
             acknowledged: BTreeSet::new(),
             history: SharedHistory::default(),
             services: open(&options),
-            pauses: Arc::default(),
+            states: Vec::new(),
             options,
             running: None,
             time: 0,
@@ -193,14 +192,16 @@ impl SimulatedGateway {
         let protocol = self.pipeline.protocol;
         let mut tasks = <[Tasks; 2]>::default();
         let mut senders = Vec::new();
+        self.states.clear();
 
         for (index, (backend, settings)) in self.destinations.iter().enumerate() {
             let ctx = ctx(&name(index));
+            self.states.push(ctx.states().clone());
             let family = protocol.family();
             let name = ctx.id().clone();
             let sender =
                 QueueSender::for_family(family, name, ctx, settings.clone(), backend.clone());
-            let sender = Arc::new(sender.sharing(&self.pauses));
+            let sender = Arc::new(sender);
             let stop = tasks[1].stop.clone();
             senders.push(sender.clone());
             tasks[1]

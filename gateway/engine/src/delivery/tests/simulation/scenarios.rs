@@ -78,7 +78,8 @@ pub(super) async fn drain(gateway: &SimulatedGateway) {
 }
 
 fn is_unhealthy(gateway: &SimulatedGateway, message: &str) -> bool {
-    format!("{:?}", gateway.pauses).contains(message)
+    let mut failures = gateway.states.iter().filter_map(|list| list.failure());
+    failures.any(|(failure, _)| failure.contains(message))
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn backend_that_rejects_everything_pauses_the_queue() {
         assert!(
             is_unhealthy(&gateway, "rejects all data"),
             "{:?}",
-            gateway.pauses
+            gateway.states
         );
         assert!(
             backend.state().requests.len() < 600,
