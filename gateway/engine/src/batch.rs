@@ -37,7 +37,7 @@ pub use offload::{copy_cost, offload};
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
 pub use prometheus::PrometheusPayload;
-pub use pyroscope::{LabeledProfile, ProfileContent, PyroscopePayload};
+pub use pyroscope::{INGEST_PATH_KEY, LabeledProfile, ProfileContent, PyroscopePayload};
 pub use queue_key::{
     QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of, exporter_type,
     parse_dead_letters_name,

@@ -6,6 +6,9 @@ use bytes::Bytes;
 
 use super::Labels;
 
+/// The key in a queued profile's metadata for the path and query of an `/ingest` request.
+pub const INGEST_PATH_KEY: &str = ":path";
+
 /// One or more profiles. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PyroscopePayload {

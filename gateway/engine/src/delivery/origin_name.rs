@@ -1,9 +1,11 @@
 //! Names the origin of a request for an operator.
 
 use bytes::Bytes;
-use protos::{Attribute, Resource, loki, prometheus};
+use percent_encoding::percent_decode_str;
+use protos::{Attribute, Resource, loki, prometheus, pyroscope};
 
 use super::{dead_letter::sanitize_message, payload_format::PayloadFormat};
+use crate::batch::{INGEST_PATH_KEY, RequestMetadata};
 
 /// The number of characters after which a name is truncated.
 const NAME_CHARACTERS_MAX: usize = 200;
@@ -12,7 +14,11 @@ const NAME_CHARACTERS_MAX: usize = 200;
 const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
 
 /// The first series, stream or resource of an uncompressed request, short and safe to print.
-pub(super) fn describe_origin(format: PayloadFormat, body: &Bytes) -> Option<String> {
+pub(super) fn describe_origin(
+    format: PayloadFormat,
+    metadata: &RequestMetadata,
+    body: &Bytes,
+) -> Option<String> {
     let mut name = match format {
         PayloadFormat::Prometheus => prometheus::series(body).next()?.labels().to_string(),
         PayloadFormat::Loki => {
@@ -21,14 +27,26 @@ pub(super) fn describe_origin(format: PayloadFormat, body: &Bytes) -> Option<Str
         PayloadFormat::Otlp(_) | PayloadFormat::OtlpProfiles => {
             describe_resource(protos::resources(body).next()?)?
         }
-        // Only the exporter can decode these.
-        PayloadFormat::Profile => return None,
+        PayloadFormat::Profile => {
+            format!("{{service_name={:?}}}", profile_service(metadata, body)?)
+        }
     };
     if let Some((end, _)) = name.char_indices().nth(NAME_CHARACTERS_MAX) {
         name.truncate(end);
         name.push('…');
     }
     Some(sanitize_message(&name))
+}
+
+/// The service of a queued Pyroscope request. The body of an `/ingest` request has no labels; they are
+/// in its URL, as `name=service{labels}`.
+pub(super) fn profile_service(metadata: &RequestMetadata, body: &[u8]) -> Option<String> {
+    if let Some(path) = metadata.values(INGEST_PATH_KEY).next() {
+        let query = percent_decode_str(path.split_once("?name=")?.1).decode_utf8_lossy();
+        return Some(query.split_once('{')?.0.to_owned());
+    }
+    let mut labels = pyroscope::series(body).next()?.labels();
+    labels.find_map(|(name, value)| (name == "service_name").then(|| value.to_owned()))
 }
 
 /// Formats the identifying attributes as labels, or the first attribute if there are none.
@@ -67,7 +85,7 @@ mod tests {
     /// Series, streams and resources are all field 1 of their request, and named by their field 1.
     fn describe(format: PayloadFormat, origin: &[u8]) -> Option<String> {
         let request = message(&[(1, &message(&[(1, origin)]))]);
-        describe_origin(format, &request.into())
+        describe_origin(format, &RequestMetadata::default(), &request.into())
     }
 
     #[test]
@@ -85,6 +103,19 @@ mod tests {
         let only_host = message(&[(1, &host)]);
         assert_eq!(describe(format, &only_host).unwrap(), r#"{host.name="h"}"#);
         assert_eq!(describe(format, b""), None);
+    }
+
+    #[test]
+    fn profiles_are_named_by_their_service_in_both_apis() {
+        let format = PayloadFormat::Profile;
+        let expected = r#"{service_name="web-shop"}"#;
+        let label = message(&[(1, b"service_name"), (2, b"web-shop")]);
+        assert_eq!(describe(format, &label).unwrap(), expected);
+
+        let path = "/ingest?name=web%2Dshop%7Benv%3Da%7D&from=1";
+        let metadata = RequestMetadata::new([(INGEST_PATH_KEY.to_owned(), path.to_owned())]);
+        let name = describe_origin(format, &metadata, &"main;work 1".into());
+        assert_eq!(name.unwrap(), expected);
     }
 
     #[test]

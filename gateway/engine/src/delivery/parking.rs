@@ -254,9 +254,10 @@ impl ParkedQueues {
     fn held_origins(&self, record: &wal::Record) -> Vec<u64> {
         let stored = record::decode(record).ok();
         let stored = stored.filter(|stored| !stored.is_passable);
-        let body = stored.and_then(|stored| stored.plain().ok());
-        let runs = body.map(|body| self.format.runs(&body)).unwrap_or_default();
+        let runs = stored
+            .and_then(|stored| Some(self.format.runs(&stored.metadata, &stored.plain().ok()?)));
         runs.iter()
+            .flatten()
             .map(|run| self.format.order_key(run.identity))
             .collect()
     }

@@ -12,9 +12,8 @@ use bytes::Bytes;
 use protos::{Signal, SplitGranularity, loki, profiles, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::bisect::item_order::ItemRun;
-use crate::batch;
-use crate::batch::otlp_series;
+use super::{bisect::item_order::ItemRun, origin_name::profile_service};
+use crate::batch::{self, RequestMetadata, otlp_series};
 
 /// A family of payload formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -123,6 +122,12 @@ impl PayloadFormat {
         self != Self::OtlpProfiles
     }
 
+    /// Whether a failed request may be partly stored, and the backend adds a repeated item to the
+    /// stored one.
+    pub(super) fn adds_duplicates(self) -> bool {
+        self == Self::OtlpProfiles
+    }
+
     /// Whether concatenated requests form a valid request.
     pub(super) fn is_concatenable(self) -> bool {
         matches!(self, Self::Otlp(_) | Self::Prometheus)
@@ -226,7 +231,7 @@ impl PayloadFormat {
     }
 
     /// The items of a request, as runs of one origin.
-    pub(super) fn runs(self, body: &Bytes) -> Vec<ItemRun> {
+    pub(super) fn runs(self, metadata: &RequestMetadata, body: &Bytes) -> Vec<ItemRun> {
         let run = |identity: &[u8], items| ItemRun {
             identity: xxh64(identity, 0),
             items,
@@ -248,7 +253,10 @@ impl PayloadFormat {
             Self::Loki => loki::streams(body)
                 .map(|stream| run(stream.labels(), stream.entries().count() as u64))
                 .collect(),
-            Self::Profile => vec![run(b"", 1)],
+            Self::Profile => {
+                let service = profile_service(metadata, body).unwrap_or_default();
+                vec![run(service.as_bytes(), 1)]
+            }
         }
     }
 
@@ -393,7 +401,7 @@ mod tests {
 
     #[test]
     fn each_resource_is_a_run() {
-        let runs = FORM.runs(&logs_request(&[&[3, 1], &[2]]));
+        let runs = FORM.runs(&RequestMetadata::default(), &logs_request(&[&[3, 1], &[2]]));
         let items: Vec<u64> = runs.iter().map(|run| run.items).collect();
         assert_eq!(items, [4, 2]);
     }

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use engine::{
-    batch::{RequestMetadata, Signal, Tenant},
+    batch::{INGEST_PATH_KEY, RequestMetadata, Signal, Tenant},
     delivery::{
         DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink, classify,
     },
@@ -22,17 +22,17 @@ use super::metrics::WriteMetrics;
 /// The path of the push API.
 const PUSH: &str = "/push.v1.PusherService/Push";
 
-/// WAL metadata key for the path and query of an `/ingest` request.
-const PATH: &str = ":path";
-
-/// WAL metadata key for its content type.
+/// WAL metadata key for the content type of an `/ingest` request.
 const CONTENT_TYPE: &str = "content-type";
 
 /// Returns the WAL metadata of an `/ingest` request.
 pub(super) fn ingest_metadata(name: &str, query: &str, content_type: &str) -> RequestMetadata {
     let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let path = format!("/ingest?name={name}&{query}");
-    let pairs = [(PATH, path.as_str()), (CONTENT_TYPE, content_type)];
+    let pairs = [
+        (INGEST_PATH_KEY, path.as_str()),
+        (CONTENT_TYPE, content_type),
+    ];
     RequestMetadata::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
@@ -69,7 +69,7 @@ impl PyroscopeBackend {
 
     async fn attempt(&self, request: ExportRequest) -> DeliveryVerdict {
         let metadata_value = |name| request.metadata.values(name).next();
-        let (path, kind) = match metadata_value(PATH) {
+        let (path, kind) = match metadata_value(INGEST_PATH_KEY) {
             Some(path) => (path, "ingest"),
             None => (PUSH, "push"),
         };

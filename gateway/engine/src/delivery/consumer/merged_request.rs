@@ -312,7 +312,9 @@ impl MergedRequest {
     /// Builds the order for bisection. An unreadable record becomes one run with identity 0.
     pub(crate) fn item_order(&self) -> ItemOrder {
         let runs = |record: &StoredRecord| {
-            let runs = record.plain().map(|plain| self.payload_format.runs(&plain));
+            let runs = record
+                .plain()
+                .map(|plain| self.payload_format.runs(&record.metadata, &plain));
             let is_whole = |runs: &Vec<ItemRun>| {
                 let items: u64 = runs.iter().map(|run| run.items).sum();
                 items == record.items

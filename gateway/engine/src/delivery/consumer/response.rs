@@ -11,7 +11,7 @@ use super::{
     retry::{FailureScope, RetryableFailure},
 };
 use crate::delivery::{
-    DeliveryVerdict, PayloadFormat, Rejection, RetryCause, Uplink,
+    DeliveryVerdict, Rejection, RetryCause, Uplink,
     bisect::{
         progress::RequestProgress,
         sub_request::{SendState, SubRequest},
@@ -69,7 +69,7 @@ impl RequestSender {
         let verdict = &response.verdict;
         let input = DecisionInput {
             items: sub.items(),
-            adds_duplicates: self.payload_format == PayloadFormat::OtlpProfiles,
+            adds_duplicates: self.payload_format.adds_duplicates(),
             may_park: self.may_park(&failure, request),
         };
         match decide(verdict, input) {
@@ -240,7 +240,9 @@ impl RequestSender {
         if self.slot.location.is_parked() {
             let items = progress.items(&sub.range);
             let first = request.select(&items[..items.len().min(1)]).ok();
-            failure.origin = first.and_then(|body| describe_origin(self.payload_format, &body));
+            failure.origin = first.and_then(|body| {
+                describe_origin(self.payload_format, &request.first().metadata, &body)
+            });
         }
         sub.retries = sub.retries.saturating_add(1);
 

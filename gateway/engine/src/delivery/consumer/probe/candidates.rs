@@ -135,9 +135,15 @@ impl ProbeCandidates {
             let may_lead = |item: &u64| is_parked || !format.has_series() || is_near(item);
             let is_front = self.records <= FRONT_RECORDS;
 
+            // Each failed probe of several profiles could store the valid ones once more.
+            let end = if format.adds_duplicates() {
+                items[0] + 1
+            } else {
+                span.end
+            };
             let whole = ProbeCandidate {
                 record,
-                items: 0..span.end - span.start,
+                items: 0..end - span.start,
             };
             let is_other_client = items
                 .iter()

@@ -272,7 +272,9 @@ impl BackendProtocol {
                         id: "",
                         bytes: &item.id.to_le_bytes(),
                     };
-                    pyroscope::write([("service_name", &*series)].into_iter(), &profile)
+                    let service = (item.series / 10).to_string();
+                    let labels = [("pod", &*series), ("service_name", &*service)];
+                    pyroscope::write(labels.into_iter(), &profile)
                 };
                 items.iter().flat_map(push).collect::<Vec<u8>>().into()
             }

@@ -80,17 +80,14 @@ fn failing_items_delay_only_their_own_series() {
 fn client_that_keeps_sending_failing_data_does_not_delay_others() {
     run_cases("protocol", BackendProtocol::ALL, async |protocol| {
         let (mut gateway, _) = start(protocol, UNAVAILABLE, true);
-        // Each profile is a record without an origin, and a long run of them looks like an outage.
-        let is_profiles = protocol == BackendProtocol::Pyroscope;
-        let failing = if is_profiles { 2 } else { 20 };
         for round in 0..20 {
-            gateway.submit(0, 100..100 + failing, |_| true).await;
+            gateway.submit(0, 100..120, |_| true).await;
             gateway.submit(0, 0..20, |_| false).await;
             sleep(10 * SECOND).await;
             assert!(round < 2 || gateway.missing(0).is_empty(), "round {round}");
         }
 
-        assert_eq!(parked_items(&gateway), u64::from(20 * failing));
+        assert_eq!(parked_items(&gateway), 400);
         assert_complete_after_repair(gateway).await;
     });
 }
