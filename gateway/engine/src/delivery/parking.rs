@@ -299,7 +299,7 @@ impl ParkedQueues {
     /// Records that data which is not parked fails too, so the failures say nothing about the data.
     pub(super) fn record_outage(&self) {
         for level in self.levels.lock().iter_mut() {
-            level.patience = ParkedPatience::default();
+            level.patience.record_outage();
         }
     }
 

@@ -63,6 +63,14 @@ impl ParkedPatience {
         }
     }
 
+    /// Stops counting failures until the backend accepts data again. Those counted so far stay valid,
+    /// or else an occasional failure of other data would keep any patience from running out.
+    pub(super) fn record_outage(&mut self) {
+        self.accepted = 0;
+        self.passed_records = 0;
+        self.rejected_record = None;
+    }
+
     /// Forgets the failures, after data that had failed was accepted.
     pub(super) fn restart(&mut self) {
         self.streak = None;

@@ -10,6 +10,11 @@ use super::{
     scenarios::{METRICS, MIMIR, PROMETHEUS, drain, start},
 };
 
+const INTERNAL_ERROR: BackendBehaviour = BackendBehaviour {
+    on_poison: FailureMode::Status(500),
+    ..MIMIR
+};
+
 #[test]
 fn one_delta_export_does_not_stop_its_application() {
     clock::run(async {
@@ -25,6 +30,24 @@ fn one_delta_export_does_not_stop_its_application() {
             sleep(SECOND).await;
         }
         assert_matches_plain_sender(gateway, start).await;
+    });
+}
+
+#[test]
+fn occasional_failures_do_not_keep_bad_data_parked() {
+    clock::run(async {
+        let (mut gateway, backend) = start(BackendProtocol::OtlpMetrics, INTERNAL_ERROR, true);
+        for round in 0..60 {
+            backend.state().outage = (round % 6 == 5).then_some(FailureMode::Status(503));
+            gateway.submit(0, 0..4, |_| round == 0).await;
+            gateway.submit(0, 100..104, |_| false).await;
+            sleep(SECOND).await;
+            backend.state().outage = None;
+            sleep(9 * SECOND).await;
+        }
+        assert_eq!(gateway.dead_letters(0).await, (0..4).collect());
+        assert_eq!(gateway.missing(0), [].into());
+        gateway.stop().await;
     });
 }
 
