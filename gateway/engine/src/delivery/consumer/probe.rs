@@ -20,10 +20,7 @@ use super::{
 };
 use crate::{
     batch::offload,
-    delivery::{
-        DeliveryVerdict, RetryCause, bisect::progress::RequestProgress,
-        classify::rejections::ValidItemsOutcome, parking::patience,
-    },
+    delivery::{DeliveryVerdict, RetryCause, bisect::progress::RequestProgress, parking::patience},
 };
 
 /// Probing starts after two failures and this much time, so a brief outage causes none.
@@ -290,31 +287,32 @@ impl QueueConsumer {
         let passed = order.origins(&sub.range).filter(|_| may_pass);
         let passed: HashSet<u64> = passed.map(|origin| format.order_key(origin)).collect();
 
-        let is_stored = match &response.verdict {
+        // A backend validates a request before it stores it, so it rejects and drops data during an
+        // outage of its storage too.
+        let (is_accepted, is_final) = match &response.verdict {
             DeliveryVerdict::Retry { cause, .. } => return Some(probe_failure(*cause)),
-            DeliveryVerdict::Itemized(outcomes)
-                if outcomes.remaining.len() as u64 == sub.items() =>
-            {
-                return Some(ProbeResult::Failed);
+            DeliveryVerdict::Itemized(outcomes) => {
+                let has_advanced = (outcomes.remaining.len() as u64) < sub.items();
+                (has_advanced, has_advanced)
             }
-            DeliveryVerdict::TooLarge { .. } => return Some(ProbeResult::Failed),
-            DeliveryVerdict::Rejected(rejection) => match rejection.valid_items {
-                ValidItemsOutcome::Unknown => return Some(ProbeResult::Failed),
-                // The backend works, and the rejection is handled when the data has its turn.
-                ValidItemsOutcome::RolledBack => false,
-                ValidItemsOutcome::Stored => true,
-            },
-            _ => true,
+            DeliveryVerdict::Dropped { items, .. } => (*items < sub.items(), true),
+            verdict => {
+                let is_accepted = verdict.reached_storage();
+                (is_accepted, is_accepted && verdict.may_have_stored())
+            }
         };
 
-        if is_stored {
-            // A failure of the remaining items recurs when they have their turn.
+        // Any other response recurs when the data has its turn, as does a failure of remaining items.
+        if is_final {
             let _ = sender.handle_response(response, &request, &mut progress, sub);
             progress.last = Some(request.last());
             state.record_reached(request.last());
             state.save(first.position, progress);
-        } else {
+        } else if is_accepted {
             sender.record_accepted(&mut progress, false);
+        }
+        if !is_accepted {
+            return Some(ProbeResult::Failed);
         }
         sender.health.record_probe(candidate.record, passed);
         Some(ProbeResult::Accepted)

@@ -99,6 +99,8 @@ pub(super) enum FailureMode {
     KnownError,
     /// Requests with any of a quarter of the series get 500.
     ShardDown,
+    /// Requests that pass validation get 500.
+    StorageDown,
     /// The per-stream rate limit of Loki.
     StreamThrottled,
 }
@@ -381,6 +383,7 @@ impl ModelBackend {
                 ModelResponse::new(500, INVALID_SCALE)
             }
             FailureMode::KnownError => ModelResponse::new(500, EMPTY_PROFILE),
+            FailureMode::StorageDown => ModelResponse::new(500, UNKNOWN_ERROR),
             FailureMode::ShardDown => self.retryable(500, NO_QUORUM),
             FailureMode::StreamThrottled => {
                 ModelResponse::new(429, "Per stream rate limit exceeded")
@@ -465,12 +468,13 @@ impl ModelBackend {
             state.rejected_by_timing.extend(ids);
         }
 
+        let has_poison = items.iter().any(|item| item.is_poison);
         let outage = state.outage.filter(|outage| match outage {
+            FailureMode::StorageDown => !has_poison,
             FailureMode::ShardDown => items.iter().any(|item| item.series % 4 == 0),
             FailureMode::Flaky(_) => clock::random((self.seed, "flaky", ids)) < 1.0 / 3.0,
             _ => true,
         });
-        let has_poison = items.iter().any(|item| item.is_poison);
         if let Some(failure) = outage.or(has_poison.then_some(self.behaviour.on_poison)) {
             state.has_failed |= !matches!(failure, FailureMode::Deltas | FailureMode::KnownError);
             return self.failure(failure);

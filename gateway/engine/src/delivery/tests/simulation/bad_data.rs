@@ -52,6 +52,29 @@ fn occasional_failures_do_not_keep_bad_data_parked() {
 }
 
 #[test]
+fn rejected_probe_does_not_hide_an_outage() {
+    clock::run(async {
+        let behaviour = BackendBehaviour {
+            on_poison: FailureMode::Deltas,
+            ..PROMETHEUS
+        };
+        let (mut gateway, backend) = start(BackendProtocol::OtlpMetrics, behaviour, true);
+        backend.state().outage = Some(FailureMode::StorageDown);
+        for _ in 0..20 {
+            gateway.submit(0, 0..4, |_| false).await;
+            gateway.submit(0, 100..104, |_| true).await;
+            sleep(30 * SECOND).await;
+        }
+        assert!(!gateway.has_parked(0));
+
+        backend.state().outage = None;
+        drain(&gateway).await;
+        assert_eq!(gateway.missing(0), [].into());
+        gateway.stop().await;
+    });
+}
+
+#[test]
 fn probe_does_not_expire_a_backlog() {
     clock::run(async {
         // The outage ends at different points between a retry and a probe.
