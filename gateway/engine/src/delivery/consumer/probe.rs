@@ -42,7 +42,8 @@ const SCAN_BYTES: u64 = 4 << 20;
 pub(super) struct BackendProber {
     rounds: usize,
     last_round: Option<Instant>,
-    /// For how long requests had failed when probes last overtook older samples.
+    /// The rounds that overtook older samples, and for how long requests had failed at the last one.
+    overtaking_rounds: usize,
     overtook_after: Duration,
     candidates: ProbeCandidates,
 }
@@ -105,18 +106,22 @@ impl BackendProber {
         }
     }
 
-    /// Whether this round may overtake older samples. That loses them if an outage ends just then,
-    /// so it happens rarely, and only after a plain sender would have dropped them.
-    fn may_overtake_samples(&mut self, failure: &RetryableFailure, state: &RetryState) -> bool {
+    /// How many probes of this round may overtake older samples. That loses them if an outage ends
+    /// just then, so it happens rarely, and only after a plain sender would have dropped them. Each
+    /// such round starts at the front, so a probe passes only records that have just failed.
+    fn overtaking_probes(&mut self, failure: &RetryableFailure, state: &RetryState) -> usize {
         let failing = state.failing();
         let is_used_up = |patience| patience::is_used_up(patience, failing);
         let may_overtake = failure.cause.patience().is_some_and(is_used_up)
             && failing.1 >= 2 * self.overtook_after
             && self.candidates.count(ProbeKind::Overtaking) > 0;
-        if may_overtake {
-            self.overtook_after = failing.1;
+        if !may_overtake {
+            return 0;
         }
-        may_overtake
+        self.overtook_after = failing.1;
+        self.overtaking_rounds += 1;
+        self.candidates.rewind(ProbeKind::Overtaking);
+        FRONT_RECORDS * self.overtaking_rounds
     }
 }
 
@@ -172,7 +177,7 @@ impl QueueConsumer {
         let overtaking = if !is_about_items {
             0
         } else if format.has_series() {
-            FRONT_RECORDS * usize::from(prober.may_overtake_samples(failure, state))
+            prober.overtaking_probes(failure, state)
         } else {
             probes * usize::from(timing == ProbeTiming::AfterFailure || !format.is_ordered())
         };

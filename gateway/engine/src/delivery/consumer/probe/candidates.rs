@@ -24,7 +24,7 @@ use crate::delivery::{
 const LEAD_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The records at the front of the queue, from which single items may be taken, and which may
-/// overtake older samples.
+/// overtake older data whatever their timestamps.
 pub(super) const FRONT_RECORDS: usize = 8;
 
 /// These limit the memory of a failing queue to a few megabytes.
@@ -85,6 +85,12 @@ impl ProbeCandidates {
         let candidate = list.pop_front()?;
         list.push_back(candidate.clone());
         Some(candidate)
+    }
+
+    /// Gives the turn to the oldest candidate of a kind.
+    pub(super) fn rewind(&mut self, kind: ProbeKind) {
+        let list = self.list(kind).make_contiguous();
+        list.sort_by_key(|candidate| candidate.record);
     }
 
     fn list(&mut self, kind: ProbeKind) -> &mut VecDeque<ProbeCandidate> {
@@ -149,14 +155,18 @@ impl ProbeCandidates {
                 .iter()
                 .all(|item| !self.origins.contains(&key_of(item)));
             // Without the exception for the front, samples that fail for their age would block the rest.
-            let may_overtake = is_front || !format.has_series() && items.iter().all(is_near);
+            let may_overtake =
+                is_front || self.overtaking.len() < CANDIDATES_MAX && items.iter().all(is_near);
             let is_harmless = is_other_client && items.iter().all(may_lead);
             let is_new = items != retried;
             if is_new && is_harmless {
                 self.other_clients.push_back(whole);
             } else if is_new && may_overtake && self.records >= self.next_overtaking {
-                // The gaps grow, so that a long run of bad records takes few probes to pass.
-                self.next_overtaking = self.records + self.records / FRONT_RECORDS + 1;
+                // The gaps grow, so that a long run of bad records takes few probes to pass. Samples
+                // in a gap would be out of order afterwards.
+                if !format.has_series() {
+                    self.next_overtaking = self.records + self.records / FRONT_RECORDS + 1;
+                }
                 self.overtaking.push_back(whole);
             }
 

@@ -75,6 +75,20 @@ fn rejected_probe_does_not_hide_an_outage() {
 }
 
 #[test]
+fn run_of_bad_exports_does_not_stop_the_only_client() {
+    clock::run(async {
+        let (mut gateway, _) = start(BackendProtocol::OtlpMetrics, INTERNAL_ERROR, true);
+        for minute in 0..60 {
+            gateway.submit(0, 0..4, |_| minute < 20).await;
+            sleep(MINUTE).await;
+        }
+        assert_eq!(gateway.missing(0), [].into());
+        assert_eq!(gateway.dead_letters(0).await, (0..80).collect());
+        gateway.stop().await;
+    });
+}
+
+#[test]
 fn probe_does_not_expire_a_backlog() {
     clock::run(async {
         // The outage ends at different points between a retry and a probe.
