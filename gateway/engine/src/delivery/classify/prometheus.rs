@@ -12,7 +12,7 @@ use super::{
     },
     rejections::{
         OUT_OF_ORDER,
-        RejectionCause::{Expired, Item, MetricType, Origin, Stale},
+        RejectionCause::{Expired, Item, MetricType, Origin, Premature, Stale},
         ValidItemsOutcome::RolledBack,
     },
 };
@@ -41,7 +41,7 @@ pub(super) static MODEL: BackendModel = BackendModel {
         .when(|message| has_expired_sample(message) && has_only_timestamp_errors(message)),
         rule(
             &[400, 500],
-            Rejected("too_far_in_future", RolledBack, Item),
+            Rejected("too_far_in_future", RolledBack, Premature),
             &["out of bounds: timestamp is too far in the future"],
         ),
         rule(

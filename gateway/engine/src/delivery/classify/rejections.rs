@@ -41,6 +41,8 @@ pub enum RejectionCause {
     Stale,
     /// Its age. The backend rejects all samples with this timestamp, whatever their series.
     Expired,
+    /// Its timestamp is in the future. The backend rejects all samples with this timestamp.
+    Premature,
 }
 
 impl RejectionCause {

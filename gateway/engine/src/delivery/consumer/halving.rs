@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use protos::Metric;
+use protos::{Metric, otlp::metrics::v1::AggregationTemporality};
 
 use super::merged_request::MergedRequest;
 use crate::delivery::bisect::{progress::RequestProgress, sub_request::SubRequest};
@@ -49,10 +49,12 @@ impl SecondHalf {
             let body = record.plain().unwrap_or_default();
             let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
             for metric in scopes.flat_map(|scope| scope.entries()).map(Metric::new) {
-                let key = (metric.kind(), metric.temporality());
+                let is_cumulative =
+                    metric.temporality() == AggregationTemporality::Cumulative as i32;
+                let key = (metric.kind(), is_cumulative);
                 types.extend(metric.points().map(|_| key));
             }
-            types.resize(span.end as usize, (None, 0));
+            types.resize(span.end as usize, (None, false));
         }
 
         let is_like_first = |item: u64| types.get(item as usize) == types.get(items[0] as usize);

@@ -70,14 +70,17 @@ impl RequestSender {
         let by_time = || SecondHalf::by_time(request, items);
         let by_origin = || SecondHalf::by_key(items, |item| order.origin_of(item));
         let within_record = || match rejection.cause {
-            RejectionCause::Expired => by_time(),
+            RejectionCause::Expired | RejectionCause::Premature => by_time(),
             RejectionCause::Stale => by_time().or_else(by_origin),
             RejectionCause::Origin => by_origin(),
             RejectionCause::MetricType => SecondHalf::by_metric_type(request, items),
             RejectionCause::Item => by_origin().or_else(|| SecondHalf::by_key(items, |item| item)),
         };
+        // A record has only a few metric types, so separating them needs no budget.
+        let has_budget =
+            || rejection.cause == RejectionCause::MetricType || self.halving_budget.try_spend();
         let half = SecondHalf::by_record(request, items)
-            .or_else(|| within_record().filter(|_| self.halving_budget.try_spend()));
+            .or_else(|| within_record().filter(|_| has_budget()));
         if let Some(half) = half {
             return half.split(progress, sub);
         }

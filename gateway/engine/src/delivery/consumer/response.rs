@@ -85,6 +85,11 @@ impl RequestSender {
             SubRequestAction::Shrink if sub.items() <= 1 => {
                 progress.lose(sub.range, "too_large", Some(failure.message));
             }
+            // The limit is probably on one item, so the other parts keep their size.
+            SubRequestAction::Shrink if response.plain_bytes <= link::BYTES_MIN => {
+                self.limits.limit_bytes(link::BYTES_MIN);
+                progress.split(&sub, &[sub.range.start + sub.items() / 2]);
+            }
             SubRequestAction::Shrink => {
                 let limit = progress.bytes_max.map_or(u64::MAX, NonZeroU64::get);
                 let limit = reduced_size(limit.min(response.plain_bytes));
