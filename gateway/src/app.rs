@@ -37,7 +37,9 @@ use crate::{
     cluster::{HandlerGuard, Load},
     delivery::HandoffInbox,
     error::CommandError,
-    graph::{ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library},
+    graph::{
+        BindPolicy, ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library,
+    },
     registry,
     services::{LoadRemoteConfig, Services},
     source_map,
@@ -164,13 +166,12 @@ impl App {
         &self.services
     }
 
-    /// Checks that the gateway accepts data: the first load succeeded, every component has started,
-    /// and shutdown has not begun.
+    /// Checks that the gateway accepts data: the first load succeeded, its listeners are bound, and
+    /// shutdown has not begun.
     ///
-    /// A component that cannot start, for example because its port is in use, keeps retrying, and
-    /// the gateway is ready once it succeeds. Later failures affect only health. Otherwise a load
-    /// balancer would remove all gateways during a backend outage, and lose data that their WALs
-    /// could hold.
+    /// A listener that cannot be bound at startup keeps retrying, and the gateway is ready once it
+    /// succeeds. Other failures affect only health. Otherwise a load balancer would remove all
+    /// gateways during a backend outage, and lose data that their WALs could hold.
     ///
     /// # Errors
     /// The reason why the gateway is not ready.
@@ -189,11 +190,11 @@ impl App {
         if let Some(reason) = self.services.cluster().withdrawal() {
             return Err(NotReadyError::Withdrawn(reason));
         }
-        let missing = self.engine.not_started().await;
+        let missing = self.engine.not_listening().await;
         if missing.is_empty() {
             return Ok(());
         }
-        Err(NotReadyError::ComponentsNotStarted(missing))
+        Err(NotReadyError::NotListening(missing))
     }
 
     /// Makes [`App::readiness`] available to components.
@@ -235,7 +236,8 @@ impl App {
     /// components to start; [`App::readiness`] reports the result.
     ///
     /// # Errors
-    /// If the configuration is unreadable or invalid. Nothing changes then.
+    /// If the configuration is unreadable or invalid, or a reload cannot bind a listener. Nothing
+    /// changes then.
     pub async fn load(&self) -> Result<(), LoadError> {
         let stopped = self.stopped.lock().await;
         if *stopped {
@@ -295,7 +297,21 @@ impl App {
 
     async fn read_and_load(&self) -> Result<String, LoadError> {
         let files = (self.sources)().map_err(LoadError::Unreadable)?;
-        let loaded = self.engine.load(&files).await.map_err(|mut diagnostics| {
+        // Removing the `remotecfg` block also frees the ports of the remote configuration.
+        let mut released = self.remote.listen_addresses().await;
+        if !released.is_empty() && files.iter().any(has_remotecfg) {
+            released.clear();
+        }
+        let policy = if self.loads.hash.lock().is_none() {
+            BindPolicy::Retry
+        } else {
+            BindPolicy::Require {
+                released: &released,
+            }
+        };
+
+        let loaded = self.engine.load_with(&files, policy).await;
+        let loaded = loaded.map_err(|mut diagnostics| {
             diagnostics = alloy::annotate(&files, diagnostics);
             diagnostics.sort();
             LoadError::Wrong(source_map::relocate(&diagnostics))
@@ -377,6 +393,13 @@ pub fn check(stability: Stability, files: &[SourceFile]) -> Diagnostics {
 /// Whether an ID belongs to the remote configuration.
 fn is_remote(id: &str) -> bool {
     id.split_once('/').is_some_and(|(first, _)| first == REMOTE)
+}
+
+fn has_remotecfg(file: &SourceFile) -> bool {
+    let (file, _) = syntax::parse(file);
+    file.body
+        .blocks()
+        .any(|block| block.name.dotted() == REMOTE)
 }
 
 fn log_reload(loaded: &ReloadSummary, message: &str) {
@@ -512,9 +535,9 @@ pub enum NotReadyError {
     /// The node cannot serve its keys, and other members can. Holds the reason.
     #[error("this node has withdrawn from the cluster's ring: {0}")]
     Withdrawn(String),
-    /// Components failed to start. Holds one message for each.
+    /// Components cannot listen. Holds one message for each.
     #[error("some components failed to start and are retrying: {}", .0.join("; "))]
-    ComponentsNotStarted(Vec<String>),
+    NotListening(Vec<String>),
 }
 
 /// The SHA-256 of all files, in order.

@@ -925,26 +925,20 @@ async fn cross_site_request_cannot_reload() {
 }
 
 #[tokio::test]
-async fn not_ready_until_receiver_port_is_free() {
+async fn port_in_use_fails_a_reload_and_delays_readiness_at_startup() {
     let mut gateway = Gateway::start().await;
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let text = configuration(taken.local_addr().unwrap(), "basic");
     gateway.configure(&text);
     let (status, reason) = gateway.get("/-/reload").await;
     let missing = "otelcol.receiver.otlp.r: cannot listen on";
-    assert_eq!(status, 200);
-    assert!(
-        reason.starts_with("config reloaded\n") && reason.contains(missing),
-        "{reason}"
-    );
-    gateway
-        .metric("corten_config_last_load_successful 1.0")
-        .await;
-    let (status, reason) = gateway.get("/-/ready").await;
-    assert_eq!(status, 503);
+    assert_eq!(status, 400);
     assert!(reason.contains(missing), "{reason}");
+    gateway
+        .metric("corten_config_last_load_successful 0.0")
+        .await;
+    assert_eq!(gateway.get("/-/ready").await.0, 200);
 
-    // The same at startup.
     gateway.process.terminate(TIMEOUT).await.unwrap();
     gateway.process.restart().unwrap();
     gateway.until_ready_is(503, missing).await;

@@ -40,8 +40,8 @@ pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, NoExports};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
 pub use engine::{
-    BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView, ReloadSummary,
-    checking_library, standard_library,
+    BindPolicy, BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView,
+    ReloadSummary, checking_library, standard_library,
 };
 pub use fanout::Fanout;
 pub use health::{Health, HealthReport, HealthState};

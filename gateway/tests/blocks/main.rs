@@ -7,6 +7,7 @@ mod certificates;
 mod endpoint;
 mod gateway;
 mod http;
+mod listeners;
 mod live;
 mod metrics;
 mod remote;

@@ -61,6 +61,7 @@ fn each_component_reports_health_and_own_metrics() {
             let is_sound =
                 health.state != HealthState::Exited && !health.message.contains("panicked");
             require(is_sound, || format!("{health:?}"))?;
+            check_listeners(node).await?;
             // A block without a label is a singleton, so its metrics need no component label.
             let page = node.metrics();
             let before = if example.definition.label == LabelRequirement::None {
@@ -96,6 +97,16 @@ fn each_source_publishes_a_state() {
         assert!(sources > 100, "{sources}");
         faults
     });
+}
+
+/// A reload can check only the listen addresses that a component declares.
+async fn check_listeners(node: &TestNode) -> Result<(), String> {
+    let declared = node.engine.listen_addresses().await;
+    let open = node.services.listeners().addresses();
+    require(
+        open.iter().all(|address| declared.contains(address)),
+        || format!("it listens on {open:?}, but listen_addresses returns {declared:?}"),
+    )
 }
 
 /// Checks that new metrics have help text, are documented, identify their component and have

@@ -124,16 +124,6 @@ service:
 }
 
 #[tokio::test]
-async fn health_check_fails_while_a_component_cannot_start() {
-    let config = "otelcol.extension.health_check \"a\" { endpoint = \"$A\" }\n";
-    let collector = TestCollector::start("alloy", config).await;
-    let _taken = std::net::TcpListener::bind(&collector.b).unwrap();
-    let second = config.replace("$A", &collector.b).replace("\"a\"", "\"b\"");
-    collector.reload(|config| config + &second).await;
-    test_support::eventually(async || get(&collector.a, "/", "*/*").await.0 == 503).await;
-}
-
-#[tokio::test]
 async fn internal_metrics_have_the_collectors_names() {
     let yaml = "
 exporters: {debug: {}, otlphttp/down: {endpoint: 'http://$B'}}

@@ -69,7 +69,7 @@ async fn component_starts_when_missing_file_appears() {
     eventually(async || seen("test.sink.w").running == 1).await;
     let id = "test.reader.w";
     becomes(&engine, id, HealthState::Unhealthy, "cannot read").await;
-    assert!(engine.not_started().await.is_empty());
+    assert!(engine.not_listening().await.is_empty());
     std::fs::write(path_of("a"), "here").unwrap();
     eventually(async || seen(id).running == 1).await;
     becomes(&engine, id, HealthState::Healthy, "").await;

@@ -99,12 +99,11 @@ async fn rejects_invalid_arguments_with_a_reason() {
 }
 
 #[tokio::test]
-async fn address_in_use_is_reported_as_unhealthy() {
+async fn address_in_use_fails_the_reload() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut gateway = Gateway::start("taken", GatewaySetup::default()).await;
     gateway.http = taken.local_addr().unwrap();
-    gateway.load(GatewaySetup::default()).await.unwrap();
-    let message = gateway.unhealthy().await;
+    let message = gateway.load(GatewaySetup::default()).await.unwrap_err();
     let address = gateway.http.to_string();
     assert!(
         message.contains(&address) && message.contains("another process is using the address"),

@@ -10,8 +10,7 @@ use std::{
 use corten::{
     batch::{Batch, ConsumeFuture, Consumer, MemoryBudget, Refusal, RefusalKind, StagedWrites},
     graph::{
-        Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine,
-        HealthState, Stability,
+        Component, ComponentContext, ComponentError, ConsumerHandle, Definition, Engine, Stability,
     },
     services::Services,
     telemetry::LogHandle,
@@ -135,20 +134,6 @@ impl Gateway {
         );
         let count = text.lines().find_map(|line| line.strip_prefix(&*labels));
         count.map_or(0, |count| count.parse().unwrap())
-    }
-
-    /// Waits until the receiver is unhealthy, and returns the message.
-    pub(crate) async fn unhealthy(&self) -> String {
-        loop {
-            for node in self.engine.view().await {
-                if node.name == "otelcol.receiver.otlp"
-                    && node.health.state == HealthState::Unhealthy
-                {
-                    return node.health.message;
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
     }
 
     /// Runs a receiver that requires the bearer token `sesame` on both ports.

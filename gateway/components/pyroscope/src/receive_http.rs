@@ -32,6 +32,7 @@ use std::sync::Arc;
 use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError, TenantRole},
+    net::ListenAddress,
 };
 use service::IngestService;
 use support::{
@@ -80,6 +81,10 @@ impl graph::Component for Component {
 
     fn tenant_role(arguments: &Arguments) -> TenantRole {
         TenantRole::of_receiver(arguments.tenant.is_some())
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.arguments.http.address().into_iter().collect()
     }
 
     fn exports(&self) -> graph::NoExports {

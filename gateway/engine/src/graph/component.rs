@@ -75,6 +75,12 @@ pub trait Component: Sized + Send + Sync + 'static {
         None
     }
 
+    /// Every address on which `run` listens. A reload fails unless it can bind them, and at startup
+    /// the process is not ready until they are bound.
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        Vec::new()
+    }
+
     /// Applies process-wide settings. A successful load calls this before it starts any component.
     fn install(&self) {}
 

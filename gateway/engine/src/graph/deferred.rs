@@ -15,7 +15,7 @@ use super::{
     ComponentContext, ComponentError, Health,
     definition::{ComponentInstance, ErasedArguments},
 };
-use crate::{batch::Consumer, panic::RESTART_BACKOFF};
+use crate::{batch::Consumer, net::ListenAddress, panic::RESTART_BACKOFF};
 
 /// A placeholder for a component without exports that cannot be built yet.
 pub(super) struct DeferredComponent(Arc<PendingBuild>);
@@ -101,6 +101,11 @@ impl ComponentInstance for DeferredComponent {
                 None => Ok(()),
             }
         })
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let built = self.0.built.get();
+        built.map_or_else(Vec::new, |component| component.listen_addresses())
     }
 
     fn is_deferred(&self) -> bool {

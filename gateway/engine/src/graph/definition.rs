@@ -10,7 +10,7 @@ use super::{
     deferred::DeferredComponent,
     import::{self, Read},
 };
-use crate::batch::Consumer;
+use crate::{batch::Consumer, net::ListenAddress};
 
 /// Alloy's stability levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -293,6 +293,10 @@ pub(super) trait ComponentInstance: Send + Sync {
 
     fn install(&self) {}
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        Vec::new()
+    }
+
     /// Whether this is a placeholder for a component that cannot be built yet.
     fn is_deferred(&self) -> bool {
         false
@@ -316,6 +320,10 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn install(&self) {
         self.0.install();
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.0.listen_addresses()
     }
 
     fn run(

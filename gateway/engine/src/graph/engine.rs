@@ -4,6 +4,7 @@ mod change;
 mod detail;
 mod draining;
 mod follow;
+mod listeners;
 mod load;
 mod values;
 mod view;
@@ -22,6 +23,7 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 pub use detail::NodeDetail;
+pub use listeners::BindPolicy;
 pub use load::ReloadSummary;
 pub use values::{BlockSource, ComponentValues};
 pub use view::{NodeKind, NodeView};
@@ -218,15 +220,19 @@ impl Engine {
         let _ = tokio::time::timeout(SETTLE_MAX, futures::future::join_all(settled)).await;
     }
 
-    /// The components that failed to start and are retrying, with their errors.
+    /// The components with listeners that failed to start and are retrying, with their errors.
     #[boxed]
-    pub async fn not_started(&self) -> Vec<String> {
+    pub async fn not_listening(&self) -> Vec<String> {
         let state = self.state.lock().await;
         let failed = |node: &GraphNode| match &*node.start_watch()?.borrow() {
             StartState::Failed(reason) => Some(format!("{}: {reason}", node.planned.id)),
             StartState::Pending | StartState::Done => None,
         };
-        state.nodes.values().filter_map(failed).collect()
+        let servers = state
+            .nodes
+            .values()
+            .filter(|node| !node.listen_addresses().is_empty());
+        servers.filter_map(failed).collect()
     }
 
     /// Stops all components, sources first, so that their data can still flow downstream. A

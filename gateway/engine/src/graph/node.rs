@@ -15,7 +15,7 @@ use super::{
     plan::{BlockKind, PlannedNode},
     supervise::{ComponentTask, StartState},
 };
-use crate::services::Services;
+use crate::{net::ListenAddress, services::Services};
 
 /// A graph node that is running or about to start.
 pub(super) struct GraphNode {
@@ -306,6 +306,12 @@ impl GraphNode {
             .task
             .as_ref()
             .map(ComponentTask::start_watch)
+    }
+
+    /// The addresses on which its component listens.
+    pub(super) fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let work = self.work.as_ref();
+        work.map_or_else(Vec::new, |work| work.instance.listen_addresses())
     }
 
     /// Whether it is a placeholder that waits for files.

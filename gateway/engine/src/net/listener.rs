@@ -4,6 +4,8 @@
 //! registry in between and stays open, so the kernel queues new connections instead of refusing
 //! them.
 
+mod reserve;
+
 use std::{
     collections::HashMap,
     fmt, io,
@@ -24,12 +26,13 @@ use parking_lot::Mutex;
 use socket2::{Domain, Type};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixListener, UnixStream},
+    net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixDatagram, UnixListener, UnixStream},
     task,
     time::{Instant, sleep},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+pub use self::reserve::ReservedSockets;
 use super::{
     client_errors::ClientErrors,
     connection_metrics::{ConnectionFamilies, ConnectionMetrics},
@@ -70,6 +73,8 @@ pub enum ListenAddress {
     Unix(PathBuf),
     /// A UDP `host:port`.
     Udp(String),
+    /// The path of a Unix datagram socket.
+    Unixgram(PathBuf),
 }
 
 /// An invalid `transport` or `endpoint` argument.
@@ -146,7 +151,7 @@ impl fmt::Display for ListenAddress {
             Self::Tcp(endpoint) | Self::Tcp4(endpoint) | Self::Udp(endpoint) => {
                 formatter.write_str(endpoint)
             }
-            Self::Unix(path) => path.display().fmt(formatter),
+            Self::Unix(path) | Self::Unixgram(path) => path.display().fmt(formatter),
         }
     }
 }
@@ -365,7 +370,9 @@ impl Listener {
             BoundSocket::Unix { listener, .. } => {
                 Ok(AcceptedStream::Unix(listener.accept().await?.0))
             }
-            BoundSocket::Udp(_) => Err(io::Error::other("UDP sockets do not accept connections")),
+            BoundSocket::Udp(_) | BoundSocket::Unixgram { .. } => Err(io::Error::other(
+                "datagram sockets do not accept connections",
+            )),
         }
     }
 
@@ -373,6 +380,14 @@ impl Listener {
     pub fn datagrams(&self) -> Option<&UdpSocket> {
         match self.socket() {
             BoundSocket::Udp(socket) => Some(socket),
+            _ => None,
+        }
+    }
+
+    /// The Unix datagram socket, if this is one.
+    pub fn unix_datagrams(&self) -> Option<&UnixDatagram> {
+        match self.socket() {
+            BoundSocket::Unixgram { socket, .. } => Some(socket),
             _ => None,
         }
     }
@@ -387,7 +402,7 @@ impl Listener {
         match self.socket() {
             BoundSocket::Tcp(listener) => listener.local_addr().ok(),
             BoundSocket::Udp(socket) => socket.local_addr().ok(),
-            BoundSocket::Unix { .. } => None,
+            BoundSocket::Unix { .. } | BoundSocket::Unixgram { .. } => None,
         }
     }
 
@@ -409,6 +424,9 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
+        // A Unix datagram socket without a reader would block its senders.
+        self.socket
+            .take_if(|socket| matches!(socket, BoundSocket::Unixgram { .. }));
         match self.socket.take() {
             Some(socket) => self.registry.park_socket(self.address.clone(), socket),
             None => self.registry.forget(&self.address),
@@ -424,6 +442,10 @@ enum BoundSocket {
         _file: UnlinkGuard,
     },
     Udp(UdpSocket),
+    Unixgram {
+        socket: UnixDatagram,
+        _file: UnlinkGuard,
+    },
 }
 
 /// Removes the file of a Unix socket on drop.
@@ -455,6 +477,13 @@ impl BoundSocket {
                 .await
                 .map(Self::Udp)
                 .map_err(failed),
+            ListenAddress::Unixgram(path) => {
+                remove_stale(path).await.map_err(failed)?;
+                Ok(Self::Unixgram {
+                    socket: UnixDatagram::bind(path).map_err(failed)?,
+                    _file: UnlinkGuard(path.clone()),
+                })
+            }
             ListenAddress::Unix(path) => {
                 remove_stale(path).await.map_err(failed)?;
                 let listener = UnixListener::bind(path).map_err(failed)?;

@@ -29,7 +29,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     ingest::Intake,
-    net::tenant::TENANT_HEADER,
+    net::{ListenAddress, tenant::TENANT_HEADER},
     relabel::RelabelRules,
 };
 use service::PushService;
@@ -121,6 +121,10 @@ impl graph::Component for Component {
 
     fn tenant_role(arguments: &Arguments) -> TenantRole {
         TenantRole::of_receiver(arguments.tenant.is_some())
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.arguments.http.address().into_iter().collect()
     }
 
     fn exports(&self) -> graph::NoExports {

@@ -32,6 +32,7 @@ use engine::{
     },
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{
+        ListenAddress,
         credential::is_right,
         reservation::RequestReservation,
         response::{HttpResponse, only_post, plain, refuse, set_retry_after},
@@ -113,6 +114,10 @@ impl graph::Component for Component {
 
     fn tenant_role(_arguments: &Arguments) -> TenantRole {
         TenantRole::AssignsUnderPolicy
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.arguments.http.address().into_iter().collect()
     }
 
     fn exports(&self) -> graph::NoExports {

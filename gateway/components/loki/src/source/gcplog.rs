@@ -33,6 +33,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
+    net::ListenAddress,
     relabel::RelabelRules,
 };
 use support::{
@@ -165,6 +166,11 @@ impl graph::Component for Component {
 
     fn tenant_role(_arguments: &Arguments) -> TenantRole {
         TenantRole::AssignsUnderPolicy
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let push = self.arguments.push.iter();
+        push.flat_map(|push| push.http.address()).collect()
     }
 
     fn exports(&self) -> graph::NoExports {

@@ -112,6 +112,10 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![ListenAddress::Udp(self.arguments.listen_address.clone())]
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

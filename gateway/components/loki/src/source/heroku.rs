@@ -29,6 +29,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     ingest::AcceptedBatch,
     net::{
+        ListenAddress,
         reservation::RequestReservation,
         response::{HttpResponse, only_post, plain, refuse},
     },
@@ -106,6 +107,10 @@ impl graph::Component for Component {
 
     fn tenant_role(_arguments: &Arguments) -> TenantRole {
         TenantRole::AssignsUnderPolicy
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.arguments.http.address().into_iter().collect()
     }
 
     fn exports(&self) -> graph::NoExports {

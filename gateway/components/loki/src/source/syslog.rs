@@ -384,6 +384,11 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let blocks = self.arguments.listeners.iter();
+        blocks.map(ListenerBlock::listen_address).collect()
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }
@@ -406,12 +411,7 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let output = SourceOutput::new(&self.ctx, &self.arguments.forward_to).for_default_tenant();
         let counts = SyslogMetrics::new(&self.ctx);
-        let addresses = self
-            .arguments
-            .listeners
-            .iter()
-            .map(ListenerBlock::listen_address);
-        let addresses: Vec<ListenAddress> = addresses.collect();
+        let addresses = self.listen_addresses();
         let open = |address| self.ctx.listen(address);
         let sockets = try_join_all(addresses.iter().map(open)).await?;
 

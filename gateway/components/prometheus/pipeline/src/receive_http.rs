@@ -30,6 +30,7 @@ use engine::{
     batch::Signal,
     graph::{self, ComponentContext, ComponentError, TenantRole},
     ingest::Intake,
+    net::ListenAddress,
 };
 use protos::prometheus::Version;
 use service::RemoteWriteService;
@@ -135,6 +136,10 @@ impl graph::Component for Component {
 
     fn tenant_role(arguments: &Arguments) -> TenantRole {
         TenantRole::of_receiver(arguments.tenant.is_some())
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.arguments.http.address().into_iter().collect()
     }
 
     fn exports(&self) -> graph::NoExports {

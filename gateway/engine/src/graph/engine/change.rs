@@ -1,5 +1,5 @@
-//! Applies graph changes that no reload triggered: new items in a `foreach`, or new content in a
-//! module.
+//! Applies graph changes that no reload triggered: new items in a `foreach`, new content in a
+//! module, or a new listen address.
 //!
 //! The whole configuration is evaluated again with the new value. If that fails, only the node's
 //! health changes, and it is retried after every other change and periodically.
@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use syntax::Diagnostics;
 
-use super::Engine;
+use super::{BindPolicy, Engine};
 use crate::graph::{Health, node::GraphNode};
 
 /// The retry interval for a failed change, in case a server has recovered.
@@ -44,7 +44,7 @@ impl Engine {
         };
 
         for id in waiting {
-            match self.change(None, Some(&id)).await {
+            match self.change(None, Some(&id), BindPolicy::RELOAD).await {
                 Ok(changed) => {
                     tracing::info!(
                         component = %id,
@@ -52,7 +52,7 @@ impl Engine {
                         replaced = changed.replaced.len(),
                         stopped = changed.stopped.len(),
                         kept = changed.unchanged,
-                        "components updated after a module or foreach collection changed"
+                        "components updated after a module, foreach collection or listen address changed"
                     );
                     return true;
                 }

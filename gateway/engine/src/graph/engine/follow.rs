@@ -178,9 +178,7 @@ impl Engine {
         };
 
         if node.is_equivalent_to(planned, &*arguments) {
-            node.health
-                .evaluated(Health::healthy("component evaluated"));
-            return Ok(false);
+            return Ok(self.record_change(node, false));
         }
 
         let Some(slot) = ComponentSlot::reuse_from(node, planned) else {
@@ -191,6 +189,12 @@ impl Engine {
         let instance = planned
             .build(&*arguments, ctx)
             .map_err(|diagnostic| diagnostic.message)?;
+
+        // A graph change binds the new address before it stops the running listener.
+        if instance.listen_addresses() != node.listen_addresses() {
+            return Ok(self.record_change(node, true));
+        }
+        node.stale = false;
 
         let exports = instance.exports();
         let changed = node.exports != exports;

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use syntax::{Diagnostic, Diagnostics, SourceFile, Span};
 
-use super::{Engine, EngineState, NodeKind, Nodes};
+use super::{BindPolicy, Engine, EngineState, NodeKind, Nodes, listeners::ListenerChanges};
 use crate::boxed;
 use crate::graph::{
     Health, HealthReport, TestRole,
     builder::{FetchedById, GraphBuilder, PendingFetch, PreparedNode, Ready, RuntimeEnvironment},
     node::GraphNode,
 };
+use crate::net::listener::ReservedSockets;
 
 /// Maximum number of build passes. Each level of nested modules takes one, and fetches that depend
 /// on changing values take more.
@@ -36,14 +38,36 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// If the configuration is invalid. Nothing has changed in that case.
+    /// If the configuration is invalid or, unless this is the first load, a listener cannot be
+    /// bound. Nothing has changed in that case.
     #[boxed]
     pub async fn load(&self, files: &[SourceFile]) -> Result<ReloadSummary, Diagnostics> {
-        let _changing = self.changing.lock().await;
-        let summary = self.change(Some(files.into()), None).await?;
-        // A pending change that failed before may succeed now.
-        self.changed.notify_one();
-        Ok(summary)
+        let is_first = self.state.lock().await.files.is_empty();
+        let policy = if is_first {
+            BindPolicy::Retry
+        } else {
+            BindPolicy::RELOAD
+        };
+        self.load_with(files, policy).await
+    }
+
+    /// Like [`Engine::load`], with an explicit policy for listeners.
+    ///
+    /// # Errors
+    ///
+    /// As [`Engine::load`].
+    pub fn load_with<'a>(
+        &'a self,
+        files: &'a [SourceFile],
+        policy: BindPolicy<'a>,
+    ) -> BoxFuture<'a, Result<ReloadSummary, Diagnostics>> {
+        Box::pin(async move {
+            let _changing = self.changing.lock().await;
+            let summary = self.change(Some(files.into()), None, policy).await?;
+            // A pending change that failed before may succeed now.
+            self.changed.notify_one();
+            Ok(summary)
+        })
     }
 
     /// Loads `files`, or reloads the current files with the pending change of the node `waiting`.
@@ -52,7 +76,16 @@ impl Engine {
         &self,
         files: Option<Arc<[SourceFile]>>,
         waiting: Option<&Arc<str>>,
+        policy: BindPolicy<'_>,
     ) -> Result<ReloadSummary, Diagnostics> {
+        // Under `corten test`, no component listens.
+        let policy = if self.test_mode.is_some() {
+            BindPolicy::Retry
+        } else {
+            policy
+        };
+        let mut bound = ListenerChanges::default();
+        let mut sockets = ReservedSockets::default();
         let mut fetched = FetchedById::new();
         let mut ready = Ready::new();
         for _ in 0..PASSES_MAX {
@@ -65,7 +98,9 @@ impl Engine {
             let files = files.clone().unwrap_or_else(|| state.files.clone());
             let plan = self.prepare_graph(&state, &files, &fetched, ready, waiting)?;
             let (prepared, fetches, warnings) = plan;
-            if fetches.is_empty() {
+            let listeners = ListenerChanges::new(&state.nodes, &prepared, policy);
+            if fetches.is_empty() && listeners == bound {
+                sockets.commit();
                 state.files = files;
                 return Ok(ReloadSummary {
                     warnings,
@@ -76,6 +111,12 @@ impl Engine {
             drop(state);
             let new = prepared.into_iter().filter_map(PreparedNode::into_new);
             ready = new.map(|node| (node.planned.id.clone(), node)).collect();
+            if fetches.is_empty() {
+                // Binding can wait for DNS, so like a fetch it happens between two passes.
+                drop(sockets);
+                sockets = listeners.reserve(self.services.listeners(), &ready).await?;
+                bound = listeners;
+            }
             let fetches = fetches.into_iter().map(PendingFetch::fetch);
             fetched.extend(futures::future::join_all(fetches).await);
         }

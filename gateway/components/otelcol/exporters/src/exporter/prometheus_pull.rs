@@ -45,7 +45,10 @@ use engine::{
     batch::{Batch, ConsumeFuture, Consumer, Refusal, Signal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError, TenantRole},
     ledger::ItemOutcome,
-    net::response::{HttpResponse, refuse},
+    net::{
+        ListenAddress,
+        response::{HttpResponse, refuse},
+    },
 };
 use http::request::Parts;
 use otelcol_shared::{
@@ -141,6 +144,10 @@ impl graph::Component for Component {
             arguments.translation.tenant_label.is_some(),
             "set tenant_label",
         )
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![ListenAddress::Tcp(self.arguments.endpoint.clone())]
     }
 
     fn exports(&self) -> Exports {

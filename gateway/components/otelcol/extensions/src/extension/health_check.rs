@@ -19,7 +19,10 @@ use std::{
 
 use engine::{
     graph::{self, ComponentContext, ComponentError},
-    net::response::{HttpResponse, plain},
+    net::{
+        ListenAddress,
+        response::{HttpResponse, plain},
+    },
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
 use jiff::Timestamp;
@@ -93,6 +96,10 @@ impl graph::Component for Component {
             was_ready: AtomicBool::new(false),
             ctx,
         })
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![ListenAddress::Tcp(self.arguments.endpoint.clone())]
     }
 
     fn exports(&self) -> graph::NoExports {

@@ -43,7 +43,10 @@ use engine::{
     batch::{Batch, BatchContext, Payload},
     graph::{self, ComponentContext, ComponentError},
     ingest::Intake,
-    net::response::{HttpResponse, plain},
+    net::{
+        ListenAddress,
+        response::{HttpResponse, plain},
+    },
     telemetry::{CLASSIC, CollectorNames, CollectorSample, classic},
 };
 use http::{HeaderValue, StatusCode, header::CONTENT_TYPE, request::Parts};
@@ -121,6 +124,13 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         arguments.server.load()?;
         Ok(Self { arguments, ctx })
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        // An empty endpoint, which disables the server, is not an address.
+        ListenAddress::new("tcp", &self.arguments.endpoint)
+            .into_iter()
+            .collect()
     }
 
     fn exports(&self) -> graph::NoExports {

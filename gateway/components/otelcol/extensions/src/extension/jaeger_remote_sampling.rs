@@ -155,6 +155,17 @@ impl graph::Component for Component {
         Ok(Self { arguments, ctx })
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let Arguments { grpc, http, .. } = &self.arguments;
+        let grpc = grpc
+            .iter()
+            .flat_map(|grpc| grpc.settings.address(&grpc.endpoint));
+        let http = http
+            .iter()
+            .map(|http| ListenAddress::Tcp(http.endpoint.clone()));
+        grpc.chain(http).collect()
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -46,6 +46,7 @@ use engine::{
     graph::{self, ComponentContext, ComponentError, Fanout, TenantRole},
     ingest::AcceptedBatch,
     net::{
+        ListenAddress,
         cors::CorsPolicy,
         credential::is_right,
         reservation::RequestReservation,
@@ -249,6 +250,10 @@ impl graph::Component for Component {
 
     fn tenant_role(arguments: &Arguments) -> TenantRole {
         TenantRole::of_receiver(arguments.server.include_metadata)
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.arguments.server.http().address().into_iter().collect()
     }
 
     fn exports(&self) -> graph::NoExports {

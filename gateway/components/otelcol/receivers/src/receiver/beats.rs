@@ -131,6 +131,10 @@ impl graph::Component for Component {
         TenantRole::AssignsUnderPolicy
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![ListenAddress::Tcp(self.arguments.endpoint.clone())]
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

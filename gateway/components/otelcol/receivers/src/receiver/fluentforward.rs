@@ -133,6 +133,15 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let address = self.arguments.address();
+        let heartbeats = match &address {
+            ListenAddress::Tcp(endpoint) => Some(ListenAddress::Udp(endpoint.clone())),
+            _ => None,
+        };
+        [address].into_iter().chain(heartbeats).collect()
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -59,6 +59,10 @@ impl<A: HttpReceiver> graph::Component for HttpComponent<A> {
         TenantRole::of_receiver(arguments.settings().include_metadata)
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![ListenAddress::Tcp(self.arguments.endpoint().to_owned())]
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -226,6 +226,24 @@ impl graph::Component for Component {
         TenantRole::of_receiver(grpc || http)
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let protocols = &self.arguments.protocols;
+        let mut addresses = Vec::new();
+        if let Some(grpc) = &protocols.grpc {
+            addresses.extend(grpc.settings.address(&grpc.endpoint));
+        }
+        if let Some(http) = &protocols.thrift_http {
+            addresses.push(ListenAddress::Tcp(http.endpoint.clone()));
+        }
+        if let Some(binary) = &protocols.thrift_binary {
+            addresses.push(ListenAddress::Udp(binary.endpoint.clone()));
+        }
+        if let Some(compact) = &protocols.thrift_compact {
+            addresses.push(ListenAddress::Udp(compact.endpoint.clone()));
+        }
+        addresses
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -99,6 +99,12 @@ impl graph::Component for Component {
         TenantRole::of_receiver(grpc || http || arguments.tenant.is_some())
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let grpc = self.arguments.grpc.iter().flat_map(|grpc| grpc.address());
+        let http = self.arguments.http.iter().flat_map(|http| http.address());
+        grpc.chain(http).collect()
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -94,6 +94,13 @@ enum CounterRounding {
 }
 
 impl Arguments {
+    fn address(&self) -> ListenAddress {
+        match self.transport {
+            StatsdTransport::Udp => ListenAddress::Udp(self.endpoint.clone()),
+            StatsdTransport::Tcp => ListenAddress::Tcp(self.endpoint.clone()),
+        }
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         if self.aggregation_interval.is_zero() {
             return Err(ArgumentError::new(
@@ -123,16 +130,16 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![self.arguments.address()]
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let endpoint = self.arguments.endpoint.clone();
-        let address = match self.arguments.transport {
-            StatsdTransport::Udp => ListenAddress::Udp(endpoint),
-            StatsdTransport::Tcp => ListenAddress::Tcp(endpoint),
-        };
+        let address = self.arguments.address();
         let listener = Arc::new(StatsdListener::new(&self.arguments, &self.ctx)?);
         let socket = self.ctx.listen(&address).await?;
 

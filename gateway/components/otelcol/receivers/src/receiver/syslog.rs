@@ -339,6 +339,17 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        let Arguments { tcp, udp, .. } = &self.arguments;
+        let tcp = tcp
+            .iter()
+            .map(|tcp| ListenAddress::Tcp(tcp.listen_address.clone()));
+        let udp = udp
+            .iter()
+            .map(|udp| ListenAddress::Udp(udp.listen_address.clone()));
+        tcp.chain(udp).collect()
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -161,6 +161,10 @@ impl graph::Component for Component {
         TenantRole::AssignsDefault
     }
 
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        vec![ListenAddress::Tcp(self.arguments.listen_address.clone())]
+    }
+
     fn exports(&self) -> graph::NoExports {
         graph::NoExports
     }

@@ -6,6 +6,7 @@ use std::{collections::HashMap, fmt, sync::Arc, time::SystemTime};
 use engine::{
     discovery::Target,
     graph::{self, ComponentContext, ComponentError, Health, StateKind, StatePublisher},
+    net::ListenAddress,
     telemetry::{MetricsEndpoint, ScrapeQuery},
 };
 use futures::{
@@ -47,6 +48,11 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
     /// `__param_target`.
     fn targets(&self, own: Target) -> Vec<Target> {
         vec![own]
+    }
+
+    /// Every address on which `run` listens.
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        Vec::new()
     }
 
     /// Background work for the lifetime of the component, such as listening for pushed metrics.
@@ -107,6 +113,10 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
             states: ctx.states().publisher(),
         });
         Ok(Self { ctx, shared })
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        self.shared.source.listen_addresses()
     }
 
     fn exports(&self) -> Exports {

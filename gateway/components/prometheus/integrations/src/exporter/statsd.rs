@@ -31,7 +31,7 @@ use collectors::statsd::{MetricMapper, StatsdAggregator, TagFormats};
 use engine::{
     batch::Tenant,
     graph::{ComponentContext, ComponentError},
-    net::listener::has_port,
+    net::{ListenAddress, listener::has_port},
     telemetry::ScrapeQuery,
 };
 use protos::prometheus::exposition::Exposition;
@@ -205,6 +205,13 @@ impl MetricsSource for StatsdServer {
     /// The component ID, as in Alloy, because the metrics do not describe this host.
     fn instance(&self) -> String {
         self.id.to_string()
+    }
+
+    fn listen_addresses(&self) -> Vec<ListenAddress> {
+        receive::addresses(&self.arguments)
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {

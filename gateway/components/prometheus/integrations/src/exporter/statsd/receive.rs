@@ -2,26 +2,20 @@
 
 use std::{
     fs::{self, Permissions},
-    io::ErrorKind,
     os::unix::fs::PermissionsExt,
-    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
 
 use collectors::statsd::{RelayBuffer, StatsdAggregator};
 use engine::{
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, ErrorContext},
     net::{ListenAddress, Listener, listener::AcceptedStream},
 };
 use futures::future::{OptionFuture, try_join4};
 use parking_lot::Mutex;
 use socket2::SockRef;
-use tokio::{
-    io::AsyncReadExt,
-    net::{UdpSocket, UnixDatagram},
-    task::JoinSet,
-};
+use tokio::{io::AsyncReadExt, net::UdpSocket, task::JoinSet};
 
 use super::Arguments;
 
@@ -46,19 +40,32 @@ struct RelaySocket {
     waiting: Mutex<RelayBuffer>,
 }
 
+/// The UDP, TCP and Unix datagram address, each unless it is disabled.
+pub(super) fn addresses(arguments: &Arguments) -> [Option<ListenAddress>; 3] {
+    let enabled = |address: &str| (!address.is_empty()).then(|| address.to_owned());
+    [
+        enabled(&arguments.listen_udp).map(ListenAddress::Udp),
+        enabled(&arguments.listen_tcp).map(ListenAddress::Tcp),
+        enabled(&arguments.listen_unixgram).map(|path| ListenAddress::Unixgram(path.into())),
+    ]
+}
+
 /// Runs all configured listeners.
 pub(super) async fn run_listeners(
     arguments: &Arguments,
     statsd: &Arc<StatsdAggregator>,
     ctx: &ComponentContext,
 ) -> Result<(), ComponentError> {
-    let udp = open_listener(ctx, &arguments.listen_udp, ListenAddress::Udp).await?;
-    let tcp = open_listener(ctx, &arguments.listen_tcp, ListenAddress::Tcp).await?;
-    let unixgram = Some(&arguments.listen_unixgram).filter(|path| !path.is_empty());
-    let mode = arguments.mode().unwrap_or_default();
-    let unixgram = unixgram
-        .map(|path| UnixgramSocket::bind(path.into(), mode))
-        .transpose()?;
+    let [udp, tcp, unixgram] = addresses(arguments);
+    let udp = open_listener(ctx, udp).await?;
+    let tcp = open_listener(ctx, tcp).await?;
+    let unixgram = open_listener(ctx, unixgram).await?;
+    if unixgram.is_some() {
+        let path = &arguments.listen_unixgram;
+        let mode = Permissions::from_mode(arguments.mode().unwrap_or_default());
+        fs::set_permissions(path, mode)
+            .with_context(|| format!("cannot set the mode of {path}"))?;
+    }
 
     if let (Some(socket), Ok(bytes @ 1..)) = (
         udp.as_ref().and_then(Listener::datagrams),
@@ -76,7 +83,11 @@ pub(super) async fn run_listeners(
     let never = |ended: Option<Result<(), String>>| ended.unwrap_or(Ok(()));
     let udp = OptionFuture::from(udp.as_ref().map(|udp| receive_datagrams(udp, &sinks)));
     let tcp = OptionFuture::from(tcp.as_ref().map(|tcp| accept_connections(tcp, &sinks)));
-    let unixgram = OptionFuture::from(unixgram.as_ref().map(|socket| socket.receive(&sinks)));
+    let unixgram = OptionFuture::from(
+        unixgram
+            .as_ref()
+            .map(|socket| receive_unixgrams(socket, &sinks)),
+    );
     let copies = OptionFuture::from(sinks.copies.as_ref().map(RelaySocket::flush_periodically));
     Ok(try_join4(
         async { never(udp.await) },
@@ -88,16 +99,14 @@ pub(super) async fn run_listeners(
     .map(drop)?)
 }
 
-/// Opens a listener, unless the address is empty.
+/// Opens a listener, unless it is disabled.
 async fn open_listener(
     ctx: &ComponentContext,
-    configured: &str,
-    address: fn(String) -> ListenAddress,
+    address: Option<ListenAddress>,
 ) -> Result<Option<Listener>, ComponentError> {
-    if configured.is_empty() {
+    let Some(address) = address else {
         return Ok(None);
-    }
-    let address = address(configured.to_owned());
+    };
     Ok(ctx.listen(&address).await.map(Some)?)
 }
 
@@ -128,54 +137,19 @@ async fn receive_datagrams(listener: &Listener, sinks: &LineSinks) -> Result<(),
     }
 }
 
-/// A Unix datagram socket whose file is removed on drop.
-struct UnixgramSocket {
-    socket: UnixDatagram,
-    path: PathBuf,
-}
-
-impl UnixgramSocket {
-    fn bind(path: PathBuf, mode: u32) -> Result<Self, String> {
-        let failed = |error: std::io::Error| {
-            let advice = match error.kind() {
-                ErrorKind::AddrInUse => "; another process is using it, choose another path",
-                _ => "",
-            };
-            format!("cannot listen on {}: {error}{advice}", path.display())
-        };
-        // A killed process leaves its socket file behind, which refuses connections.
-        let is_stale = UnixDatagram::unbound()
-            .and_then(|socket| socket.connect(&path))
-            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
-        if is_stale {
-            fs::remove_file(&path).map_err(failed)?;
-        }
-        let socket = UnixDatagram::bind(&path).map_err(failed)?;
-        let bound = Self {
-            socket,
-            path: path.clone(),
-        };
-        fs::set_permissions(&path, Permissions::from_mode(mode)).map_err(failed)?;
-        Ok(bound)
-    }
-
-    async fn receive(&self, sinks: &LineSinks) -> Result<(), String> {
-        let mut buffer = vec![0; BYTES_MAX];
-        loop {
-            let received = self.socket.recv(&mut buffer).await;
-            let length = received
-                .map_err(|error| format!("failed to receive from the Unix socket: {error}"))?;
-            sinks
-                .statsd
-                .update_counts(|counts| counts.unixgram_packets += 1.0);
-            sinks.ingest(&buffer[..length]).await;
-        }
-    }
-}
-
-impl Drop for UnixgramSocket {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+async fn receive_unixgrams(listener: &Listener, sinks: &LineSinks) -> Result<(), String> {
+    let Some(socket) = listener.unix_datagrams() else {
+        return Err("the listener is not a Unix datagram socket".to_owned());
+    };
+    let mut buffer = vec![0; BYTES_MAX];
+    loop {
+        let received = socket.recv(&mut buffer).await;
+        let length =
+            received.map_err(|error| format!("failed to receive from the Unix socket: {error}"))?;
+        sinks
+            .statsd
+            .update_counts(|counts| counts.unixgram_packets += 1.0);
+        sinks.ingest(&buffer[..length]).await;
     }
 }
 
