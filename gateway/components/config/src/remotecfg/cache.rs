@@ -15,10 +15,14 @@ use support::uuid::uuid;
 /// Subdirectory of the storage path for cached configurations, as in Alloy.
 const FOLDER: &str = "remotecfg";
 
-/// The file that holds the generated ID, like Alloy's `alloy_seed.json`.
+/// The file that holds the generated ID.
 const SEED: &str = "corten_seed.json";
 
-#[derive(Serialize, Deserialize)]
+/// Alloy's file of the same format. A server may have assigned pipelines to the ID in it.
+const ALLOY_SEED: &str = "alloy_seed.json";
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 struct InstanceSeed {
     #[serde(rename = "UID")]
     id: String,
@@ -29,17 +33,14 @@ struct InstanceSeed {
 /// Returns the gateway's ID, which is stable across restarts.
 ///
 /// # Errors
-/// Fails if a new ID cannot be saved.
+/// Fails if a seed file cannot be read, or the ID cannot be saved.
 pub(super) fn load_or_create_id(storage: &Path) -> Result<String, ComponentError> {
     let path = storage.join(SEED);
-    if let Ok(text) = fs::read(&path)
-        && let Ok(seed) = serde_json::from_slice::<InstanceSeed>(&text)
-        && !seed.id.is_empty()
-    {
-        return Ok(seed.id);
+    if let Some(id) = read_id(&path)? {
+        return Ok(id);
     }
     let seed = InstanceSeed {
-        id: uuid(),
+        id: read_id(&storage.join(ALLOY_SEED))?.unwrap_or_else(uuid),
         created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
@@ -49,6 +50,24 @@ pub(super) fn load_or_create_id(storage: &Path) -> Result<String, ComponentError
         format!("cannot save the gateway's identifier to {path}: {error}; set id instead")
     })?;
     Ok(seed.id)
+}
+
+/// Returns the ID in a seed file, or `None` if the file is missing or corrupt.
+fn read_id(path: &Path) -> Result<Option<String>, ComponentError> {
+    let text = match fs::read(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => {
+            let path = path.display();
+            return Err(format!("cannot read {path}: {error}; make it readable, or set id").into());
+        }
+    };
+    let seed: InstanceSeed = serde_json::from_slice(&text).unwrap_or_default();
+    if seed.id.is_empty() {
+        tracing::warn!(path = %path.display(), "ignoring a seed file that contains no ID");
+        return Ok(None);
+    }
+    Ok(Some(seed.id))
 }
 
 /// The on-disk cache of the last good configuration.
@@ -129,6 +148,16 @@ mod tests {
         assert_eq!(&first[14..15], "4");
         fs::write(directory.path().join(SEED), "broken").unwrap();
         assert_ne!(load_or_create_id(directory.path()).unwrap(), first);
+    }
+
+    #[test]
+    fn alloys_identifier_is_used_unless_corten_has_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let alloy = directory.path().join(ALLOY_SEED);
+        fs::write(&alloy, r#"{"UID": "first"}"#).unwrap();
+        assert_eq!(load_or_create_id(directory.path()).unwrap(), "first");
+        fs::write(&alloy, r#"{"UID": "second"}"#).unwrap();
+        assert_eq!(load_or_create_id(directory.path()).unwrap(), "first");
     }
 
     #[tokio::test]
