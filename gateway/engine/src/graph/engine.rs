@@ -6,6 +6,7 @@ mod draining;
 mod follow;
 mod listeners;
 mod load;
+mod secret_exports;
 mod values;
 mod view;
 

@@ -3,7 +3,9 @@
 use serde_json::{Value as Json, json};
 use syntax::{Diagnostics, Evaluator, Value, status};
 
-use super::{Engine, NodeView, follow::expression_scope};
+use super::{
+    Engine, NodeView, Nodes, follow::expression_scope, secret_exports::exports_for_display,
+};
 use crate::{
     boxed,
     graph::{Health, node::GraphNode, plan::BlockKind},
@@ -54,7 +56,7 @@ impl Engine {
         Some(NodeDetail {
             view,
             arguments,
-            exports: visible_exports(node),
+            exports: visible_exports(&state.nodes, node),
             debug_info: match &node.work {
                 Some(runtime) => status::blocks_to_json(&runtime.instance.debug_info()),
                 None => json!([]),
@@ -65,8 +67,8 @@ impl Engine {
 }
 
 /// A node's exports. The value of a `foreach` or an import is internal and not shown.
-fn visible_exports(node: &GraphNode) -> Json {
-    match (&node.planned.kind, &node.exports) {
+fn visible_exports(nodes: &Nodes, node: &GraphNode) -> Json {
+    match (&node.planned.kind, &exports_for_display(nodes, node)) {
         (BlockKind::Foreach | BlockKind::Import(_), _) => json!([]),
         (_, Value::Object(exports)) => status::object_to_json(exports),
         _ => json!([]),

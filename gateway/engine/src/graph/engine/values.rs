@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use syntax::{Evaluator, Object, Scope, Value, ast::Statement};
 
-use super::{Engine, follow::expression_scope};
+use super::{Engine, follow::expression_scope, secret_exports::exports_for_display};
 use crate::{
     boxed,
     graph::{Health, StateList, module::parent, plan::PlannedNode},
@@ -116,7 +116,7 @@ impl Engine {
                 module => format!("{module}/{name}"),
             };
             let node = state.nodes.get(sibling_id.as_str())?;
-            Some((node.exports.clone(), count))
+            Some((exports_for_display(&state.nodes, node), count))
         })
     }
 
