@@ -6,6 +6,7 @@ mod orphans;
 mod process;
 mod profile;
 mod rates;
+mod remote;
 mod shutdown;
 pub mod trial;
 mod utilization;
@@ -41,7 +42,7 @@ use crate::{
         BindPolicy, ComponentPort, Definition, Engine, ReloadSummary, Stability, checking_library,
     },
     registry,
-    services::{LoadRemoteConfig, Services},
+    services::Services,
     source_map,
     usage::UsageTracker,
 };
@@ -95,9 +96,7 @@ impl App {
         let ready = AtomicBool::new(false);
         let stopped = tokio::sync::Mutex::default();
         let remote = Arc::new(engine.sibling(REMOTE));
-        services
-            .remote_graph()
-            .set_loader(remote_config_loader(remote.clone()));
+        remote::install(&remote, &services);
         let inbox = HandoffInbox::new(&services);
         Self {
             engine,
@@ -127,8 +126,7 @@ impl App {
         let engine = self.engine.stopping_within(deadline);
         self.engine = engine.draining_for(drain).with_stall_timeout(stall);
         self.remote = Arc::new(self.engine.sibling(REMOTE));
-        let run = remote_config_loader(self.remote.clone());
-        self.services.remote_graph().set_loader(run);
+        remote::install(&self.remote, &self.services);
         self
     }
 
@@ -441,41 +439,6 @@ fn summarize_diagnostics(diagnostics: &Diagnostics) -> String {
         let _ = write!(text, "; and {more} more");
     }
     text
-}
-
-/// Returns the function that loads remote configurations into `engine`.
-fn remote_config_loader(engine: Arc<Engine>) -> LoadRemoteConfig {
-    let follows = Arc::new(AtomicBool::new(false));
-    Arc::new(move |text: String| {
-        let engine = engine.clone();
-        let follows = follows.clone();
-        Box::pin(async move {
-            if !follows.swap(true, Ordering::Relaxed) {
-                engine::task::spawn(crate::graph::restart_on_panic(
-                    "remote graph updates",
-                    engine.clone(),
-                    |engine| async move { engine.follow().await },
-                ));
-            }
-
-            let files = if text.is_empty() {
-                Vec::new()
-            } else {
-                vec![SourceFile::new(REMOTE, text)]
-            };
-            match engine.load(&files).await {
-                Ok(loaded) => {
-                    log_reload(&loaded, "remote configuration loaded");
-                    Ok(())
-                }
-                Err(diagnostics) => {
-                    let mut diagnostics = alloy::annotate(&files, diagnostics);
-                    diagnostics.sort();
-                    Err(summarize_diagnostics(&diagnostics).into())
-                }
-            }
-        })
-    })
 }
 
 /// Why a configuration was not loaded.

@@ -21,7 +21,7 @@ pub use crate::batch::shared_log::{
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
-pub use remote_graph::{LoadRemoteConfig, RemoteGraph, RemoteGraphHandle, Running};
+pub use remote_graph::{RemoteComponent, RemoteEngine, RemoteGraph, RemoteGraphHandle, RemoteLoad};
 pub use shutdown::ShutdownState;
 pub use state_budget::StateBudget;
 

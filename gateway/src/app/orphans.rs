@@ -31,7 +31,7 @@ impl App {
             };
             let id = component_of(destination);
             // The components of a remote configuration are unknown until it has been fetched.
-            let may_be_remote = is_remote(id) && self.services.remote_graph().is_held();
+            let may_be_remote = is_remote(id) && self.services.remote_graph().is_awaited();
             let is_orphaned = if configured.contains(id) {
                 self.services.queues().is_stranded(&stats.name)
             } else {

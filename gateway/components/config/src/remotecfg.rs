@@ -1,7 +1,8 @@
 //! Fetches a second configuration from a server and runs it alongside the local one.
 //!
 //! The two configurations are isolated. Errors in the remote configuration are reported to the
-//! server and do not affect running components.
+//! server and do not affect running components. With a `verify` block, a configuration that stops
+//! data from arriving is reverted.
 //!
 //! ```alloy
 //! remotecfg {
@@ -12,28 +13,41 @@
 //! ```
 
 mod api;
+mod backlog;
 mod cache;
+mod decision;
+mod host;
 pub mod messages;
 mod metrics;
+mod period;
 mod poller;
+mod revision;
+mod rollout;
+mod snapshot;
+mod verify;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ComponentContext, ComponentError},
     services::RemoteGraphHandle,
 };
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments, url},
 };
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+pub use self::revision::Revision;
 use self::{
     api::RemoteConfigClient,
     cache::{ConfigCache, load_or_create_id},
+    host::ProcessHost,
     metrics::RemoteConfigMetrics,
     poller::{CollectorIdentity, ConfigPoller},
+    rollout::{Rollout, RolloutStatus},
+    verify::VerifyBlock,
 };
 
 /// Minimum poll interval, as in Alloy.
@@ -50,8 +64,8 @@ pub struct Arguments {
     /// `collector.version` are added automatically.
     #[attr(default)]
     attributes: BTreeMap<String, String>,
-    /// The unique ID of this gateway. Defaults to a random ID that is generated once and saved
-    /// under the storage path.
+    /// The unique ID of this gateway. Defaults to the ID that Corten or Alloy has saved under the
+    /// storage path, or else to a new random one.
     #[attr]
     id: Option<String>,
     /// A human-readable name for this gateway.
@@ -63,6 +77,10 @@ pub struct Arguments {
     /// The URL of an alloy-remote-config API server. If unset, remote configuration is disabled.
     #[attr(default)]
     url: String,
+    /// Puts each new configuration on trial, and reverts it if data stops arriving. Specific to
+    /// Corten.
+    #[block]
+    verify: Option<VerifyBlock>,
     /// HTTP client settings.
     #[squash]
     client: HttpClientArguments,
@@ -141,30 +159,31 @@ impl graph::Component for Component {
             stop.cancelled().await;
             return Ok(());
         };
-        let poller = self.build_poller(remote_graph)?;
-        let ctx = &self.ctx;
-        let report = |polled: Result<(), ComponentError>| match polled {
-            Ok(()) => ctx.report(Health::healthy("the remote configuration is running")),
-            Err(error) => {
-                tracing::error!(block = "remotecfg", "{error}");
-                ctx.report(Health::unhealthy(error.to_string()));
-            }
-        };
-        poller.run(&stop, report).await;
+        let (mut poller, rollout) = self.build_tasks(remote_graph.clone())?;
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = Box::pin(poller.run()) => {}
+            () = Box::pin(rollout.run()) => {}
+        }
+        // After a reload, the new instance keeps the registration.
+        if remote_graph.is_last() {
+            poller.leave().await;
+        }
         Ok(())
     }
 }
 
 impl Component {
-    fn build_poller(
+    fn build_tasks(
         &self,
         remote_graph: Arc<RemoteGraphHandle>,
-    ) -> Result<ConfigPoller, ComponentError> {
+    ) -> Result<(ConfigPoller, Rollout<ProcessHost>), ComponentError> {
         let Arguments {
             id,
             name,
             poll_frequency,
             url,
+            verify,
             ..
         } = &self.arguments;
 
@@ -186,12 +205,18 @@ impl Component {
 
         // The version is excluded so that the cached configuration survives upgrades.
         let properties = format!("{url}\n{}\n{:?}", identity.id, self.arguments.attributes);
-        Ok(ConfigPoller::new(
-            RemoteConfigClient::new(self.client.clone(), url),
-            identity,
-            ConfigCache::new(storage, &properties),
-            remote_graph,
-            RemoteConfigMetrics::new(services.metrics()),
+        let host = ProcessHost {
+            services: services.clone(),
+            graph: remote_graph,
+            cache: ConfigCache::new(storage, &properties),
+            metrics: RemoteConfigMetrics::new(services.metrics()),
+        };
+        let api = RemoteConfigClient::new(self.client.clone(), url);
+        let (offer_sender, offers) = watch::channel(None);
+        let (status_sender, status) = watch::channel(RolloutStatus::default());
+        Ok((
+            ConfigPoller::new(api, identity, self.ctx.clone(), offer_sender, status),
+            Rollout::new(host, *verify, *poll_frequency, offers, status_sender),
         ))
     }
 }

@@ -111,7 +111,7 @@ impl CounterWindow {
 
 impl LedgerAccount {
     /// The dropped items that were neither moved nor dropped by a rule, by reason.
-    pub(super) fn losses(&self, forwards: bool) -> impl Iterator<Item = (&str, u64)> {
+    pub fn losses(&self, forwards: bool) -> impl Iterator<Item = (&str, u64)> {
         // The name also identifies components that a reload removed.
         let name = self.component.rsplit('/').next().unwrap_or_default();
         let is_processor =

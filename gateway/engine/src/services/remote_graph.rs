@@ -3,25 +3,49 @@
 
 use std::{
     fmt,
-    future::Future,
-    pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::boxed;
 use crate::error::{ComponentError, ErrorContext};
 
-/// Replaces the remote configuration; an empty string stops all its components. On error nothing
-/// changes, and the message lists every problem.
-pub type LoadRemoteConfig = Arc<dyn Fn(String) -> Running + Send + Sync>;
+/// The engine that runs the remote configuration.
+pub trait RemoteEngine: Send + Sync {
+    /// Replaces the configuration; an empty string stops all its components. On error nothing
+    /// changes, and the message lists every problem.
+    fn load(&self, text: String, kind: RemoteLoad) -> BoxFuture<'_, Result<(), ComponentError>>;
 
-/// The future that [`LoadRemoteConfig`] returns.
-pub type Running = Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
+    /// The components of the running configuration.
+    fn components(&self) -> BoxFuture<'_, Vec<RemoteComponent>>;
+}
+
+/// Why a remote configuration is loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoteLoad {
+    /// It is new, and fails if a listener cannot be bound.
+    Change,
+    /// It is the last good one. There is no fallback, so its listeners retry until they are bound.
+    Restore,
+}
+
+/// The state of a component of the remote configuration.
+#[derive(Clone, Debug)]
+pub struct RemoteComponent {
+    /// The component ID.
+    pub id: Arc<str>,
+    /// Whether it forwards data to other components.
+    pub forwards_data: bool,
+    /// Why it is unhealthy.
+    pub failure: Option<String>,
+    /// Its worst state other than working, such as a pattern that matches no file.
+    pub notice: Option<String>,
+}
 
 /// Access to the remote configuration's graph. Cheap to clone.
 #[derive(Clone, Default)]
@@ -31,22 +55,23 @@ pub struct RemoteGraph {
 
 #[derive(Default)]
 struct RemoteGraphState {
-    loader: Mutex<Option<LoadRemoteConfig>>,
+    engine: Mutex<Option<Arc<dyn RemoteEngine>>>,
     holders: AtomicUsize,
+    is_loaded: AtomicBool,
     /// Serialises changes.
     changing: tokio::sync::Mutex<()>,
 }
 
 impl RemoteGraph {
-    /// Installs the function that loads a configuration.
-    pub fn set_loader(&self, loader: LoadRemoteConfig) {
-        *self.shared.loader.lock() = Some(loader);
+    /// Installs the engine.
+    pub fn set_engine(&self, engine: Arc<dyn RemoteEngine>) {
+        *self.shared.engine.lock() = Some(engine);
     }
 
     /// Rejects further changes, and waits for one that is in progress.
     #[boxed]
     pub async fn close(&self) {
-        *self.shared.loader.lock() = None;
+        *self.shared.engine.lock() = None;
         let _changing = self.shared.changing.lock().await;
     }
 
@@ -58,9 +83,9 @@ impl RemoteGraph {
         }
     }
 
-    /// Whether any handle exists.
-    pub fn is_held(&self) -> bool {
-        self.shared.is_held()
+    /// Whether a remote configuration is expected, and has not been loaded yet.
+    pub fn is_awaited(&self) -> bool {
+        self.shared.is_held() && !self.shared.is_loaded.load(Ordering::SeqCst)
     }
 }
 
@@ -70,12 +95,14 @@ impl RemoteGraphState {
     }
 
     /// Loads a configuration. The caller must hold `changing`.
-    async fn change(&self, text: String) -> Result<(), ComponentError> {
-        let loader = self.loader.lock().clone();
-        match loader {
-            Some(load) => load(text).await,
-            None => Err("a remote configuration cannot run during validation or shutdown".into()),
-        }
+    async fn change(&self, text: String, kind: RemoteLoad) -> Result<(), ComponentError> {
+        let engine = self.engine.lock().clone();
+        let engine =
+            engine.ok_or("a remote configuration cannot run during validation or shutdown")?;
+        let is_loaded = !text.is_empty();
+        engine.load(text, kind).await?;
+        self.is_loaded.store(is_loaded, Ordering::SeqCst);
+        Ok(())
     }
 }
 
@@ -96,14 +123,22 @@ impl RemoteGraphHandle {
     /// # Errors
     /// Every problem in the configuration. Nothing changes then.
     #[boxed]
-    pub async fn run(&self, text: String) -> Result<(), ComponentError> {
+    pub async fn run(&self, text: String, kind: RemoteLoad) -> Result<(), ComponentError> {
         let shared = self.shared.clone();
         // In its own task, so that a cancelled caller does not leave the change half done.
         let changed = crate::task::spawn(async move {
             let _changing = shared.changing.lock().await;
-            shared.change(text).await
+            shared.change(text, kind).await
         });
         changed.await.context("failed to run the configuration")?
+    }
+
+    /// The components of the running configuration, or `None` during shutdown.
+    #[boxed]
+    pub async fn components(&self) -> Option<Vec<RemoteComponent>> {
+        let engine = self.shared.engine.lock().clone()?;
+        let components = engine.components().await;
+        Some(components)
     }
 
     /// Whether this is the only handle.
@@ -120,13 +155,13 @@ impl Drop for RemoteGraphHandle {
             return;
         };
         // During validation there is no remote graph to stop.
-        if was_last && self.shared.loader.lock().is_some() {
+        if was_last && self.shared.engine.lock().is_some() {
             let shared = self.shared.clone();
             runtime.spawn(async move {
                 let _changing = shared.changing.lock().await;
                 if !shared.is_held() {
                     // An empty configuration cannot be invalid.
-                    let _ = shared.change(String::new()).await;
+                    let _ = shared.change(String::new(), RemoteLoad::Change).await;
                 }
             });
         }
@@ -143,21 +178,27 @@ impl fmt::Debug for RemoteGraphHandle {
 mod tests {
     use super::*;
 
+    impl RemoteEngine for Mutex<Vec<String>> {
+        fn load(&self, text: String, _: RemoteLoad) -> BoxFuture<'_, Result<(), ComponentError>> {
+            self.lock().push(text);
+            Box::pin(async { Ok(()) })
+        }
+
+        fn components(&self) -> BoxFuture<'_, Vec<RemoteComponent>> {
+            Box::pin(async { Vec::new() })
+        }
+    }
+
     #[tokio::test]
     async fn remote_configuration_stops_with_the_last_handle() {
         let graph = RemoteGraph::default();
         let runs: Arc<Mutex<Vec<String>>> = Arc::default();
-        let seen = runs.clone();
-        graph.set_loader(Arc::new(move |text| {
-            let seen = seen.clone();
-            Box::pin(async move {
-                seen.lock().push(text);
-                Ok(())
-            })
-        }));
+        graph.set_engine(runs.clone());
 
         let first = graph.hold();
-        first.run("a".to_owned()).await.unwrap();
+        assert!(graph.is_awaited());
+        first.run("a".to_owned(), RemoteLoad::Change).await.unwrap();
+        assert!(!graph.is_awaited());
         let second = graph.hold();
         assert!(!second.is_last());
         drop(first);
@@ -169,8 +210,14 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert_eq!(*runs.lock(), ["a", ""]);
-        assert!(!graph.is_held());
+        assert!(!graph.is_awaited());
         graph.close().await;
-        assert!(graph.hold().run("b".to_owned()).await.is_err());
+        assert!(
+            graph
+                .hold()
+                .run("b".to_owned(), RemoteLoad::Change)
+                .await
+                .is_err()
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Persistent state: the gateway's ID and the last successfully loaded configuration.
+//! Persistent state: the gateway's ID, the last good configuration and the results of trials.
 
 use std::{
     fs, io,
@@ -11,6 +11,8 @@ use engine::graph::{ComponentError, ErrorContext};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use support::uuid::uuid;
+
+use super::backlog::BacklogMove;
 
 /// Subdirectory of the storage path for cached configurations, as in Alloy.
 const FOLDER: &str = "remotecfg";
@@ -70,6 +72,18 @@ fn read_id(path: &Path) -> Result<Option<String>, ComponentError> {
     Ok(Some(seed.id))
 }
 
+/// The results of trials that must survive a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TrialRecord {
+    /// The hash of the last revision that passed.
+    pub(super) verified: Option<String>,
+    /// The hash of the offered revision if it failed, and the reason.
+    pub(super) rejected: Option<(String, String)>,
+    /// The moves that complete the revert of the last trial.
+    pub(super) moves: Vec<BacklogMove>,
+}
+
 /// The on-disk cache of the last good configuration.
 #[derive(Clone, Debug)]
 pub(super) struct ConfigCache {
@@ -84,6 +98,26 @@ impl ConfigCache {
         let name = HEXLOWER.encode(&sum[..8]);
         Self {
             path: storage.join(FOLDER).join(name),
+        }
+    }
+
+    pub(super) async fn read_record(&self) -> Result<TrialRecord, ComponentError> {
+        let file = self.record_file();
+        let Some(text) = file.read().await? else {
+            return Ok(TrialRecord::default());
+        };
+        serde_json::from_str::<TrialRecord>(&text)
+            .with_context(|| format!("{} is corrupt", file.path.display()))
+    }
+
+    pub(super) async fn write_record(&self, record: &TrialRecord) -> Result<(), ComponentError> {
+        let text = serde_json::to_string(record)?;
+        self.record_file().write(text).await
+    }
+
+    fn record_file(&self) -> Self {
+        Self {
+            path: self.path.with_extension("trial.json"),
         }
     }
 

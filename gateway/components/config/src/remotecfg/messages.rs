@@ -20,6 +20,67 @@ pub struct GetConfigRequest {
     /// The running configuration; omitted if unchanged.
     #[prost(message, optional, tag = "6")]
     pub effective_config: Option<EffectiveConfig>,
+    /// Corten's extension, which other servers ignore. Its tag is far from those of the API.
+    #[prost(message, optional, tag = "1000")]
+    pub report: Option<EdgeReport>,
+}
+
+/// The state of a Corten edge. Every poll has all of it, so any gateway node can use it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct EdgeReport {
+    /// The hash of the last received revision.
+    #[prost(string, tag = "1")]
+    pub offered: String,
+    /// The verdict on that revision.
+    #[prost(enumeration = "RevisionVerdict", tag = "2")]
+    pub verdict: i32,
+    /// The reason for the verdict.
+    #[prost(string, tag = "3")]
+    pub reason: String,
+    /// The hash of the running revision.
+    #[prost(string, tag = "4")]
+    pub running: String,
+    /// The number of items in the edge's queues.
+    #[prost(uint64, tag = "5")]
+    pub queued_items: u64,
+    /// The poll interval.
+    #[prost(uint64, tag = "6")]
+    pub poll_seconds: u64,
+}
+
+/// An edge's verdict on a revision.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+#[repr(i32)]
+pub enum RevisionVerdict {
+    /// The revision is being loaded or verified.
+    Pending = 0,
+    /// It runs without a trial.
+    Loaded = 1,
+    /// It has passed its trial.
+    Verified = 2,
+    /// Its trial coincided with an outage, and will be repeated.
+    Inconclusive = 3,
+    /// It did not load, or failed its trial.
+    Failed = 4,
+    /// An Alloy edge has received it, and the server has no status from that edge.
+    Unreported = 5,
+}
+
+impl RevisionVerdict {
+    /// The verdict as users see it.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Loaded => "loaded, delivery unverified",
+            Self::Verified => "verified",
+            Self::Inconclusive => "inconclusive",
+            Self::Failed => "failed",
+            Self::Unreported => "received, status unknown",
+        }
+    }
 }
 
 /// The outcome of loading a configuration.

@@ -96,7 +96,6 @@ impl RemoteConfigMetrics {
     pub(super) fn failed(&self) {
         self.attempts.inc();
         self.failures.inc();
-        self.successful.set(0);
     }
 
     /// Records the hash of a received configuration.
@@ -107,7 +106,6 @@ impl RemoteConfigMetrics {
     /// Records the hash of the running configuration.
     pub(super) fn loaded(&self, hash: &str) {
         expose_only(&self.hash, hash);
-        self.successful.set(1);
     }
 
     /// Records that no remote configuration is running.
@@ -117,9 +115,9 @@ impl RemoteConfigMetrics {
         self.successful.set(0);
     }
 
-    /// Records that the received configuration failed to load.
-    pub(super) fn not_loaded(&self) {
-        self.successful.set(0);
+    /// Records whether the last poll succeeded and its configuration has not failed.
+    pub(super) fn set_successful(&self, is_successful: bool) {
+        self.successful.set(i64::from(is_successful));
     }
 }
 

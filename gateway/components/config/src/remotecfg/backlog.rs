@@ -1,0 +1,134 @@
+//! Returns the data that a trial queued for a renamed exporter to the restored one.
+
+use std::{sync::Arc, time::Duration};
+
+use engine::{
+    batch::exporter_type,
+    delivery::{QueueAdmin, QueueOperation, QueueSelector},
+    services::Services,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::snapshot::DeliverySnapshot;
+
+/// How long a restored exporter may take to start, and how often that is checked. The move must
+/// begin before the exporter sends newer samples.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const START_POLL: Duration = Duration::from_millis(2);
+
+/// A move of one signal from a destination of the trial to the one that it replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BacklogMove {
+    from: String,
+    to: String,
+    signal: String,
+}
+
+impl BacklogMove {
+    /// Pairs destinations only one to one, because any other data could reach the wrong backend.
+    /// An unpaired backlog is reported as a queue without a consumer.
+    pub(super) fn plan(before: &DeliverySnapshot, trial: &DeliverySnapshot) -> Vec<Self> {
+        let mut moves = Vec::new();
+        for (from, signal) in trial.queues.keys() {
+            let is_alike = |name: &&String| {
+                let is_unused = trial.queues.keys().all(|(other, _)| other != *name);
+                exporter_type(name) == exporter_type(from)
+                    && (is_unused || trial.queues.contains_key(&((*name).clone(), *signal)))
+            };
+            let added: Vec<_> = trial
+                .destinations
+                .difference(&before.destinations)
+                .filter(is_alike)
+                .collect();
+            let removed: Vec<_> = before
+                .destinations
+                .difference(&trial.destinations)
+                .filter(is_alike)
+                .collect();
+            if let [to] = removed[..]
+                && added == [from]
+            {
+                moves.push(Self {
+                    from: from.clone(),
+                    to: to.clone(),
+                    signal: signal.to_string(),
+                });
+            }
+        }
+        moves
+    }
+
+    /// Moves the queued data, if there is any.
+    pub(super) async fn apply(&self, services: &Services) {
+        let Self { from, to, signal } = self;
+        let admin = QueueAdmin::new(services);
+        let selector = QueueSelector {
+            component: Some(from.clone()),
+            signal: signal.parse().ok(),
+            ..QueueSelector::default()
+        };
+        // The name of an unnamed endpoint also selects the other endpoints of its component.
+        let queues = admin.list(&selector);
+        if !queues
+            .iter()
+            .any(|queue| queue.destination == *from && queue.stats.records > 0)
+        {
+            return;
+        }
+
+        let deadline = Instant::now() + START_TIMEOUT;
+        let target = Arc::<str>::from(to.as_str());
+        while !services.queues().destinations().contains(&target) && Instant::now() < deadline {
+            sleep(START_POLL).await;
+        }
+        let operation = QueueOperation::Move { to: to.clone() };
+        match admin.apply(&selector, &operation).await {
+            Ok(_) => {
+                tracing::info!(%from, %to, %signal, "moved the backlog of a reverted configuration")
+            }
+            Err(error) => tracing::warn!(
+                %from, %to, %signal,
+                "failed to move the backlog of a reverted configuration; use `corten queue move`: {error}"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::batch::Signal::{self, Logs, Traces};
+
+    use super::*;
+
+    /// The labels of the planned sources and targets.
+    fn plan(good: &[(&str, Signal)], trial: &[(&str, Signal)]) -> Vec<String> {
+        let prefix = "remotecfg/otelcol.exporter.otlp.";
+        let mut snapshot = DeliverySnapshot::new(&[], &[], &[]);
+        let [before, trial] = [good, trial].map(|exporters| {
+            snapshot.destinations.clear();
+            for (label, signal) in exporters {
+                let name = format!("{prefix}{label}");
+                snapshot.destinations.insert(name.clone());
+                snapshot.queues.entry((name, *signal)).or_default();
+            }
+            snapshot.clone()
+        });
+        let moves = BacklogMove::plan(&before, &trial).into_iter();
+        moves
+            .map(|one| format!("{} {}", one.from, one.to).replace(prefix, ""))
+            .collect()
+    }
+
+    #[test]
+    fn only_unambiguous_replacements_are_moved() {
+        assert_eq!(
+            plan(&[("a", Logs), ("b", Traces)], &[("c", Traces), ("d", Logs)]),
+            ["c b", "d a"]
+        );
+        assert!(plan(&[("a", Logs)], &[("a", Logs), ("copy", Logs)]).is_empty());
+        assert!(plan(&[("a", Logs)], &[("b", Logs), ("c", Logs)]).is_empty());
+        assert!(plan(&[("a", Logs), ("b", Logs)], &[("c", Logs)]).is_empty());
+        assert!(plan(&[("a", Traces)], &[("b", Logs)]).is_empty());
+    }
+}
