@@ -53,3 +53,17 @@ tests:
         exp_samples:
           - { labels: '{alertname="CortenKafkaLogNearRetention", topic="old"}', value: 1 }
           - { labels: '{alertname="CortenKafkaLogWritesFailing", topic="down"}', value: 1 }
+
+  - name: failed and silent edges fire one alert for the tier, and stopped ones fire none
+    interval: 1m
+    input_series:
+      - { series: 'corten_fleet_edges{instance="a", state="failed"}', values: 1x10 }
+      - { series: 'corten_fleet_edges{instance="b", state="failed"}', values: 1x10 }
+      - { series: 'corten_fleet_edges{instance="a", state="silent"}', values: 2x10 }
+      - { series: 'corten_fleet_edges{instance="a", state="stopped"}', values: 3x10 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="CortenFleetEdgesFailed"}', value: 1 }
+          - { labels: '{alertname="CortenFleetEdgesSilent"}', value: 1 }

@@ -10,6 +10,7 @@ mod components;
 mod csrf;
 mod dead_letters;
 mod findings;
+mod fleet;
 mod flow;
 mod handoff;
 mod live;
@@ -136,6 +137,7 @@ fn corten_api() -> Router<Arc<App>> {
             get(dead_letters::list).delete(dead_letters::remove),
         )
         .route("/api/v0/dead-letters/replay", post(dead_letters::replay))
+        .route("/api/v0/fleet", get(fleet::serve_json))
         .route("/api/v0/tenants", get(tenants::serve_json))
         .route("/api/v0/tenants.csv", get(tenants::serve_csv))
         .route("/api/v0/queues", get(queue_operations::list))

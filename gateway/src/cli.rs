@@ -5,6 +5,7 @@ mod cluster;
 mod collector;
 mod compare;
 mod convert;
+mod fleet;
 mod ignored;
 mod ottl;
 mod queue;
@@ -27,6 +28,7 @@ pub use self::ottl::OttlOptions;
 pub use self::replay::ReplayOptions;
 pub use self::test::{TestFormat, TestOptions};
 pub use cluster::{ClusterCommand, ClusterCommandOptions, ClusterOptions, DecommissionOptions};
+pub use fleet::{FleetCommand, FleetOptions, FleetWaitOptions};
 pub use queue::{
     DestinationOptions, LiveDeadLetterFilter, LiveDeadLettersCommand, LiveDeadLettersOptions,
     QueueChange, QueueCommand, QueueFilter, QueueOptions,
@@ -130,6 +132,8 @@ pub enum Command {
     DeadLetters(LiveDeadLettersOptions),
     /// Generate a cluster key, show the cluster's status or decommission a node
     Cluster(ClusterCommandOptions),
+    /// List the edges of a fleet.server component, or wait for the verdict of its canaries
+    Fleet(FleetOptions),
     /// Inspect or repair the write-ahead log (WAL) of a stopped gateway
     Wal(WalOptions),
     /// Run three nodes that deliver four signals to stand-in backends, stop a backend, kill a node,

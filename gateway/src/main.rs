@@ -35,6 +35,7 @@ fn main() -> ExitCode {
         Command::DeadLetters(options) => corten::commands::live_dead_letters(&options),
         Command::Queue(options) => corten::commands::queue(&options),
         Command::Cluster(options) => corten::commands::cluster(&options),
+        Command::Fleet(options) => corten::commands::fleet(&options),
         Command::Wal(options) => corten::commands::wal(&options),
         Command::Demo(options) => corten::commands::demo(options),
     }

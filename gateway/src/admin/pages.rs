@@ -7,6 +7,7 @@ mod cluster_totals;
 mod component;
 mod cost;
 mod dead_letter;
+mod fleet;
 mod live;
 mod manage_queue;
 mod missing;
@@ -121,6 +122,7 @@ pub(super) fn router<S>(app: Arc<App>, prefix: &str) -> Router<S> {
         .route(&at("/missing"), get(missing::page))
         .route(&at("/cost"), get(cost::page))
         .route(&at("/tenants"), get(tenants::page))
+        .route(&at("/fleet"), get(fleet::page))
         .route(&at("/clustering"), get(cluster::page))
         .route(&at("/assets/{name}"), get(serve_asset));
 

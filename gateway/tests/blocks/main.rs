@@ -5,6 +5,7 @@
 mod backoff;
 mod certificates;
 mod endpoint;
+mod fleet;
 mod gateway;
 mod http;
 mod listeners;

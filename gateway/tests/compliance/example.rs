@@ -46,6 +46,7 @@ impl ReferenceExample {
         fs::create_dir(directory.join("modules")).unwrap();
         for (file, text) in [
             ("modules/a.alloy", "declare \"a\" { }"),
+            ("stores.alloy", "loki.echo \"a\" { }"),
             ("token", crate::SECRET),
             ("github-token", crate::SECRET),
         ] {

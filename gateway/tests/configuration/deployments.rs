@@ -42,6 +42,8 @@ const FROM_TARGETS: [ExpectedRequest; 1] = [("/mimir/push", "", "listed-target")
 struct Site {
     directory: TempDir,
     backend: String,
+    /// The ports of `agent.alloy`, which the gateway also serves.
+    agent_ports: HashMap<&'static str, String>,
     /// The path, tenant and decompressed body of each request to the mock.
     received: Arc<Mutex<Vec<(String, String, String)>>>,
 }
@@ -75,6 +77,7 @@ impl Site {
         Self {
             directory,
             backend,
+            agent_ports: allocate_ports(),
             received,
         }
     }
@@ -98,13 +101,17 @@ impl Site {
             .collect::<String>()
             .replace("0.0.0.0", "127.0.0.1")
             .replace("tls/", &format!("{directory}/tls/"))
+            .replace("filename = \"", &format!("filename = \"{directory}/"))
             .replace("targets/", &format!("{directory}/"))
             .replace("/var/log/", &format!("{directory}/"))
     }
 
     async fn run(&self, name: &str, flags: &[&str], variables: &[(String, String)]) -> ExampleNode {
-        let ports = ["4040", "4317", "4318", "13100", "14040", "14318", "19009"];
-        let ports = ports.map(|port| (port, free_port().to_string())).into();
+        let ports = if name == "gateway" {
+            allocate_ports()
+        } else {
+            self.agent_ports.clone()
+        };
         let config = self.read_example(&format!("{name}.alloy"), &ports);
         let directory = self.directory.path().join(name);
         fs::create_dir(&directory).unwrap();
@@ -127,6 +134,10 @@ impl Site {
             &peers,
         ];
         write_targets(self.directory.path(), &self.backend);
+        for file in ["agent.alloy", "next.alloy"] {
+            let text = self.read_example(file, &self.agent_ports);
+            fs::write(self.directory.path().join(file), text).unwrap();
+        }
         self.run("gateway", &flags, &self.backend_urls()).await
     }
 
@@ -175,6 +186,13 @@ impl ExampleNode {
     }
 }
 
+fn allocate_ports() -> HashMap<&'static str, String> {
+    let ports = [
+        "4040", "4317", "4318", "13100", "14040", "14318", "14320", "19009",
+    ];
+    ports.map(|port| (port, free_port().to_string())).into()
+}
+
 fn write_targets(directory: &Path, address: &str) {
     let groups = json!([{"targets": [address], "labels": {"job": "listed-target"}}]);
     fs::write(directory.join("targets.json"), groups.to_string()).unwrap();
@@ -221,7 +239,12 @@ async fn hybrid_delivers_all_signals() {
     let variables = site.read_example("hybrid.env", &gateway.ports);
     let variables = variables.lines().filter_map(|line| line.split_once('='));
     let variables: Vec<_> = variables.map(|(k, v)| (k.into(), v.into())).collect();
-    let agent = site.run("agent", &[], &variables).await;
+    let agent = site.run("managed", &[], &variables).await;
+    gateway
+        .gateway
+        .until("/fleet", "loaded, delivery unverified")
+        .await
+        .unwrap();
     agent.send_all_signals().await;
     site.expect(&FROM_APPLICATIONS, &agent).await;
     site.expect(&FROM_HOST, &agent).await;

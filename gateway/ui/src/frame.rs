@@ -71,10 +71,11 @@ pub(crate) enum NavigationTab {
     Missing,
     Cost,
     Tenants,
+    Fleet,
     Cluster,
 }
 
-const TABS: [(NavigationTab, &str, &str); 8] = [
+const TABS: [(NavigationTab, &str, &str); 9] = [
     (NavigationTab::Overview, "Overview", "/"),
     (NavigationTab::Pipeline, "Pipeline", "/graph"),
     (NavigationTab::Queues, "Queues", "/queues"),
@@ -82,6 +83,7 @@ const TABS: [(NavigationTab, &str, &str); 8] = [
     (NavigationTab::Missing, "Why missing?", "/missing"),
     (NavigationTab::Cost, "Cost", "/cost"),
     (NavigationTab::Tenants, "Tenants", "/tenants"),
+    (NavigationTab::Fleet, "Fleet", "/fleet"),
     (NavigationTab::Cluster, "Cluster", "/clustering"),
 ];
 

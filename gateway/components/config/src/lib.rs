@@ -1,5 +1,6 @@
-//! Configuration blocks, imports and the `remote.*` components.
+//! Configuration blocks, imports, and the `fleet.*` and `remote.*` components.
 
+pub mod fleet;
 pub mod http;
 pub mod import;
 #[cfg(feature = "kafka")]

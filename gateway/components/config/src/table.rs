@@ -1,11 +1,12 @@
 //! The registry of this crate's components.
 
-use engine::graph::{self, Definition, Stability, block};
+use engine::graph::{self, Definition, Stability, block, component};
 
-use crate::{http, import, livedebugging, logging, remote, remotecfg, tenancy, tracing};
+use crate::{fleet, http, import, livedebugging, logging, remote, remotecfg, tenancy, tracing};
 
 /// One definition per component.
 pub static TABLE: &[Definition] = &[
+    component::<fleet::server::Component>("fleet.server").deferrable(),
     block::<http::Component>("http"),
     define_import::<import::file::Component>("import.file").serves_in_tests(),
     define_import::<import::git::Component>("import.git"),

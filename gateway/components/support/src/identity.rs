@@ -19,6 +19,7 @@ use engine::{
         activity::ClientAddress,
         forwarding::{REQUEST_ID, REQUEST_ID_HEADER},
         tenant,
+        verified_client::VerifiedClient,
     },
     tenancy::{Principal, TenantPolicy},
 };
@@ -131,6 +132,39 @@ impl ClientIdentifier {
             Some(policy) => self.login(&policy, head).await.map(drop),
             None => self.identify_headers(&head.headers).await.map(drop),
         }
+    }
+
+    /// Requires a login, and returns the tenants that it names. No header selects a tenant, and a
+    /// delegate has only its own. A shared token names none.
+    ///
+    /// # Errors
+    /// If the request has no valid credentials, even where the policy has a default tenant.
+    pub async fn require_login(
+        &self,
+        component: &str,
+        policy: Option<&TenantPolicy>,
+        head: &Parts,
+    ) -> Result<Vec<String>, Refusal> {
+        let verifier = policy.and_then(|policy| policy.credentials.as_deref());
+        let login = verify_login(self.auth.as_deref(), verifier, head).await;
+        let tenants = login.and_then(|login| {
+            if let Some(principal) = login.principal {
+                return Ok(principal.tenants.iter().map(Tenant::to_string).collect());
+            }
+            if let Some(user) = user_name(&login.identity) {
+                return Ok(vec![user.to_owned()]);
+            }
+            // A `tenancy` block that has logins decides by itself what a certificate permits.
+            let certificate = head.extensions.get::<Arc<VerifiedClient>>();
+            match certificate.filter(|_| verifier.is_none()) {
+                Some(client) => Ok(Vec::from_iter(client.common_name.first().cloned())),
+                None if self.auth.is_some() => Ok(Vec::new()),
+                None => Err(unauthenticated(
+                    "a login is required: send a password, a token or a client certificate",
+                )),
+            }
+        });
+        tenants.inspect_err(|refusal| self.log_refusal(component, head, refusal))
     }
 
     fn log_refusal(&self, component: &str, head: &Parts, refusal: &Refusal) {

@@ -227,6 +227,11 @@ impl ComponentPort {
         reload_state.expect("a component's reload state has one type")
     }
 
+    /// The component's reload state, if it has one of this type.
+    pub fn find_reload_state<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.reload_state.get()?.clone().downcast().ok()
+    }
+
     /// Whether the component accepts OTLP profiles.
     pub fn accepts_profiles(&self) -> bool {
         self.accepts_profiles

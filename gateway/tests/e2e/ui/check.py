@@ -45,6 +45,7 @@ PAGES = {
     "trace": "/missing?q=" + "a" * 32,
     "cost": "/cost",
     "tenants": "/tenants",
+    "fleet": "/fleet",
     "cluster": "/clustering",
     "remote": "/remotecfg",
 }

@@ -26,7 +26,8 @@ pub struct GetConfigRequest {
 }
 
 /// The state of a Corten edge. Every poll has all of it, so any gateway node can use it.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct EdgeReport {
     /// The hash of the last received revision.
     #[prost(string, tag = "1")]

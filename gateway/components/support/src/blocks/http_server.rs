@@ -36,6 +36,11 @@ pub trait HttpRequestHandler<B = Full<Bytes>>: Send + Sync + 'static {
     fn cors(&self) -> CorsPolicy {
         CorsPolicy::default()
     }
+
+    /// Whether a connection stays open for further requests.
+    fn keeps_alive(&self) -> bool {
+        true
+    }
 }
 
 /// Configures the HTTP server.
@@ -149,7 +154,8 @@ impl HttpServer {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let address = self.address()?;
-        let server = self.server()?;
+        let mut server = self.server()?;
+        server.limits.keep_alive = receiver.keeps_alive();
         let listener = ctx.listen(&address).await?;
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listening");

@@ -93,6 +93,14 @@ impl HttpServerTls {
         self.common().warnings()
     }
 
+    /// Whether client certificates are verified against a CA.
+    pub fn verifies_clients(&self) -> bool {
+        matches!(
+            self.client_auth_type,
+            ClientAuthType::VerifyClientCertIfGiven | ClientAuthType::RequireAndVerifyClientCert
+        )
+    }
+
     /// Loads the certificates.
     ///
     /// # Errors

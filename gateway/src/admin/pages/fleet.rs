@@ -1,0 +1,79 @@
+//! The Fleet page.
+
+use std::{cmp::Reverse, time::Duration};
+
+use axum::{extract::Query, response::Response};
+use config::fleet::EdgeStatus;
+use serde::Deserialize;
+use ui::{DisplayState, EdgeRow, FleetPage};
+
+use super::PageRequest;
+use crate::admin::fleet;
+
+/// Maximum number of rows.
+const ROWS_MAX: usize = 200;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct EdgeFilter {
+    #[serde(default)]
+    search: String,
+}
+
+pub(super) async fn page(request: PageRequest, Query(filter): Query<EdgeFilter>) -> Response {
+    let listings = fleet::collect(&request.app).await;
+    let wanted = filter.search.trim().to_lowercase();
+    let mut page = FleetPage {
+        has_server: !listings.is_empty(),
+        filter: filter.search,
+        ..FleetPage::default()
+    };
+
+    let mut edges = Vec::new();
+    for listing in listings {
+        page.warnings.extend(listing.warning());
+        edges.extend(listing.edges);
+    }
+    for edge in &edges {
+        *page.counts.entry(edge.state()).or_default() += 1;
+    }
+    edges.retain(|edge| {
+        let fields: [&str; 5] = [
+            &edge.id,
+            &edge.name,
+            &edge.group,
+            &edge.running_revision,
+            edge.state(),
+        ];
+        fields
+            .iter()
+            .any(|field| field.to_lowercase().contains(&wanted))
+    });
+    edges.sort_by_key(|edge| Reverse((edge_state(edge), edge.is_canary)));
+    page.more = edges.len().saturating_sub(ROWS_MAX);
+    page.rows = edges.into_iter().take(ROWS_MAX).map(to_row).collect();
+    request.respond(page.render(&request.frame))
+}
+
+fn edge_state(edge: &EdgeStatus) -> DisplayState {
+    match edge.state() {
+        "verified" => DisplayState::Good,
+        "pending" | "inconclusive" => DisplayState::Waiting,
+        "failed" | "silent" | "unmatched" => DisplayState::Bad,
+        _ => DisplayState::Unknown,
+    }
+}
+
+fn to_row(edge: EdgeStatus) -> EdgeRow {
+    EdgeRow {
+        state: edge_state(&edge),
+        verdict: edge.describe(),
+        id: edge.id,
+        name: edge.name,
+        group: edge.group,
+        is_canary: edge.is_canary,
+        version: edge.version,
+        revision: edge.running_revision,
+        last_contact: Duration::from_secs(edge.last_contact_seconds),
+        queued_items: edge.queued_items,
+    }
+}

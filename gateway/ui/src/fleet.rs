@@ -1,0 +1,118 @@
+//! The Fleet page: the edges that get their configuration from this cluster.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use maud::{Markup, html};
+
+use crate::{
+    DisplayState, PageContext,
+    frame::{NavigationTab, nothing},
+    units,
+};
+
+/// The data for the Fleet page.
+#[derive(Clone, Debug, Default)]
+pub struct FleetPage {
+    /// Whether the configuration has a `fleet.server` component.
+    pub has_server: bool,
+    /// The search string.
+    pub filter: String,
+    /// The number of edges in each state, regardless of the search.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// The edges, worst first.
+    pub rows: Vec<EdgeRow>,
+    /// The number of matching edges that are not shown.
+    pub more: usize,
+    /// Why edges may be missing.
+    pub warnings: Vec<String>,
+}
+
+/// One edge.
+#[derive(Clone, Debug)]
+pub struct EdgeRow {
+    pub id: String,
+    pub name: String,
+    pub group: String,
+    pub is_canary: bool,
+    pub version: String,
+    /// The hash of its running configuration.
+    pub revision: String,
+    /// The time since its last request.
+    pub last_contact: Duration,
+    /// Its backlog, if it reports one.
+    pub queued_items: Option<u64>,
+    pub state: DisplayState,
+    /// The verdict and its reason.
+    pub verdict: String,
+}
+
+impl FleetPage {
+    /// Renders the page.
+    pub fn render(&self, frame: &PageContext) -> String {
+        let content = html! {
+            h1 { "Fleet" }
+            @if self.has_server {
+                (self.render_edges(frame))
+            } @else {
+                p.nothing {
+                    "This node serves no configurations to edges. See "
+                    a href=(frame.link("/reference/fleet.server")) { "fleet.server" } "."
+                }
+            }
+        };
+        frame.form_page(NavigationTab::Fleet, "Fleet", &content)
+    }
+
+    fn render_edges(&self, frame: &PageContext) -> Markup {
+        html! {
+            p.note {
+                @for (state, count) in &self.counts {
+                    a href={ (frame.link("/fleet?search=")) (state) } {
+                        (units::whole(*count)) " " (state)
+                    }
+                    " · "
+                }
+                a href=(frame.link("/api/v0/fleet")) { "JSON" }
+            }
+            @for warning in &self.warnings { p { strong { "Warning: " } (warning) } }
+            form.search method="get" action=(frame.link("/fleet")) {
+                input type="search" name="search" value=(self.filter)
+                    placeholder="Edge, group, revision or state" aria-label="Search for edges";
+                button { "Search" }
+            }
+            @if self.rows.is_empty() {
+                (nothing("No matching edge has polled."))
+            } @else {
+                div.scroll {
+                    table {
+                        thead {
+                            tr {
+                                th { "Edge" } th { "Group" } th { "Version" } th { "Revision" }
+                                th.number { "Last contact" } th.number { "Queued items" }
+                                th { "Verdict" }
+                            }
+                        }
+                        tbody { @for row in &self.rows { (row.render()) } }
+                    }
+                }
+            }
+            @if self.more > 0 { p.note { "and " (units::whole(self.more as u64)) " more" } }
+        }
+    }
+}
+
+impl EdgeRow {
+    fn render(&self) -> Markup {
+        html! {
+            tr {
+                td.id { (self.id) " " span.opaque { (self.name) } }
+                td { (self.group) @if self.is_canary { " (canary)" } }
+                td { (self.version) }
+                td { code { (self.revision) } }
+                td.number { (units::duration(self.last_contact)) " ago" }
+                td.number { @if let Some(items) = self.queued_items { (units::whole(items)) } }
+                td { (self.state.mark()) " " (self.verdict) }
+            }
+        }
+    }
+}
