@@ -211,6 +211,10 @@ exporters: tested
 	original=$$(.ci/gotool $(TOOLS) node_exporter github.com/prometheus/node_exporter@v1.10.2); \
 	$(E2E)/exporters_compare/run $(TESTED) $$original
 
+fleet: build
+	CGO_ENABLED=0 go build -C $(E2E)/fleet/client -buildvcs=false -o $(TOOLS)/fleet-client .
+	$(PYTHON) $(E2E)/fleet/check.py $(CORTEN) $(TOOLS)/fleet-client $(ARGS)
+
 kafka-upgrade: tested
 	$(if $(OLD),,$(E2E)/upgrade/build $(TOOLS) $(RECENT_COMMITS))
 	for old in $(abspath $(or $(OLD),$(RECENT_COMMITS:%=$(TOOLS)/corten-%))); do \
