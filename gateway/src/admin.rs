@@ -127,6 +127,7 @@ fn corten_api() -> Router<Arc<App>> {
     Router::new()
         .route("/api/v0/cluster", get(cluster::cluster_status))
         .route("/api/v0/cluster/decommission", post(handoff::decommission))
+        .route("/api/v0/cluster/forget", post(cluster::forget_missing))
         .route(
             "/api/v0/wal/adopt",
             post(handoff::adopt).layer(DefaultBodyLimit::max(wal::COMMIT_BYTES_MAX)),

@@ -130,7 +130,7 @@ pub enum Command {
     Queue(QueueOptions),
     /// List, show, replay or delete the dead letters of a running gateway
     DeadLetters(LiveDeadLettersOptions),
-    /// Generate a cluster key, show the cluster's status or decommission a node
+    /// Generate a cluster key, show the cluster's status, or remove nodes
     Cluster(ClusterCommandOptions),
     /// List the edges of a fleet.server component, or wait for the verdict of its canaries
     Fleet(FleetOptions),

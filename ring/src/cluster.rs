@@ -279,7 +279,9 @@ impl ViewBuilder {
     async fn build(&mut self, gossip: &GossipSupervisor) -> View {
         let build = |chitchat: &mut Chitchat| {
             gossip.measure_digest(chitchat);
-            let processes = self.liveness.update(chitchat);
+            let processes = self
+                .liveness
+                .update(chitchat, gossip.transport().responses());
             let view = View::new(chitchat.self_chitchat_id(), processes, &mut self.missing);
             if view.publishes_pins() {
                 publish_pins(chitchat.self_node_state(), view.pins());

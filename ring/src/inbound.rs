@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::{Socket, Transport, transport::WARN_INTERVAL};
 
 /// Wraps a transport to drop messages from other clusters, which chitchat would log one by one, and
-/// to record who sends messages while this member joins.
+/// to record responses, and who sends messages while this member joins.
 pub(crate) struct InboundFilter {
     transport: Box<dyn Transport>,
     shared: Arc<FilterState>,
@@ -26,6 +26,7 @@ pub(crate) struct InboundFilter {
 struct FilterState {
     cluster: String,
     foreign: AtomicU64,
+    responses: AtomicU64,
     /// `None` once the member has joined.
     senders: Mutex<Option<HashSet<SocketAddr>>>,
 }
@@ -41,6 +42,7 @@ impl InboundFilter {
         let shared = FilterState {
             cluster: cluster.to_owned(),
             foreign: AtomicU64::new(0),
+            responses: AtomicU64::new(0),
             senders: Mutex::new(Some(HashSet::new())),
         };
         Self {
@@ -52,6 +54,11 @@ impl InboundFilter {
     /// Number of messages received from other clusters.
     pub(crate) fn foreign(&self) -> u64 {
         self.shared.foreign.load(Ordering::Relaxed)
+    }
+
+    /// Number of responses to this member's messages.
+    pub(crate) fn responses(&self) -> u64 {
+        self.shared.responses.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_received_from(&self, address: SocketAddr) -> bool {
@@ -98,6 +105,9 @@ impl Socket for FilteredSocket {
                 }
                 ChitchatMessage::BadCluster => self.count_foreign(from),
                 _ => {
+                    if !matches!(message, ChitchatMessage::Syn { .. }) {
+                        self.shared.responses.fetch_add(1, Ordering::Relaxed);
+                    }
                     if let Some(senders) = &mut *self.shared.senders() {
                         senders.insert(from);
                     }

@@ -19,6 +19,10 @@ use crate::timeout_scale::scale_timeout;
 /// a packet loss of one third.
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// Shorter than [`SILENCE_MAX`] by three gossip rounds, so that a member detects that it is cut off
+/// before the others take over its keys.
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(3500);
+
 /// A longer gap between two updates means that this process was stalled, not that peers were silent.
 const UPDATE_GAP_MAX: Duration = Duration::from_secs(1);
 
@@ -28,6 +32,8 @@ pub(crate) struct LivenessTracker {
     updated_at: Instant,
     /// Running time since the tracker was created, excluding stalls.
     uptime: Duration,
+    responses: u64,
+    last_response: Duration,
 }
 
 struct HeartbeatHistory {
@@ -44,6 +50,7 @@ pub(crate) struct MemberObservation<'a> {
     pub(crate) id: &'a ChitchatId,
     pub(crate) state: &'a NodeState,
     pub(crate) is_alive: bool,
+    pub(crate) is_in_contact: bool,
     pub(crate) was_alive: bool,
     pub(crate) first_seen: Duration,
     pub(crate) last_heartbeat: Duration,
@@ -55,15 +62,28 @@ impl LivenessTracker {
             histories: HashMap::new(),
             updated_at: Instant::now(),
             uptime: Duration::ZERO,
+            responses: 0,
+            last_response: Duration::ZERO,
         }
     }
 
-    /// Records the current heartbeats and returns the status of every known process.
-    pub(crate) fn update<'a>(&mut self, chitchat: &'a Chitchat) -> Vec<MemberObservation<'a>> {
+    /// Records the current heartbeats and count of responses, and returns the status of every known
+    /// process.
+    pub(crate) fn update<'a>(
+        &mut self,
+        chitchat: &'a Chitchat,
+        responses: u64,
+    ) -> Vec<MemberObservation<'a>> {
         let now = Instant::now();
         self.uptime += (now - self.updated_at).min(UPDATE_GAP_MAX);
         self.updated_at = now;
         let uptime = self.uptime;
+
+        // Heartbeats still arrive if only this member's outgoing packets are lost.
+        if std::mem::replace(&mut self.responses, responses) != responses {
+            self.last_response = uptime;
+        }
+        let last_response = self.last_response;
 
         let states = chitchat.node_states();
         self.histories.retain(|id, _| states.contains_key(id));
@@ -87,10 +107,12 @@ impl LivenessTracker {
             let is_live = live.contains(id);
             history.was_alive |= is_live;
             let is_recent = uptime < history.last_heartbeat + scale_timeout(SILENCE_MAX);
+            let last_contact = history.last_heartbeat.min(last_response);
             MemberObservation {
                 id,
                 state,
                 is_alive: is_live || (history.was_alive && is_recent),
+                is_in_contact: uptime < last_contact + scale_timeout(CONTACT_TIMEOUT),
                 was_alive: history.was_alive,
                 first_seen: history.first_seen,
                 last_heartbeat: history.last_heartbeat,

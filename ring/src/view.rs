@@ -1,6 +1,9 @@
 //! A snapshot of the cluster from one member's point of view.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use chitchat::ChitchatId;
 use tokio::time::Instant;
@@ -14,7 +17,7 @@ pub const MEMBERS_SUPPORTED: usize = 300;
 /// Maximum number of members in a view. This bounds the ring, which has thousands of points per member.
 pub const MEMBERS_MAX: usize = 1000;
 
-/// How long a failed member counts as missing, so that the smaller side of a partition can detect it.
+/// How long a failed member is listed as missing.
 const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
 
 /// Maximum number of missing members. The most recent ones are retained.
@@ -35,6 +38,8 @@ pub struct View {
     me: String,
     /// By name.
     members: BTreeMap<String, Member>,
+    /// Live peers with which gossip has stopped.
+    silent: BTreeSet<String>,
     /// Members that became unreachable without leaving.
     missing: Vec<String>,
     /// Names used by more than one live process.
@@ -56,6 +61,7 @@ impl View {
         let mut view = Self {
             me: me.node_id.to_string(),
             members: BTreeMap::new(),
+            silent: BTreeSet::new(),
             missing: Vec::new(),
             conflicts: Vec::new(),
             handovers: BTreeMap::new(),
@@ -139,6 +145,9 @@ impl View {
             return;
         };
         self.superseded |= member.name == self.me && member.generation > me.generation_id;
+        if member.name != self.me && !running.iter().any(|process| process.is_in_contact) {
+            self.silent.insert(member.name.clone());
+        }
         if is_conflict {
             self.conflicts.push(member.name.clone());
         }
@@ -166,6 +175,12 @@ impl View {
     /// Looks up a live member.
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.get(name)
+    }
+
+    /// Whether a member is live, and gossip has recently worked in both directions. In a partition,
+    /// this turns false before either side removes the other from its view.
+    pub fn is_in_contact(&self, name: &str) -> bool {
+        self.members.contains_key(name) && !self.silent.contains(name)
     }
 
     /// The members that own keys.
@@ -249,6 +264,7 @@ impl View {
 
     /// Whether this member sees half of the known members or fewer, so that a larger partition may
     /// exist.
+    #[deprecated(note = "it counts replaced members; count the expected ones with `is_in_contact`")]
     pub fn is_minority(&self) -> bool {
         !self.missing.is_empty() && self.members.len() <= self.missing.len()
     }
@@ -304,6 +320,7 @@ mod tests {
             id,
             state,
             is_alive,
+            is_in_contact: is_alive,
             was_alive: true,
             first_seen: Duration::ZERO,
             last_heartbeat: NOW,
@@ -361,7 +378,7 @@ mod tests {
         );
         assert_eq!(view.ring().members(), ["a", "d"]);
         assert_eq!(view.members().count(), 4);
-        assert!(!view.is_minority() && !view.is_superseded());
+        assert!(view.missing().is_empty() && !view.is_superseded());
         assert_eq!(view.disagreeing_configurations(), Vec::<&str>::new());
     }
 
@@ -482,7 +499,7 @@ mod tests {
             vec![observe(&me, true), new],
             &mut MissingMembers::new(),
         );
-        assert!(view.missing().is_empty() && !view.is_minority());
+        assert!(view.missing().is_empty());
     }
 
     #[test]
@@ -495,6 +512,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(deprecated)]
     fn minority_is_detected() {
         let alive = [test_node("a", 1, State::Active)];
         let gone = |names: &[&str], state| -> Vec<_> {

@@ -87,7 +87,7 @@ async fn members_join_agree_on_owners_and_leave() {
     assert_eq!(seen.0.ring().members(), ["a", "b"]);
     b.leave().await;
     let alone = wait_for_view(&a, "b has left", |view| view.active().count() == 1).await;
-    assert!(!alone.is_minority());
+    assert!(alone.missing().is_empty());
     // No datagram was dropped.
     let counts = transports[0].counts();
     assert!(counts.received_bytes > 0 && counts.sent_bytes > 0);

@@ -21,6 +21,7 @@ mod metrics;
 mod node;
 mod owners;
 mod ownership;
+mod roster;
 mod rpc;
 mod seeds;
 mod status;
@@ -30,18 +31,22 @@ mod withdrawal;
 mod workload;
 
 pub use admission::MinimumSize;
-pub(crate) use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
+#[doc(hidden)]
+pub use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{
     BLOCK_HASH, DeliverySchedule, KeyTenure, OrderStamp, QueueHead, QueueScopes, unix_milliseconds,
 };
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub(crate) use handover::HANDOFF_OVERLAP;
 pub use handover::HandoverTimes;
+#[doc(hidden)]
+pub use join::JoinListing;
 pub use keys::ClusterKeys;
-pub use node::{ClusterNode, NodeOptions};
+pub use node::{ClusterNode, ForgetSummary, NodeOptions};
 pub use owners::{OwnershipLease, OwnershipSnapshot};
 pub use ownership::KeyOwnership;
 pub use ring::{KeyChecksum, Load, Ring, RingKey, State};
+pub use roster::Quorum;
 pub use rpc::PeerError;
 pub use seeds::{JoinAddressError, JoinAddresses};
 pub use status::{ClusterStatus, PeerStatus};

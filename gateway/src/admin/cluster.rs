@@ -25,9 +25,19 @@ pub(super) async fn peers(State(app): State<Arc<App>>) -> Json<Vec<PeerStatus>> 
 pub(super) async fn cluster_status(State(app): State<Arc<App>>) -> Response {
     match app.services().cluster().status() {
         Some(cluster_status) => Json(cluster_status).into_response(),
-        None => {
-            let text = "this node is not part of a cluster (--cluster.enabled)\n";
-            (StatusCode::NOT_FOUND, text).into_response()
-        }
+        None => not_clustered(),
     }
+}
+
+/// `POST /api/v0/cluster/forget`
+pub(super) async fn forget_missing(State(app): State<Arc<App>>) -> Response {
+    match app.services().cluster().forget_missing().await {
+        Some(summary) => Json(summary).into_response(),
+        None => not_clustered(),
+    }
+}
+
+fn not_clustered() -> Response {
+    let text = "this node is not part of a cluster (--cluster.enabled)\n";
+    (StatusCode::NOT_FOUND, text).into_response()
 }

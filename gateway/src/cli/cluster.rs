@@ -111,7 +111,8 @@ pub struct ClusterOptions {
     pub balance_interval: Duration,
 
     /// How long series that moved to this node wait for the older samples of a member that has
-    /// crashed, has stopped or makes no progress. 0s disables the wait
+    /// crashed, has stopped or makes no progress, and how long a node in a minority refuses pushed
+    /// metrics. 0s disables both
     #[arg(long = "cluster.order-timeout", default_value = "2m", value_name = "DURATION", value_parser = duration)]
     pub order_timeout: Duration,
 
@@ -168,6 +169,9 @@ pub enum ClusterCommand {
     /// Stop a node's components and hand its undelivered data to the other members. Exits 0 if the
     /// node's storage directory can be deleted, and 1 otherwise. It is safe to run again
     Decommission(DecommissionOptions),
+    /// Remove all unreachable members, so that the remaining nodes have quorum. Use it only if those
+    /// members are not running: otherwise both sides write the same aggregates
+    Forget(super::watch::NodeOptions),
 }
 
 /// `corten cluster decommission`

@@ -11,14 +11,14 @@ use serde_json::Value;
 
 use super::{
     CommandError,
-    admin::{AdminClient, block_on},
+    admin::{AdminClient, block_on, escape_control},
     fail,
     handoff::decommission,
     write_out,
 };
 use crate::{
     cli::{ClusterCommand, ClusterCommandOptions, ClusterOptions, StatusOptions},
-    cluster::{ClusterKeys, JoinAddresses, MinimumSize, NodeOptions},
+    cluster::{ClusterKeys, ForgetSummary, JoinAddresses, MinimumSize, NodeOptions},
     net::ListenAddress,
 };
 
@@ -27,10 +27,30 @@ pub fn cluster(options: &ClusterCommandOptions) -> ExitCode {
     match &options.command {
         ClusterCommand::Key => print_text(&format!("{}\n", Key::generate().to_text())),
         ClusterCommand::Status(options) => print_status(options),
+        ClusterCommand::Forget(node) => {
+            forget_missing(&node.server).map_or_else(fail, |()| ExitCode::SUCCESS)
+        }
         ClusterCommand::Decommission(options) => {
             decommission(options).map_or_else(fail, |()| ExitCode::SUCCESS)
         }
     }
+}
+
+fn forget_missing(server: &str) -> Result<(), CommandError> {
+    let response = block_on(AdminClient::at(server).post("/api/v0/cluster/forget"))?;
+    let summary: ForgetSummary = serde_json::from_value(response)
+        .map_err(|error| format!("the node's response is invalid: {error}"))?;
+    let list = |names: &[String]| match names {
+        [] => "none".to_owned(),
+        names => escape_control(&names.join(", ")),
+    };
+
+    write_out(&format!("members removed: {}\n", list(&summary.forgotten)))?;
+    if summary.unconfirmed.is_empty() {
+        return Ok(());
+    }
+    let names = list(&summary.unconfirmed);
+    Err(format!("these members did not confirm the removal: {names}; run the command again").into())
 }
 
 fn print_text(text: &str) -> ExitCode {
@@ -159,7 +179,10 @@ fn list_problems(cluster_status: &Value) -> Vec<String> {
     );
     report(
         cluster_status["minority"] == true,
-        "no quorum: this node sees half of the known members or fewer".to_owned(),
+        cluster_status["quorumProblem"]
+            .as_str()
+            .unwrap_or("no quorum: this node sees half of the known members or fewer")
+            .to_owned(),
     );
     report(
         cluster_status["superseded"] == true,

@@ -95,8 +95,8 @@ async fn minority_is_detected_and_a_long_partition_heals() {
     network.block(many, few);
     for duration in [CONVERGE_WITHIN, Duration::from_secs(130)] {
         sleep(duration).await;
-        let minorities: Vec<bool> = nodes.views().map(|view| view.is_minority()).collect();
-        assert_eq!(minorities, [true, true, false, false, false]);
+        let missing: Vec<usize> = nodes.views().map(|view| view.missing().len()).collect();
+        assert_eq!(missing, [3, 3, 2, 2, 2]);
     }
     assert_eq!(nodes.cluster(0).health().digest_entries, 2);
     network.heal();

@@ -10,12 +10,12 @@ use futures::future::BoxFuture;
 use ring::{Cluster, EncryptedUdp};
 use tokio::task::JoinSet;
 
-use super::{MinimumSize, PeerAck, PeerError, PeerRequest, rpc::PeerClient};
+use super::{JoinListing, MinimumSize, PeerAck, PeerError, PeerRequest, rpc::PeerClient};
 
-pub(crate) type NodeClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
+pub type NodeClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
 /// Carries requests to other members.
-pub(crate) trait PeerLink: Send + Sync {
+pub trait PeerLink: Send + Sync {
     /// Returns once the request is durable on the member.
     fn send<'a>(
         &'a self,
@@ -25,27 +25,28 @@ pub(crate) trait PeerLink: Send + Sync {
 }
 
 /// Tests the node's storage.
-pub(crate) trait DiskProbe: Send + Sync {
+pub trait DiskProbe: Send + Sync {
     /// See [`wal::Wal::check_writable`].
     fn check(&self, syncs: bool) -> BoxFuture<'_, Result<(), wal::CommitError>>;
 }
 
 /// Everything that a member needs after it has joined.
-pub(crate) struct NodeEnvironment {
-    pub(crate) cluster_name: String,
-    pub(crate) minimum_size: MinimumSize,
-    pub(crate) balance_interval: Duration,
-    pub(crate) order_timeout: Duration,
-    pub(crate) cluster: Arc<Cluster>,
+pub struct NodeEnvironment {
+    pub cluster_name: String,
+    pub minimum_size: MinimumSize,
+    pub balance_interval: Duration,
+    pub order_timeout: Duration,
+    pub join_listing: JoinListing,
+    pub cluster: Arc<Cluster>,
     /// The source of gossip statistics.
-    pub(crate) transport: EncryptedUdp,
-    pub(crate) link: Arc<dyn PeerLink>,
-    pub(crate) disk: Arc<dyn DiskProbe>,
-    pub(crate) clock: NodeClock,
-    pub(crate) wal: wal::Wal,
-    pub(crate) storage: PathBuf,
+    pub transport: EncryptedUdp,
+    pub link: Arc<dyn PeerLink>,
+    pub disk: Arc<dyn DiskProbe>,
+    pub clock: NodeClock,
+    pub wal: wal::Wal,
+    pub storage: PathBuf,
     /// Tasks that end with the node.
-    pub(crate) tasks: JoinSet<()>,
+    pub tasks: JoinSet<()>,
 }
 
 impl PeerLink for PeerClient {

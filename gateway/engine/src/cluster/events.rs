@@ -51,10 +51,10 @@ impl MembershipEvents {
         );
     }
 
-    /// The last reported backlogs of the members that are missing from `view`.
-    pub(super) fn missing_backlogs(&self, view: &View) -> BTreeMap<String, u64> {
+    /// The last reported backlogs of these members.
+    pub(super) fn missing_backlogs(&self, missing: &[String]) -> BTreeMap<String, u64> {
         let backlogs = self.backlogs.lock();
-        view.missing()
+        missing
             .iter()
             .filter_map(|name| Some((name.clone(), *backlogs.get(name)?)))
             .collect()
@@ -107,22 +107,7 @@ pub(super) fn log_changes(before: &View, after: &View) {
         }
     }
 
-    let transitions = |condition: fn(&View) -> bool| {
-        (
-            !condition(before) && condition(after),
-            condition(before) && !condition(after),
-        )
-    };
-    match transitions(View::is_minority) {
-        (true, _) => tracing::error!(
-            missing = after.missing().join(", "),
-            "no quorum: this node sees half of the cluster or less, and continues with the \
-             reachable members"
-        ),
-        (_, true) => tracing::info!("quorum restored: this node sees most of the cluster again"),
-        _ => {}
-    }
-    if transitions(View::is_superseded).0 {
+    if after.is_superseded() && !before.is_superseded() {
         tracing::error!(
             "a newer process has this node's name, so this process no longer owns any targets or \
              streams; stop one of them or change --cluster.node-name"

@@ -2,7 +2,7 @@
 //!
 //! Backends reject a sample that is older than the newest of its series, so a series must not
 //! alternate between two nodes while their rings differ. After each change of the ring, and after a
-//! [stall], a node
+//! [stall] or a regained quorum, a node
 //!
 //! 1. stops routing metrics, and finishes the requests and scrapes that it began under the old ring,
 //! 2. gossips the new ring's fingerprint, and waits until all members gossip the same one,
@@ -23,6 +23,7 @@ mod times;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use ring::{Cluster, GOSSIP_INTERVAL, Ring, State, View, scale_timeout};
 use tokio::{
     sync::watch,
@@ -31,15 +32,19 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::backlogs::HANDOFF_OVERLAP;
-pub(super) use self::stall::{StallDetector, StallGate};
 pub use self::times::HandoverTimes;
 use self::{
-    backlogs::BacklogReporter, peers::PeerReports, report::HandoverReport, saved::SavedEpoch,
+    backlogs::BacklogReporter, peers::PeerReports, report::HandoverReport,
     takeover::TakeoverTracker,
 };
+pub(super) use self::{
+    saved::SavedEpoch,
+    stall::{StallDetector, StallGate},
+};
 use super::{
-    NodeClock, OrderStamp, OwnershipSnapshot,
+    NodeClock, OwnershipSnapshot, Quorum,
     epoch::{BacklogScan, BacklogScanner, DeliverySchedule, QueueHead, unix_milliseconds},
+    roster::Roster,
     withdrawal::is_withdrawn,
 };
 
@@ -65,6 +70,7 @@ pub(super) struct Handovers {
     pub(super) storage: PathBuf,
     pub(super) clock: NodeClock,
     pub(super) order_timeout: Duration,
+    pub(super) roster: Arc<Mutex<Roster>>,
     pub(super) owners: watch::Receiver<Arc<OwnershipSnapshot>>,
     pub(super) schedule: watch::Sender<DeliverySchedule>,
     /// Cancelled when the node's components have stopped.
@@ -80,6 +86,7 @@ struct HandoverTask {
     takeovers: TakeoverTracker,
     peers: PeerReports,
     report: HandoverReport,
+    logged_quorum: Quorum,
     current: Arc<OwnershipSnapshot>,
     /// The replaced snapshots that are still leased, each with its epoch.
     leased: Vec<(Arc<OwnershipSnapshot>, u64)>,
@@ -94,8 +101,11 @@ struct HandoverTask {
 impl Handovers {
     /// Loads the schedule, and returns the task that keeps it current. A backlog from an earlier run
     /// must not be sent before this returns.
-    pub(super) async fn restore(self, stalls: StallDetector) -> impl Future<Output = ()> {
-        let saved = SavedEpoch::load(&self.storage).await;
+    pub(super) async fn restore(
+        self,
+        saved: SavedEpoch,
+        stalls: StallDetector,
+    ) -> impl Future<Output = ()> {
         let handover_times = HandoverTimes::of_storage(&self.storage).await;
         let epoch = unix_milliseconds((self.clock)()).max(saved.epoch.saturating_add(1));
 
@@ -135,6 +145,7 @@ impl Handovers {
                 ..HandoverReport::default()
             },
             current,
+            logged_quorum: Quorum::Majority,
             leased: Vec::new(),
             previous_ring: None,
             skipped_rings: Vec::new(),
@@ -176,7 +187,15 @@ impl HandoverTask {
             let lowest_epoch = self.leased.first().map_or(epoch, |(_, epoch)| *epoch);
             send_if_changed(&open_epoch, (!is_stopped).then_some(lowest_epoch));
             let members = self.peers.names_with_backlog();
-            send_if_changed(&saved, SavedEpoch { epoch, members });
+            let roster = Some(self.node.roster.lock().to_saved());
+            send_if_changed(
+                &saved,
+                SavedEpoch {
+                    epoch,
+                    members,
+                    roster,
+                },
+            );
 
             self.report_backlogs(&backlogs.borrow_and_update());
             self.node
@@ -208,23 +227,18 @@ impl HandoverTask {
         }
         self.leased.retain(|(snapshot, _)| snapshot.is_leased());
 
-        let has_reconnected = self.peers.update(view);
+        self.peers.update(view);
+        let peers = self.peers.running();
+        let has_regained_quorum = self.update_roster(view, &peers);
         self.node.schedule.send_modify(|schedule| {
             schedule.peer_heads = self.peers.heads(view.me());
             schedule.tenure.expire(schedule.oldest_awaited_epoch());
         });
 
-        let peers = self.peers.running();
-        if self.stalls.begin_round(&peers) {
-            self.takeovers.record_stall((self.node.clock)());
-            self.deadline = None;
-            self.begin();
+        if self.stalls.begin_round(&peers) || has_regained_quorum {
+            self.rejoin();
         }
         self.report.stalls = self.stalls.count();
-        self.report.returned = self
-            .peers
-            .returned_epochs(self.previous_ring.as_ref(), self.report.epoch);
-        self.reclaim_keys(view.me(), &peers, has_reconnected);
 
         match self.deadline {
             Some(deadline) => self.seek_agreement(view, &peers, deadline, is_stopped),
@@ -254,26 +268,40 @@ impl HandoverTask {
             .send_modify(|schedule| schedule.ring = None);
     }
 
-    /// Treats all keys as moved if other members have had them while this node was cut off.
-    fn reclaim_keys(&mut self, me: &str, peers: &[HandoverReport], has_reconnected: bool) {
-        let notices = peers
-            .iter()
-            .filter_map(|peer| peer.returned.get(&OrderStamp::writer_id(me)));
-        let last_epoch = notices.copied().fold(self.report.reclaimed, u64::max);
-        if std::mem::replace(&mut self.report.reclaimed, last_epoch) == last_epoch
-            && !has_reconnected
-        {
-            return;
-        }
+    /// Returns whether this node must rejoin.
+    fn update_roster(&mut self, view: &View, peers: &[HandoverReport]) -> bool {
+        let fingerprint = self.current.fingerprint();
+        let is_agreed = peers.iter().all(|peer| peer.ring == Some(fingerprint));
+        let ring = self.current.ring().filter(|_| is_agreed).map(Ring::members);
+        let reports: Vec<_> = peers.iter().map(|peer| peer.quorum).collect();
 
-        let is_routing = self.deadline.is_none();
-        self.previous_ring = None;
-        self.takeovers.record_stall((self.node.clock)());
-        self.begin();
-        self.report.next_epoch = self.report.next_epoch.max(last_epoch.saturating_add(1));
-        if is_routing {
-            self.complete(me);
+        let mut roster = self.node.roster.lock();
+        let must_rejoin = roster.update(view, &reports, ring);
+        self.peers.forget(&roster.take_forgotten());
+        let is_first_round = self.report.quorum.replace(roster.report()).is_none();
+
+        // Nodes that start together have no quorum until they have each other's reports.
+        let quorum = roster.quorum();
+        if self.started.elapsed() >= FIRST_REPORT_TIMEOUT
+            && std::mem::replace(&mut self.logged_quorum, quorum) != quorum
+        {
+            match roster.describe_problem() {
+                Some(problem) => tracing::warn!("{problem}"),
+                None => {
+                    tracing::info!("this node has quorum: it reaches a majority of the cluster")
+                }
+            }
         }
+        must_rejoin && !is_first_round
+    }
+
+    /// Treats all keys as moved, because this node's ring cannot show whether others have had them.
+    fn rejoin(&mut self) {
+        self.stalls.close();
+        self.takeovers.record_stall((self.node.clock)());
+        self.previous_ring = None;
+        self.deadline = None;
+        self.begin();
     }
 
     fn seek_agreement(
@@ -291,7 +319,6 @@ impl HandoverTask {
         let is_agreed = is_stopped
             || is_released
                 && !awaits_report
-                && self.peers.have_reclaimed()
                 && peers
                     .iter()
                     .all(|peer| self.stalls.is_confirmed(peer, ring));
@@ -338,6 +365,7 @@ impl HandoverTask {
         self.deadline = None;
         self.report.changing_since = None;
 
+        self.node.roster.lock().record_handover();
         self.current.set_agreed();
         self.stalls.open();
     }

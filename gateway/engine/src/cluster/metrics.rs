@@ -68,7 +68,8 @@ impl MetricWriter<'_> {
             "Number of members on the hash ring that this node currently routes by",
             owners.ring().map_or(0, |ring| ring.members().len()) as f64,
         )?;
-        let missing = view.missing().len();
+        let missing = shared.roster.lock().missing().len();
+        let quorum = shared.roster.lock().quorum();
         self.gauge(
             "corten_cluster_missing_peers",
             "Number of members that became unreachable without leaving",
@@ -101,8 +102,8 @@ impl MetricWriter<'_> {
         )?;
         self.gauge(
             "corten_cluster_no_quorum",
-            "Whether this node sees half of the known members or fewer",
-            flag(view.is_minority()),
+            "Whether this node cannot reach a majority of its cluster, or has not found its cluster",
+            flag(quorum != super::Quorum::Majority),
         )?;
         self.gauge(
             "corten_cluster_node_name_conflict",

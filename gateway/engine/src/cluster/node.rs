@@ -1,5 +1,6 @@
 //! Joins the cluster, follows its membership, and publishes key ownership to components.
 
+mod quorum;
 mod startup;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub use self::quorum::ForgetSummary;
 use super::{
     ClusterKeys, ClusterStatus, DeliverySchedule, HandlerGuard, JoinAddresses, KeyOwnership,
     KeyTenure, MinimumSize, NodeClock, OrderStamp, OwnershipLease, OwnershipSnapshot, PeerAck,
@@ -28,6 +30,7 @@ use super::{
     handlers::PeerHandlers,
     handover::{HandoverTimes, StallGate},
     ownership::PreviousRing,
+    roster::Roster,
     transfer::TransferRegistry,
     withdrawal::{WithdrawalMonitor, evicted_members, is_withdrawn},
 };
@@ -99,6 +102,7 @@ struct RunningNode {
     monitor: Arc<WithdrawalMonitor>,
     schedule: watch::Receiver<DeliverySchedule>,
     stall_gate: StallGate,
+    _forget_handler: HandlerGuard,
     is_handing_off: watch::Sender<bool>,
     /// Cancelled when the node's components have stopped.
     stopped: CancellationToken,
@@ -112,6 +116,7 @@ pub(super) struct NodeState {
     pub(super) wait: MinimumSize,
     pub(super) events: MembershipEvents,
     pub(super) cluster: Arc<Cluster>,
+    pub(super) roster: Arc<Mutex<Roster>>,
     views: watch::Receiver<Arc<View>>,
     admission: Mutex<ClusterAdmission>,
     /// By component ID.
@@ -157,8 +162,8 @@ impl ClusterNode {
         self.owners.clone()
     }
 
-    /// If this process has just stalled, waits until the other members have added it back to their
-    /// rings, for a few seconds at most.
+    /// If this node has just stalled or regained its quorum, waits until the other members have added
+    /// it back to their rings, for a few seconds at most.
     pub async fn wait_for_rejoin(&self) {
         if let Some(node) = &self.node {
             node.stall_gate.pass().await;
@@ -361,11 +366,8 @@ impl ClusterNode {
     }
 
     /// Handles a request from a simulated peer.
-    #[cfg(test)]
-    pub(crate) async fn receive(
-        &self,
-        request: PeerRequest,
-    ) -> Result<PeerAck, crate::batch::Refusal> {
+    #[doc(hidden)]
+    pub async fn receive(&self, request: PeerRequest) -> Result<PeerAck, crate::batch::Refusal> {
         self.handlers
             .find(&request.component)?
             .handle(request, None)
@@ -543,6 +545,7 @@ impl ClusterNode {
             &shared.gossip(),
             &shared.events,
             shared.clock_skews(),
+            &shared.roster.lock(),
         ))
     }
 }

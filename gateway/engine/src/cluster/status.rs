@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use ring::{Health, Member, State, View};
 use serde::Serialize;
 
-use super::{admission::ClusterAdmission, events::MembershipEvents, withdrawal::MemberCondition};
+use super::{
+    Quorum, admission::ClusterAdmission, events::MembershipEvents, roster::Roster,
+    withdrawal::MemberCondition,
+};
 
 /// A member, in the format of Alloy's API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -44,7 +47,12 @@ pub struct ClusterStatus {
     pub cluster: String,
     /// Whether clustered components are running (`--cluster.wait-for-size`).
     pub admitted: bool,
-    /// Whether this node sees half of the known members or fewer.
+    /// The part of the cluster that this node is in contact with.
+    pub quorum: Quorum,
+    /// The cause, effect and remedy, unless that is a majority.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum_problem: Option<String>,
+    /// Whether `quorum` is anything but a majority.
     pub minority: bool,
     /// Whether a newer process with this node's name has taken over its shard.
     pub superseded: bool,
@@ -101,6 +109,7 @@ impl ClusterStatus {
         gossip: &Health,
         events: &MembershipEvents,
         clock_skew_seconds: BTreeMap<String, i64>,
+        roster: &Roster,
     ) -> Self {
         let mut withdrawn = BTreeMap::new();
         let mut member_problems = Vec::new();
@@ -126,10 +135,12 @@ impl ClusterStatus {
         Self {
             cluster: cluster.to_owned(),
             admitted: admission.admits(),
-            minority: view.is_minority(),
+            quorum: roster.quorum(),
+            quorum_problem: roster.describe_problem(),
+            minority: roster.quorum() != Quorum::Majority,
             superseded: view.is_superseded(),
-            missing: view.missing().to_vec(),
-            missing_pending_bytes: events.missing_backlogs(view),
+            missing: roster.missing(),
+            missing_pending_bytes: events.missing_backlogs(&roster.missing()),
             conflicts: view.conflicts().to_vec(),
             left_out: view.left_out(),
             configurations: view

@@ -204,6 +204,20 @@ impl WireOtlp {
 }
 
 impl PeerRequest {
+    /// A request that carries no data.
+    pub(super) fn empty(handler: &str) -> Self {
+        Self {
+            component: handler.to_owned(),
+            signal: Signal::Logs,
+            tenant: Tenant::default(),
+            metadata: RequestMetadata::default(),
+            client: None,
+            ring: None,
+            otlp: None,
+            body: Bytes::new(),
+        }
+    }
+
     /// Compresses an OTLP shard as a queue with this codec would.
     pub(super) async fn compress_shard(&mut self, codec: Codec) {
         if let Some(otlp) = &mut self.otlp {

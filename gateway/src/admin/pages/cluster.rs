@@ -102,10 +102,6 @@ fn list_faults(cluster_status: &ClusterStatus) -> Vec<String> {
              (--cluster.wait-for-size).",
         ),
         (
-            cluster_status.minority,
-            "This node sees at most half of the known members: the network may be partitioned.",
-        ),
-        (
             cluster_status.left_out > 0,
             "The cluster exceeds the maximum number of members; some are assigned no work.",
         ),
@@ -120,6 +116,7 @@ fn list_faults(cluster_status: &ClusterStatus) -> Vec<String> {
         gossip.map(|fault| format!("This node receives no gossip from other members: {fault}"));
 
     conditions
+        .chain(cluster_status.quorum_problem.clone())
         .chain(conflicts)
         .chain(gossip)
         .chain(cluster_status.member_problems.clone())

@@ -5,20 +5,16 @@ use std::{
     time::Duration,
 };
 
-use ring::{Ring, View};
+use ring::View;
 use tokio::time::Instant;
 
 use super::report::HandoverReport;
-use crate::cluster::{OrderStamp, QueueHead, withdrawal::evicted_members};
-
-/// How long an absent member is remembered after the wait, to recognise the end of a partition.
-const RETENTION: Duration = Duration::from_secs(6 * 3600);
+use crate::cluster::{
+    OrderStamp, QueueHead, roster::MISSING_RETENTION, withdrawal::evicted_members,
+};
 
 /// The absent members that a report lists for nodes that have not seen them.
 const AWAITED_MAX: usize = 8;
-
-/// How long a report lists a member that has reconnected.
-const RETURN_NOTICE: Duration = Duration::from_secs(30);
 
 pub(super) struct PeerReports {
     order_timeout: Duration,
@@ -31,13 +27,9 @@ pub(super) struct PeerReports {
 struct KnownMember {
     /// `None` for a restored member, which may have data of any epoch.
     report: Option<HandoverReport>,
-    /// The process that this node last saw running.
-    generation: Option<u64>,
+    /// Whether this node has seen it running.
+    was_running: bool,
     absent_since: Option<Instant>,
-    /// Whether this node was in a minority while the member was absent.
-    was_outvoted: bool,
-    /// When it reconnected, and its entry in [`HandoverReport::returned`].
-    returned: Option<(Instant, u64)>,
 }
 
 impl KnownMember {
@@ -67,39 +59,23 @@ impl PeerReports {
         }
     }
 
-    /// Returns whether this node has reconnected to a majority that had taken over its keys.
-    pub(super) fn update(&mut self, view: &View) -> bool {
-        let me = OrderStamp::writer_id(view.me());
+    pub(super) fn update(&mut self, view: &View) {
         let evicted = evicted_members(view);
         let mut running = HashSet::new();
-        let mut has_reconnected = false;
-
         for (name, text, is_running) in view.handovers().filter(|(name, ..)| *name != view.me()) {
             let Ok(report) = text.parse::<HandoverReport>() else {
                 continue;
             };
-            let has_missed_me =
-                report.awaited.contains_key(&me) || report.returned.contains_key(&me);
             let known = self.members.entry(name.to_owned()).or_default();
             known.report = Some(report);
-            if !is_running || evicted.contains(&name) {
-                continue;
+            if is_running && !evicted.contains(&name) {
+                known.absent_since = None;
+                known.was_running = true;
+                running.insert(name);
             }
-
-            let generation = view.member(name).map(|member| member.generation);
-            let was_outvoted = std::mem::take(&mut known.was_outvoted);
-            if known.absent_since.take().is_some() && known.generation == generation {
-                if was_outvoted && has_missed_me {
-                    has_reconnected = true;
-                } else {
-                    known.returned = Some((Instant::now(), 0));
-                }
-            }
-            known.generation = generation;
-            running.insert(name);
         }
 
-        let retention = self.order_timeout.saturating_add(RETENTION);
+        let retention = self.order_timeout.max(MISSING_RETENTION);
         self.members.retain(|name, known| {
             running.contains(name.as_str())
                 || known
@@ -109,41 +85,11 @@ impl PeerReports {
                     < retention
         });
         self.forget_departed(view);
-
-        if self.absent_epochs().len() > running.len() + 1 {
-            for known in self.members.values_mut() {
-                known.was_outvoted |= known.absent_since.is_some();
-            }
-        }
-        has_reconnected
     }
 
-    /// The value of [`HandoverReport::returned`], given the ring and number of the current epoch. A
-    /// member that was cut off cannot see in its own ring that others have had its keys.
-    pub(super) fn returned_epochs(
-        &mut self,
-        ring: Option<&Ring>,
-        epoch: u64,
-    ) -> BTreeMap<u32, u64> {
-        let returned = self.members.iter_mut().filter_map(|(name, known)| {
-            known
-                .returned
-                .take_if(|(time, _)| time.elapsed() >= RETURN_NOTICE);
-            let (_, last_epoch) = known.returned.as_mut()?;
-            if *last_epoch == 0 && ring.is_some_and(|ring| !ring.members().contains(name)) {
-                *last_epoch = epoch;
-            }
-            Some((OrderStamp::writer_id(name), *last_epoch))
-        });
-        returned.take(AWAITED_MAX).collect()
-    }
-
-    /// Whether each member that has reconnected knows that it has to wait for this node.
-    pub(super) fn have_reclaimed(&self) -> bool {
-        self.members.values().all(|known| {
-            let notice = known.returned.zip(known.running_report());
-            notice.is_none_or(|((_, epoch), report)| report.epoch == 0 || report.reclaimed >= epoch)
-        })
+    /// Ends the wait for the backlogs of these members.
+    pub(super) fn forget(&mut self, names: &[String]) {
+        self.members.retain(|name, _| !names.contains(name));
     }
 
     /// Forgets the restored members that have left while this node was down. Another restored member
@@ -192,10 +138,7 @@ impl PeerReports {
             .flat_map(|(_, known)| known.heads())
             .collect();
 
-        let seen = self
-            .members
-            .iter()
-            .filter(|(_, known)| known.generation.is_some());
+        let seen = self.members.iter().filter(|(_, known)| known.was_running);
         let seen: HashSet<u32> = seen
             .map(|(name, _)| name.as_str())
             .chain([me])

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 
-use crate::cluster::QueueHead;
+use crate::cluster::{QueueHead, Quorum, roster::QuorumReport};
 
 /// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST... NAME=VALUE...`, in
 /// hexadecimal, with `-` for an absent value.
@@ -19,10 +19,8 @@ pub(super) struct HandoverReport {
     pub(super) heads: Vec<QueueHead>,
     /// The lowest epoch of each absent member that it awaits, by writer ID.
     pub(super) awaited: BTreeMap<u32, u64>,
-    /// The members that have reconnected, each with the last epoch in which others had its keys.
-    pub(super) returned: BTreeMap<u32, u64>,
-    /// The highest such epoch that it has seen for itself, and now waits for.
-    pub(super) reclaimed: u64,
+    /// `None` for a version without a roster.
+    pub(super) quorum: Option<QuorumReport>,
     /// For versions without epochs, in Unix milliseconds: the start of a handover in progress, and
     /// the oldest record of each group of queues.
     pub(super) changing_since: Option<u64>,
@@ -46,8 +44,13 @@ impl HandoverReport {
             Some(("next", value)) => self.next_epoch = parse_number(value)?,
             Some(("head", value)) => self.heads.push(QueueHead::parse(value)?),
             Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
-            Some(("back", value)) => self.returned.extend(parse_entry(value.split_once(',')?)),
-            Some(("reclaimed", value)) => self.reclaimed = parse_number(value)?,
+            Some(("quorum", value)) => {
+                let (quorum, unreachable_voters) = parse_entry(value.split_once(',')?)?;
+                self.quorum = Some(QuorumReport {
+                    quorum: Quorum::from_number(u64::from(quorum))?,
+                    unreachable_voters,
+                });
+            }
             Some(_) => {}
             None => self
                 .legacy_groups
@@ -82,10 +85,16 @@ impl fmt::Display for HandoverReport {
         for (writer, epoch) in &self.awaited {
             write!(formatter, " await={writer:x},{epoch:x}")?;
         }
-        for (writer, epoch) in &self.returned {
-            write!(formatter, " back={writer:x},{epoch:x}")?;
+        if let Some(report) = self.quorum {
+            let quorum = report.quorum as u8;
+            write!(
+                formatter,
+                " quorum={quorum:x},{:x}",
+                report.unreachable_voters
+            )?;
         }
-        write!(formatter, " reclaimed={:x}", self.reclaimed)
+        // After a reconnection, older versions delay their handover until this reaches their epoch.
+        write!(formatter, " reclaimed={:x}", u64::MAX)
     }
 }
 
@@ -166,8 +175,10 @@ mod tests {
             next_epoch: EPOCH + 1,
             heads: scan.summarize(),
             awaited: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
-            returned: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
-            reclaimed: EPOCH,
+            quorum: Some(QuorumReport {
+                quorum: Quorum::Tie,
+                unreachable_voters: 150,
+            }),
             changing_since: Some(EPOCH),
             legacy_groups: scan.legacy_groups(),
         };

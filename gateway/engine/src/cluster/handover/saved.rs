@@ -5,21 +5,33 @@ use std::{io, path::Path};
 use serde::{Deserialize, Serialize};
 use tokio::{fs, io::AsyncWriteExt};
 
+use crate::cluster::roster::SavedRoster;
+
 const EPOCH_FILE: &str = "cluster-epoch.json";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SavedEpoch {
+pub(in crate::cluster) struct SavedEpoch {
     pub(super) epoch: u64,
     /// The other members that may have undelivered samples.
     pub(super) members: Vec<String>,
+    /// `None` on an empty disk, and in the files of older versions.
+    pub(super) roster: Option<SavedRoster>,
 }
 
 impl SavedEpoch {
     /// A missing or corrupt file is not an error, because running members have the same information.
-    pub(super) async fn load(storage: &Path) -> Self {
+    pub(in crate::cluster) async fn load(storage: &Path) -> Self {
         let contents = fs::read(storage.join(EPOCH_FILE)).await.unwrap_or_default();
         serde_json::from_slice(&contents).unwrap_or_default()
+    }
+
+    pub(in crate::cluster) fn to_roster(&self) -> SavedRoster {
+        self.roster.clone().unwrap_or_else(|| SavedRoster {
+            has_joined: self.epoch > 0,
+            voters: self.members.clone(),
+            left: Vec::new(),
+        })
     }
 
     pub(super) async fn save(&self, storage: &Path) {

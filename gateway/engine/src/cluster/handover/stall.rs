@@ -1,4 +1,4 @@
-//! Holds metrics back after this process has stalled, until the other members have added it back.
+//! Holds metrics back after a stall or a partition, until the other members have added this node back.
 //!
 //! The others take over the series of a stalled node, while its own ring and its copies of their
 //! reports stay the same. To recognise current reports, the node increments a counter that all
@@ -57,14 +57,20 @@ impl StallDetector {
         let counts = peers.iter().map(|peer| peer.stalls);
         self.count = counts.fold(self.count, u64::max);
         if has_stalled {
-            self.is_stalled = true;
-            self.count = self.count.saturating_add(STALL_INCREMENT);
-            self.awaited = self.count;
+            self.close();
         } else if !self.is_stalled {
             self.open_until
                 .send_replace(self.round_began + scale_timeout(STALL_MIN));
         }
         has_stalled
+    }
+
+    /// Holds metrics back until a handover that the members have confirmed in new reports.
+    pub(super) fn close(&mut self) {
+        self.is_stalled = true;
+        self.count = self.count.saturating_add(STALL_INCREMENT);
+        self.awaited = self.count;
+        self.open_until.send_replace(self.round_began);
     }
 
     /// Ignores the members' reports until they have seen this node's next one.
@@ -93,12 +99,16 @@ impl StallDetector {
 }
 
 impl StallGate {
+    pub(in crate::cluster) fn is_open(&self) -> bool {
+        Instant::now() < *self.0.borrow()
+    }
+
     /// Waits until the gate is open, but no longer than a handover can take.
     pub(in crate::cluster) async fn pass(&self) {
-        let is_open = |until: &Instant| Instant::now() < *until;
-        if is_open(&self.0.borrow()) {
+        if self.is_open() {
             return;
         }
+        let is_open = |until: &Instant| Instant::now() < *until;
         let mut open_until = self.0.clone();
         let opened = async move { open_until.wait_for(is_open).await.is_ok() };
         let limit = IDLE_INTERVAL + scale_timeout(AGREEMENT_TIMEOUT);

@@ -3,6 +3,26 @@ use std::net::SocketAddr;
 use chitchat::transport::ChannelTransport;
 
 use super::*;
+use crate::cluster::{JoinListing, roster::SavedRoster};
+
+fn new_roster(cluster: &Cluster) -> Arc<Mutex<Roster>> {
+    let view = cluster.views().borrow().clone();
+    let roster = Roster::new(
+        SavedRoster::default(),
+        JoinListing::ONLY_SELF,
+        Duration::from_secs(120),
+        &view,
+    );
+    Arc::new(Mutex::new(roster))
+}
+
+#[test]
+fn members_in_the_file_of_an_older_version_are_voters() {
+    let saved: SavedEpoch = serde_json::from_str(r#"{"epoch":7,"members":["b"]}"#).unwrap();
+    assert!(saved.to_roster().has_joined);
+    assert_eq!(saved.to_roster().voters, ["b"]);
+    assert!(!SavedEpoch::default().to_roster().has_joined);
+}
 
 async fn join_cluster(name: &str, port: u16, transport: &ChannelTransport) -> Arc<Cluster> {
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -34,6 +54,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
     let directory = tempfile::tempdir().unwrap();
     let alone = OwnershipSnapshot::member("a".to_owned(), Ring::new(["a".to_owned()]), true);
     let handovers = Handovers {
+        roster: new_roster(&cluster),
         cluster,
         wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
         storage: directory.path().to_owned(),
@@ -45,7 +66,7 @@ async fn first_handover_duration(peer_state: State) -> Duration {
         is_handing_off: watch::channel(false).1,
     };
     let (stalls, _gate) = StallDetector::with_gate();
-    let task = handovers.restore(stalls).await;
+    let task = handovers.restore(SavedEpoch::default(), stalls).await;
     let started = Instant::now();
     tokio::select! {
         () = task => unreachable!(),
@@ -87,6 +108,7 @@ async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
     let owners = watch::Sender::new(snapshot("ab"));
     let schedule = watch::Sender::default();
     let handovers = Handovers {
+        roster: new_roster(&cluster),
         cluster,
         wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
         storage: directory.path().to_owned(),
@@ -97,7 +119,11 @@ async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
         stopped: CancellationToken::new(),
         is_handing_off: watch::channel(false).1,
     };
-    tokio::spawn(handovers.restore(StallDetector::with_gate().0).await);
+    tokio::spawn(
+        handovers
+            .restore(SavedEpoch::default(), StallDetector::with_gate().0)
+            .await,
+    );
     sleep(AGREEMENT_TIMEOUT).await;
     assert_eq!(schedule.borrow().ring, Some(both));
 

@@ -16,7 +16,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ClusterNode, NodeOptions, NodeState, RunningNode, build_ring, follow_views, snapshot_owners,
+    ClusterNode, NodeOptions, NodeState, RunningNode, build_ring, follow_views,
+    quorum::{FORGET_HANDLER, ForgetHandler},
+    snapshot_owners,
 };
 use crate::{
     batch::MemoryBudget,
@@ -26,9 +28,10 @@ use crate::{
         admission::ClusterAdmission,
         balance,
         events::MembershipEvents,
-        handover::{Handovers, StallDetector},
+        handover::{Handovers, SavedEpoch, StallDetector},
         join::ClusterJoiner,
         metrics::ClusterMetrics,
+        roster::Roster,
         rpc::{self, PeerClient, PeerServer},
         withdrawal::WithdrawalMonitor,
     },
@@ -59,15 +62,12 @@ impl ClusterNode {
         let transport = EncryptedUdp::new(options.keys.read().await?);
         let joiner = ClusterJoiner {
             seeds: options.seeds,
+            listen: options.listen,
+            advertise: options.advertise,
             peers_max: options.join_peers_max,
             interval: options.rejoin_interval,
         };
-        let seeds = joiner.pick().await;
-        if seeds.is_empty() && !joiner.seeds.is_empty() {
-            tracing::warn!(
-                "no join address could be resolved yet; starting as a single-node cluster"
-            );
-        }
+        let (seeds, join_listing) = joiner.pick().await;
         let identity = Arc::new(NodeIdentity::generate()?);
         let listener = listeners
             .open(&options.peer_listen)
@@ -90,10 +90,6 @@ impl ClusterNode {
 
         let mut tasks = JoinSet::new();
         tasks.spawn(renew_keys(options.keys, transport.clone()));
-        tasks.spawn({
-            let cluster = cluster.clone();
-            async move { joiner.run(&cluster).await }
-        });
 
         let node = Self::alone();
         let service = PeerServer {
@@ -114,6 +110,7 @@ impl ClusterNode {
             minimum_size: options.wait,
             balance_interval: options.balance_interval,
             order_timeout: options.order_timeout,
+            join_listing,
             cluster,
             transport,
             link,
@@ -123,15 +120,17 @@ impl ClusterNode {
             storage: storage.to_owned(),
             tasks,
         };
-        Ok(node.start(environment, metrics).await)
+        let node = node.start(environment, metrics).await;
+        if let Some(running) = &node.node {
+            let rejoin = joiner.run(running.shared.clone());
+            running.tasks.lock().await.spawn(rejoin);
+        }
+        Ok(node)
     }
 
     /// Makes a node without a cluster a member.
-    pub(crate) async fn start(
-        mut self,
-        environment: NodeEnvironment,
-        metrics: &MetricsRegistry,
-    ) -> Self {
+    #[doc(hidden)]
+    pub async fn start(mut self, environment: NodeEnvironment, metrics: &MetricsRegistry) -> Self {
         let NodeEnvironment {
             cluster,
             link,
@@ -144,11 +143,19 @@ impl ClusterNode {
         let admission = ClusterAdmission::new(environment.minimum_size, Instant::now());
         let view = cluster.views().borrow().clone();
         let initial = snapshot_owners(&view, build_ring(&view).await, admission);
+        let saved = SavedEpoch::load(&environment.storage).await;
+        let roster = Arc::new(Mutex::new(Roster::new(
+            saved.to_roster(),
+            environment.join_listing,
+            environment.order_timeout,
+            &view,
+        )));
         let shared = Arc::new(NodeState {
             name: environment.cluster_name,
             wait: environment.minimum_size,
             events: MembershipEvents::default(),
             cluster: cluster.clone(),
+            roster: roster.clone(),
             views: cluster.views(),
             admission: Mutex::new(admission),
             audits: Mutex::default(),
@@ -172,13 +179,14 @@ impl ClusterNode {
             storage: environment.storage,
             clock: clock.clone(),
             order_timeout: environment.order_timeout,
+            roster: roster.clone(),
             owners: shared.owners(),
             schedule: schedule_sender,
             stopped: stopped.clone(),
             is_handing_off: is_handing_off.subscribe(),
         };
         let (stalls, stall_gate) = StallDetector::with_gate();
-        tasks.spawn(handovers.restore(stalls).await);
+        tasks.spawn(handovers.restore(saved, stalls).await);
 
         if !environment.balance_interval.is_zero() {
             self.workload = Workload::counting();
@@ -198,6 +206,7 @@ impl ClusterNode {
             monitor,
             schedule,
             stall_gate,
+            _forget_handler: self.register_handler(FORGET_HANDLER, Arc::new(ForgetHandler(roster))),
             is_handing_off,
             stopped,
             tasks: tokio::sync::Mutex::new(tasks),

@@ -6,7 +6,7 @@ use ring::{Key, KeyRing};
 
 use super::*;
 use crate::{
-    cluster::{DiskProbe, NodeEnvironment, rpc::PeerClient},
+    cluster::{DiskProbe, JoinListing, NodeEnvironment, rpc::PeerClient},
     net::pinned::NodeIdentity,
     telemetry::MetricsRegistry,
 };
@@ -44,6 +44,7 @@ async fn start_node(directory: &Path, disk: MockDisk) -> (ClusterNode, Arc<Clust
         minimum_size: MinimumSize::default(),
         balance_interval: Duration::ZERO,
         order_timeout: WAIT,
+        join_listing: JoinListing::ONLY_SELF,
         cluster: cluster.clone(),
         transport: EncryptedUdp::new(KeyRing::from_key(&Key::public())),
         link: Arc::new(PeerClient::new(identity, cluster.views())),

@@ -5,17 +5,13 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ring::{View, scale_timeout};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::MemberCondition;
-use crate::{
-    batch::{RequestMetadata, Signal, Tenant},
-    cluster::{PeerAck, PeerError, PeerLink, PeerRequest, node::NodeState},
-};
+use crate::cluster::{PeerAck, PeerError, PeerLink, PeerRequest, node::NodeState};
 
 /// No component has this ID, so members of all versions refuse a ping at once.
 const PING: &str = "ping";
@@ -100,16 +96,7 @@ impl PeerReachability {
     }
 
     async fn ping(&self, link: &dyn PeerLink, member: &str) {
-        let request = PeerRequest {
-            component: PING.to_owned(),
-            signal: Signal::Logs,
-            tenant: Tenant::default(),
-            metadata: RequestMetadata::default(),
-            client: None,
-            ring: None,
-            otlp: None,
-            body: Bytes::new(),
-        };
+        let request = PeerRequest::empty(PING);
         if let Err(_) | Ok(Err(PeerError::Unreachable(_))) = timeout(
             scale_timeout(PING_TIMEOUT),
             self.send(link, member, request),

@@ -81,7 +81,7 @@ impl Aggregator {
         let status = services.cluster().status()?;
         let has_members = owners.shared().is_some() || owners.has(ring_key(0));
         let is_ready = if has_members {
-            status.admitted && !status.minority && transfer.is_settled()
+            status.admitted && services.cluster().has_majority() && transfer.is_settled()
         } else {
             // The last node to stop saves its input. It owns no group, so it emits nothing.
             services.shutdown().is_draining()

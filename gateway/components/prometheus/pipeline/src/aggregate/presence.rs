@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 
+use engine::cluster::Quorum;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use wal::{PersistentCounter, Wal};
@@ -126,7 +127,13 @@ impl Presence {
 
     /// Ends the pause if the responses of the ring's other members allow it. `None` is a member that
     /// did not respond.
-    pub(super) fn evaluate(&self, responses: &[Option<PresenceReport>], is_member: bool, now: i64) {
+    pub(super) fn evaluate(
+        &self,
+        responses: &[Option<PresenceReport>],
+        is_member: bool,
+        known_members: usize,
+        now: i64,
+    ) {
         let mut state = self.state.lock();
         let reports = || responses.iter().flatten();
         let present = reports().count() + 1;
@@ -135,7 +142,8 @@ impl Presence {
         // Resuming before the others would restart the totals that are on their disks.
         let awaited = reports()
             .filter_map(|report| report.awaited_members)
-            .fold(previous_members, usize::max);
+            .fold(previous_members, usize::max)
+            .min(known_members);
         let is_cluster_back =
             present >= awaited || reports().any(|report| report.awaited_members.is_none());
 
@@ -148,7 +156,9 @@ impl Presence {
         let waited = now - *state.waiting_since.get_or_insert(now);
         if (is_cluster_back && is_certain) || waited.abs() >= REJOIN_TIMEOUT {
             // Aggregating needs a quorum, so any majority includes a node that took part in it.
-            let is_valid = is_member && !was_replaced && 2 * present > previous_members;
+            let is_valid = is_member
+                && !was_replaced
+                && Quorum::from_counts(present, previous_members) == Quorum::Majority;
             self.resume(&mut state, is_valid, now);
         }
     }
@@ -206,7 +216,7 @@ mod tests {
             .iter()
             .map(|peer| Some(peer.report_to(name, now)))
             .collect();
-        node.evaluate(&responses, true, now);
+        node.evaluate(&responses, true, 3, now);
         (!node.is_paused(now)).then_some(node.superseded_at() == 0)
     }
 

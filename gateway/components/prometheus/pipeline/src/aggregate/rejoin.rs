@@ -50,26 +50,24 @@ impl Aggregator {
                 .map(|(me, ring)| (me, ring.members()))
                 .unwrap_or_default();
 
-            if self.is_paused() && status.admitted && !status.minority {
+            if self.is_paused() && status.admitted && cluster.has_majority() {
                 let peers: Vec<&String> = members.iter().filter(|member| *member != me).collect();
                 let requests: Vec<_> = peers
                     .into_iter()
                     .map(|peer| self.request_report(me, peer))
                     .collect();
                 let responses = join_all(requests).await;
-                self.presence
-                    .evaluate(&responses, is_member, clock::milliseconds());
+                self.presence.evaluate(
+                    &responses,
+                    is_member,
+                    cluster.known_members(),
+                    clock::milliseconds(),
+                );
             }
 
-            // In an even split, neither half has a quorum.
-            if is_member && status.missing.len() <= status.peers.len() {
-                let unreplaced = if status.minority {
-                    status.missing.len()
-                } else {
-                    0
-                };
+            if is_member && cluster.has_majority() {
                 self.presence
-                    .record_heartbeat(members.len().max(1) + unreplaced, clock::milliseconds());
+                    .record_heartbeat(members.len().max(1), clock::milliseconds());
             }
             if was_member && !is_member && self.stores.are_empty() {
                 self.presence.record_handoff(clock::milliseconds());
@@ -103,13 +101,15 @@ impl Aggregator {
     }
 
     fn report_health(&self, status: &ClusterStatus) {
-        self.component.ctx.report(if status.minority {
-            Health::unhealthy("this node has no quorum; matched series wait in the WAL")
-        } else if self.is_paused() {
-            Health::healthy("waiting up to two minutes for the other cluster members to return")
-        } else {
-            Health::healthy("aggregating across the cluster")
-        });
+        self.component
+            .ctx
+            .report(if let Some(problem) = &status.quorum_problem {
+                Health::unhealthy(format!("matched series wait in the WAL: {problem}"))
+            } else if self.is_paused() {
+                Health::healthy("waiting up to two minutes for the other cluster members to return")
+            } else {
+                Health::healthy("aggregating across the cluster")
+            });
     }
 
     async fn request_report(&self, me: &str, peer: &str) -> Option<PresenceReport> {

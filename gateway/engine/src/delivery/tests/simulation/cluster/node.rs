@@ -28,7 +28,9 @@ use crate::{
     batch::{
         Batch, ConsumeFuture, Consumer, Payload, PrometheusPayload, Refusal, Signal, StagedWrites,
     },
-    cluster::{ClusterNode, DiskProbe, HandlerGuard, MinimumSize, NodeEnvironment, Workload},
+    cluster::{
+        ClusterNode, DiskProbe, HandlerGuard, JoinListing, MinimumSize, NodeEnvironment, Workload,
+    },
     delivery::{DeliverySettings, HandoffInbox, PayloadFamily, QueueSender, hand_off_to_peers},
     graph::{ComponentContext, ComponentError},
     ingest::{Intake, ShardFormat, ShardRouter},
@@ -154,6 +156,11 @@ impl SimulatedNode {
             minimum_size: MinimumSize::default(),
             balance_interval: Duration::ZERO,
             order_timeout: ORDER_TIMEOUT,
+            join_listing: JoinListing {
+                includes_self: true,
+                others: 2,
+                failed_lookups: 0,
+            },
             cluster: cluster.clone(),
             transport: EncryptedUdp::new(KeyRing::from_key(&Key::public())),
             link: Arc::new(self.host.clone()),

@@ -1,0 +1,83 @@
+//! Exposes the quorum to components, and lets an operator restore it.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::ClusterNode;
+use crate::{
+    batch::MemoryReservation,
+    boxed,
+    cluster::{PeerAck, PeerFuture, PeerHandler, PeerRequest, Quorum, roster::Roster},
+};
+
+/// No component has this ID.
+pub(super) const FORGET_HANDLER: &str = "forget missing members";
+
+/// The result of [`ClusterNode::forget_missing`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ForgetSummary {
+    /// The members that this node has forgotten.
+    pub forgotten: Vec<String>,
+    /// The live members that did not confirm the request.
+    pub unconfirmed: Vec<String>,
+}
+
+impl ClusterNode {
+    /// Whether this node is with the majority, and has rejoined it after any stall or partition.
+    pub fn has_majority(&self) -> bool {
+        self.node.as_ref().is_none_or(|node| {
+            let roster = node.shared.roster.lock();
+            roster.quorum() == Quorum::Majority
+                && !roster.is_rejoining()
+                && node.stall_gate.is_open()
+        })
+    }
+
+    /// Whether samples that this node stores could overtake those that a majority holds back.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let node = self.node.as_ref();
+        node.is_some_and(|node| node.shared.roster.lock().is_cut_off())
+    }
+
+    /// The number of members that are running or may return, including this node.
+    pub fn known_members(&self) -> usize {
+        let node = self.node.as_ref();
+        node.map_or(1, |node| node.shared.roster.lock().known_members())
+    }
+
+    /// Makes all live members forget the missing ones. Returns `None` without a cluster.
+    #[boxed]
+    pub async fn forget_missing(&self) -> Option<ForgetSummary> {
+        let forgotten = forget_and_log(&self.node.as_ref()?.shared.roster);
+        let requests = self.live_peers().into_iter().map(|peer| async move {
+            let result = self.send(&peer, PeerRequest::empty(FORGET_HANDLER)).await;
+            result.is_err().then_some(peer)
+        });
+        let unconfirmed = join_all(requests).await.into_iter().flatten().collect();
+        Some(ForgetSummary {
+            forgotten,
+            unconfirmed,
+        })
+    }
+}
+
+pub(super) struct ForgetHandler(pub(super) Arc<Mutex<Roster>>);
+
+impl PeerHandler for ForgetHandler {
+    fn handle(&self, _: PeerRequest, _: Option<Arc<MemoryReservation>>) -> PeerFuture<'_> {
+        forget_and_log(&self.0);
+        Box::pin(async { Ok(PeerAck::default()) })
+    }
+}
+
+fn forget_and_log(roster: &Mutex<Roster>) -> Vec<String> {
+    let forgotten = roster.lock().forget_missing();
+    tracing::warn!(
+        members = forgotten.join(", "),
+        "removed the missing cluster members at an operator's request"
+    );
+    forgotten
+}
