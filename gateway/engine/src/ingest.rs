@@ -8,6 +8,7 @@
 mod backlog;
 mod dedup;
 mod intake;
+mod minority;
 mod router;
 
 pub use backlog::InputBacklog;

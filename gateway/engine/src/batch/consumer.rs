@@ -263,6 +263,8 @@ pub enum RefusalCause {
     BackendUnavailable,
     /// The ring has changed since a peer routed the request.
     RingChanged,
+    /// This node is cut off from the majority of its cluster, so the client should use another.
+    NoQuorum,
     /// The component does not accept data from peers on the owning node.
     NoPeerHandler,
     /// The component on the owning node does not accept the signal.
@@ -286,6 +288,7 @@ impl Refusal {
             }
             RefusalCause::BackendUnavailable => Self::unavailable("backend_unavailable", message),
             RefusalCause::RingChanged => Self::unavailable("peer", message),
+            RefusalCause::NoQuorum => Self::unavailable("no_quorum", message),
             RefusalCause::NoPeerHandler => Self::unavailable("no_peer_handler", message),
         };
         Self {

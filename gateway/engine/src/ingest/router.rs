@@ -10,7 +10,10 @@ use futures::future::join_all;
 use prometheus_client::metrics::{counter::Counter, family::Family};
 use tokio::{sync::watch, task::yield_now, time::timeout};
 
-use super::{AcceptedBatch, Intake};
+use super::{
+    AcceptedBatch, Intake,
+    minority::{MinorityGuard, minority_refusal},
+};
 use crate::{
     batch::{
         Batch, BatchContext, Codec, Consumer, MemoryReservation, OtlpPayload, Payload, Refusal,
@@ -73,6 +76,8 @@ pub struct ShardRouter {
     intake: Intake,
     /// Receives the data that stays on this node.
     consumer: TenantGuard,
+    /// Replaces it for metrics while this node is cut off.
+    minority_guard: Arc<MinorityGuard>,
     signals: Arc<[Signal]>,
     forwarded: Counter,
     failovers: Counter,
@@ -89,12 +94,21 @@ impl ShardRouter {
         signals: impl IntoIterator<Item = Signal>,
     ) -> Option<Self> {
         let cluster = ctx.services().cluster();
-        cluster.is_clustered().then(|| Self {
+        if !cluster.is_clustered() {
+            return None;
+        }
+
+        let consumer = TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded();
+        Some(Self {
             cluster: cluster.clone(),
             format: Arc::new(format),
             component: ctx.id().clone(),
             intake,
-            consumer: TenantGuard::new(ctx.services().tenants(), ctx.id(), consumer).sharded(),
+            minority_guard: Arc::new(MinorityGuard {
+                services: ctx.services().clone(),
+                consumer: consumer.clone(),
+            }),
+            consumer,
             signals: signals.into_iter().collect(),
             forwarded: component_counter(
                 ctx,
@@ -215,9 +229,14 @@ impl ShardRouter {
 
         let is_ordered = self.format.is_ordered(batch.signal());
         let tenure = (batch.signal() == Signal::Metrics).then(|| self.cluster.tenure());
+        let consumer: &dyn Consumer = if self.is_cut_off(&batch) {
+            &*self.minority_guard
+        } else {
+            &self.consumer
+        };
         let result = match tenure.filter(|tenure| !tenure.moves().is_empty()) {
-            Some(tenure) => Box::pin(self.store_by_tenure(batch, &tenure)).await,
-            None => self.intake.submit(&self.consumer, batch).await,
+            Some(tenure) => Box::pin(self.store_by_tenure(consumer, batch, &tenure)).await,
+            None => self.intake.submit(consumer, batch).await,
         };
 
         if is_ordered {
@@ -230,9 +249,14 @@ impl ShardRouter {
         result
     }
 
+    fn is_cut_off(&self, batch: &Batch) -> bool {
+        batch.signal() == Signal::Metrics && self.cluster.is_cut_off()
+    }
+
     /// Stores series that have moved here separately, so that the others need not wait with them.
     async fn store_by_tenure(
         &self,
+        consumer: &dyn Consumer,
         batch: Batch,
         tenure: &KeyTenure,
     ) -> Result<AcceptedBatch, Refusal> {
@@ -260,8 +284,7 @@ impl ShardRouter {
                 owned_since,
                 ..batch.context.clone()
             };
-            self.intake
-                .submit(&self.consumer, Batch { context, payload })
+            self.intake.submit(consumer, Batch { context, payload })
         });
         AcceptedBatch::combine(join_all(commits).await)
     }
@@ -331,6 +354,8 @@ impl ShardRouter {
         failure: PeerError,
     ) -> Result<AcceptedBatch, Refusal> {
         let refusal = match failure {
+            PeerError::Refused(refusal) if !refusal.is_retryable() => refusal,
+            _ if self.is_cut_off(&shard) => minority_refusal(),
             PeerError::Refused(refusal) => refusal,
             PeerError::Unreachable(reason) => {
                 let message = format!("cluster node {owner} is unreachable: {reason}");

@@ -22,7 +22,7 @@ use http::{HeaderValue, Request, Response, Version, header::CONNECTION};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{body::Incoming, service::Service};
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::{Notify, Semaphore, SemaphorePermit},
     time::Instant,
 };
 
@@ -54,6 +54,8 @@ pub struct ConnectionActivity {
     is_http1: AtomicBool,
     /// Whether the next response must end the connection.
     is_expired: AtomicBool,
+    /// Notified when an HTTP/2 client must reconnect.
+    pub(super) reconnect: Notify,
 }
 
 impl ConnectionActivity {
@@ -71,6 +73,7 @@ impl ConnectionActivity {
             greeted: AtomicBool::new(false),
             is_http1: AtomicBool::new(false),
             is_expired: AtomicBool::new(false),
+            reconnect: Notify::new(),
         }
     }
 
@@ -112,6 +115,13 @@ impl ConnectionActivity {
         let is_http1 = self.is_http1.load(Ordering::Relaxed);
         self.is_expired.store(is_http1, Ordering::Relaxed);
         is_http1
+    }
+
+    /// Ends the connection gracefully, so that a load balancer can move the client.
+    pub(super) fn request_reconnect(&self) {
+        if !self.expire_http1() {
+            self.reconnect.notify_one();
+        }
     }
 
     /// Whether the client has sent neither a request nor the HTTP/2 preface.
@@ -174,6 +184,10 @@ impl Drop for InFlightGuard {
     }
 }
 
+/// The response extension that ends the connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CloseConnection;
+
 /// The request extension with the client's IP address.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientAddress(pub IpAddr);
@@ -225,6 +239,9 @@ impl Service<Request<Incoming>> for CountedService {
         let in_flight = future::ready(self.activity.begin());
         let responding = self.service.respond(request);
         future::join(responding, in_flight).map(|(mut response, in_flight)| {
+            if response.extensions().get::<CloseConnection>().is_some() {
+                in_flight.0.request_reconnect();
+            }
             if in_flight.0.is_expired.load(Ordering::Relaxed) {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);

@@ -63,6 +63,11 @@ impl IncomingCall {
         PacedBodyReader::sharing(&mut self.body, self.connection.clone())
     }
 
+    /// Sends a GOAWAY, so that a load balancer can move the client. Calls in flight complete.
+    pub fn request_reconnect(&self) {
+        self.connection.request_reconnect();
+    }
+
     /// Takes the body of a streaming call, whose client may pause between messages.
     pub(super) fn take_body(&mut self) -> CallBody {
         CallBody(self.body.0.take())

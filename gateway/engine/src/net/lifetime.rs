@@ -67,6 +67,15 @@ impl<'a> ConnectionLifetime<'a> {
         self.deadline = Some(Instant::now() + DRAIN);
     }
 
+    pub(super) fn activity(&self) -> &'a ConnectionActivity {
+        self.activity
+    }
+
+    /// Treats the connection as if it had reached its maximum age.
+    pub(super) fn expire(&mut self) {
+        self.expires_at = Some(Instant::now());
+    }
+
     /// When to check again.
     pub(super) fn next(&self) -> Instant {
         let far = Instant::now() + FAR;

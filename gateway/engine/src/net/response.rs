@@ -10,7 +10,8 @@ use http::{
 use http_body_util::Full;
 use tokio::time::timeout;
 
-use crate::batch::{Refusal, RefusalKind};
+use super::activity::CloseConnection;
+use crate::batch::{Refusal, RefusalCause, RefusalKind};
 
 /// Waits for the outcome of a request for at most `limit`, and returns a retryable refusal after
 /// that.
@@ -69,8 +70,12 @@ pub fn refuse(refusal: &Refusal) -> HttpResponse {
     response
 }
 
-/// Adds `Retry-After` if the refusal is retryable.
+/// Adds `Retry-After` if the refusal is retryable, and ends the connection if the retry should reach
+/// another node.
 pub fn set_retry_after(response: &mut HttpResponse, refusal: &Refusal) {
+    if refusal.has_cause(RefusalCause::NoQuorum) {
+        response.extensions_mut().insert(CloseConnection);
+    }
     if let RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after } =
         refusal.kind
     {

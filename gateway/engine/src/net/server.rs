@@ -414,6 +414,7 @@ async fn drive_connection<C: Future<Output = Result<(), impl Display>>>(
     mut lifetime: ConnectionLifetime<'_>,
     stop: &CancellationToken,
 ) {
+    let activity = lifetime.activity();
     loop {
         tokio::select! {
             result = poll_fn(|context| subtasks.poll_with(connection.as_mut(), context)) => {
@@ -423,6 +424,7 @@ async fn drive_connection<C: Future<Output = Result<(), impl Display>>>(
                 return;
             }
             () = stop.cancelled(), if !lifetime.is_stopping() => lifetime.stop(),
+            () = activity.reconnect.notified() => lifetime.expire(),
             () = sleep_until(lifetime.next()) => {}
         }
 

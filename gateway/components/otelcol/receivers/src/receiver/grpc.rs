@@ -4,7 +4,7 @@ use std::{mem, pin::pin};
 
 use bytes::Bytes;
 use engine::{
-    batch::{Codec, Signal, Tenant},
+    batch::{Codec, RefusalCause, Signal, Tenant},
     graph::{ComponentError, ErrorContext},
     ingest::AcceptedBatch,
     net::{
@@ -181,7 +181,12 @@ impl GrpcService {
         }
         match self.admission.admit(request).await {
             Ok(accepted) => Ok(grpc::succeed(encode_response(accepted))),
-            Err(refusal) => Err(grpc::status(&refusal)),
+            Err(refusal) => {
+                if refusal.has_cause(RefusalCause::NoQuorum) {
+                    call.request_reconnect();
+                }
+                Err(grpc::status(&refusal))
+            }
         }
     }
 }

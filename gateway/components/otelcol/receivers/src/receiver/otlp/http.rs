@@ -7,12 +7,11 @@ use engine::{
     batch::{Refusal, RefusalKind, Signal},
     net::{
         grpc::shorten,
-        response::{HttpResponse, only_post, plain},
+        response::{HttpResponse, only_post, plain, set_retry_after},
     },
 };
 use http::{
-    HeaderMap, HeaderValue, Method, Request, Response, StatusCode,
-    header::{CONTENT_TYPE, RETRY_AFTER},
+    HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE,
     request::Parts,
 };
 use http_body::Body;
@@ -160,12 +159,7 @@ impl HttpService {
                 HttpEncoding::Json => status.encode_json().into(),
             },
         );
-        let headers = response.headers_mut();
-        if let Some(delay) = delay {
-            // Round up to whole seconds, and never send 0, which would invite an immediate retry.
-            let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
-            headers.insert(RETRY_AFTER, seconds.max(1).into());
-        }
+        set_retry_after(&mut response, refusal);
         response
     }
 }
