@@ -10,6 +10,7 @@ mod admission;
 mod audit;
 mod balance;
 mod batcher;
+mod clock_order;
 mod environment;
 mod epoch;
 mod events;
@@ -31,6 +32,8 @@ mod withdrawal;
 mod workload;
 
 pub use admission::MinimumSize;
+pub(crate) use clock_order::ClockPosition;
+pub use clock_order::HandoverTimes;
 #[doc(hidden)]
 pub use environment::{DiskProbe, NodeClock, NodeEnvironment, PeerLink};
 pub(crate) use epoch::{
@@ -38,7 +41,6 @@ pub(crate) use epoch::{
 };
 pub use handlers::{HandlerGuard, PeerFuture, PeerHandler};
 pub(crate) use handover::HANDOFF_OVERLAP;
-pub use handover::HandoverTimes;
 #[doc(hidden)]
 pub use join::JoinListing;
 pub use keys::ClusterKeys;

@@ -19,7 +19,6 @@ mod stall;
 mod takeover;
 #[cfg(test)]
 mod tests;
-mod times;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -32,7 +31,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::backlogs::HANDOFF_OVERLAP;
-pub use self::times::HandoverTimes;
 use self::{
     backlogs::BacklogReporter, peers::PeerReports, report::HandoverReport,
     takeover::TakeoverTracker,
@@ -43,6 +41,7 @@ pub(super) use self::{
 };
 use super::{
     NodeClock, OwnershipSnapshot, Quorum,
+    clock_order::{HANDOVERS_FILE, HandoverTimes},
     epoch::{BacklogScan, BacklogScanner, DeliverySchedule, QueueHead, unix_milliseconds},
     roster::Roster,
     withdrawal::is_withdrawn,
@@ -160,7 +159,7 @@ impl Handovers {
                 while unsaved.changed().await.is_ok() {
                     let current = unsaved.borrow_and_update().clone();
                     let times = schedule.borrow().handover_times.clone();
-                    times.save(&storage.join(times::HANDOVERS_FILE)).await;
+                    times.save(&storage.join(HANDOVERS_FILE)).await;
                     current.save(&storage).await;
                 }
             };
@@ -252,7 +251,7 @@ impl HandoverTask {
         if self.deadline.is_none() {
             let now = unix_milliseconds((self.node.clock)());
             self.deadline = Some(Instant::now() + scale_timeout(AGREEMENT_TIMEOUT));
-            self.report.changing_since = Some(now);
+            self.report.clock.changing_since = Some(now);
             self.report.next_epoch = now.max(self.report.epoch.saturating_add(1));
         }
     }
@@ -363,7 +362,7 @@ impl HandoverTask {
         });
         self.previous_ring = self.current.ring().cloned();
         self.deadline = None;
-        self.report.changing_since = None;
+        self.report.clock.changing_since = None;
 
         self.node.roster.lock().record_handover();
         self.current.set_agreed();
@@ -393,7 +392,7 @@ impl HandoverTask {
         self.report
             .heads
             .extend(scan.open_epoch.map(QueueHead::open_epoch));
-        self.report.legacy_groups = scan.legacy_groups();
+        self.report.clock.set_backlogs(scan);
         self.report.awaited = self.peers.absent_epochs();
     }
 }

@@ -21,14 +21,14 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::quorum::ForgetSummary;
 use super::{
-    ClusterKeys, ClusterStatus, DeliverySchedule, HandlerGuard, JoinAddresses, KeyOwnership,
-    KeyTenure, MinimumSize, NodeClock, OrderStamp, OwnershipLease, OwnershipSnapshot, PeerAck,
-    PeerError, PeerHandler, PeerLink, PeerRequest, PendingDiscovery, Workload,
+    ClusterKeys, ClusterStatus, DeliverySchedule, HandlerGuard, HandoverTimes, JoinAddresses,
+    KeyOwnership, KeyTenure, MinimumSize, NodeClock, OrderStamp, OwnershipLease, OwnershipSnapshot,
+    PeerAck, PeerError, PeerHandler, PeerLink, PeerRequest, PendingDiscovery, Workload,
     admission::ClusterAdmission,
     audit::{AuditResult, OwnershipAudit},
     events::{MembershipEvents, log_admission, log_changes, log_size},
     handlers::PeerHandlers,
-    handover::{HandoverTimes, StallGate},
+    handover::StallGate,
     ownership::PreviousRing,
     roster::Roster,
     transfer::TransferRegistry,

@@ -7,9 +7,7 @@
 //!
 //! A node's main queue does not stop for the first reason. It [parks](super::parking) those series.
 //!
-//! Logs, data from outside a cluster and data from older versions have no epoch, and are compared by
-//! time. A transferred record waits for data from before its *barrier*, the time from which its queue
-//! has held all data of its series. A node's own record waits for all older data that it inherited.
+//! Records without an epoch are [compared by time](ClockPosition).
 
 mod stall;
 
@@ -32,7 +30,7 @@ use super::{
 };
 use crate::{
     batch::{QueueKey, QueueLocation},
-    cluster::{ClusterNode, OrderStamp, QueueHead, QueueScopes, unix_milliseconds},
+    cluster::{ClockPosition, ClusterNode, OrderStamp, QueueHead, QueueScopes, unix_milliseconds},
     services::Services,
 };
 
@@ -202,10 +200,10 @@ impl RecordOrder {
 
         let own = QueueHead::from_record(QueueScopes::ALL, self.location, record);
         let has_epoch = own.writer != 0 && self.scopes.is_some();
-        let barrier = if has_epoch {
-            0
-        } else {
-            self.barrier(record).min(own.accepted)
+        let clock = ClockPosition {
+            accepted: own.accepted,
+            barrier: (!has_epoch).then(|| self.barrier(record)),
+            is_inherited: self.location.is_inherited(),
         };
         let owned_since = OrderStamp::read(record).owned_since;
         let waits_for_epochs = has_epoch
@@ -213,18 +211,16 @@ impl RecordOrder {
                 || self.location.is_waiting() && !self.is_released(owned_since));
 
         let precedes = |head: &QueueHead| {
-            waits_for_epochs && head.epoch < owned_since
-                || head.precedes_on_writer(&own)
-                || head.accepted < barrier
+            waits_for_epochs && head.epoch < owned_since || head.precedes_on_writer(&own)
         };
         local.retain(|head| {
-            let is_compared_by_time =
-                !self.location.is_inherited() && (!has_epoch || head.writer == 0);
-            *head == QueueHead::default()
-                || precedes(head)
-                || is_compared_by_time && head.accepted < own.accepted
+            *head == QueueHead::default() || precedes(head) || clock.follows_local(head)
         });
-        local.extend(peers.into_iter().filter(precedes));
+        local.extend(
+            peers
+                .into_iter()
+                .filter(|head| precedes(head) || clock.follows_peer(head)),
+        );
         local
     }
 

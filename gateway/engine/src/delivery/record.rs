@@ -57,7 +57,7 @@ pub(super) struct RecordAttributes {
     /// For a replayed dead letter, the items that the backend stored the first time.
     #[prost(uint64, tag = "8")]
     pub(super) stored_before: u64,
-    /// The [barrier](super::order) of a handed-off or moved record, in Unix milliseconds.
+    /// The [barrier](crate::cluster::ClockPosition) of a handed-off or moved record, in Unix milliseconds.
     #[prost(uint64, tag = "15")]
     barrier: u64,
     #[prost(message, optional, tag = "20")]

@@ -14,7 +14,6 @@ const FAILING_AGE_MAX: Duration = Duration::from_secs(3600);
 /// These keep a report within the 4 KiB that members accept.
 const TENANT_HEADS_MAX: usize = 25;
 const DESTINATION_HEADS_MAX: usize = 8;
-const LEGACY_GROUPS_MAX: usize = 40;
 
 /// The heads of the queues with records from before the open epoch, or from other queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,18 +59,6 @@ impl BacklogScan {
             .map(|(.., head)| *head)
             .chain(widened.into_values())
             .collect()
-    }
-
-    /// When the oldest record of each group was accepted, for versions without epochs.
-    pub(in crate::cluster) fn legacy_groups(&self) -> BTreeMap<u32, u64> {
-        let mut groups = BTreeMap::new();
-        for (scopes, _, head) in &self.queues {
-            if groups.len() < LEGACY_GROUPS_MAX {
-                let oldest = groups.entry(scopes.legacy_group).or_insert(head.accepted);
-                *oldest = head.accepted.min(*oldest);
-            }
-        }
-        groups
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 
-use crate::cluster::{QueueHead, Quorum, roster::QuorumReport};
+use crate::cluster::{QueueHead, Quorum, clock_order::ClockReport, roster::QuorumReport};
 
 /// The state of one node. As text: `RING CHANGING_SINCE GROUP:OLDEST... NAME=VALUE...`, in
 /// hexadecimal, with `-` for an absent value.
@@ -21,10 +21,7 @@ pub(super) struct HandoverReport {
     pub(super) awaited: BTreeMap<u32, u64>,
     /// `None` for a version without a roster.
     pub(super) quorum: Option<QuorumReport>,
-    /// For versions without epochs, in Unix milliseconds: the start of a handover in progress, and
-    /// the oldest record of each group of queues.
-    pub(super) changing_since: Option<u64>,
-    pub(super) legacy_groups: BTreeMap<u32, u64>,
+    pub(super) clock: ClockReport,
 }
 
 impl HandoverReport {
@@ -52,9 +49,7 @@ impl HandoverReport {
                 });
             }
             Some(_) => {}
-            None => self
-                .legacy_groups
-                .extend(parse_entry(word.split_once(':')?)),
+            None => self.clock.groups.extend(parse_entry(word.split_once(':')?)),
         }
         Some(())
     }
@@ -68,9 +63,9 @@ impl fmt::Display for HandoverReport {
             formatter,
             "{} {}",
             optional(self.ring),
-            optional(self.changing_since)
+            optional(self.clock.changing_since)
         )?;
-        for (group, oldest) in &self.legacy_groups {
+        for (group, oldest) in &self.clock.groups {
             write!(formatter, " {group:x}:{oldest:x}")?;
         }
 
@@ -110,7 +105,10 @@ impl FromStr for HandoverReport {
         };
         let mut report = Self {
             ring: optional()?,
-            changing_since: optional()?,
+            clock: ClockReport {
+                changing_since: optional()?,
+                groups: BTreeMap::new(),
+            },
             ..Self::default()
         };
         for word in words {
@@ -118,13 +116,7 @@ impl FromStr for HandoverReport {
         }
 
         if report.epoch == 0 {
-            let groups = report.legacy_groups.iter();
-            report.heads = groups
-                .map(|(group, oldest)| QueueHead::unstamped(*group, *oldest))
-                .collect();
-            report
-                .heads
-                .extend(report.changing_since.map(QueueHead::open_epoch));
+            report.heads = report.clock.to_heads();
         }
         Ok(report)
     }
@@ -168,7 +160,7 @@ mod tests {
             open_epoch: None,
             queues: queues.collect(),
         };
-        let report = HandoverReport {
+        let mut report = HandoverReport {
             ring: Some(u64::MAX),
             stalls: 9,
             epoch: EPOCH,
@@ -179,9 +171,12 @@ mod tests {
                 quorum: Quorum::Tie,
                 unreachable_voters: 150,
             }),
-            changing_since: Some(EPOCH),
-            legacy_groups: scan.legacy_groups(),
+            clock: ClockReport {
+                changing_since: Some(EPOCH),
+                groups: BTreeMap::new(),
+            },
         };
+        report.clock.set_backlogs(&scan);
 
         let text = report.to_string();
         assert!(text.len() < 4000, "{}", text.len());
