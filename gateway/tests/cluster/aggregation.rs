@@ -10,7 +10,7 @@ use protos::prometheus::{self, LabelSet, SeriesWriter};
 use test_support::{TIMEOUT, http_request, until};
 use tokio::net::TcpListener;
 
-use crate::nodes::{TestCluster, until_active};
+use crate::nodes::{TestCluster, command, until_active};
 
 const CONFIGURATION: &str = r#"
 prometheus.receive_http "in" {
@@ -140,6 +140,9 @@ async fn aggregated_totals_continue_through_a_crash_a_join_and_a_leave() {
     };
 
     let mut first = start(0).await;
+    // Its join addresses list the second node, which is not running yet.
+    assert_eq!(first.cluster_status().await["quorum"], "unjoined");
+    command(&first, &["cluster", "forget"]).await.unwrap();
     send(addresses[0], 0).await;
     until_totals(&stored, 0).await;
     send(addresses[0], 1).await;

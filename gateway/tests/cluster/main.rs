@@ -9,6 +9,7 @@ mod net;
 mod nodes;
 mod otlp;
 mod push;
+mod quorum;
 mod scraping;
 mod state;
 mod targets;

@@ -170,3 +170,17 @@ pub(crate) async fn until_active(nodes: &[TestNode]) {
         .await;
     }
 }
+
+/// Runs a command against a node, and returns its error output if it fails.
+pub(crate) async fn command(node: &TestNode, arguments: &[&str]) -> Result<(), String> {
+    let mut command = corten();
+    command
+        .args(arguments)
+        .arg(format!("--server={}", node.admin));
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap());
+    let output = output.await.unwrap();
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+}

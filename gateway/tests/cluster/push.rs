@@ -13,10 +13,10 @@ use loadtest::ports;
 use parking_lot::Mutex;
 use protos::prometheus::{self, LabelSet, SeriesWriter};
 use serde_json::{Value, json};
-use test_support::{TIMEOUT, corten, until};
+use test_support::{TIMEOUT, until};
 use tokio::net::TcpListener;
 
-use crate::nodes::{TestCluster, TestNode, until_active};
+use crate::nodes::{TestCluster, TestNode, command, until_active};
 
 const CONFIGURATION: &str = r#"
 prometheus.receive_http "in" {
@@ -242,20 +242,6 @@ async fn series_and_streams_stay_in_order_behind_a_load_balancer() {
     );
     let failovers = nodes[0].metric("corten_cluster_failover_items_total");
     assert_eq!(failovers.await, 0.0);
-}
-
-/// Runs a command against a node, and returns its error output if it fails.
-async fn command(node: &TestNode, arguments: &[&str]) -> Result<(), String> {
-    let mut command = corten();
-    command
-        .args(arguments)
-        .arg(format!("--server={}", node.admin));
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap());
-    let output = output.await.unwrap();
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]

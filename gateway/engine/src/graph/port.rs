@@ -88,7 +88,8 @@ impl ComponentPort {
     }
 
     /// Switches to another consumer. Batches in flight are unaffected.
-    pub(super) fn set_consumer(&self, consumer: Option<Arc<dyn Consumer>>) {
+    #[doc(hidden)]
+    pub fn set_consumer(&self, consumer: Option<Arc<dyn Consumer>>) {
         let target = consumer.map(|consumer| PortTarget {
             consumer,
             drops_everything: TotalFailure::new(&self.states, "dropped input"),

@@ -32,6 +32,8 @@ mod placement;
 mod presence;
 mod rejoin;
 mod selector;
+#[cfg(test)]
+mod simulation;
 mod store;
 mod transfer;
 mod worker;

@@ -22,7 +22,7 @@
 //! ```
 
 mod service;
-mod sharding;
+pub(crate) mod sharding;
 
 use std::sync::Arc;
 

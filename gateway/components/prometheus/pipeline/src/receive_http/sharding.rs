@@ -13,7 +13,7 @@ use protos::{
 use support::sharding::ShardFormat;
 
 /// Assigns each series to one node, which then delivers all of its samples in order.
-pub(super) struct SeriesShards;
+pub(crate) struct SeriesShards;
 
 impl ShardFormat for SeriesShards {
     fn is_ordered(&self, _: Signal) -> bool {

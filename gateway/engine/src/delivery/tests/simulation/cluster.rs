@@ -58,7 +58,7 @@ struct ClusterSimulation {
     acknowledged: RefCell<BTreeMap<u32, Instant>>,
     /// The node and period of each request, and whether it succeeded.
     requests: RefCell<Vec<(usize, Range<Duration>, bool)>>,
-    /// The nodes that were missing from the ring of any node at some time.
+    /// The nodes that were missing from the ring of any node, or had no quorum, at some time.
     displaced: RefCell<BTreeSet<usize>>,
     dead_letters: [BTreeSet<u32>; 2],
     /// When the queues were empty, counted from the last request.
@@ -202,6 +202,9 @@ impl ClusterSimulation {
         sleep_until(self.start).await;
         while Instant::now() < self.end() {
             for (index, node) in self.running_nodes() {
+                if !node.services.cluster().has_majority() {
+                    self.displaced.borrow_mut().insert(index);
+                }
                 let owners = node.services.cluster().owners().borrow().clone();
                 let members = owners.shared().map_or_else(
                     || vec![index.to_string()],
@@ -264,10 +267,8 @@ impl ClusterSimulation {
     /// Sends a request through a load balancer that checks readiness.
     async fn submit(&self, tenant: usize, batch: Batch) -> bool {
         let mut ready = self.running_nodes();
-        ready.retain(|(index, node)| {
-            !node.stopping.is_cancelled()
-                && node.services.cluster().withdrawal().is_none()
-                && !self.is_cut_off(*index)
+        ready.retain(|(_, node)| {
+            !node.stopping.is_cancelled() && node.services.cluster().withdrawal().is_none()
         });
         let choice = (clock::random(tenant) * ready.len() as f64) as usize;
         let Some((index, node)) = ready.into_iter().nth(choice) else {
@@ -280,23 +281,11 @@ impl ClusterSimulation {
             node.exited.run_until_cancelled(node.router.submit(batch)),
         )
         .await;
-        let is_accepted =
-            matches!(response, Ok(Some(Ok(_)))) && !self.network.is_partitioned(index);
+        let is_accepted = matches!(response, Ok(Some(Ok(_))));
         self.requests
             .borrow_mut()
             .push((index, started..self.start.elapsed(), is_accepted));
         is_accepted
-    }
-
-    /// Whether a partition hides a node from clients. The load balancer needs a few checks to notice
-    /// its end.
-    fn is_cut_off(&self, index: usize) -> bool {
-        self.plan.faults.iter().any(|(node, fault, period)| {
-            *node == index
-                && matches!(fault, Fault::NoPacketsIn | Fault::NoPacketsOut)
-                && (self.instant(period.start)..self.instant(period.end + 4000))
-                    .contains(&Instant::now())
-        })
     }
 
     fn running_nodes(&self) -> Vec<(usize, RunningNode)> {

@@ -41,7 +41,7 @@ impl Network {
     }
 
     /// Whether packets are lost in one direction, so that no TCP connection works.
-    pub(super) fn is_partitioned(&self, node: usize) -> bool {
+    fn is_partitioned(&self, node: usize) -> bool {
         self.has_fault(node, Fault::NoPacketsIn) || self.has_fault(node, Fault::NoPacketsOut)
     }
 }

@@ -20,7 +20,7 @@ pub(super) enum Fault {
     /// Gossip works, but requests from or to peers hang.
     NoPeerCallsIn,
     NoPeerCallsOut,
-    /// A one-way partition. Clients cannot use the node either.
+    /// A one-way partition. Clients still reach the node.
     NoPacketsIn,
     NoPacketsOut,
     BrokenEgress,
