@@ -34,6 +34,16 @@ const LOST_IN_PIPELINE: [&str; 11] = [
     "unparsed",
 ];
 
+/// The sources that cannot refuse invalid data, and drop it instead.
+const UNACKNOWLEDGED_LISTENERS: [&str; 6] = [
+    "loki.source.gelf.",
+    "loki.source.syslog.",
+    "otelcol.receiver.fluentforward.",
+    "otelcol.receiver.statsd.",
+    "otelcol.receiver.syslog.",
+    "otelcol.receiver.tcplog.",
+];
+
 /// Whether a drop reason means that the items continue in another queue.
 pub fn is_transfer(reason: &str) -> bool {
     matches!(reason, "handed_off" | "moved" | "requeued")
@@ -110,6 +120,16 @@ impl CounterWindow {
 }
 
 impl LedgerAccount {
+    /// Whether a drop reason means that a client sent invalid data over a protocol without
+    /// responses. That is reported as a refusal, as it is for other protocols.
+    fn is_client_mistake(&self, reason: &str) -> bool {
+        let name = self.component.rsplit('/').next().unwrap_or_default();
+        matches!(reason, "malformed" | "unparsed")
+            && UNACKNOWLEDGED_LISTENERS
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+    }
+
     /// The dropped items that were neither moved nor dropped by a rule, by reason.
     pub fn losses(&self, forwards: bool) -> impl Iterator<Item = (&str, u64)> {
         // The name also identifies components that a reload removed.
@@ -122,6 +142,7 @@ impl LedgerAccount {
         let is_loss = move |reason: &str| match reason {
             // A routing table without a default is a rule.
             "no_output" if name.starts_with("otelcol.connector.routing.") => false,
+            _ if self.is_client_mistake(reason) => false,
             _ if is_destination => is_loss_at_destination(reason),
             _ => LOST_IN_PIPELINE.contains(&reason),
         };
@@ -143,7 +164,7 @@ impl Ledger {
         forwards: impl Fn(&str) -> bool,
     ) -> RecentIncidents {
         let mut losses = BTreeMap::new();
-        let mut refusals = BTreeMap::new();
+        let mut refusals: BTreeMap<Incident, u64> = BTreeMap::new();
         for account in accounts {
             let incident = |tenant: &str, reason: &str| Incident {
                 component: account.component.clone(),
@@ -154,8 +175,19 @@ impl Ledger {
             for (reason, items) in account.losses(forwards(&account.component)) {
                 *losses.entry(incident("", reason)).or_default() += items;
             }
-            for (reason, items) in account.refused.iter().filter(|(_, items)| **items > 0) {
-                refusals.insert(incident(&account.tenant, reason), *items);
+            let mistakes = account
+                .dropped
+                .iter()
+                .filter(|(reason, _)| account.is_client_mistake(reason));
+            for (reason, items) in account
+                .refused
+                .iter()
+                .chain(mistakes)
+                .filter(|(_, items)| **items > 0)
+            {
+                *refusals
+                    .entry(incident(&account.tenant, reason))
+                    .or_default() += items;
             }
         }
 
@@ -201,6 +233,8 @@ mod tests {
         drop_items("loki.write.a", "moved", 9);
         drop_items("loki.process.a", "debug_lines", 9);
         drop_items("loki.process.a", "no_output", 2);
+        drop_items("otelcol.receiver.statsd.a", "unparsed", 5);
+        assert_eq!(update().refusals[0].0.reason, "unparsed");
         let losses = update().losses;
         let losses: Vec<_> = losses
             .iter()
