@@ -94,8 +94,24 @@ pub fn annotate(files: &[SourceFile], diagnostics: Diagnostics) -> Diagnostics {
                 vec!["note: this setting exists in Alloy; Corten does not have it yet".to_owned()];
         }
         diagnostic
+            .notes
+            .extend(suggest_converter(&diagnostic.message));
+        diagnostic
     };
     diagnostics.into_iter().map(with_note).collect()
+}
+
+/// Names the component that converts data, if the error is about a receiver of another family.
+fn suggest_converter(message: &str) -> Option<String> {
+    let (_, types) = message.split_once("should be capsule(")?;
+    let converter = match types.strip_suffix(')')?.split_once("), got capsule(")? {
+        ("otelcol.Consumer", "loki.LogsReceiver") => "otelcol.exporter.loki",
+        ("otelcol.Consumer", "MetricsReceiver") => "otelcol.exporter.prometheus",
+        ("loki.LogsReceiver", "otelcol.Consumer") => "otelcol.receiver.loki",
+        ("MetricsReceiver", "otelcol.Consumer") => "otelcol.receiver.prometheus",
+        _ => return None,
+    };
+    Some(format!("help: connect them through {converter}"))
 }
 
 fn collect_unsupported<'f>(

@@ -92,6 +92,25 @@ async fn sources_without_data_are_shown_and_stay_healthy() {
                 action        = "drop"
             }}
         }}
+        prometheus.exporter.unix "a" {{
+            set_collectors = ["textfile"]
+            textfile {{ directory = "{root}/gone" }}
+        }}
+        prometheus.scrape "unix" {{
+            targets         = prometheus.exporter.unix.a.targets
+            forward_to      = [prometheus.remote_write.a.receiver]
+            scrape_interval = "1s"
+            scrape_timeout  = "1s"
+        }}
+        prometheus.remote_write "a" {{
+            endpoint {{
+                url = "http://{closed}"
+                write_relabel_config {{
+                    source_labels = ["job"]
+                    action        = "drop"
+                }}
+            }}
+        }}
         prometheus.exporter.redis "a" {{ redis_addr = "{closed}" }}
         prometheus.scrape "a" {{
             targets         = prometheus.exporter.redis.a.targets
@@ -103,6 +122,8 @@ async fn sources_without_data_are_shown_and_stay_healthy() {
     let gateway = start(directory.path(), &configuration).await;
     let causes = [
         "add file_match",
+        "gone: No such file",
+        "check write_relabel_config",
         "lack the label __path__",
         "stage.json has failed on every line",
         "loki.process.a: has dropped all logs",
@@ -246,4 +267,22 @@ fn validate_warns_about_a_time_layout_without_fields() {
         let (_, output) = capture(corten().arg("validate").arg(file.path()));
         assert_eq!(output.contains("matches no timestamp"), warns, "{output}");
     }
+}
+
+#[test]
+fn validate_names_the_converter_between_families() {
+    let file = tempfile::Builder::new()
+        .suffix(".alloy")
+        .tempfile()
+        .unwrap();
+    fs::write(
+        &file,
+        sink("127.0.0.1:0").replace(
+            "otelcol.exporter.loki.sink.input",
+            "loki.echo.sink.receiver",
+        ),
+    )
+    .unwrap();
+    let (_, output) = capture(corten().arg("validate").arg(file.path()));
+    assert!(output.contains("through otelcol.exporter.loki"), "{output}");
 }

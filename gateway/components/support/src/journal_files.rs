@@ -15,10 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// `filters` describes the entries that are selected.
 pub async fn publish_state(ctx: &ComponentContext, directory: &str, filters: &str) -> Infallible {
     let states = ctx.states().publisher();
-    let directory = match directory {
-        "" => DEFAULT_DIRECTORIES,
-        directory => directory,
-    };
+    let directory = or_default(directory);
     loop {
         let searched = directory.to_owned();
         let problem = engine::task::run_blocking(move || find_problem(&searched)).await;
@@ -39,6 +36,21 @@ pub async fn publish_state(ctx: &ComponentContext, directory: &str, filters: &st
             tracing::warn!(component = %ctx.id(), "{message}");
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Adds the likely cause to an error of `journalctl`, whose own messages rarely name it.
+pub fn explain_exit(directory: &str, error: String) -> String {
+    match find_problem(or_default(directory)) {
+        Some((_, cause)) => format!("{error}; {cause}"),
+        None => error,
+    }
+}
+
+fn or_default(directory: &str) -> &str {
+    match directory {
+        "" => DEFAULT_DIRECTORIES,
+        directory => directory,
     }
 }
 

@@ -232,7 +232,18 @@ impl QueueConsumer {
 
         match failure.health_message() {
             Some(_) if is_parked => {}
-            Some(message) => self.pauses.begin(&self.ctx, self.queue.name(), message),
+            Some(mut message) => {
+                if let Some(url) = self.sender.destination.url(key.signal)
+                    && failure.cause == super::RetryCause::Denied
+                {
+                    // The query can hold credentials.
+                    let url = url.to_string();
+                    let url =
+                        crate::telemetry::redact::text(url.split('?').next().unwrap_or_default());
+                    message = format!("{message} (URL: {url})");
+                }
+                self.pauses.begin(&self.ctx, self.queue.name(), message);
+            }
             None => self.drop_expired(state).await,
         }
         backoff

@@ -70,7 +70,9 @@ impl StatsdAggregator {
     }
 
     /// Processes newline-separated lines. The final newline is optional.
-    pub fn ingest(&self, lines: &[u8]) {
+    /// Returns whether any line was valid.
+    pub fn ingest(&self, lines: &[u8]) -> bool {
+        let mut has_events = false;
         let now = Instant::now();
         let mut state = self.state();
         state.counts.flushes += 1.0;
@@ -78,9 +80,11 @@ impl StatsdAggregator {
             state.counts.lines += 1.0;
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             for event in parse_line(line, self.tags, &mut state.counts.parser) {
+                has_events = true;
                 self.count(event, now, &mut state);
             }
         }
+        has_events
     }
 
     /// Updates the transport counters, such as datagrams and connections.

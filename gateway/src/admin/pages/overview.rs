@@ -103,7 +103,7 @@ pub(in crate::admin) async fn overview(app: &App) -> OverviewPage {
         pipeline_problems: pipeline_problems(app, &views, &accounts),
         parked: parked_data(&accounts),
         targets_down: views.iter().filter_map(states::targets_down).collect(),
-        warnings: states::warnings(&views, &incidents.refusals),
+        warnings: states::warnings(&views, &accounts, &incidents.refusals),
         components: views.len(),
         members: cluster_status.map(|cluster_status| {
             let works = |peer: &&crate::cluster::PeerStatus| peer.state == "participant";

@@ -7,7 +7,7 @@ use crate::{
     admin::redact,
     app::App,
     graph::{NodeKind, NodeView, StateKind, TargetState},
-    ledger::Incident,
+    ledger::{Incident, LedgerAccount},
 };
 
 /// The most patterns and files without a match that one component lists on the overview.
@@ -64,7 +64,11 @@ pub(super) fn refusal_message(views: &[NodeView], refusal: &Incident) -> Option<
 }
 
 /// Returns the states that can explain missing data, except those that `refusals` already shows.
-pub(super) fn warnings(views: &[NodeView], refusals: &[(Incident, u64)]) -> Vec<HealthProblem> {
+pub(super) fn warnings(
+    views: &[NodeView],
+    accounts: &[LedgerAccount],
+    refusals: &[(Incident, u64)],
+) -> Vec<HealthProblem> {
     let of_component = |view: &NodeView| -> Vec<HealthProblem> {
         let mut states = view.states.input_errors();
         states.retain(|state| {
@@ -79,16 +83,22 @@ pub(super) fn warnings(views: &[NodeView], refusals: &[(Incident, u64)]) -> Vec<
         }
         states.extend(unmatched);
 
-        let unconnected = is_unconnected(view).then(|| HealthProblem {
+        let dead_end = if is_unconnected(view) {
+            Some("no other component refers to it, so it is not part of a pipeline")
+        } else {
+            samples_nothing(view, accounts)
+                .then_some("has dropped all traces so far; check its policies")
+        };
+        let dead_end = dead_end.map(|message| HealthProblem {
             state: DisplayState::Waiting,
             component: Some(view.id.to_string()),
-            message: "no other component refers to it, so it is not part of a pipeline".to_owned(),
+            message: message.to_owned(),
             since: None,
         });
         states
             .iter()
             .map(|state| to_problem(view, state))
-            .chain(unconnected)
+            .chain(dead_end)
             .collect()
     };
     views
@@ -96,6 +106,16 @@ pub(super) fn warnings(views: &[NodeView], refusals: &[(Incident, u64)]) -> Vec<
         .flat_map(of_component)
         .take(WARNINGS_MAX)
         .collect()
+}
+
+/// A tail sampler decides after it has accepted the spans, so only its queues have the outcomes.
+fn samples_nothing(view: &NodeView, accounts: &[LedgerAccount]) -> bool {
+    let mut own = accounts
+        .iter()
+        .filter(|account| *account.component == *view.id);
+    view.name == "otelcol.processor.tail_sampling"
+        && own.clone().all(|account| account.delivered == 0)
+        && own.any(|account| account.lost() > 0)
 }
 
 /// In a module, an `export` block may refer to the component, and those are not listed.

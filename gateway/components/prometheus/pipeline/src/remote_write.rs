@@ -38,7 +38,7 @@ use engine::{
         self, DeliverySettings, EndpointSet, HA_REPLICA, PayloadFamily, QueueName, QueueSender,
         admit,
     },
-    graph::{self, ComponentContext, ComponentError, TenantRole},
+    graph::{self, ComponentContext, ComponentError, TenantRole, TotalFailure},
 };
 use futures::future::try_join_all;
 use metrics::{EndpointMetrics, InputMetrics, raise_timestamp};
@@ -63,6 +63,7 @@ pub struct Component {
 
 /// Endpoints that get identical requests.
 struct EndpointGroup {
+    drops_everything: TotalFailure,
     outgoing: Arc<SeriesEncoder>,
     endpoints: Vec<EndpointQueue>,
 }
@@ -102,6 +103,7 @@ impl graph::Component for Component {
                 None => routes.push(EndpointGroup {
                     outgoing: Arc::new(SeriesEncoder::new(options)),
                     endpoints: vec![built],
+                    drops_everything: TotalFailure::new(ctx.states(), format!("endpoint {number}")),
                 }),
             }
         }
@@ -227,6 +229,13 @@ impl Component {
             }
 
             let queued_items: u64 = prepared.pieces.iter().map(|(_, piece)| piece.items()).sum();
+            if queued_items > 0 {
+                route.drops_everything.succeeded();
+            } else if batch.items() > 0 {
+                route.drops_everything.failed(
+                    "an endpoint has dropped all samples so far; check write_relabel_config",
+                );
+            }
             if queued_items < batch.items() {
                 writes.mark_as_subset();
             }

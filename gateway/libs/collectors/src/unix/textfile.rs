@@ -58,8 +58,9 @@ pub(super) fn collect_textfile(
         &[],
         failed,
     );
+    // The collector itself succeeds, which would clear an error under its own name.
     unix.log_error(
-        "textfile",
+        "textfile input",
         (!errors.is_empty()).then(|| CollectError::Failed(errors.join("; "))),
     );
     // The other files were exposed, which `node_exporter` also counts as success.

@@ -114,10 +114,6 @@ pub(crate) struct HttpLogStore {
 
 #[async_trait]
 impl RecordStore for HttpLogStore {
-    fn url(&self) -> Option<&http::Uri> {
-        self.client.first_url()
-    }
-
     fn encode(
         &self,
         _: &ItemContext<'_>,

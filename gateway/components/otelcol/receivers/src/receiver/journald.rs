@@ -221,7 +221,12 @@ impl graph::Component for Component {
         };
         let ((), last_error) = result?;
         let status = process.wait().await?;
-        Err(format!("journalctl exited with {status}: {last_error}").into())
+        let mut error = format!("journalctl exited with {status}: {last_error}");
+        if self.arguments.files.is_empty() {
+            let directory = self.arguments.directory.as_deref().unwrap_or_default();
+            error = support::journal_files::explain_exit(directory, error);
+        }
+        Err(error.into())
     }
 }
 

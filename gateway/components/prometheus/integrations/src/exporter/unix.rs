@@ -753,6 +753,7 @@ fn anchored_filter(
 pub struct HostSource {
     unix: Arc<UnixCollector>,
     states: StateList,
+    procfs: PathBuf,
 }
 
 impl MetricsSource for HostSource {
@@ -766,6 +767,7 @@ impl MetricsSource for HostSource {
         Ok(Self {
             unix,
             states: ctx.states().clone(),
+            procfs: PathBuf::from(&arguments.procfs_path),
         })
     }
 
@@ -780,6 +782,16 @@ impl MetricsSource for HostSource {
         *page = look
             .await
             .map_err(|error| format!("collector task failed: {error}"))?;
+        // Collectors treat a missing file as a feature that the kernel lacks.
+        if let Err(error) = self.procfs.join("stat").metadata() {
+            self.states.bad_input(
+                "procfs_path",
+                format_args!(
+                    "procfs_path {} is not a proc file system: {error}",
+                    self.procfs.display()
+                ),
+            );
+        }
         for (collector, error) in self.unix.errors() {
             self.states.bad_input(
                 collector,

@@ -9,7 +9,7 @@ use std::{
 
 use collectors::statsd::{RelayBuffer, StatsdAggregator};
 use engine::{
-    graph::{ComponentContext, ComponentError, ErrorContext},
+    graph::{ComponentContext, ComponentError, ErrorContext, TotalFailure},
     net::{ListenAddress, Listener, listener::AcceptedStream},
 };
 use futures::future::{OptionFuture, try_join4};
@@ -32,6 +32,7 @@ const RELAY_INTERVAL: Duration = Duration::from_secs(1);
 struct LineSinks {
     statsd: Arc<StatsdAggregator>,
     copies: Option<RelaySocket>,
+    parsing: TotalFailure,
 }
 
 /// Relays all lines to another StatsD server.
@@ -77,6 +78,7 @@ pub(super) async fn run_listeners(
 
     let sinks = Arc::new(LineSinks {
         statsd: statsd.clone(),
+        parsing: TotalFailure::new(ctx.states(), "parser"),
         copies: RelaySocket::open(arguments).await?,
     });
 
@@ -112,7 +114,12 @@ async fn open_listener(
 
 impl LineSinks {
     async fn ingest(&self, lines: &[u8]) {
-        self.statsd.ingest(lines);
+        if self.statsd.ingest(lines) {
+            self.parsing.succeeded();
+        } else if !lines.is_empty() {
+            self.parsing
+                .failed("every StatsD line so far was invalid: expected NAME:VALUE|TYPE");
+        }
         if let Some(copies) = &self.copies {
             copies.add(lines).await;
         }
