@@ -7,19 +7,18 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use engine::{boxed, net::client};
 use http::{HeaderMap, Method, Request, Response, Uri};
-use kube::{
-    Client, Config,
-    client::{Body, retry::RetryPolicy},
-};
+use kube::{Client, Config, client::Body};
 use support::blocks::http_client::{HttpClient, HttpClientArguments, TlsConfig};
 use tower::{BoxError, Service, retry::Retry, util::BoxCloneService};
 
-use super::{AccessError, KubeconfigError, config_client::load_plugin_service, kubeconfig};
+use super::{
+    AccessError, KubeconfigError, config_client::load_plugin_service, kubeconfig,
+    throttling::ThrottlingPolicy,
+};
 
 /// The service account files in a pod.
 const OWN_NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace";
@@ -28,13 +27,6 @@ const CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 /// The environment variable with the path of a kubeconfig file.
 const KUBECONFIG: &str = "KUBECONFIG";
-
-/// Retries of a request after status 429, 503 or 504. The number is that of client-go.
-const RETRIES_MAX: u32 = 10;
-
-/// The backoff without `Retry-After`. It is short, because a retry delays the report of an outage.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Sends authenticated requests to an API server.
 pub(crate) type ApiService = BoxCloneService<Request<Body>, Response<client::PooledBody>, BoxError>;
@@ -134,13 +126,8 @@ impl ApiServerConfig {
 }
 
 /// Builds every Kubernetes client, whatever its source of credentials.
-///
-/// A throttled request is repeated here, because an error would restart a list at its first page.
 pub(crate) fn build_client(service: ApiService, opened: Arc<dyn WatchOpenedListener>) -> Client {
-    let honours_retry_after = true;
-    let policy = RetryPolicy::new(BACKOFF_MIN, BACKOFF_MAX, RETRIES_MAX, honours_retry_after)
-        .expect("the minimum backoff is below the maximum");
-    let inner = Retry::new(policy, service);
+    let inner = Retry::new(ThrottlingPolicy::new(), service);
     Client::new(WatchOpenedService { inner, opened }, "default")
 }
 
@@ -296,7 +283,7 @@ mod tests {
             let responses = vec![
                 page("a", "2"),
                 (429, String::new()),
-                (503, String::new()),
+                (429, String::new()),
                 page("b", ""),
             ];
             let server = format!("http://{}", mock_server(responses).await);

@@ -21,6 +21,7 @@ mod selector;
 mod server;
 pub mod spec;
 mod store;
+mod throttling;
 pub mod watch;
 
 pub use addresses::ClusterService;
