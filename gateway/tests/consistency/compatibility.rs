@@ -233,6 +233,7 @@ async fn metrics_keep_their_names() {
         .filter_map(|line| line.strip_prefix("# TYPE "))
     {
         let (name, _) = line.split_once(' ').unwrap();
+        surface.offer(name, "metric");
         surface.offer(name.trim_end_matches("_total"), "metric");
     }
     surface.check("metrics");
