@@ -351,7 +351,7 @@ async fn otlp_logs_are_mapped_as_loki_maps_them() {
 }
 
 #[tokio::test]
-async fn dropped_entries_start_at_zero_and_have_alloys_reasons() {
+async fn dropped_entries_start_at_zero_and_include_a_full_queue() {
     let directory = tempfile::tempdir().unwrap();
     let (strict, first) = Loki::start().await;
     strict.set(ResponseMode::Strict);
@@ -368,10 +368,11 @@ async fn dropped_entries_start_at_zero_and_have_alloys_reasons() {
         assert!(gateway.wait_for_text("/metrics", &row).await, "{row}");
     };
     expect(&first, "ingester_error", 0).await;
+    expect(&first, "too_far_behind", 0).await;
 
     let body = r#"{"streams":[{"stream":{"job":"a"},"values":[["1","poison"]]}]}"#;
     gateway.post("/loki/api/v1/push", &[JSON], body).await;
-    expect(&first, "ingester_error", 1).await;
+    expect(&first, "too_far_behind", 1).await;
     expect(&second, "queue_is_full", 0).await;
 
     let body = numbered(r#"{"job":"a"}"#, 0..2);

@@ -9,7 +9,7 @@
 mod cortex;
 pub mod exemplars;
 pub mod html;
-mod loki;
+pub mod loki;
 mod mimir;
 mod model;
 mod prometheus;

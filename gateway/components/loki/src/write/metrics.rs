@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use engine::{batch::Tenant, graph::ComponentContext, ledger::Ledger};
+use engine::{
+    batch::Tenant, delivery::classify::loki::rejection_reasons, graph::ComponentContext,
+    ledger::Ledger,
+};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -11,7 +14,15 @@ use prometheus_client::{
 /// Alloy's reason for every loss that has no reason of its own. The ledger has the exact one.
 const GENERIC_REASON: &str = "ingester_error";
 
-const DROP_REASONS: [&str; 3] = [GENERIC_REASON, "rate_limited", "stream_limited"];
+/// The values of the `reason` label. The set is closed, so that every series can start at 0.
+fn drop_reasons() -> impl Iterator<Item = &'static str> {
+    rejection_reasons().chain([
+        GENERIC_REASON,
+        "invalid_tenant",
+        "rate_limited",
+        "stream_limited",
+    ])
+}
 
 /// The metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -125,7 +136,7 @@ impl WriteMetrics {
         for family in [&self.batch_retries, &self.sent_bytes, &self.sent_entries] {
             family.get_or_create(&labels).inc_by(0);
         }
-        for reason in DROP_REASONS {
+        for reason in drop_reasons() {
             self.dropped(tenant, reason, 0, 0);
         }
     }
@@ -172,8 +183,7 @@ impl WriteMetrics {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
             tenant: self.ledger.tenant_label(tenant).to_string(),
-            reason: DROP_REASONS
-                .into_iter()
+            reason: drop_reasons()
                 .find(|known| *known == reason)
                 .unwrap_or(GENERIC_REASON),
         };

@@ -126,6 +126,14 @@ pub(super) static MODEL: BackendModel = BackendModel {
     ],
 };
 
+/// The reasons for which Loki rejects lines. A reason can appear more than once.
+pub fn rejection_reasons() -> impl Iterator<Item = &'static str> {
+    MODEL.rules.iter().filter_map(|rule| match rule.meaning {
+        Rejected(reason, ..) | Limited(reason) => Some(reason),
+        _ => None,
+    })
+}
+
 /// The default status for lines that Loki discards because an operator has blocked ingestion.
 pub(super) const BLOCKED: u16 = 260;
 

@@ -29,7 +29,7 @@ pub(super) struct BackendModel {
 pub(super) struct ErrorRule {
     /// The HTTP statuses, or the equivalents of the gRPC codes.
     statuses: &'static [u16],
-    meaning: ErrorMeaning,
+    pub(super) meaning: ErrorMeaning,
     /// The lower-case text that identifies each error.
     pub(super) phrases: &'static [&'static str],
     /// Must also hold for the lower-case message.
