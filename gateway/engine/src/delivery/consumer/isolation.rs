@@ -14,6 +14,7 @@ use crate::delivery::{
         progress::{ParkScope, RequestProgress},
         sub_request::SubRequest,
     },
+    parking::LIMITED_PARKED,
 };
 
 impl RequestSender {
@@ -53,22 +54,33 @@ impl RequestSender {
         }
 
         // Newer data need not wait if it has passed already, or if it can be stored at all times.
-        let is_about_items = match failure.cause {
-            RetryCause::Limited(_) => true,
-            _ if format.has_series() => {
-                was_passed && self.health.was_probed_after(request.record_of(items[0]))
-            }
-            _ => is_itemized || was_passed && origins.len() == 1,
+        let is_about_items = if format.has_series() {
+            was_passed && self.health.was_probed_after(request.record_of(items[0]))
+        } else {
+            is_itemized || was_passed && origins.len() == 1
+        };
+        let scope = match failure.cause {
+            RetryCause::Limited(_) => ParkScope::OverLimit,
+            _ if is_about_items => ParkScope::Items,
+            _ => ParkScope::Origins,
         };
         self.health.record_parked();
         progress.park_cause = Some(failure);
-        if is_about_items {
-            progress.park(sub, ParkScope::Items);
-        } else {
-            progress.park(sub, ParkScope::Origins);
+        progress.park(sub, scope);
+        if scope == ParkScope::Origins {
             progress.park_origins(|origin| {
                 format.needs_order() && origins.contains(&format.order_key(origin))
             });
+        }
+    }
+
+    /// Whether this failure shows that the backend accepts other data, and its data belongs in a
+    /// deeper queue.
+    pub(super) fn parks_without_probe(&self, cause: RetryCause) -> bool {
+        match cause {
+            RetryCause::Limited(_) => self.slot.location.depth() < LIMITED_PARKED.depth(),
+            RetryCause::Throttled => !self.slot.location.is_parked(),
+            _ => false,
         }
     }
 }

@@ -13,7 +13,6 @@ use super::{
 use crate::{
     batch::{CodecError, QueueLocation},
     delivery::{
-        RetryCause,
         bisect::{
             item_order::ItemOrder,
             progress::{ParkScope, RequestProgress},
@@ -157,10 +156,9 @@ impl QueueConsumer {
         };
         let waiting = waiting_queues(request, &order, moved);
 
-        let cause = progress.park_cause.as_ref().map(|failure| failure.cause);
-        let next_level = |scope: ParkScope| match (self.slot.location, cause, scope) {
-            (QueueLocation::Parked(level), ..) => QueueLocation::Parked(level + 1),
-            (_, Some(RetryCause::Limited(_)), ParkScope::Items) => LIMITED_PARKED,
+        let next_level = |scope: ParkScope| match (self.slot.location, scope) {
+            (_, ParkScope::OverLimit) => LIMITED_PARKED,
+            (QueueLocation::Parked(level), _) => QueueLocation::Parked(level + 1),
             _ => FIRST_PARKED,
         };
         let mut targets: BTreeMap<(u64, ParkScope), (QueueLocation, Vec<u64>)> = BTreeMap::new();
@@ -182,7 +180,7 @@ impl QueueConsumer {
 
         let mut appends = Vec::new();
         for ((_, scope), (location, items)) in &mut targets {
-            let is_passable = *scope == ParkScope::Items;
+            let is_passable = *scope != ParkScope::Origins;
             if !is_passable && !parked.can_hold(*location, items.iter().map(origin_of)) {
                 return Err(ParkError::TooManyOrigins);
             }

@@ -295,6 +295,9 @@ impl QueueConsumer {
         // A backend validates a request before it stores it, so it rejects and drops data during an
         // outage of its storage too.
         let (is_accepted, is_final) = match &response.verdict {
+            DeliveryVerdict::Retry { cause, .. } if sender.parks_without_probe(*cause) => {
+                (true, false)
+            }
             DeliveryVerdict::Retry { cause, .. } => return Some(probe_failure(*cause)),
             DeliveryVerdict::Itemized(outcomes) => {
                 let has_advanced = (outcomes.remaining.len() as u64) < sub.items();

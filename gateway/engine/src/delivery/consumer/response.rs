@@ -218,7 +218,7 @@ impl RequestSender {
     fn may_park(&self, failure: &RetryableFailure, request: &MergedRequest) -> bool {
         let is_parked = self.slot.location.is_parked();
         match failure.cause {
-            cause if cause.is_partial() && !is_parked => true,
+            cause if self.parks_without_probe(cause) => true,
             // It leaves the queue when its patience runs out.
             cause if cause.patience().is_some() && is_parked => false,
             _ => {

@@ -381,6 +381,13 @@ fn acknowledged_data_is_accounted_for_under_random_faults() {
 }
 
 #[test]
+fn valid_items_pass_bad_ones_in_a_parked_queue() {
+    run_cases("seed", [187, 244], async |seed| {
+        Simulation::new(seed).run().await
+    });
+}
+
+#[test]
 fn seed_replays_the_same_history() {
     run_seeds(0..8, async |seed| {
         let record_history = || {

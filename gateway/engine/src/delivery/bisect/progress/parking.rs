@@ -12,6 +12,8 @@ pub(crate) const REQUEUED: &str = "requeued";
 pub(crate) enum ParkScope {
     /// Only these items. They are parked before any newer ones of their origins.
     Items,
+    /// As `Items`, for data that a limit on streams or series does not admit.
+    OverLimit,
     /// Whole series, streams or resources, whose newer items must wait too.
     Origins,
 }

@@ -170,10 +170,16 @@ impl ProbeCandidates {
                 self.overtaking.push_back(whole);
             }
 
+            // Every parked record may have a bad item, so that only single items can pass an older one.
+            let may_reorder = if is_parked {
+                !format.has_series()
+            } else {
+                is_front && !format.is_ordered()
+            };
             let mut single_items = Vec::new();
             for item in items {
                 let is_oldest = self.origins.insert(key_of(item));
-                let may_pass = !format.is_ordered() && is_front && is_near(item);
+                let may_pass = may_reorder && is_near(item);
                 if items.len() > 1
                     && (is_front || is_parked || is_other_client)
                     && (is_oldest || may_pass)
