@@ -29,7 +29,7 @@ use super::{DeliveryVerdict, Rejection, RetryCause, dead_letter::sanitize_messag
 use crate::{batch::Signal, net::client::RESPONSE_BYTES_MAX};
 use html::is_page;
 use model::{ErrorMeaning, find_error};
-use rejections::{ValidItemsOutcome, without_label_values};
+use rejections::{RejectionCause, ValidItemsOutcome, without_label_values};
 
 /// The longest delay that a backend can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -289,7 +289,7 @@ fn classify_success(signal: Signal, partial: PartialSuccess) -> DeliveryVerdict 
         // Mimir does not count the points of every error, but it has rejected at least one.
         _ if matches!(
             find_error(signal, None, &partial.message),
-            Some((_, ErrorMeaning::Rejected(..)))
+            Some((_, ErrorMeaning::Rejected(.., cause))) if cause != RejectionCause::EmptyMetric
         ) =>
         {
             DeliveryVerdict::partial_success(1, message)

@@ -178,6 +178,16 @@ impl PayloadFormat {
         }
     }
 
+    /// Removes the OTLP metrics that have no points.
+    pub(super) fn without_empty_metrics(self, body: Bytes) -> Bytes {
+        if self != Self::Otlp(Signal::Metrics) {
+            return body;
+        }
+        // A request above the limit is reassembled from its points.
+        let parts = protos::split_bytes(Signal::Metrics, &body, body.len().saturating_sub(1));
+        self.merge(&Vec::from_iter(parts.into_iter().map(|part| part.body)))
+    }
+
     /// Splits a request into parts of this many items in one pass. Empty if the format cannot.
     pub(super) fn chunks(self, body: &Bytes, items: u64) -> Vec<Bytes> {
         let Self::Otlp(signal) = self else {
@@ -322,8 +332,9 @@ fn running_totals(numbers: impl Iterator<Item = u64>) -> Vec<u64> {
 #[cfg(test)]
 mod tests {
     use protos::otlp::{
-        ExportLogsServiceRequest, Message,
+        ExportLogsServiceRequest, ExportMetricsServiceRequest, Message,
         logs::v1::{LogRecord, ResourceLogs, ScopeLogs},
+        metrics::v1::{Gauge, Metric, metric::Data},
     };
 
     use super::*;
@@ -397,6 +408,23 @@ mod tests {
         }
         let odd = FORM.select(&body, |item| item % 2 == 1);
         assert_eq!(record_numbers(&odd), [1, 3, 5]);
+    }
+
+    #[test]
+    fn metrics_without_points_are_removed() {
+        let body = Bytes::from_iter(otlp_series::tests::gauge(&[], &[("a", "b")], 1, 1.0));
+        let valid = ExportMetricsServiceRequest::decode(body).unwrap();
+        let mut request = valid.clone();
+        request.resource_metrics[0].scope_metrics[0]
+            .metrics
+            .push(Metric {
+                data: Some(Data::Gauge(Gauge::default())),
+                ..Metric::default()
+            });
+
+        let body = PayloadFormat::Otlp(Signal::Metrics)
+            .without_empty_metrics(request.encode_to_vec().into());
+        assert_eq!(ExportMetricsServiceRequest::decode(body).unwrap(), valid);
     }
 
     #[test]

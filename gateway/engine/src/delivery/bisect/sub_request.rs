@@ -16,6 +16,8 @@ pub(crate) struct SubRequest {
     pub(crate) unchanged_retries: u32,
     /// Whether exactly these items had a failure that other data might not have had.
     pub(crate) has_failed: bool,
+    /// Whether it is sent without the metrics that have no points, because the backend rejects those.
+    pub(crate) omits_empty_metrics: bool,
 }
 
 /// What the backend may hold of a sub-request.

@@ -11,7 +11,7 @@ use super::{
     },
     rejections::{
         OUT_OF_ORDER,
-        RejectionCause::{Expired, Item, Origin, Stale},
+        RejectionCause::{EmptyMetric, Expired, Item, Origin, Stale},
         ValidItemsOutcome::{RolledBack, Stored},
     },
 };
@@ -121,6 +121,12 @@ pub(super) static MODEL: BackendModel = BackendModel {
         ),
         rule(
             &[400],
+            Rejected("invalid", Stored, EmptyMetric),
+            &["otlp parse error: empty data points. "],
+        )
+        .when(has_only_empty_metrics),
+        rule(
+            &[400],
             Rejected("invalid", Stored, Origin),
             &[
                 "(err-mimir-missing-metric-name)",
@@ -175,6 +181,12 @@ pub(super) static MODEL: BackendModel = BackendModel {
         ),
     ],
 };
+
+/// Whether the translator's list of errors has nothing else, and is not truncated.
+fn has_only_empty_metrics(message: &str) -> bool {
+    let mut errors = message.split(['\n', ';']);
+    errors.all(|error| error.contains("empty data points. ") && error.ends_with(" is dropped"))
+}
 
 /// Precedes the ID of an error.
 pub(super) const ID_PREFIX: &str = "(err-mimir-";

@@ -12,7 +12,7 @@ use super::{
     },
     rejections::{
         OUT_OF_ORDER,
-        RejectionCause::{Expired, Item, MetricType, Origin, Premature, Stale},
+        RejectionCause::{EmptyMetric, Expired, Item, MetricType, Origin, Premature, Stale},
         ValidItemsOutcome::RolledBack,
     },
 };
@@ -88,9 +88,13 @@ pub(super) static MODEL: BackendModel = BackendModel {
         ),
         rule(
             &[400, 500],
+            Rejected("invalid", RolledBack, EmptyMetric),
+            &["empty data points. "],
+        ),
+        rule(
+            &[400, 500],
             Rejected("invalid", RolledBack, Origin),
             &[
-                "empty data points. ",
                 "unsupported metric type",
                 "cannot convert exponential to native histogram",
                 "label name is empty",

@@ -37,6 +37,8 @@ pub enum RejectionCause {
     Origin,
     /// The type or temporality of its OTLP metric.
     MetricType,
+    /// An OTLP metric without points. No item is at fault.
+    EmptyMetric,
     /// Its timestamp. The backend already has the item, or a newer one of the same series.
     Stale,
     /// Its age. The backend rejects all samples with this timestamp, whatever their series.

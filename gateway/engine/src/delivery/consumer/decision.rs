@@ -1,7 +1,10 @@
 //! Decides what a backend's response means for a sub-request. This is the table in
 //! `docs/contributing/delivery.md`; it has no side effects.
 
-use crate::delivery::{DeliveryVerdict, Rejection, classify::rejections::ValidItemsOutcome};
+use crate::delivery::{
+    DeliveryVerdict, Rejection,
+    classify::rejections::{RejectionCause, ValidItemsOutcome},
+};
 
 /// Everything that a decision depends on, apart from the response.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +42,9 @@ pub(super) fn decide(verdict: &DeliveryVerdict, input: DecisionInput) -> SubRequ
         DeliveryVerdict::Itemized(outcomes) => decide(&outcomes.verdict, input),
         DeliveryVerdict::TooLarge { .. } => SubRequestAction::Shrink,
         DeliveryVerdict::Rejected(rejection) => match rejection.valid_items {
+            ValidItemsOutcome::Stored if rejection.cause == RejectionCause::EmptyMetric => {
+                SubRequestAction::Deliver
+            }
             ValidItemsOutcome::Stored => SubRequestAction::KeepPartlyStored(rejection),
             ValidItemsOutcome::Unknown if input.adds_duplicates && input.items > 1 => {
                 SubRequestAction::KeepPartlyStored(rejection)
@@ -90,6 +96,16 @@ mod tests {
             let verdict = DeliveryVerdict::Rejected(rejection.clone());
             assert_eq!(decide(&verdict, input), expected);
         }
+    }
+
+    #[test]
+    fn stored_request_with_an_empty_metric_is_delivered() {
+        let verdict = DeliveryVerdict::Rejected(Rejection {
+            valid_items: Stored,
+            cause: RejectionCause::EmptyMetric,
+            ..Rejection::default()
+        });
+        assert_eq!(decide(&verdict, SAMPLES), Deliver);
     }
 
     #[test]

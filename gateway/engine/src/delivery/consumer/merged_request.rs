@@ -271,6 +271,18 @@ impl MergedRequest {
         }
     }
 
+    /// As [`Self::frame_with`], without the metrics that have no points.
+    pub(super) async fn frame_without_empty_metrics(
+        &self,
+        items: &[u64],
+        codec: Codec,
+    ) -> Result<OtlpFrame, CodecError> {
+        let body = self
+            .payload_format
+            .without_empty_metrics(self.select(items)?);
+        Ok(compress(body, codec).await)
+    }
+
     /// The compressed body of a range of items. A whole record in that codec is not recompressed.
     pub(crate) async fn frame_of(
         &self,

@@ -56,6 +56,12 @@ impl RequestSender {
         progress: &mut RequestProgress,
         mut sub: SubRequest,
     ) {
+        if rejection.cause == RejectionCause::EmptyMetric && !sub.omits_empty_metrics {
+            sub.omits_empty_metrics = true;
+            request.ensure_order(progress);
+            return progress.put_back(sub);
+        }
+
         let before = sub.items();
         self.remove_named(rejection, request, progress, &mut sub);
         if sub.items() < before {
@@ -72,7 +78,7 @@ impl RequestSender {
         let within_record = || match rejection.cause {
             RejectionCause::Expired | RejectionCause::Premature => by_time(),
             RejectionCause::Stale => by_time().or_else(by_origin),
-            RejectionCause::Origin => by_origin(),
+            RejectionCause::Origin | RejectionCause::EmptyMetric => by_origin(),
             RejectionCause::MetricType => SecondHalf::by_metric_type(request, items),
             RejectionCause::Item => by_origin().or_else(|| SecondHalf::by_key(items, |item| item)),
         };

@@ -202,7 +202,12 @@ impl RequestSender {
             let frame = request.frame_of(&sub.range, codec).await?;
             return body(Vec::new(), frame);
         };
-        let frame = request.frame_with(order.items(&sub.range), codec).await?;
+        let items = order.items(&sub.range);
+        let frame = if sub.omits_empty_metrics {
+            request.frame_without_empty_metrics(items, codec).await?
+        } else {
+            request.frame_with(items, codec).await?
+        };
         let is_too_large = |bytes_max: NonZeroU64| frame.plain_length > bytes_max.get();
         if progress.bytes_max.is_some_and(is_too_large) && sub.items() > 1 {
             return Ok(Err(vec![sub.range.start + sub.items() / 2]));
