@@ -9,6 +9,7 @@
 mod arrivals;
 mod batch_record;
 mod bisect;
+mod blocked_queues;
 pub mod classify;
 mod consumer;
 mod dead_letter;
@@ -24,7 +25,6 @@ mod origin_name;
 mod pair;
 mod parking;
 mod partitioning;
-mod pauses;
 mod payload_format;
 mod permits;
 mod record;

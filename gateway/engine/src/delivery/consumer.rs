@@ -49,10 +49,10 @@ use self::{
     retry::{FailureScope, RetryState, RetryableFailure},
 };
 use super::{
+    blocked_queues::BlockedQueues,
     order::RecordOrder,
     pair::QueueSlot,
     parking::patience,
-    pauses::BlockedQueues,
     settings::{QueueSettings, RetryPolicy},
 };
 use crate::{
@@ -86,7 +86,7 @@ pub(crate) struct QueueConsumer {
     pub(super) sender: RequestSender,
     pub(super) settings: QueueSettings,
     pub(super) retry: RetryPolicy,
-    pub(super) pauses: Arc<BlockedQueues>,
+    pub(super) blocked_queues: Arc<BlockedQueues>,
     /// Whether the queue had been empty for a while when the consumer started.
     pub(super) is_sparse: bool,
 }
@@ -101,7 +101,7 @@ impl QueueConsumer {
             // One client's failing data does not make the destination unhealthy.
             () = self.report_stalls(&stall_key), if !self.slot.location.is_parked() => {}
         }
-        self.pauses.end(&self.ctx, &stall_key);
+        self.blocked_queues.end(&self.ctx, &stall_key);
         self.ctx
             .services()
             .ledger()
@@ -184,7 +184,8 @@ impl QueueConsumer {
             ReadError::NewerVersion(reason) => {
                 let reason = format!("{reason}; run the version that wrote it");
                 tracing::error!(%component, "delivery is blocked: {reason}");
-                self.pauses.begin(&self.ctx, self.queue.name(), reason);
+                self.blocked_queues
+                    .begin(&self.ctx, self.queue.name(), reason);
                 NEWER_VERSION_RETRY
             }
         }
@@ -242,7 +243,8 @@ impl QueueConsumer {
                         crate::telemetry::redact::text(url.split('?').next().unwrap_or_default());
                     message = format!("{message} (URL: {url})");
                 }
-                self.pauses.begin(&self.ctx, self.queue.name(), message);
+                self.blocked_queues
+                    .begin(&self.ctx, self.queue.name(), message);
             }
             None => self.drop_expired(state).await,
         }
@@ -336,7 +338,7 @@ impl QueueConsumer {
                 .ledger()
                 .clear_failure(self.queue.name());
         }
-        self.pauses.end(&self.ctx, self.queue.name());
+        self.blocked_queues.end(&self.ctx, self.queue.name());
     }
 
     /// Drops the requests that have failed for longer than the retry settings allow.
@@ -407,7 +409,7 @@ impl QueueConsumer {
             if has_advanced || is_paused || self.queue.pending_records() == 0 {
                 since = Instant::now();
                 is_stalled = false;
-                self.pauses.end(&self.ctx, key);
+                self.blocked_queues.end(&self.ctx, key);
             } else if !is_stalled && since.elapsed() >= STALL_TIMEOUT {
                 is_stalled = true;
                 let cause = health.last_error().map(|error| format!(": {error}"));
@@ -418,7 +420,7 @@ impl QueueConsumer {
                     cause.unwrap_or_default()
                 );
                 tracing::error!(component = %self.ctx.id(), "{reason}");
-                self.pauses.begin(&self.ctx, key, reason);
+                self.blocked_queues.begin(&self.ctx, key, reason);
             }
         }
     }

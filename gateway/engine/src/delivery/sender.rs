@@ -24,6 +24,7 @@ use super::{
     QueueSettings, Rejection,
     arrivals::DeliveryCounter,
     bisect::budget::HalvingBudget,
+    blocked_queues::BlockedQueues,
     consumer::{
         QueueConsumer, concurrency::AdaptiveConcurrency, health::BackendHealth, link::LinkWindow,
         merged_request, request_limits::RequestLimits, request_sender::RequestSender,
@@ -32,7 +33,6 @@ use super::{
     loop_guard::LoopGuard,
     order::RecordOrder,
     pair::{QueuePair, QueueSlot},
-    pauses::BlockedQueues,
     payload_format::PayloadFormat,
     permits::QueuePermits,
     record, tenant_header,
@@ -77,7 +77,7 @@ pub struct QueueSender {
     /// Notified when a queue is opened.
     opened: Arc<OpenedQueues>,
     open_permits: Semaphore,
-    pauses: Arc<BlockedQueues>,
+    blocked_queues: Arc<BlockedQueues>,
 }
 
 impl QueueSender {
@@ -102,7 +102,7 @@ impl QueueSender {
         let destination = LoopGuard::wrap(destination, &ctx);
         let queues = Mutex::default();
         let opened = Arc::default();
-        let pauses = Arc::default();
+        let blocked_queues = Arc::default();
         Self {
             ctx,
             name: name.into(),
@@ -112,7 +112,7 @@ impl QueueSender {
             queues,
             opened,
             open_permits: Semaphore::new(CONCURRENT_OPENS),
-            pauses,
+            blocked_queues,
         }
     }
 
@@ -190,7 +190,7 @@ impl QueueSender {
             if reason != logged_reason {
                 let component = self.ctx.id();
                 tracing::error!(%component, "exporter is not ready; queuing data in the WAL: {reason}");
-                self.pauses.begin(&self.ctx, &name, reason.clone());
+                self.blocked_queues.begin(&self.ctx, &name, reason.clone());
                 logged_reason = reason;
             }
             if stop
@@ -201,7 +201,7 @@ impl QueueSender {
                 return;
             }
         }
-        self.pauses.end(&self.ctx, &name);
+        self.blocked_queues.end(&self.ctx, &name);
     }
 
     fn context(
@@ -248,7 +248,7 @@ impl QueueSender {
             sender,
             settings: settings.clone(),
             retry: self.settings.retry.clone(),
-            pauses: self.pauses.clone(),
+            blocked_queues: self.blocked_queues.clone(),
             is_sparse,
         }
     }

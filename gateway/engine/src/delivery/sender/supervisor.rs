@@ -465,7 +465,7 @@ async fn supervise_consumer(
                 pause.cancel();
                 match run.await {
                     Ok(()) => {
-                        consumer.pauses.end(ctx, queue);
+                        consumer.blocked_queues.end(ctx, queue);
                         return true;
                     }
                     panicked => panicked,
@@ -475,7 +475,7 @@ async fn supervise_consumer(
                 pause.cancel();
                 let ended = run.await;
                 // The command may remove the cause; if it does not, the next attempt reports it.
-                consumer.pauses.end(ctx, queue);
+                consumer.blocked_queues.end(ctx, queue);
                 ended
             }
         };
@@ -489,7 +489,7 @@ async fn supervise_consumer(
                 "delivery panicked"
             );
             let reason = format!("delivery of {} panicked, see the log", key.signal);
-            consumer.pauses.begin(ctx, queue, reason);
+            consumer.blocked_queues.begin(ctx, queue, reason);
             stop.run_until_cancelled(sleep(PANIC_BACKOFF)).await;
         }
     }
