@@ -185,8 +185,13 @@ impl<H: RolloutHost> Rollout<H> {
             }
 
             self.restore_or_log().await;
+            let action = if self.is_good_running() {
+                "reverted"
+            } else {
+                "cannot revert"
+            };
             let reason = format!(
-                "reverted; checking for an outage: {}",
+                "{action}; checking for an outage: {}",
                 describe(&regressions)
             );
             self.publish(revision, RevisionVerdict::Pending, &reason);
@@ -297,7 +302,9 @@ impl<H: RolloutHost> Rollout<H> {
     /// Runs the good configuration for a while, and records its baseline.
     async fn idle(&mut self, length: Duration) -> Result<(), RolloutError> {
         self.restore_or_log().await;
-        let Some(verify) = self.verify else {
+        // If a revert cannot be loaded, the failed revision still runs, and must not set the standard.
+        let is_reverted = self.is_good_running() || self.status.borrow().running.is_none();
+        let Some(verify) = self.verify.filter(|_| is_reverted) else {
             return self.sleep(length).await;
         };
         if self.snapshots.is_empty() {

@@ -21,6 +21,8 @@ struct EdgeModel {
     /// The items that arrive in each second, and how many of them the backend rejects.
     traffic: Box<dyn FnMut() -> (u64, u64) + Send>,
     is_backend_down: bool,
+    /// The configuration that fails to load.
+    unloadable: &'static str,
     loads: Vec<String>,
     cache: (Option<Revision>, TrialRecord),
 }
@@ -60,7 +62,7 @@ impl EdgeModel {
 
 impl RolloutHost for Arc<Mutex<EdgeModel>> {
     async fn load(&self, revision: &Revision, _: RemoteLoad) -> Result<(), String> {
-        if &*revision.text == "syntax" {
+        if &*revision.text == self.lock().unloadable {
             return Err("expected a block".into());
         }
         let mut model = self.lock();
@@ -112,6 +114,7 @@ impl SimulatedEdge {
             totals,
             traffic: Box::new(traffic),
             is_backend_down: false,
+            unloadable: "syntax",
             loads: Vec::new(),
             cache: Default::default(),
         })));
@@ -259,6 +262,17 @@ async fn superseded_trial_never_becomes_the_fallback() {
         assert_eq!(edge.loads().last().unwrap(), "good");
         assert_eq!(edge.cached(), "good");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn revision_that_cannot_be_reverted_never_passes() {
+    let mut edge = SimulatedEdge::steady().await;
+    edge.model.lock().unloadable = "good";
+    edge.offer("filter");
+    sleep(PERIOD * 30).await;
+    assert_eq!(edge.cached(), "good");
+    edge.model.lock().unloadable = "syntax";
+    assert_eq!(edge.final_verdict().await, Failed);
 }
 
 #[tokio::test(start_paused = true)]
