@@ -176,6 +176,11 @@ impl HealthReport {
         });
     }
 
+    /// Ends the previous run's error, and keeps the states of the current run.
+    pub(super) fn started(&self) {
+        self.with(|sources| sources.running = Health::healthy("started component"));
+    }
+
     /// The worst of all sources.
     pub fn get(&self) -> Health {
         self.with(|sources| sources.worst())

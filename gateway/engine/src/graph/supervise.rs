@@ -23,7 +23,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// every gateway start waits for this.
 const STARTED_AFTER: Duration = Duration::from_millis(10);
 
-/// The longer period that applies after a failed start.
+/// The longer period that applies after a failure.
 const RECOVERED_AFTER: Duration = Duration::from_millis(500);
 
 /// A failure within this time still counts as a failed start, because a DNS lookup can take that
@@ -111,13 +111,15 @@ async fn supervise_component(
     let mut backoff = RESTART_BACKOFF;
     let mut has_started = false;
     let mut started_after = STARTED_AFTER;
+    health.running(Health::healthy("started component"));
     loop {
-        health.running(Health::healthy("started component"));
         let started = tokio::time::Instant::now();
         let mut run = pin!(AssertUnwindSafe(start()).catch_unwind());
         let result = tokio::select! {
             result = &mut run => result,
             () = tokio::time::sleep(started_after) => {
+                // Not sooner, or a component that keeps failing would be healthy during each retry.
+                health.started();
                 start_state.send_replace(StartState::Done);
                 run.await
             }
@@ -138,8 +140,8 @@ async fn supervise_component(
         has_started |= started.elapsed() > START_MAX;
         if !has_started {
             start_state.send_replace(StartState::Failed(reason.clone()));
-            started_after = RECOVERED_AFTER;
         }
+        started_after = RECOVERED_AFTER;
         if started.elapsed() > STABLE_AFTER {
             backoff.reset();
         }
@@ -199,6 +201,35 @@ mod tests {
             watch
         );
         assert_eq!(health.get().state, HealthState::Exited);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failing_component_stays_unhealthy_during_retries() {
+        let stop = CancellationToken::new();
+        let (start_state, _) = watch::channel(StartState::Pending);
+        let health = HealthReport::new();
+        health.evaluated(Health::healthy("evaluated"));
+        let start = || -> Run {
+            Box::pin(async {
+                tokio::time::sleep(RECOVERED_AFTER / 2).await;
+                Err("permission denied".into())
+            })
+        };
+        let supervised = supervise_component("a.b", start, &health, &start_state, &stop);
+        tokio::time::timeout(STABLE_AFTER, supervised)
+            .await
+            .unwrap_err();
+
+        let changes = health.changes();
+        let states: Vec<_> = changes.iter().map(|change| change.state).collect();
+        assert_eq!(
+            states,
+            [
+                HealthState::Unhealthy,
+                HealthState::Healthy,
+                HealthState::Unknown
+            ]
+        );
     }
 
     #[tokio::test(start_paused = true)]
