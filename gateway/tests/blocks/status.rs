@@ -190,6 +190,12 @@ async fn mistakes_of_clients_are_shown_with_their_reason() {
     for (address, first_bytes) in [
         (&grpc, "POST /v1/logs HTTP/1.1\r\n\r\n"),
         (&http, "\x16\x03\x01"),
+        (&http, "<13>1 - host app - - - paid\n"),
+        (
+            &http,
+            "OPTIONS /v1/logs HTTP/1.1\r\nHost: a\r\nOrigin: http://shop\r\n\
+             Access-Control-Request-Method: POST\r\n\r\n",
+        ),
     ] {
         let mut connection = TcpStream::connect(address).await.unwrap();
         connection.write_all(first_bytes.as_bytes()).await.unwrap();
@@ -200,6 +206,8 @@ async fn mistakes_of_clients_are_shown_with_their_reason() {
         "404 Not Found for POST /metrics;",
         "sent HTTP/1 to this gRPC port",
         "uses TLS, but the listener does not",
+        "neither HTTP nor gRPC",
+        "\"http://shop\", which is not an allowed CORS origin",
     ];
     expect_status(&gateway, 0, &causes).await;
 }

@@ -1,5 +1,5 @@
-//! Publishes the mistakes of clients that never reach a pipeline: the wrong protocol, TLS settings
-//! or path.
+//! Publishes the mistakes of clients that never reach a pipeline: the wrong protocol, TLS settings,
+//! origin or path.
 
 use std::{
     fmt, io,
@@ -9,7 +9,10 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use http::{Request, Response, StatusCode};
+use http::{
+    Request, Response, StatusCode,
+    header::{ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN},
+};
 use hyper::body::Incoming;
 use tokio::io::{AsyncRead, ReadBuf};
 
@@ -92,21 +95,59 @@ impl ReadFilter for ProtocolCheck {
                     "HTTP/1",
                     "sent HTTP/1 to this gRPC port; use the HTTP port, which is 4318 for OTLP",
                 );
+            } else if is_other_protocol(first_bytes) {
+                errors.report(
+                    "not HTTP",
+                    "sent data that is neither HTTP nor gRPC; check its port and protocol",
+                );
             }
         }
         Poll::Ready(Ok(()))
     }
 }
 
-/// Publishes the requests that match none of a receiver's routes or formats.
+/// HTTP/1 and the preface of HTTP/2 both start with a method in capital letters.
+fn is_other_protocol(first_bytes: &[u8]) -> bool {
+    let mut method = first_bytes.trim_ascii_start().iter().take(3);
+    !first_bytes.starts_with(TLS_HANDSHAKE) && !method.all(u8::is_ascii_uppercase)
+}
+
+/// Publishes the requests that match none of a receiver's routes, formats or CORS origins.
 pub(super) struct UnroutedRequests {
     pub(super) inner: Arc<dyn AnyService>,
     pub(super) errors: ClientErrors,
 }
 
+impl UnroutedRequests {
+    /// After a refused preflight, a browser never sends its data.
+    fn preflight(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
+        let origin = request.headers().get(ORIGIN);
+        let origin = origin.and_then(|origin| origin.to_str().ok());
+        let origin = grpc::shorten(origin.unwrap_or_default()).to_owned();
+        let errors = self.errors.clone();
+        let responding = self.inner.respond(request);
+        Box::pin(async move {
+            let response = responding.await;
+            if !response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
+                errors.report(
+                    "CORS",
+                    format_args!("is a browser at {origin:?}, which is not an allowed CORS origin"),
+                );
+            }
+            response
+        })
+    }
+}
+
 impl AnyService for UnroutedRequests {
     fn respond(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<AnyBody>> {
-        // Probes and browsers send no data.
+        if request
+            .headers()
+            .contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        {
+            return self.preflight(request);
+        }
+        // Probes and page views send no data.
         if request.method().is_safe() {
             return self.inner.respond(request);
         }

@@ -214,12 +214,13 @@ impl ServerConfig {
         B::Error: Into<AnyError>,
     {
         let service = cors.wrap(Arc::new(HttpHealthService {
-            inner: Arc::new(UnroutedRequests {
-                inner: Arc::new(TowerAdapter(service)),
-                errors: listener.client_errors(),
-            }),
+            inner: Arc::new(TowerAdapter(service)),
             shutdown: listener.shutdown(),
         }));
+        let service = Arc::new(UnroutedRequests {
+            inner: service,
+            errors: listener.client_errors(),
+        });
         self.serve_any(listener, RequestService::Http(service), stop)
     }
 
