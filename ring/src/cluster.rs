@@ -104,7 +104,8 @@ impl Cluster {
         }
 
         let listen_error = |error: anyhow::Error| Error::Listen(format!("{error:#}"));
-        let transport = InboundFilter::new(transport.clone(), &options.cluster);
+        let own_address = options.advertise.unwrap_or(options.listen);
+        let transport = InboundFilter::new(transport.clone(), &options.cluster, own_address);
         let gossip =
             GossipSupervisor::start(options.clone(), transport, initial_values(&options)).await;
         let gossip = Arc::new(gossip.map_err(listen_error)?);

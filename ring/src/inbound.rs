@@ -25,6 +25,8 @@ pub(crate) struct InboundFilter {
 
 struct FilterState {
     cluster: String,
+    /// chitchat also gossips with this member's previous process, which may have had this address.
+    own_address: SocketAddr,
     foreign: AtomicU64,
     responses: AtomicU64,
     /// `None` once the member has joined.
@@ -38,9 +40,10 @@ struct FilteredSocket {
 }
 
 impl InboundFilter {
-    pub(crate) fn new(transport: impl Transport, cluster: &str) -> Self {
+    pub(crate) fn new(transport: impl Transport, cluster: &str, own_address: SocketAddr) -> Self {
         let shared = FilterState {
             cluster: cluster.to_owned(),
+            own_address,
             foreign: AtomicU64::new(0),
             responses: AtomicU64::new(0),
             senders: Mutex::new(Some(HashSet::new())),
@@ -105,7 +108,9 @@ impl Socket for FilteredSocket {
                 }
                 ChitchatMessage::BadCluster => self.count_foreign(from),
                 _ => {
-                    if !matches!(message, ChitchatMessage::Syn { .. }) {
+                    if from != self.shared.own_address
+                        && !matches!(message, ChitchatMessage::Syn { .. })
+                    {
                         self.shared.responses.fetch_add(1, Ordering::Relaxed);
                     }
                     if let Some(senders) = &mut *self.shared.senders() {

@@ -56,13 +56,16 @@ pub(super) struct ClusterJoiner {
 }
 
 impl ClusterJoiner {
-    /// Resolves the join addresses and picks a random subset.
+    /// Resolves the join addresses and picks a random subset of the other nodes'.
     pub(super) async fn pick(&self) -> (Vec<SocketAddr>, JoinListing) {
-        let (found, errors) = self.seeds.resolve().await;
+        let (mut found, errors) = self.seeds.resolve().await;
         let listing = self.summarize(&found, errors.len());
         for fault in errors {
             tracing::warn!("failed to resolve a cluster join address: {fault}");
         }
+
+        // Responses from this node itself would hide that its peers send none.
+        found.retain(|address| !self.is_own(*address));
         let picked = match self.peers_max {
             0 => found,
             some => found
@@ -150,7 +153,8 @@ mod tests {
                 peers_max: 1,
                 interval: ALONE_INTERVAL,
             };
-            let (_, listing) = joiner.pick().await;
+            let (picked, listing) = joiner.pick().await;
+            assert!(!picked.contains(&joiner.advertise));
             assert_eq!(listing.is_only_self(), expected, "{addresses}");
         }
     }

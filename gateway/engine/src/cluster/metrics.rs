@@ -146,7 +146,7 @@ impl MetricWriter<'_> {
         let gossip = shared.gossip();
         let problems = [
             gossip.fault.is_some(),
-            view.is_minority(),
+            shared.roster.lock().quorum() != super::Quorum::Majority,
             super::withdrawal::is_withdrawn(&view, view.me()),
         ];
         self.gauge(

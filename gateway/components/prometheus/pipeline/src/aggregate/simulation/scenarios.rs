@@ -16,7 +16,7 @@ fn minority_refuses_samples_and_loses_none() {
         simulate(nodes, false, async |simulation| {
             simulation.cut(links);
             wait(30).await;
-            assert_eq!(simulation.status('a').quorum, Quorum::Minority);
+            assert_eq!(simulation.status('a').quorum, Quorum::Minority, "{links:?}");
             assert_eq!(simulation.status('c').quorum, Quorum::Majority);
             assert!(simulation.refused_by().contains(&'a'), "{links:?}");
             assert!(!simulation.refused_by().contains(&'c'), "{links:?}");
