@@ -251,7 +251,7 @@ pub fn retry_server_errors(status: StatusCode, mut verdict: DeliveryVerdict) -> 
 
 fn http_success(signal: Signal, headers: &HeaderMap, body: &[u8]) -> DeliveryVerdict {
     if is_page(headers, body) {
-        let message = "the endpoint responded with a web page; it is not an OTLP server".to_owned();
+        let message = "the endpoint responded with a web page; check its URL".to_owned();
         return DeliveryVerdict::denied(message);
     }
     // Only a list of errors is this long. It is truncated, so any item may be among them.
