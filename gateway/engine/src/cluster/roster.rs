@@ -347,6 +347,14 @@ impl Roster {
 
     /// Ends the votes of the members without which a majority has continued.
     fn retire_missing(&mut self, peers: &[Option<QuorumReport>], ring: &[String]) {
+        // The report of a peer that has fallen silent may be from before a partition.
+        let is_silent = |entry: &RosterEntry| {
+            entry.votes() && entry.absent_since.is_none() && !entry.is_in_contact
+        };
+        if self.members.values().any(is_silent) {
+            return;
+        }
+
         let is_majority = self.quorum() == Quorum::Majority;
         let follows_peer = peers.iter().flatten().any(|peer| {
             peer.quorum == Quorum::Majority && (peer.unreachable_voters == 0 || !is_majority)

@@ -91,6 +91,12 @@ impl ClusterPlan {
             ));
         }
 
+        // Both halves of a tie accept samples, so a partition needs three members to keep the order.
+        let has_any = |kinds: &[Fault]| faults.iter().any(|(_, fault, _)| kinds.contains(fault));
+        let may_tie = has_any(&[Fault::NoPacketsIn, Fault::NoPacketsOut])
+            && has_any(&[Fault::Stop, Fault::Decommission, Fault::Join]);
+        let nodes = if may_tie { nodes.max(4) } else { nodes };
+
         let failures = [
             FailureMode::ConnectionRefused,
             FailureMode::Status(503),

@@ -119,3 +119,15 @@ fn order_survives_a_crash_during_a_handover() {
         );
     }
 }
+
+#[test]
+fn second_partition_leaves_minorities_and_no_tie() {
+    let faults = vec![
+        (0, Fault::NoPacketsOut, 5000..40_000),
+        (1, Fault::NoPacketsIn, 19_000..36_000),
+    ];
+    simulate(
+        with_outage(faults, 2000..47_000),
+        ClusterSimulation::assert_all_stored,
+    );
+}
