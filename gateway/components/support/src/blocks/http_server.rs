@@ -106,8 +106,13 @@ impl HttpServer {
     /// # Errors
     /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<ServerConfig, ComponentError> {
+        self.build_server(true)
+    }
+
+    fn build_server(&self, keep_alive: bool) -> Result<ServerConfig, ComponentError> {
         self.identification(None)?;
         let mut limits = ServerLimits {
+            keep_alive,
             idle_timeout: non_zero(self.server_idle_timeout),
             age: non_zero(self.max_connection_age),
             ..ServerLimits::default()
@@ -118,7 +123,13 @@ impl HttpServer {
         if self.conn_limit > 0 {
             limits.connections = usize::try_from(self.conn_limit).unwrap_or(usize::MAX);
         }
-        let tls = self.tls.as_ref().map(HttpServerTls::server).transpose();
+        // HTTP/1.1 announces the close in its response. A GOAWAY would race with the next request.
+        let alpn: &'static [&'static str] = if keep_alive {
+            HttpVersions::All.alpn()
+        } else {
+            &["http/1.1"]
+        };
+        let tls = self.tls.as_ref().map(|tls| tls.server(alpn)).transpose();
         let tls = tls.context("http: tls")?;
         Ok(ServerConfig {
             limits,
@@ -154,8 +165,7 @@ impl HttpServer {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let address = self.address()?;
-        let mut server = self.server()?;
-        server.limits.keep_alive = receiver.keeps_alive();
+        let server = self.build_server(receiver.keeps_alive())?;
         let listener = ctx.listen(&address).await?;
         if let Some(address) = listener.local_address() {
             tracing::info!(component = %ctx.id(), %address, "listening");

@@ -213,6 +213,13 @@ impl AdminTlsBlock {
     /// # Errors
     /// The message names the invalid argument or file.
     pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
+        self.server_with_alpn(HttpVersions::All.alpn())
+    }
+
+    pub(super) fn server_with_alpn(
+        &self,
+        alpn: &'static [&'static str],
+    ) -> Result<ServerTls, ServerTlsError> {
         let key_pem = self.key_pem.as_ref().map(Secret::expose);
         let curves = self
             .curve_preferences
@@ -231,7 +238,7 @@ impl AdminTlsBlock {
             settings,
             self.clients(),
             self.client_crl_file.as_deref(),
-            HttpVersions::All.alpn(),
+            alpn,
         )?)
     }
 

@@ -105,8 +105,8 @@ impl HttpServerTls {
     ///
     /// # Errors
     /// The message names the invalid argument or file.
-    pub fn server(&self) -> Result<ServerTls, ServerTlsError> {
-        self.common().server()
+    pub fn server(&self, alpn: &'static [&'static str]) -> Result<ServerTls, ServerTlsError> {
+        self.common().server_with_alpn(alpn)
     }
 
     /// Converts to the equivalent block of the admin server.
