@@ -91,6 +91,10 @@ class BackendHandler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     server: Backend
 
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError):  # Tests kill edges.
+            super().handle()
+
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
         status = 503 if self.server.is_down else 200 if self.headers["Authorization"] == "right" else 401

@@ -3,19 +3,18 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::exporter_type,
+    batch::{QueueLocation, exporter_type},
     delivery::{QueueAdmin, QueueOperation, QueueSelector},
-    services::Services,
+    services::{QueueGuard, Services},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::snapshot::DeliverySnapshot;
 
-/// How long a restored exporter may take to start, and how often that is checked. The move must
-/// begin before the exporter sends newer samples.
+/// How long a restored exporter may take to start, and how often that is checked.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-const START_POLL: Duration = Duration::from_millis(2);
+const START_POLL: Duration = Duration::from_millis(10);
 
 /// A move of one signal from a destination of the trial to the one that it replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,15 +58,34 @@ impl BacklogMove {
         moves
     }
 
+    fn selector(&self) -> QueueSelector {
+        QueueSelector {
+            component: Some(self.from.clone()),
+            signal: self.signal.parse().ok(),
+            ..QueueSelector::default()
+        }
+    }
+
+    /// Keeps the target from sending newer data, after which a backend would reject the backlog as
+    /// out of order.
+    pub(super) async fn hold_target(&self, services: &Services) -> Vec<QueueGuard> {
+        let mut guards = Vec::new();
+        let sources = QueueAdmin::new(services).list(&self.selector());
+        for source in sources {
+            if source.destination == self.from && source.stats.records > 0 {
+                let queue = source.key.queue_name(&self.to, QueueLocation::First);
+                let lock = services.queues().lock_of(&queue);
+                guards.push(lock.preempt().await);
+            }
+        }
+        guards
+    }
+
     /// Moves the queued data, if there is any.
     pub(super) async fn apply(&self, services: &Services) {
         let Self { from, to, signal } = self;
         let admin = QueueAdmin::new(services);
-        let selector = QueueSelector {
-            component: Some(from.clone()),
-            signal: signal.parse().ok(),
-            ..QueueSelector::default()
-        };
+        let selector = self.selector();
         // The name of an unnamed endpoint also selects the other endpoints of its component.
         let queues = admin.list(&selector);
         if !queues

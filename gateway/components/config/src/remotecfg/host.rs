@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::services::{RemoteGraphHandle, RemoteLoad, Services};
+use engine::services::{QueueGuard, RemoteGraphHandle, RemoteLoad, Services};
 
 use super::{
     Revision,
@@ -17,6 +17,7 @@ pub(super) trait RolloutHost {
     /// Replaces the running configuration, or changes nothing and returns the errors.
     async fn load(&self, revision: &Revision, kind: RemoteLoad) -> Result<(), String>;
     async fn snapshot(&self) -> DeliverySnapshot;
+    async fn hold_target(&self, backlog: &BacklogMove) -> Vec<QueueGuard>;
     async fn move_backlog(&self, backlog: &BacklogMove);
     /// Reads the last good configuration and the results of trials.
     async fn read_cache(&self) -> (Option<Revision>, TrialRecord);
@@ -50,6 +51,10 @@ impl RolloutHost for ProcessHost {
         };
         let senders = self.services.queues().destinations();
         DeliverySnapshot::new(&components, &senders, &self.services.ledger().accounts())
+    }
+
+    async fn hold_target(&self, backlog: &BacklogMove) -> Vec<QueueGuard> {
+        backlog.hold_target(&self.services).await
     }
 
     async fn move_backlog(&self, backlog: &BacklogMove) {

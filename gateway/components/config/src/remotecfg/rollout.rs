@@ -385,15 +385,20 @@ impl<H: RolloutHost> Rollout<H> {
 
     /// Ensures that the good configuration runs, and has the backlog of a reverted trial.
     async fn restore(&mut self) -> Result<(), RolloutError> {
+        let mut held_queues = Vec::new();
         if !self.is_good_running()
             && let Some(good) = self.good.clone()
         {
+            for backlog in &self.record.moves {
+                held_queues.extend(self.host.hold_target(backlog).await);
+            }
             self.load(&good, RemoteLoad::Restore).await?;
         }
         // Repeated, because removed processors still flush into the removed exporter.
         for backlog in &self.record.moves {
             self.host.move_backlog(backlog).await;
         }
+        drop(held_queues);
         Ok(())
     }
 

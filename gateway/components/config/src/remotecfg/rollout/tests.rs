@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use engine::services::QueueGuard;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
@@ -75,6 +76,10 @@ impl RolloutHost for Arc<Mutex<EdgeModel>> {
         let mut model = self.lock();
         model.advance();
         model.totals.clone()
+    }
+
+    async fn hold_target(&self, backlog: &BacklogMove) -> Vec<QueueGuard> {
+        panic!("no exporter was renamed: {backlog:?}");
     }
 
     async fn move_backlog(&self, backlog: &BacklogMove) {
