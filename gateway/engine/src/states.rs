@@ -102,15 +102,22 @@ pub struct StateList(Arc<Mutex<StateTable>>);
 struct StateTable {
     /// By publisher and name.
     targets: BTreeMap<(u64, String), TargetState>,
-    /// By name, with the time of the last occurrence.
-    input_errors: BTreeMap<String, (TargetState, Instant)>,
+    /// By name.
+    input_errors: BTreeMap<String, InputErrorEntry>,
     publishers: u64,
+}
+
+#[derive(Debug)]
+struct InputErrorEntry {
+    state: TargetState,
+    last_seen: Instant,
+    lifetime: Duration,
 }
 
 impl StateTable {
     fn expire_input_errors(&mut self) {
         self.input_errors
-            .retain(|_, (_, last)| last.elapsed() < INPUT_ERROR_LIFETIME);
+            .retain(|_, entry| entry.last_seen.elapsed() < entry.lifetime);
     }
 
     fn remove_published_by(&mut self, publisher: u64) -> BTreeMap<String, TargetState> {
@@ -153,9 +160,13 @@ impl StateList {
     /// Lists an error of one request or item for a short time. It replaces the previous one with the
     /// same `name`, which must not come from a client.
     pub fn bad_input(&self, name: &str, message: impl fmt::Display) {
+        self.add_input_error(name, &message, INPUT_ERROR_LIFETIME);
+    }
+
+    fn add_input_error(&self, name: &str, message: &dyn fmt::Display, lifetime: Duration) {
         let mut table = self.0.lock();
         let previous = table.input_errors.get(name);
-        if previous.is_some_and(|(_, last)| last.elapsed() < INPUT_ERROR_REFRESH) {
+        if previous.is_some_and(|entry| entry.last_seen.elapsed() < INPUT_ERROR_REFRESH) {
             return;
         }
 
@@ -163,10 +174,15 @@ impl StateList {
         let previous = table.input_errors.remove(name);
         if table.input_errors.len() < INPUT_ERRORS_MAX {
             let mut state = TargetState::new(name, StateKind::BadInput, message);
-            state.since = previous.map_or(state.since, |(previous, _)| previous.since);
-            table
-                .input_errors
-                .insert(name.to_owned(), (state, Instant::now()));
+            state.since = previous.map_or(state.since, |previous| previous.state.since);
+            table.input_errors.insert(
+                name.to_owned(),
+                InputErrorEntry {
+                    state,
+                    last_seen: Instant::now(),
+                    lifetime,
+                },
+            );
         }
     }
 
@@ -177,7 +193,7 @@ impl StateList {
         table
             .input_errors
             .values()
-            .map(|(state, _)| state.clone())
+            .map(|entry| entry.state.clone())
             .collect()
     }
 
@@ -306,7 +322,8 @@ impl TotalFailure {
     /// Lists the failure, unless the step has succeeded before.
     pub fn failed(&self, message: impl fmt::Display) {
         if !self.has_succeeded.load(Ordering::Relaxed) {
-            self.list.bad_input(&self.name, message);
+            self.list
+                .add_input_error(&self.name, &message, Duration::MAX);
         }
     }
 
@@ -372,11 +389,12 @@ mod tests {
         assert_eq!(messages(&list), ["again"]);
     }
 
-    #[test]
-    fn total_failure_ends_with_the_first_success() {
+    #[tokio::test(start_paused = true)]
+    async fn total_failure_ends_with_the_first_success() {
         let list = StateList::default();
         let step = TotalFailure::new(&list, "stage");
         step.failed("not JSON");
+        tokio::time::advance(INPUT_ERROR_LIFETIME).await;
         assert_eq!(messages(&list), ["not JSON"]);
         step.succeeded();
         step.failed("not JSON");

@@ -72,6 +72,7 @@ async fn sources_without_data_are_shown_and_stay_healthy() {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().display();
     let closed = free_address();
+    fs::write(directory.path().join("b.log"), "paid").unwrap();
     fs::write(directory.path().join("a.log"), "paid\n").unwrap();
     let configuration = format!(
         r#"loki.source.file "a" {{
@@ -83,6 +84,17 @@ async fn sources_without_data_are_shown_and_stay_healthy() {
             stage.drop {{ expression = ".*" }}
             forward_to = [loki.echo.a.receiver]
         }}
+        loki.source.file "b" {{
+            targets    = [{{__path__ = "{root}/b.log"}}]
+            forward_to = [loki.echo.a.receiver]
+        }}
+        otelcol.receiver.filelog "a" {{
+            include   = ["{root}/a.log"]
+            start_at  = "beginning"
+            operators = [{{type = "json_parser", on_error = "drop_quiet"}}]
+            output {{ logs = [otelcol.exporter.debug.a.input] }}
+        }}
+        otelcol.exporter.debug "a" {{ }}
         loki.echo "a" {{ }}
         discovery.file "a" {{ files = ["{root}/*.json"] }}
         discovery.relabel "a" {{
@@ -122,6 +134,8 @@ async fn sources_without_data_are_shown_and_stay_healthy() {
     let gateway = start(directory.path(), &configuration).await;
     let causes = [
         "add file_match",
+        "warning: loki.source.file.b: waiting for a newline",
+        "filelog.a: has dropped all data",
         "gone: No such file",
         "check write_relabel_config",
         "lack the label __path__",

@@ -267,6 +267,9 @@ impl SourceOutput {
         for (reason, lines) in drops {
             let ledger = self.services.ledger();
             ledger.count_dropped(component, Signal::Logs, &no_tenant, reason, lines);
+            if lines > 0 {
+                self.intake.report_dropped(reason);
+            }
         }
     }
 

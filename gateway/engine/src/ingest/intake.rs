@@ -374,6 +374,13 @@ impl Intake {
         drops.collect()
     }
 
+    /// Reports that the source has dropped items without submitting a batch.
+    pub fn report_dropped(&self, reason: &str) {
+        self.drops_everything.failed(format_args!(
+            "has dropped all data so far (reason {reason})"
+        ));
+    }
+
     /// Counts refused items, and publishes the error message.
     pub fn refuse(
         &self,

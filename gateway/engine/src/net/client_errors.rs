@@ -168,6 +168,10 @@ impl AnyService for UnroutedRequests {
                 StatusCode::BAD_REQUEST => "check the format of the request",
                 _ => return response,
             };
+            // A path can hold a token, and only URLs are redacted.
+            let url = format!("http://host{path}");
+            let url = crate::telemetry::redact::text(&url);
+            let path = url.strip_prefix("http://host").unwrap_or(&url);
             errors.report(
                 status.as_str(),
                 format_args!("received {status} for {method} {path}; {advice}"),

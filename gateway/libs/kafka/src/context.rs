@@ -149,6 +149,14 @@ impl<R: Send + Sync> ClientContext for CallbackContext<R> {
             .tunnel
             .as_ref()
             .map(|tunnel| tunnel.explain_error(reason));
+        let explained = match code {
+            ErrorCode::AllBrokersDown => Some(format!(
+                "{}; check that Kafka listens on {}, and the TLS and SASL settings",
+                explained.as_deref().unwrap_or(reason),
+                self.brokers
+            )),
+            _ => explained,
+        };
         let reason = explained.as_deref().unwrap_or(reason);
         self.warn(&format!("{code:?}"), reason);
         *self.last_error.lock() = Some((Instant::now(), KafkaError::new(code, reason)));

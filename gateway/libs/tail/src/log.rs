@@ -26,6 +26,9 @@ const HELD_MAX: usize = 16;
 /// Maximum number of finished files per log that are still watched for late writes.
 const LATE_MAX: usize = 2;
 
+/// How long a line may be incomplete before that is reported.
+const INCOMPLETE_LINE_GRACE: Duration = Duration::from_secs(2);
+
 /// Options for reading logs.
 #[derive(Clone, Copy, Debug)]
 pub struct TailOptions {
@@ -188,6 +191,16 @@ impl<D: FileSystem> Tailer<D> {
     #[must_use]
     pub fn last_error(&self) -> Option<ErrorKind> {
         self.last_error
+    }
+
+    /// Whether the file ends in a line that is held back until its newline is written.
+    #[must_use]
+    pub fn waits_for_newline(&self) -> bool {
+        self.options.rest_after.is_none()
+            && self
+                .part
+                .as_ref()
+                .is_some_and(|part| part.has_late_rest(Some(INCOMPLETE_LINE_GRACE), self.polled_at))
     }
 
     /// Returns the notices since the last call.

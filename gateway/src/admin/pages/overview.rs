@@ -28,9 +28,6 @@ use crate::{
     ledger::{self, HistorySample, INTERVAL, Incident, ManualPause, SignalTotals},
 };
 
-/// A destination is listed as a problem after failing for this long. Shorter failures are routine.
-const FAILURE_LISTED_AFTER: Duration = Duration::from_secs(5);
-
 /// The number of history rows used to estimate when the disk is full: ten minutes.
 const RECENT_ROWS: usize = 120;
 
@@ -212,15 +209,11 @@ fn pipeline_problems(
     }
 
     for (component, (failure, items)) in failures {
-        let failing_for = failure
-            .since
-            .and_then(|since| since.elapsed().ok())
-            .unwrap_or_default();
         let id = component_id(component);
         let is_named = pipeline_problems
             .iter()
             .any(|problem| problem.component.as_deref() == Some(id));
-        if failing_for >= FAILURE_LISTED_AFTER && !is_named {
+        if !is_named {
             let cause = redact::text(&failure.message);
             pipeline_problems.push(HealthProblem {
                 state: DisplayState::Waiting,

@@ -100,6 +100,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.ctx.report(Health::healthy("tailing container logs"));
         for fault in &self.faults {
             tracing::error!(component = %self.ctx.id(), "{fault}");
         }

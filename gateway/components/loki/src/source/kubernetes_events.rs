@@ -27,7 +27,7 @@ use std::{
 
 use engine::{
     cluster::LoadMeter,
-    graph::{self, ComponentContext, ComponentError, StatePublisher},
+    graph::{self, ComponentContext, ComponentError, Health, StatePublisher},
 };
 use kube::Client;
 use kubernetes::ServerArguments;
@@ -174,6 +174,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.ctx.report(Health::healthy("watching events"));
         let arguments = &self.arguments;
         let events = EventSource {
             client: arguments.client.access()?.connect(Arc::new(())).await?,

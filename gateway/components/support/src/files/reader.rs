@@ -31,8 +31,9 @@ pub(super) struct TailedFile<L> {
     news: Instant,
     component: Arc<str>,
     states: StatePublisher,
-    /// The error in the published state, or `None` if the state must be published again.
-    published: Option<Option<ErrorKind>>,
+    /// The error in the published state, and whether it waits for a newline. `None` if the state must
+    /// be published again.
+    published: Option<(Option<ErrorKind>, bool)>,
     /// Whether reading started at the end of the file, and no line has been read since.
     pub(super) waits_at_end: bool,
     /// Whether the last poll found work to do.
@@ -185,12 +186,26 @@ impl<L: LineForwarder> TailedFile<L> {
             }
         }
         let error = tailer.last_error();
-        if self.published.replace(error) == Some(error) {
+        let waits_for_newline = tailer.waits_for_newline();
+        let current = (error, waits_for_newline);
+        if self.published.replace(current) == Some(current) {
             return;
         }
 
         let path = &self.key.path;
         let (kind, message) = match error {
+            None if waits_for_newline => {
+                // A writer with a block buffer routinely leaves its last line incomplete.
+                let has_lines = tailer
+                    .position()
+                    .is_some_and(|position| position.offset > 0);
+                let kind = if has_lines {
+                    StateKind::Working
+                } else {
+                    StateKind::NoMatch
+                };
+                (kind, format!("waiting for a newline at the end of {path}"))
+            }
             None if self.waits_at_end => (
                 StateKind::Working,
                 format!(

@@ -126,7 +126,10 @@ impl NamespaceEventWatch {
         self.events.states.set(
             &self.namespace,
             StateKind::Working,
-            format!("watching events {}", self.namespace).trim_end(),
+            match self.namespace.as_str() {
+                "" => "watching all namespaces".to_owned(),
+                namespace => format!("watching the namespace {namespace}"),
+            },
         );
         let mut stream = std::pin::pin!(stream.ready_chunks(BATCH_EVENTS));
         while let Ok(Some(found)) = timeout(IDLE_TIMEOUT, stream.next()).await {

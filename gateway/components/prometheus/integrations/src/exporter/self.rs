@@ -18,7 +18,7 @@
 use std::{future::ready, sync::Arc};
 
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, Health},
     telemetry::{MetricsEndpoint, OPEN_METRICS},
 };
 use tokio_util::sync::CancellationToken;
@@ -48,6 +48,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.ctx.report(Health::healthy("serving metrics"));
         let services = self.ctx.services().clone();
         let _open = self
             .ctx

@@ -21,7 +21,7 @@ use std::{future::ready, sync::Arc};
 
 use bytes::Bytes;
 use engine::{
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, Health},
     telemetry::MetricsEndpoint,
 };
 use protos::prometheus::exposition::{Format, Options, Parser};
@@ -80,6 +80,7 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        self.ctx.report(Health::healthy("serving metrics"));
         let exhibit = MetricsEndpoint {
             content_type: "text/plain; version=0.0.4; charset=utf-8",
             body: self.text.clone(),

@@ -237,6 +237,12 @@ impl JobContext {
             Err(_) => collector.fail(),
         };
         self.metrics.count(&counts, result.as_ref().err());
+        if result.is_ok() && counts.scraped == 0 {
+            self.ctx.states().bad_input(
+                "empty scrape",
+                format_args!("{} returned no samples; check metrics_path", target.url),
+            );
+        }
 
         let extra = ExtraMetrics {
             timeout_seconds: limit.as_secs_f64(),
