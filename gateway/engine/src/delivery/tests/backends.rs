@@ -601,7 +601,12 @@ async fn run_scenario(
             tokio::time::sleep(Duration::from_millis(random.random_range(0..100))).await;
         }
     }
-    until("the queue is empty", || gateway.stats().items == 0).await;
+    // A run of lost responses can park data.
+    until("all queues are empty", || {
+        let mut queues = gateway.services.wal().iter_queues();
+        queues.all(|queue| queue.items == 0 || QueueKey::parse(&queue.name).is_none())
+    })
+    .await;
 
     let letters = DeadLetters::new(gateway.services.wal().clone());
     let destination = letters.list(&DeadLetterSelection::default()).await.unwrap();
