@@ -69,7 +69,7 @@ async fn watch_canaries(
             CanaryOutcome::Failed(message) => return Err(escape_control(&message).into()),
             CanaryOutcome::Verified(message) => {
                 if verified_since.get_or_insert_with(Instant::now).elapsed() >= hold {
-                    return write_out(&format!("{message}\n"));
+                    return write_out(&format!("{}\n", escape_control(&message)));
                 }
                 "a gateway node has lost its inventory; waiting for every edge to poll".to_owned()
             }
@@ -100,6 +100,7 @@ fn hold_time(listings: &[FleetListing]) -> Duration {
 fn judge(listings: &[FleetListing], revision: &str) -> CanaryOutcome {
     let mut verified = 0;
     let mut unverified = 0;
+    let mut caveat = String::new();
     let mut pending: Vec<&EdgeStatus> = Vec::new();
     for edge in listings.iter().flat_map(|listing| &listing.edges) {
         match (edge.received_revision == revision).then_some(edge.verdict) {
@@ -110,7 +111,12 @@ fn judge(listings: &[FleetListing], revision: &str) -> CanaryOutcome {
             _ if !edge.is_canary => {}
             // An edge that went silent after it received the revision may be its victim.
             None if edge.is_silent || edge.has_stopped => {}
-            Some(RevisionVerdict::Verified) => verified += 1,
+            Some(RevisionVerdict::Verified) => {
+                verified += 1;
+                if !edge.reason.is_empty() {
+                    caveat = format!("; {}: {}", edge.id, edge.reason);
+                }
+            }
             Some(RevisionVerdict::Loaded | RevisionVerdict::Unreported) => unverified += 1,
             _ => pending.push(edge),
         }
@@ -136,7 +142,7 @@ fn judge(listings: &[FleetListing], revision: &str) -> CanaryOutcome {
     };
     match obstacle {
         Some(obstacle) => CanaryOutcome::Pending(format!("{counts}; {obstacle}")),
-        None => CanaryOutcome::Verified(counts),
+        None => CanaryOutcome::Verified(format!("{counts}{caveat}")),
     }
 }
 
@@ -185,6 +191,21 @@ mod tests {
             let outcome = format!("{:?}", judge(&listings, "new"));
             assert!(outcome.starts_with(expected), "{outcome}: {listings:?}");
         }
+    }
+
+    #[test]
+    fn success_names_a_canary_whose_volume_was_not_compared() {
+        let listings = [FleetListing {
+            edges: vec![EdgeStatus {
+                id: "store-4".into(),
+                reason: "too little traffic".into(),
+                ..canary("new", Verified)
+            }],
+            ..FleetListing::default()
+        }];
+        let outcome = format!("{:?}", judge(&listings, "new"));
+        assert!(outcome.starts_with("Verified"), "{outcome}");
+        assert!(outcome.contains("store-4: too little traffic"), "{outcome}");
     }
 
     #[test]
