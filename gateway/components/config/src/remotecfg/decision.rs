@@ -74,12 +74,35 @@ impl Baseline {
                 may_be_transient: is_exporter,
             });
         }
-        found.extend(
-            Signal::ALL
-                .into_iter()
-                .filter_map(|signal| self.compare_signal(period, signal)),
-        );
+        for signal in Signal::ALL {
+            found.extend(self.compare_signal(period, signal));
+            found.extend(self.find_collapse_during_stall(period, signal));
+        }
         found
+    }
+
+    /// An outage must not excuse a filter that drops everything, because each trial loses data.
+    fn find_collapse_during_stall(
+        &self,
+        period: &PeriodSummary,
+        signal: Signal,
+    ) -> Option<Regression> {
+        let is_stalled = period.signals[signal as usize].stall.is_some();
+        let volume = self.fraction(period, signal, |rates| rates.volume)?;
+        (is_stalled && volume < self.min_volume.min(COLLAPSED_VOLUME)).then(|| Regression {
+            kind: RegressionKind::LowVolume(signal),
+            message: self.describe_volume(signal, volume),
+            // Backpressure from a full queue has the same effect.
+            may_be_transient: true,
+        })
+    }
+
+    fn describe_volume(&self, signal: Signal, fraction: f64) -> String {
+        let percent = fraction * 100.0;
+        let min_volume = self.min_volume;
+        format!(
+            "{signal} arrive at {percent:.0}% of their earlier rate, and min_volume is {min_volume}"
+        )
     }
 
     /// Returns only the first regression, because each can cause the later ones.
@@ -105,13 +128,7 @@ impl Baseline {
             return Some(regression(RegressionKind::Lost(signal), message, false));
         }
 
-        let describe = |fraction: f64| {
-            let percent = fraction * 100.0;
-            let min_volume = self.min_volume;
-            format!(
-                "{signal} arrive at {percent:.0}% of their earlier rate, and min_volume is {min_volume}"
-            )
-        };
+        let describe = |fraction: f64| self.describe_volume(signal, fraction);
         let volume = self.fraction(period, signal, |rates| rates.volume)?;
         if volume < self.min_volume {
             let earlier = &self.periods.last()?.notices;

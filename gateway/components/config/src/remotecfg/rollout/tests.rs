@@ -227,6 +227,16 @@ async fn good_revision_is_applied_whenever_an_outage_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lasting_outage_does_not_hide_a_filter() {
+    let mut edge = SimulatedEdge::steady().await;
+    edge.model.lock().is_backend_down = true;
+    sleep(PERIOD).await;
+    assert_eq!(edge.apply("filter").await, Failed);
+    assert!(edge.status.borrow().reason.contains("logs arrive at 0%"));
+    assert_eq!(edge.loads(), ["good", "filter", "good", "filter", "good"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn draining_backlog_does_not_hide_a_filter() {
     let mut edge = SimulatedEdge::steady().await;
     edge.model.lock().is_backend_down = true;
