@@ -183,7 +183,7 @@ class AlloyClient(FleetCase):
     def run_client(self, gateway: Node, *arguments: str) -> None:
         url = f"https://store:secret@127.0.0.1:{gateway.port}"
         command = [CLIENT, "-url", url, "-ca", "tls/ca.crt", *arguments]
-        subprocess.run(command, cwd=self.bed.directory, check=True, timeout=300)
+        subprocess.run(command, cwd=self.bed.directory, check=True, timeout=900)
 
     def test_protocol(self) -> None:
         self.bed.start_gateways(2)

@@ -59,16 +59,24 @@ func runEdge(client rpc.CollectorServiceClient, id string, status *api.RemoteCon
 }
 
 func simulate(applied *api.RemoteConfigStatus) {
+	// A busy host then only makes the run longer.
+	inFlight := make(chan struct{}, 32)
+	send := func(client rpc.CollectorServiceClient, poll *api.GetConfigRequest) string {
+		inFlight <- struct{}{}
+		defer func() { <-inFlight }()
+		return must(client.GetConfig(ctx, connect.NewRequest(poll))).Msg.Hash
+	}
+
 	var running sync.WaitGroup
 	for n := range *edges {
 		running.Go(func() {
 			time.Sleep(time.Minute * time.Duration(n) / time.Duration(*edges))
 			client := newClient()
 			poll := &api.GetConfigRequest{Id: fmt.Sprintf("%036d", n), LocalAttributes: attributes}
-			poll.Hash = must(client.GetConfig(ctx, connect.NewRequest(poll))).Msg.Hash
+			poll.Hash = send(client, poll)
 			time.Sleep(time.Minute)
 			poll.RemoteConfigStatus = applied
-			must(client.GetConfig(ctx, connect.NewRequest(poll)))
+			send(client, poll)
 		})
 	}
 	running.Wait()
