@@ -220,6 +220,8 @@ impl graph::Component for Component {
         let arguments = &self.arguments;
         let processes = arguments.processes();
         let profiler = if processes.is_empty() {
+            self.ctx
+                .report_no_match(format!("no target has a process ID in {PID}"));
             None
         } else {
             self.profiler(&stop).await
