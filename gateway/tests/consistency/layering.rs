@@ -86,6 +86,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "delivery",
             "graph",
             "ledger",
+            "net",
             "registry",
             "services",
             "source_map",
