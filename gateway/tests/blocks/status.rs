@@ -159,6 +159,22 @@ async fn sources_without_data_are_shown_and_stay_healthy() {
 }
 
 #[tokio::test]
+async fn polled_service_that_is_down_is_shown_and_stays_healthy() {
+    let directory = tempfile::tempdir().unwrap();
+    let closed = free_address();
+    let configuration = format!(
+        r#"otelcol.receiver.nginx "a" {{
+            endpoint      = "http://{closed}/status"
+            initial_delay = "0s"
+            output {{ metrics = [otelcol.exporter.debug.a.input] }}
+        }}
+        otelcol.exporter.debug "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    expect_status(&gateway, 0, &["target down: otelcol.receiver.nginx.a"]).await;
+}
+
+#[tokio::test]
 async fn unreadable_file_is_unhealthy_until_it_can_be_read() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.log");

@@ -230,6 +230,12 @@ impl ComponentContext {
             .set_overall(StateKind::NoMatch, Health::healthy(message));
     }
 
+    /// Reports that the component works, but its target is down. The next report replaces it.
+    pub fn report_down(&self, message: impl Into<String>) {
+        self.health
+            .set_overall(StateKind::Down, Health::healthy(message));
+    }
+
     /// The states of the component's targets.
     pub fn states(&self) -> &StateList {
         self.health.states()

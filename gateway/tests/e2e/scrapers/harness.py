@@ -107,6 +107,10 @@ class Gateway:
         points = reversed(self.points)
         return next((n for name, labels, n in points if name == metric and set(values) <= set(labels.values())), None)
 
+    def status(self) -> str:
+        command = [os.environ["CORTEN"], "status", f"--server=http://127.0.0.1:{self.port}"]
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
     def health(self, receiver: str) -> str:
         url = f"http://127.0.0.1:{self.port}/api/v0/web/components/otelcol.receiver.{receiver}"
         with urllib.request.urlopen(url, timeout=10) as response:

@@ -98,7 +98,7 @@ def check_confinement() -> None:
     gateway = Gateway(12347, receivers, receivers, {"k8s_observer": ACCESS})
 
     def expect_failure(description: str, message: str) -> None:
-        expect(description, lambda: message in gateway.health("receiver_creator.default"))
+        expect(description, lambda: message in gateway.status())
         run("kubectl delete pods --all --force")
 
     with accept_scrape("postgresql", "{username: a, password: '', tls: {insecure: true}}") as connection:

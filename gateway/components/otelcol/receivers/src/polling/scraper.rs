@@ -93,6 +93,9 @@ pub(crate) trait MetricsScraper: Sized + Send + Sync + 'static {
     const SCOPE: &'static str;
     /// The default of `collection_interval`.
     const INTERVAL: Duration = Duration::from_secs(10);
+    /// Whether the target is a monitored service, whose failure does not affect health. Otherwise it
+    /// is the host or platform that Corten runs on.
+    const MONITORS_SERVICE: bool = false;
 
     fn scrape_arguments(arguments: &Self::Arguments) -> &ScrapeArguments;
 
@@ -244,13 +247,15 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
 
             let mut errors = scrape.errors;
             errors.extend(result.err());
+            let mut is_refused = false;
             for payload in encode_batches(scrape.resources, S::SCOPE, start) {
                 let batch = Batch {
                     context: BatchContext::default(),
                     payload,
                 };
                 if let Err(refusal) = intake.submit(&self.outputs, batch).await {
-                    errors.push(ScrapeError::Refused(refusal).into());
+                    errors.insert(0, ScrapeError::Refused(refusal).into());
+                    is_refused = true;
                 }
             }
 
@@ -260,13 +265,18 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
                 let component = &**self.ctx.id();
                 tracing::warn!(component, count, "scrape failed: {error}");
             }
-            self.ctx.report(match errors.as_slice() {
-                [] => Health::healthy("the last scrape succeeded"),
-                [error] => Health::unhealthy(error),
-                [error, more @ ..] => {
-                    Health::unhealthy(format!("{error} (and {} more)", more.len()))
-                }
-            });
+            let message = match errors.as_slice() {
+                [] => "the last scrape succeeded".to_owned(),
+                [error] => error.to_string(),
+                [error, more @ ..] => format!("{error} (and {} more)", more.len()),
+            };
+            if errors.is_empty() {
+                self.ctx.report(Health::healthy(message));
+            } else if S::MONITORS_SERVICE && !is_refused {
+                self.ctx.report_down(message);
+            } else {
+                self.ctx.report(Health::unhealthy(message));
+            }
         }
     }
 }

@@ -106,6 +106,7 @@ impl MetricsScraper for HttpChecker {
 
     const CATALOG: &'static str = include_str!("../../catalog/httpcheck.txt");
     const SCOPE: &'static str = "httpcheckreceiver";
+    const MONITORS_SERVICE: bool = true;
     const INTERVAL: Duration = Duration::from_secs(60);
 
     fn scrape_arguments(arguments: &Arguments) -> &ScrapeArguments {

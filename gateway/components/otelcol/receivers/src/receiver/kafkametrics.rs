@@ -115,6 +115,7 @@ impl MetricsScraper for KafkaScraper {
 
     const CATALOG: &'static str = include_str!("../../catalog/kafkametrics.txt");
     const SCOPE: &'static str = "kafkametricsreceiver";
+    const MONITORS_SERVICE: bool = true;
     const INTERVAL: Duration = Duration::from_secs(60);
 
     fn scrape_arguments(arguments: &Arguments) -> &ScrapeArguments {

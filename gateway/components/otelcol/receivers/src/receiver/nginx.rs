@@ -61,6 +61,7 @@ impl MetricsScraper for NginxScraper {
 
     const CATALOG: &'static str = include_str!("../../catalog/nginx.txt");
     const SCOPE: &'static str = "nginxreceiver";
+    const MONITORS_SERVICE: bool = true;
 
     fn scrape_arguments(arguments: &Arguments) -> &ScrapeArguments {
         &arguments.scrape

@@ -117,6 +117,7 @@ impl MetricsScraper for PostgresScraper {
 
     const CATALOG: &'static str = include_str!("../../catalog/postgresql.txt");
     const SCOPE: &'static str = "postgresqlreceiver";
+    const MONITORS_SERVICE: bool = true;
 
     fn scrape_arguments(arguments: &Arguments) -> &ScrapeArguments {
         &arguments.scrape

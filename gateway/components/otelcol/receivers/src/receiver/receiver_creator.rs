@@ -1,8 +1,9 @@
 //! Starts receivers for Kubernetes pods, from templates or `io.opentelemetry.discovery.*` annotations.
 //!
 //! It scrapes container ports if `output` has `metrics`, and reads container logs from
-//! `/var/log/pods` if it has `logs`. It needs `list` and `watch` on pods. An invalid annotation or
-//! a failed scrape makes the component unhealthy, and does not affect the other receivers.
+//! `/var/log/pods` if it has `logs`. It needs `list` and `watch` on pods. An invalid annotation
+//! makes the component unhealthy, and a failed scrape shows its target as down. Neither affects the
+//! other receivers.
 //!
 //! ```alloy
 //! otelcol.receiver.receiver_creator "default" {

@@ -87,6 +87,7 @@ impl MetricsScraper for RedisScraper {
 
     const CATALOG: &'static str = include_str!("../../catalog/redis.txt");
     const SCOPE: &'static str = "redisreceiver";
+    const MONITORS_SERVICE: bool = true;
 
     fn scrape_arguments(arguments: &Arguments) -> &ScrapeArguments {
         &arguments.scrape

@@ -187,12 +187,23 @@ impl PodReceivers {
                 "no pod matches a rule or has an annotation",
             )];
         }
-        let states = children
-            .iter()
-            .flat_map(|child| child.health.states().all());
+        let mut states = Vec::new();
+        for child in children {
+            let name = &child.request.name;
+            for mut state in child.health.states().all() {
+                // A child's overall state is that of one target of this component.
+                if state.name.is_empty()
+                    && matches!(state.kind, StateKind::Working | StateKind::Down)
+                {
+                    state.name.clone_from(name);
+                    state.message = format!("{name}: {}", state.message);
+                }
+                if state.kind != StateKind::Failed && !state.name.is_empty() {
+                    states.push(state);
+                }
+            }
+        }
         states
-            .filter(|state| state.kind != StateKind::Failed && !state.name.is_empty())
-            .collect()
     }
 
     pub(super) fn health(&self) -> Health {
