@@ -309,6 +309,12 @@ class ExporterTest(StoreTest):
         self.drain()
         self.assertEqual(numbers("logs", self.files("out/*.json")), [0, 1, 2])
 
+        times = 'start_time = "2025-11-02 12:00"', 'end_time = "2025-11-02 12:02"'
+        self.gateway(FILE + block('otelcol.receiver.awss3 "test"', *times, block("s3downloader", *location), output(["logs"], "exporter.file.test")))
+        health = partial(self.page, "/api/v0/web/components/otelcol.receiver.awss3.test")
+        self.wait_until(lambda: "found no objects" in health(), "the empty replay")
+        self.assertEqual(json.loads(health())["health"]["state"], "healthy")
+
     def failover(self, primary: str, *arguments: str) -> None:
         levels = (f"priority_level {{ logs = [otelcol.exporter.{kind}.test.input] }}" for kind in ("influxdb", "file"))
         connector = block('otelcol.connector.failover "test"', 'retry_interval = "2s"', *arguments, *levels)

@@ -205,10 +205,15 @@ impl Component {
         }
 
         let health = match position.get() {
-            None => Health::unhealthy(format!(
-                "found no objects in the time range, which starts at {:?}",
-                self.partition(self.range.start)
-            )),
+            None => {
+                let message = format!(
+                    "found no objects in the time range, which starts at {:?}",
+                    self.partition(self.range.start)
+                );
+                tracing::info!(component = %self.ctx.id(), "{message}");
+                self.ctx.report_no_match(message);
+                return Ok(());
+            }
             Some([.., 0]) => Health::healthy("replay is complete"),
             Some([.., skipped]) => Health::unhealthy(format!(
                 "replay is complete; objects skipped: {skipped} (see the log)"
