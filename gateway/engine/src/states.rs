@@ -324,6 +324,11 @@ impl TotalFailure {
         if !self.has_succeeded.load(Ordering::Relaxed) {
             self.list
                 .add_input_error(&self.name, &message, Duration::MAX);
+            // A concurrent success may have found nothing to remove. It then held the lock before
+            // the insertion did, so its flag is visible here.
+            if self.has_succeeded.load(Ordering::Relaxed) {
+                self.list.0.lock().input_errors.remove(&self.name);
+            }
         }
     }
 
@@ -387,6 +392,24 @@ mod tests {
         list.bad_input("0", "again");
         tokio::time::advance(INPUT_ERROR_LIFETIME / 2).await;
         assert_eq!(messages(&list), ["again"]);
+    }
+
+    #[test]
+    fn total_failure_ends_with_a_concurrent_success() {
+        /// Sets the flag between the first check and the insertion.
+        struct RacingMessage<'a>(&'a AtomicBool);
+
+        impl fmt::Display for RacingMessage<'_> {
+            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.store(true, Ordering::Relaxed);
+                formatter.write_str("not JSON")
+            }
+        }
+
+        let list = StateList::default();
+        let step = TotalFailure::new(&list, "stage");
+        step.failed(RacingMessage(&step.has_succeeded));
+        assert!(list.all().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
