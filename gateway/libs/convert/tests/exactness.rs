@@ -941,6 +941,31 @@ fn collector_pipeline_mistakes_are_reported() {
 }
 
 #[test]
+fn agent_integration_is_scraped_unless_that_is_disabled() {
+    for (shared, own, is_scraped) in [
+        (true, "", true),
+        (false, "", false),
+        (true, "scrape_integration: false", false),
+        (false, "scrape_integration: true", true),
+    ] {
+        let source = format!(
+            "
+integrations:
+  prometheus_remote_write: [{{url: 'http://mimir'}}]
+  scrape_integrations: {shared}
+  agent:
+    enabled: true
+    {own}
+"
+        );
+        let conversion = convert(Format::Static, &source, &[], |_| true);
+        let text = conversion.accepted(true).unwrap();
+        assert!(text.contains("prometheus.exporter.self"), "{source}");
+        assert_eq!(text.contains("prometheus.scrape"), is_scraped, "{source}");
+    }
+}
+
+#[test]
 fn fluent_bit_rules_that_hide_no_secret_still_run() {
     let rules = "Name modify;Add team core;Remove password";
     let source = fluent_bit("Name kubernetes_events", rules, RAW);

@@ -5,6 +5,7 @@ use crate::{
     body::{BlockBody, GeneratedBlock, block_label},
     prometheus::{self, GeneratedComponents},
     report::DiagnosticLevel,
+    scalar::parse_boolean,
     table::{Converter, FieldMapping, also, elsewhere, ignored},
     yaml::{NodeContent, YamlNode},
 };
@@ -85,6 +86,15 @@ pub(super) fn convert(converter: &mut Converter, root: &YamlNode, body: &mut Blo
             &label,
             arguments.without_empty_blocks(),
         ));
+
+        let is_scraped = parse_boolean(settings.text_of("scrape_integration"))
+            .or_else(|| parse_boolean(section.text_of("scrape_integrations")));
+        if is_scraped == Some(false) {
+            let path = format!("/api/v0/component/{component}.{label}/metrics");
+            let message = format!("`{name}` is not scraped: point its scraper at {path}");
+            converter.report.warn(entry.line, message);
+            continue;
+        }
 
         let job = build_job(section, settings, &job_name);
         let prometheus_config =
