@@ -276,6 +276,31 @@ async fn wrong_endpoint_is_reverted_without_loss_and_a_good_change_is_verified()
 }
 
 #[tokio::test]
+async fn data_that_a_wrong_endpoint_rejected_is_delivered_after_the_revert() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let wrong = listener.local_addr().unwrap().to_string();
+    let router: axum::Router = axum::Router::new()
+        .fallback(|_: axum::body::Bytes| async { http::StatusCode::BAD_REQUEST });
+    tokio::spawn(async move { axum::serve(listener, router).await });
+
+    let (loki, backend) = Loki::start().await;
+    let port = free_port();
+    let fleet = FleetGateway::start(&pipeline(port, "a", &backend)).await;
+    let edge = Gateway::start(&fleet.edge_config("first")).await;
+    eventually(async || fleet.has_edge("unverified").await).await;
+
+    fleet.set_canary(&pipeline(port, "a", &wrong)).await;
+    edge.load(&fleet.edge_config("second")).await.unwrap();
+    let mut acknowledged = 0;
+    eventually(async || {
+        acknowledged += usize::from(push_line(port, acknowledged).await);
+        fleet.has_edge("failed").await
+    })
+    .await;
+    loki.until_lines(acknowledged).await;
+}
+
+#[tokio::test]
 async fn port_in_use_fails_and_the_cache_survives_a_restart() {
     let (_loki, backend) = Loki::start().await;
     let port = free_port();

@@ -21,6 +21,7 @@ pub mod messages;
 mod metrics;
 mod period;
 mod poller;
+mod replay;
 mod revision;
 mod rollout;
 mod snapshot;

@@ -80,6 +80,8 @@ pub(super) struct TrialRecord {
     pub(super) verified: Option<String>,
     /// The hash of the offered revision if it failed, and the reason.
     pub(super) rejected: Option<(String, String)>,
+    /// The start of the last trial, until it passes or its dead letters are replayed.
+    pub(super) replay_from: Option<SystemTime>,
     /// The moves that complete the revert of the last trial.
     pub(super) moves: Vec<BacklogMove>,
 }

@@ -1,6 +1,6 @@
 //! The effects of a rollout on the process.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::SystemTime};
 
 use engine::services::{QueueGuard, RemoteGraphHandle, RemoteLoad, Services};
 
@@ -9,6 +9,7 @@ use super::{
     backlog::BacklogMove,
     cache::{ConfigCache, TrialRecord},
     metrics::RemoteConfigMetrics,
+    replay::replay_since,
     snapshot::DeliverySnapshot,
 };
 
@@ -19,6 +20,7 @@ pub(super) trait RolloutHost {
     async fn snapshot(&self) -> DeliverySnapshot;
     async fn hold_target(&self, backlog: &BacklogMove) -> Vec<QueueGuard>;
     async fn move_backlog(&self, backlog: &BacklogMove);
+    async fn replay_dead_letters(&self, start: SystemTime);
     /// Reads the last good configuration and the results of trials.
     async fn read_cache(&self) -> (Option<Revision>, TrialRecord);
     async fn save_config(&self, revision: &Revision);
@@ -59,6 +61,15 @@ impl RolloutHost for ProcessHost {
 
     async fn move_backlog(&self, backlog: &BacklogMove) {
         backlog.apply(&self.services).await;
+    }
+
+    async fn replay_dead_letters(&self, start: SystemTime) {
+        if let Err(error) = Box::pin(replay_since(&self.services, start)).await {
+            tracing::warn!(
+                block = "remotecfg",
+                "failed to replay the dead letters of a reverted configuration; use `corten dead-letters replay`: {error}"
+            );
+        }
     }
 
     async fn read_cache(&self) -> (Option<Revision>, TrialRecord) {

@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use engine::{batch::Signal, services::RemoteLoad, telemetry::redact};
 use tokio::{
@@ -238,7 +238,7 @@ impl<H: RolloutHost> Rollout<H> {
         verify: VerifyBlock,
     ) -> Result<Baseline, RolloutError> {
         // After a superseded trial, the good configuration's exporters need time to start.
-        if !self.is_good_running() {
+        if !self.is_good_running() || self.record.replay_from.is_some() {
             self.idle(self.snapshot_interval()).await?;
         }
         while self.periods.is_empty() {
@@ -264,7 +264,10 @@ impl<H: RolloutHost> Rollout<H> {
         period: Duration,
     ) -> Result<PeriodSummary, RolloutError> {
         let before = self.host.snapshot().await;
+        let start = self.record.replay_from.unwrap_or_else(SystemTime::now);
         self.load(revision, RemoteLoad::Change).await?;
+        self.update_record(|record| record.replay_from = Some(start))
+            .await;
         self.publish(revision, RevisionVerdict::Pending, "on trial");
 
         let end = Instant::now() + period;
@@ -302,6 +305,14 @@ impl<H: RolloutHost> Rollout<H> {
     /// Runs the good configuration for a while, and records its baseline.
     async fn idle(&mut self, length: Duration) -> Result<(), RolloutError> {
         self.restore_or_log().await;
+        // Not before the control period, in which data that is rejected again would imply an outage.
+        if self.is_good_running()
+            && let Some(start) = self.record.replay_from
+        {
+            self.host.replay_dead_letters(start).await;
+            self.update_record(|record| record.replay_from = None).await;
+            self.move_backlogs().await;
+        }
         // If a revert cannot be loaded, the failed revision still runs, and must not set the standard.
         let is_reverted = self.is_good_running() || self.status.borrow().running.is_none();
         let Some(verify) = self.verify.filter(|_| is_reverted) else {
@@ -395,11 +406,15 @@ impl<H: RolloutHost> Rollout<H> {
             self.load(&good, RemoteLoad::Restore).await?;
         }
         // Repeated, because removed processors still flush into the removed exporter.
+        self.move_backlogs().await;
+        drop(held_queues);
+        Ok(())
+    }
+
+    async fn move_backlogs(&self) {
         for backlog in &self.record.moves {
             self.host.move_backlog(backlog).await;
         }
-        drop(held_queues);
-        Ok(())
     }
 
     async fn restore_or_log(&mut self) {

@@ -25,6 +25,8 @@ struct EdgeModel {
     /// The configuration that fails to load.
     unloadable: &'static str,
     loads: Vec<String>,
+    /// The configuration that ran at each replay of dead letters.
+    replays: Vec<String>,
     cache: (Option<Revision>, TrialRecord),
 }
 
@@ -86,6 +88,12 @@ impl RolloutHost for Arc<Mutex<EdgeModel>> {
         panic!("no exporter was renamed: {backlog:?}");
     }
 
+    async fn replay_dead_letters(&self, _: SystemTime) {
+        let mut model = self.lock();
+        let running = model.loads.last().unwrap().clone();
+        model.replays.push(running);
+    }
+
     async fn read_cache(&self) -> (Option<Revision>, TrialRecord) {
         self.lock().cache.clone()
     }
@@ -121,6 +129,7 @@ impl SimulatedEdge {
             is_backend_down: false,
             unloadable: "syntax",
             loads: Vec::new(),
+            replays: Vec::new(),
             cache: Default::default(),
         })));
         assert_eq!(edge.apply("good").await, Loaded);
@@ -301,6 +310,25 @@ async fn declared_reduction_and_idle_signal_pass() {
     let mut idle = SimulatedEdge::start(|| (0, 0)).await;
     assert_eq!(idle.apply("filter").await, Verified);
     assert!(idle.status.borrow().reason.contains("too little traffic"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_are_replayed_once_after_a_revert() {
+    for (wait, restarts) in [
+        (PERIOD * 3, false),
+        (PERIOD / 2, false),
+        (PERIOD / 40, true),
+    ] {
+        let mut edge = SimulatedEdge::steady().await;
+        edge.offer("lossy");
+        sleep(wait).await;
+        if restarts {
+            edge = edge.restart();
+        }
+        assert_eq!(edge.apply("better").await, Verified);
+        sleep(PERIOD).await;
+        assert_eq!(edge.model.lock().replays, ["good"], "{wait:?}");
+    }
 }
 
 /// From 0.03 to 100 items a second on average. About every two minutes, the rate changes to between
