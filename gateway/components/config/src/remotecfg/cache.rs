@@ -82,6 +82,8 @@ pub(super) struct TrialRecord {
     pub(super) rejected: Option<(String, String)>,
     /// The start of the last trial, until it passes or its dead letters are replayed.
     pub(super) replay_from: Option<SystemTime>,
+    /// The hash of the revision on trial, and how many trials in a row it began without ending.
+    pub(super) unfinished: Option<(String, u32)>,
     /// The moves that complete the revert of the last trial.
     pub(super) moves: Vec<BacklogMove>,
 }

@@ -43,6 +43,9 @@ const BASELINE_PERIODS: usize = 3;
 /// The longest wait for the end of an outage, after which the revision gets another trial anyway.
 const OUTAGE_PERIODS_MAX: u32 = 12;
 
+/// A revision fails after this many interrupted trials in a row. Fewer may be unrelated restarts.
+const UNFINISHED_TRIALS_MAX: u32 = 3;
+
 /// The state of the rollout, for the server and the block's health.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RolloutStatus {
@@ -170,8 +173,25 @@ impl<H: RolloutHost> Rollout<H> {
     ) -> Result<(), RolloutError> {
         let mut is_second_trial = false;
         loop {
+            let interruptions = match &self.record.unfinished {
+                Some((hash, count)) if *hash == revision.hash => *count,
+                _ => 0,
+            };
+            if interruptions >= UNFINISHED_TRIALS_MAX {
+                let reason =
+                    format!("the edge crashed or restarted in {interruptions} trials in a row");
+                self.reject(revision, &reason).await;
+                return Ok(());
+            }
+
             let baseline = self.measure_baseline(revision, verify).await?;
-            let trial = self.run_trial(revision, &baseline, verify.period).await?;
+            // Saved first, because the load itself may crash the process.
+            let unfinished = Some((revision.hash.clone(), interruptions + 1));
+            self.update_record(|record| record.unfinished = unfinished)
+                .await;
+            let trial = self.run_trial(revision, &baseline, verify.period).await;
+            self.update_record(|record| record.unfinished = None).await;
+            let trial = trial?;
             let regressions = baseline.compare(&trial);
             if regressions.is_empty() {
                 let note = if baseline.has_traffic(&trial) {
@@ -215,10 +235,7 @@ impl<H: RolloutHost> Rollout<H> {
                     self.publish(revision, RevisionVerdict::Pending, &reason);
                 }
                 FailureCause::Uncertain(reason) | FailureCause::Revision(reason) => {
-                    let rejected = Some((revision.hash.clone(), reason.clone()));
-                    self.update_record(|record| record.rejected = rejected)
-                        .await;
-                    self.publish(revision, RevisionVerdict::Failed, &reason);
+                    self.reject(revision, &reason).await;
                     return Ok(());
                 }
             }
@@ -229,6 +246,15 @@ impl<H: RolloutHost> Rollout<H> {
                 }
             }
         }
+    }
+
+    async fn reject(&mut self, revision: &Revision, reason: &str) {
+        self.update_record(|record| {
+            record.rejected = Some((revision.hash.clone(), reason.to_owned()));
+            record.unfinished = None;
+        })
+        .await;
+        self.publish(revision, RevisionVerdict::Failed, reason);
     }
 
     /// Returns at once, unless the good configuration has run for less than a period.

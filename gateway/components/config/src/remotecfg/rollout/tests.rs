@@ -331,6 +331,22 @@ async fn dead_letters_are_replayed_once_after_a_revert() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn revision_fails_after_three_interrupted_trials() {
+    for (restarts, verdict, running) in [(2, Verified, "next"), (3, Failed, "good")] {
+        let mut edge = SimulatedEdge::steady().await;
+        for _ in 0..restarts {
+            edge.offer("next");
+            let on_trial = edge.status.wait_for(|status| status.reason == "on trial");
+            assert!(timeout(PERIOD * 3, on_trial).await.unwrap().is_ok());
+            edge = edge.restart();
+        }
+        assert_eq!(edge.apply("next").await, verdict);
+        sleep(PERIOD * 3).await;
+        assert_eq!(edge.loads().last().unwrap(), running);
+    }
+}
+
 /// From 0.03 to 100 items a second on average. About every two minutes, the rate changes to between
 /// a third of that and three times as much, or to a burst or a silence. Up to 1% are rejected.
 fn noisy_traffic(seed: u64) -> impl FnMut() -> (u64, u64) + Send {
