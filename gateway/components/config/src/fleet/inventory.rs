@@ -1,7 +1,7 @@
 //! One node's records of the edges. Times are Unix milliseconds, so that nodes can compare them.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -158,8 +158,10 @@ impl EdgeRecord {
 pub(super) struct EdgeInventory {
     pub(super) edges: BTreeMap<EdgeKey, EdgeRecord>,
     pub(super) start_time: u64,
-    /// Whether an edge has been omitted, and there is still no space for it.
-    pub(super) is_truncated: bool,
+    /// The groups that have omitted an edge, and still have no space for it.
+    pub(super) truncated_groups: BTreeSet<String>,
+    /// The number of edges by group. Unmatched edges have the empty name.
+    group_sizes: BTreeMap<String, usize>,
 }
 
 impl Default for EdgeInventory {
@@ -167,30 +169,54 @@ impl Default for EdgeInventory {
         Self {
             edges: BTreeMap::new(),
             start_time: now_milliseconds(),
-            is_truncated: false,
+            truncated_groups: BTreeSet::new(),
+            group_sizes: BTreeMap::new(),
         }
     }
 }
 
 impl EdgeInventory {
+    /// Each group has its own limit, so that a login cannot affect groups that it cannot access.
     pub(super) fn record(&mut self, key: EdgeKey, request: EdgeRecord, max_edges: usize) {
-        if let Some(record) = self.edges.get_mut(&key) {
-            record.update(request);
-        } else if self.edges.len() < max_edges {
-            self.edges.insert(key, request);
+        let record = match self.edges.remove(&key) {
+            Some(mut record) => {
+                if let Some(size) = self.group_sizes.get_mut(&record.poll.group) {
+                    *size -= 1;
+                }
+                record.update(request);
+                record
+            }
+            None => request,
+        };
+        let size = self
+            .group_sizes
+            .entry(record.poll.group.clone())
+            .or_default();
+        if *size < max_edges {
+            *size += 1;
+            self.edges.insert(key, record);
         } else {
-            self.is_truncated = true;
+            self.truncated_groups.insert(record.poll.group);
         }
     }
 
-    /// Removes expired edges. In a full inventory, stopped and silent ones yield to running ones.
+    /// Removes expired edges. In a full group, stopped and silent ones yield to running ones.
     pub(super) fn expire(&mut self, settings: &FleetSettings) {
-        let needs_space = self.is_truncated;
         self.edges.retain(|_, record| {
+            let needs_space = self.truncated_groups.contains(&record.poll.group);
             let is_gone = record.has_stopped || record.is_silent(settings.silent_after);
             record.age() < settings.expire_after && !(needs_space && is_gone)
         });
-        self.is_truncated &= self.edges.len() >= settings.max_edges;
+        let mut sizes = BTreeMap::<String, usize>::new();
+        for record in self.edges.values() {
+            *sizes.entry(record.poll.group.clone()).or_default() += 1;
+        }
+        self.truncated_groups.retain(|group| {
+            sizes
+                .get(group)
+                .is_some_and(|size| *size >= settings.max_edges)
+        });
+        self.group_sizes = sizes;
     }
 }
 
@@ -277,6 +303,32 @@ mod tests {
         }
         let ids: Vec<_> = inventory.edges.keys().map(|key| key.id.as_str()).collect();
         assert_eq!(ids, ["new", "running"]);
-        assert!(inventory.is_truncated);
+        assert!(inventory.truncated_groups.contains(""));
+    }
+
+    #[test]
+    fn full_group_leaves_space_in_the_others() {
+        let mut inventory = EdgeInventory::default();
+        // The edge "d" tries to enter a full group through another one.
+        for (id, group) in [
+            ("a", ""),
+            ("b", ""),
+            ("c", "offices"),
+            ("d", "stores"),
+            ("d", "offices"),
+            ("e", "stores"),
+            ("e", "stores"),
+        ] {
+            let key = EdgeKey {
+                id: id.into(),
+                login: String::new(),
+            };
+            let mut request = poll(1, None);
+            request.poll.group = group.into();
+            inventory.record(key, request, 1);
+        }
+        let ids: Vec<_> = inventory.edges.keys().map(|key| key.id.as_str()).collect();
+        assert_eq!(ids, ["a", "c", "e"]);
+        assert_eq!(Vec::from_iter(inventory.truncated_groups), ["", "offices"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Merges the inventories of all nodes into one list of edges.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use engine::{
@@ -48,17 +48,21 @@ pub struct FleetListing {
     pub edges: Vec<EdgeStatus>,
     /// The nodes whose records are missing.
     pub unreachable_nodes: Vec<String>,
-    /// Whether a node has more edges than `max_edges`.
-    pub is_truncated: bool,
+    /// The groups that exceed `max_edges` on a node. Unmatched edges have the empty name.
+    pub truncated_groups: BTreeSet<String>,
     /// For how long all polls have been recorded. A node loses its records when it stops.
     pub recorded_seconds: u64,
 }
 
 impl FleetListing {
-    /// Why edges may be missing.
+    /// Why edges may be missing from the groups of the listed ones.
     pub fn warning(&self) -> Option<String> {
-        let cause = if self.is_truncated {
-            "it has more than max_edges".to_owned()
+        let mut groups = self.edges.iter().map(|edge| edge.group.as_str());
+        let truncated = groups.find(|group| self.truncated_groups.contains(*group));
+        let cause = if truncated == Some("") {
+            "more than max_edges match no group".to_owned()
+        } else if let Some(group) = truncated {
+            format!("the group {group:?} has more than max_edges")
         } else if self.unreachable_nodes.is_empty() {
             return None;
         } else {
@@ -176,7 +180,7 @@ struct InventoryPage {
     /// The first edge of the next page.
     next: Option<EdgeKey>,
     start_time: u64,
-    is_truncated: bool,
+    truncated_groups: BTreeSet<String>,
 }
 
 impl FleetState {
@@ -215,7 +219,7 @@ impl FleetState {
                 .map(|(key, record)| EdgeStatus::new(key, record, &settings))
                 .collect(),
             unreachable_nodes: unreachable.map(|(peer, _)| peer.name).collect(),
-            is_truncated: merged.is_truncated,
+            truncated_groups: merged.truncated_groups,
             recorded_seconds: if missing.is_empty() {
                 recorded / 1000
             } else {
@@ -236,7 +240,7 @@ impl FleetState {
             edges: rest.by_ref().take(PAGE_EDGES).collect(),
             next: rest.next().map(|(key, _)| key),
             start_time: inventory.start_time,
-            is_truncated: inventory.is_truncated,
+            truncated_groups: inventory.truncated_groups.clone(),
         };
         drop(inventory);
         serde_json::to_string(&page)
@@ -282,11 +286,31 @@ async fn merge_peer(
 
         let mut merged = merged.lock();
         merged.start_time = merged.start_time.max(page.start_time);
-        merged.is_truncated |= page.is_truncated;
+        merged.truncated_groups.extend(page.truncated_groups);
         for (key, record) in page.edges {
             merged.edges.entry(key).or_default().merge(record);
         }
         next = page.next;
     }
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_truncated_group_has_a_warning() {
+        for (group, has_warning) in [("stores", false), ("offices", true), ("", true)] {
+            let listing = FleetListing {
+                edges: vec![EdgeStatus {
+                    group: group.into(),
+                    ..EdgeStatus::default()
+                }],
+                truncated_groups: [String::new(), "offices".to_owned()].into(),
+                ..FleetListing::default()
+            };
+            assert_eq!(listing.warning().is_some(), has_warning, "{group}");
+        }
+    }
 }

@@ -71,7 +71,7 @@ pub struct Arguments {
     /// Allows a listener without TLS. Configurations and credentials then travel unencrypted.
     #[attr(default = false)]
     insecure: bool,
-    /// Maximum number of edges in each node's inventory. Further edges are served, but not listed.
+    /// Maximum number of edges per group on each node. Further edges are served, but not listed.
     #[attr(default = 50000)]
     max_edges: u32,
     /// How long after its last request an edge counts as silent. A Corten edge gets at least three
@@ -233,8 +233,8 @@ impl Component {
                  certificates, or add logins to the tenancy block",
             );
         }
-        if listing.is_truncated {
-            return Some("the inventory is full, so some edges are not listed; raise max_edges");
+        if listing.truncated_groups.iter().any(|name| !name.is_empty()) {
+            return Some("a group is full, so some edges are not listed; raise max_edges");
         }
         self.settings
             .groups
