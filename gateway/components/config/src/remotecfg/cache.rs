@@ -84,6 +84,8 @@ pub(super) struct TrialRecord {
     pub(super) replay_from: Option<SystemTime>,
     /// The hash of the revision on trial, and how many trials in a row it began without ending.
     pub(super) unfinished: Option<(String, u32)>,
+    /// The hashes of the earlier good revisions, newest first.
+    pub(super) replaced: Vec<String>,
     /// The moves that complete the revert of the last trial.
     pub(super) moves: Vec<BacklogMove>,
 }

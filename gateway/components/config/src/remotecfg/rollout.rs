@@ -46,6 +46,9 @@ const OUTAGE_PERIODS_MAX: u32 = 12;
 /// A revision fails after this many interrupted trials in a row. Fewer may be unrelated restarts.
 const UNFINISHED_TRIALS_MAX: u32 = 3;
 
+/// Several canaries may follow each other before the stable revision returns.
+const REPLACED_REVISIONS_MAX: usize = 32;
+
 /// The state of the rollout, for the server and the block's health.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RolloutStatus {
@@ -147,9 +150,13 @@ impl<H: RolloutHost> Rollout<H> {
             _ if self.good.as_ref() == Some(revision) => self.restore().await?,
             Some(_) if revision.text.is_empty() => self.restore().await?,
             Some(verify) => {
-                let verify = verify
+                let mut verify = verify
                     .for_revision(&revision.text)
                     .map_err(RolloutError::NotLoaded)?;
+                // A rollback is meant to remove the volume that later revisions added.
+                if self.record.replaced.contains(&revision.hash) {
+                    verify.min_volume = 0.0;
+                }
                 return Box::pin(self.run_trials(revision, verify)).await;
             }
             None => {
@@ -404,9 +411,13 @@ impl<H: RolloutHost> Rollout<H> {
     /// Makes the running revision the good one. `trial` is the trial that it has passed.
     async fn keep(&mut self, revision: &Revision, trial: Option<PeriodSummary>) {
         let verified = trial.is_some().then(|| revision.hash.clone());
+        let mut replaced = Vec::from_iter(self.good.as_ref().map(|good| good.hash.clone()));
+        replaced.extend_from_slice(&self.record.replaced);
+        replaced.truncate(REPLACED_REVISIONS_MAX);
         self.update_record(|record| {
             *record = TrialRecord {
                 verified,
+                replaced,
                 ..TrialRecord::default()
             }
         })

@@ -51,6 +51,7 @@ impl EdgeModel {
             let (queued, lost) = match config {
                 None | Some("filter") => (0, 0),
                 Some("sampler") => (items / 4, 0),
+                Some("verbose") => (items * 4, 0),
                 Some("lossy") => (items - items / 10, items / 10),
                 Some(_) => (items - rejected, rejected),
             };
@@ -345,6 +346,16 @@ async fn revision_fails_after_three_interrupted_trials() {
         sleep(PERIOD * 3).await;
         assert_eq!(edge.loads().last().unwrap(), running);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_may_reduce_the_volume() {
+    let mut edge = SimulatedEdge::steady().await;
+    assert_eq!(edge.apply("verbose").await, Verified);
+    assert_eq!(edge.apply("verbose\n// amended").await, Verified);
+    let mut edge = edge.restart();
+    assert_eq!(edge.apply("unknown").await, Failed);
+    assert_eq!(edge.apply("good").await, Verified);
 }
 
 /// From 0.03 to 100 items a second on average. About every two minutes, the rate changes to between
