@@ -81,13 +81,39 @@ impl Baseline {
         found
     }
 
+    /// Describes a stalled destination. One that was already dead is skipped while others deliver,
+    /// because it would block every revision.
+    fn find_stall(&self, period: &PeriodSummary, signal: Signal) -> Option<String> {
+        let stalls = &period.signals[signal as usize].stalls;
+        for (destination, message) in stalls {
+            let earlier: Vec<Option<&String>> = self
+                .periods
+                .iter()
+                .map(|good| good.signals[signal as usize].stalls.get(destination))
+                .collect();
+            // A new error suggests that the revision has changed the destination.
+            let was_dead = !earlier.contains(&None) && earlier.contains(&Some(message));
+            if !was_dead {
+                return Some(message.clone());
+            }
+        }
+        let delivers = period.signals.iter().any(|rates| rates.delivered > 0.0);
+        stalls.values().next().filter(|_| !delivers).cloned()
+    }
+
+    pub(super) fn has_stall(&self, period: &PeriodSummary) -> bool {
+        Signal::ALL
+            .into_iter()
+            .any(|signal| self.find_stall(period, signal).is_some())
+    }
+
     /// An outage must not excuse a filter that drops everything, because each trial loses data.
     fn find_collapse_during_stall(
         &self,
         period: &PeriodSummary,
         signal: Signal,
     ) -> Option<Regression> {
-        let is_stalled = period.signals[signal as usize].stall.is_some();
+        let is_stalled = self.find_stall(period, signal).is_some();
         let volume = self.fraction(period, signal, |rates| rates.volume)?;
         (is_stalled && volume < self.min_volume.min(COLLAPSED_VOLUME)).then(|| Regression {
             kind: RegressionKind::LowVolume(signal),
@@ -113,12 +139,8 @@ impl Baseline {
             message,
             may_be_transient,
         };
-        if let Some(stall) = &now.stall {
-            return Some(regression(
-                RegressionKind::Undelivered(signal),
-                stall.clone(),
-                true,
-            ));
+        if let Some(stall) = self.find_stall(period, signal) {
+            return Some(regression(RegressionKind::Undelivered(signal), stall, true));
         }
         if self.loses_more(period, signal) {
             let items = now.lost * period.seconds;
@@ -204,7 +226,7 @@ impl Baseline {
         let is_explained = |regression: &Regression| {
             remains(&regression.kind)
                 || match regression.kind {
-                    RegressionKind::UnhealthyExporter => control.has_stall(),
+                    RegressionKind::UnhealthyExporter => self.has_stall(control),
                     RegressionKind::Lost(signal) => remains(&RegressionKind::Undelivered(signal)),
                     RegressionKind::LowVolume(signal) => {
                         let volume =

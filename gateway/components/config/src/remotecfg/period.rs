@@ -25,8 +25,8 @@ pub(super) struct SignalSummary {
     /// The delivered part of the volume.
     pub(super) delivered: f64,
     pub(super) lost: f64,
-    /// Describes a destination that queues this signal without delivering it.
-    pub(super) stall: Option<String>,
+    /// A message for each destination that queues this signal without delivering it.
+    pub(super) stalls: BTreeMap<String, String>,
 }
 
 impl PeriodSummary {
@@ -47,7 +47,7 @@ impl PeriodSummary {
                 volume,
                 delivered: rate(delivered_before, delivered).min(volume),
                 lost: rate(first.lost[signal as usize], last.lost[signal as usize]),
-                stall: find_stall(&second_half[0], last, signal),
+                stalls: find_stalls(&second_half[0], last, signal),
             }
         });
 
@@ -69,8 +69,10 @@ impl PeriodSummary {
         }
     }
 
-    pub(super) fn has_stall(&self) -> bool {
-        self.signals.iter().any(|signal| signal.stall.is_some())
+    pub(super) fn first_stall(&self) -> Option<&String> {
+        self.signals
+            .iter()
+            .find_map(|signal| signal.stalls.values().next())
     }
 }
 
@@ -83,15 +85,21 @@ fn sum_queues(snapshot: &DeliverySnapshot, signal: Signal) -> (u64, u64) {
 }
 
 /// Checks each destination separately, because a working one would hide a broken one in a sum.
-fn find_stall(from: &DeliverySnapshot, to: &DeliverySnapshot, signal: Signal) -> Option<String> {
-    to.destinations.iter().find_map(|destination| {
+fn find_stalls(
+    from: &DeliverySnapshot,
+    to: &DeliverySnapshot,
+    signal: Signal,
+) -> BTreeMap<String, String> {
+    let stalls = to.destinations.iter().filter_map(|destination| {
         let key = (destination.clone(), signal);
         let now = to.queues.get(&key)?;
         let before = from.queues.get(&key).cloned().unwrap_or_default();
         let is_overdue = now.queued > 0 && (before.queued > 0 || now.failure.is_some());
         (is_overdue && now.delivered == before.delivered).then(|| {
             let cause = now.failure.as_deref().unwrap_or("no request has completed");
-            format!("{destination} queues {signal} without delivering them: {cause}")
+            let message = format!("{destination} queues {signal} without delivering them: {cause}");
+            (destination.clone(), message)
         })
-    })
+    });
+    stalls.collect()
 }

@@ -201,13 +201,13 @@ impl<H: RolloutHost> Rollout<H> {
             let trial = trial?;
             let regressions = baseline.compare(&trial);
             if regressions.is_empty() {
-                let note = if baseline.has_traffic(&trial) {
-                    ""
-                } else {
-                    "too little traffic to compare the volume"
+                let note = match trial.first_stall() {
+                    Some(stall) => format!("as before, {stall}"),
+                    None if baseline.has_traffic(&trial) => String::new(),
+                    None => "too little traffic to compare the volume".to_owned(),
                 };
                 self.keep(revision, Some(trial)).await;
-                self.publish(revision, RevisionVerdict::Verified, note);
+                self.publish(revision, RevisionVerdict::Verified, &note);
                 return Ok(());
             }
 
@@ -248,7 +248,11 @@ impl<H: RolloutHost> Rollout<H> {
             }
             for _ in 0..OUTAGE_PERIODS_MAX {
                 self.idle(verify.period).await?;
-                if !self.periods.last().is_some_and(PeriodSummary::has_stall) {
+                if !self
+                    .periods
+                    .last()
+                    .is_some_and(|last| baseline.has_stall(last))
+                {
                     break;
                 }
             }

@@ -358,6 +358,31 @@ async fn rollback_may_reduce_the_volume() {
     assert_eq!(edge.apply("good").await, Verified);
 }
 
+#[tokio::test(start_paused = true)]
+async fn dead_destination_blocks_only_a_revision_that_changes_its_error() {
+    let fail_archive = |edge: &SimulatedEdge, error: &str| {
+        let name = "remotecfg/loki.write.archive";
+        let mut model = edge.model.lock();
+        model.totals.destinations.insert(name.into());
+        let key = (name.to_owned(), Signal::Logs);
+        let queue = model.totals.queues.entry(key).or_default();
+        queue.queued = 1;
+        queue.failure = Some(error.into());
+    };
+    let mut edge = SimulatedEdge::steady().await;
+    fail_archive(&edge, "connection refused");
+    sleep(PERIOD * 4).await;
+    assert_eq!(edge.apply("better").await, Verified);
+    assert!(edge.status.borrow().reason.contains("archive queues logs"));
+    assert_eq!(edge.apply("endpoint").await, Failed);
+
+    edge.offer("password");
+    sleep(PERIOD / 4).await;
+    fail_archive(&edge, "401");
+    sleep(PERIOD).await;
+    assert_eq!(edge.cached(), "better");
+}
+
 /// From 0.03 to 100 items a second on average. About every two minutes, the rate changes to between
 /// a third of that and three times as much, or to a burst or a silence. Up to 1% are rejected.
 fn noisy_traffic(seed: u64) -> impl FnMut() -> (u64, u64) + Send {
