@@ -232,13 +232,10 @@ async fn remote_configuration_runs_alongside_local_one() {
         assert_eq!(attributes["collector.os"], std::env::consts::OS);
         assert_eq!(attributes["collector.version"], env!("CARGO_PKG_VERSION"));
         let last = state.polls.last().unwrap();
-        let effective = last
-            .effective_config
-            .as_ref()
-            .unwrap()
-            .config_map
-            .as_ref()
-            .unwrap();
+        // It is reported once, when it starts to run, which can be before it is cached and applied.
+        let mut polls = state.polls.iter().rev();
+        let effective = polls.find_map(|poll| poll.effective_config.as_ref());
+        let effective = effective.unwrap().config_map.as_ref().unwrap();
         assert_eq!(effective.config_map[""].body, good.as_bytes());
         assert_eq!(last.hash, state.hash);
     }
