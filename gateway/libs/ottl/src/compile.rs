@@ -11,6 +11,7 @@ use crate::functions::{
     Compile, FunctionCall, FunctionImpl, FunctionRegistry, OttlFunction, available_functions,
 };
 use crate::path::{PathKey, PathSyntax, ResolvedPath, resolve};
+use crate::resource_cache::ResourceExpr;
 use crate::tree::{self, Expression, PathSegment, SyntaxNode};
 use crate::value::{OrderedMap, compare};
 use crate::{CompileError, EvalError, Value, math, parser};
@@ -77,6 +78,7 @@ impl CompileTarget {
         Compiler {
             target: self,
             locals: Vec::new(),
+            item_inputs: 0,
         }
     }
 }
@@ -99,6 +101,8 @@ struct Compiler {
     target: CompileTarget,
     /// Parameter names of the enclosing lambdas.
     locals: Vec<Vec<String>>,
+    /// The number of compiled paths and calls whose value can differ between the items of a resource.
+    item_inputs: usize,
 }
 
 /// The enum symbols available in a context.
@@ -220,10 +224,7 @@ impl Compiler {
                 }
             }
             SyntaxNode::Path(segments) => return self.path(at, segments),
-            SyntaxNode::Call(call) => {
-                let call = self.converter(at, call)?;
-                return Ok(Expr::Call(Box::new(call)));
-            }
+            SyntaxNode::Call(call) => return self.converter(at, call),
             SyntaxNode::List(values) => {
                 let values = values.iter().map(|value| self.value(value));
                 return Ok(fold_list(values.collect::<Result<_, _>>()?));
@@ -290,16 +291,25 @@ impl Compiler {
     fn path(&mut self, at: usize, segments: &[PathSegment]) -> Result<Expr, CompileError> {
         let name = &segments[0].name;
         if !self.is_local(name) {
-            return self
-                .resolve_path(at, segments)
-                .map(|path| Expr::Path(Box::new(path)));
+            let earlier_inputs = self.item_inputs;
+            let path = self.resolve_path(at, segments)?;
+            return Ok(self.cache_per_resource(Expr::Path(Box::new(path)), earlier_inputs));
         }
         if segments.len() > 1 {
             let message = format!("{name} is a lambda parameter; access its fields with [\"key\"]");
             return Err(CompileError::new(at, message));
         }
         let keys = self.keys(&segments[0].keys)?;
+        self.item_inputs += 1;
         Ok(Expr::Local(name.clone(), keys))
+    }
+
+    /// Caches an expression unless compiling it has raised `item_inputs` above `earlier_inputs`.
+    fn cache_per_resource(&self, expression: Expr, earlier_inputs: usize) -> Expr {
+        if self.item_inputs > earlier_inputs || self.target.level == ContextLevel::Resource {
+            return expression;
+        }
+        Expr::PerResource(Box::new(ResourceExpr::new(expression)))
     }
 
     /// Compiles a path to a telemetry field.
@@ -311,7 +321,9 @@ impl Compiler {
         let field = resolve(self.target.level, self.target.names, at, segments)?;
         let last = segments.last().map_or(&[][..], |segment| &segment.keys);
         let keys = self.keys(last)?;
-        Ok(ResolvedPath { field, keys })
+        let path = ResolvedPath { field, keys };
+        self.item_inputs += usize::from(!path.is_in_resource());
+        Ok(path)
     }
 
     fn keys(&mut self, keys: &[Expression]) -> Result<Vec<PathKey>, CompileError> {
@@ -334,7 +346,7 @@ impl Compiler {
         &mut self,
         at: usize,
         call: &tree::CallExpression,
-    ) -> Result<FunctionCall, CompileError> {
+    ) -> Result<Expr, CompileError> {
         if call
             .name
             .starts_with(|first: char| first.is_ascii_lowercase())
@@ -345,7 +357,11 @@ impl Compiler {
             );
             return Err(CompileError::new(at, message));
         }
-        self.call(at, call)
+
+        let earlier_inputs = self.item_inputs;
+        let call = self.call(at, call)?;
+        self.item_inputs += usize::from(!call.function.is_pure());
+        Ok(self.cache_per_resource(Expr::Call(Box::new(call)), earlier_inputs))
     }
 
     fn call(

@@ -9,6 +9,7 @@ use protos::{Fields, MetricKind, otlp::Message as _, otlp::metrics::v1::Metric};
 use crate::EvalError;
 use crate::item_memory::ItemMemory;
 use crate::record::EncodedRecord;
+use crate::resource_cache::ResourceCache;
 use crate::value::{EncodedEntries, OrderedMap};
 
 /// An OTTL context: the kind of item that statements run on.
@@ -111,6 +112,7 @@ pub(crate) struct EvalContext<'a> {
     /// A reusable buffer for attributes that are about to be merged.
     pub(crate) merge_buffer: EncodedEntries,
     pub(crate) item_memory: ItemMemory,
+    pub(crate) resource_cache: ResourceCache,
 }
 
 impl<'a> EvalContext<'a> {
@@ -126,6 +128,7 @@ impl<'a> EvalContext<'a> {
             memory: Vec::new(),
             merge_buffer: EncodedEntries::default(),
             item_memory: ItemMemory::default(),
+            resource_cache: ResourceCache::default(),
         }
     }
 
@@ -134,6 +137,9 @@ impl<'a> EvalContext<'a> {
     }
 
     pub(crate) fn frame_mut(&mut self, frame: ContextFrame) -> &mut EncodedRecord<'a> {
+        if frame == ContextFrame::Resource {
+            self.resource_cache.clear();
+        }
         &mut self.frames[frame as usize]
     }
 

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use crate::context::EvalContext;
 use crate::functions::FunctionCall;
 use crate::path::{PathKey, ResolvedPath, pick};
+use crate::resource_cache::ResourceExpr;
 use crate::tree::{ArithmeticOperator, ComparisonOperator};
 use crate::value::{OrderedMap, compare};
 use crate::{EvalError, Value, math};
@@ -22,6 +23,7 @@ pub(crate) enum Expr {
     /// A lambda parameter and the keys that index it.
     Local(String, Vec<PathKey>),
     Condition(Box<Condition>),
+    PerResource(Box<ResourceExpr>),
 }
 
 /// A boolean expression.
@@ -33,7 +35,7 @@ pub(crate) enum Condition {
     Any(Vec<Self>),
     Compare(ComparisonOperator, Box<(Expr, Expr)>),
     /// A converter that returns a boolean.
-    Call(Box<FunctionCall>),
+    Call(Box<Expr>),
 }
 
 /// The environment of an evaluation.
@@ -118,6 +120,7 @@ impl Expr {
             Self::Literal(value) => value.borrowed(),
             Self::Path(path) => return path.get(scope),
             Self::Call(call) => return call.get(scope),
+            Self::PerResource(cached) => return cached.get(scope),
             Self::List(values) => {
                 let values = values.iter().map(|value| value.get(scope));
                 Value::List(values.collect::<Result<_, _>>()?)

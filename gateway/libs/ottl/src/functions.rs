@@ -171,6 +171,13 @@ impl OttlFunction {
         }
     }
 
+    /// Whether a converter's result follows from its arguments. Those without parameters read the
+    /// clock or random numbers, and those of a single context can read the item.
+    pub(crate) fn is_pure(&self) -> bool {
+        let mut common = COMMON.iter().flat_map(|table| table.iter());
+        !self.parameters.is_empty() && common.any(|function| function.name == self.name)
+    }
+
     pub(crate) const fn is_editor(&self) -> bool {
         matches!(self.run, FunctionImpl::Edit(_))
     }

@@ -28,6 +28,7 @@ mod parser;
 mod path;
 mod program;
 mod record;
+mod resource_cache;
 mod span_values;
 mod strftime;
 mod tree;

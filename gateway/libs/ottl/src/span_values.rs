@@ -48,8 +48,6 @@ impl SpanExpressions {
 #[derive(Debug)]
 pub struct SpanEvaluator<'a> {
     context: EvalContext<'a>,
-    /// The resource attributes that were read, by their expression.
-    resource_values: Vec<(&'a Expr, String)>,
 }
 
 impl<'a> SpanEvaluator<'a> {
@@ -64,10 +62,7 @@ impl<'a> SpanEvaluator<'a> {
         ] {
             context.frame_mut(frame).reset(Cow::Borrowed(message));
         }
-        Self {
-            context,
-            resource_values: Vec::new(),
-        }
+        Self { context }
     }
 
     /// Passes each expression's value to `visit` as a string. The string is empty if the value is
@@ -83,19 +78,6 @@ impl<'a> SpanEvaluator<'a> {
         for (source, expression) in &expressions.0 {
             match expression {
                 Expr::Path(path) if path.is_span_name() => visit(name),
-                Expr::Path(path) if path.is_resource_attribute() => {
-                    let mut cached = self.resource_values.iter();
-                    if let Some((_, value)) =
-                        cached.find(|(known, _)| std::ptr::eq(*known, expression))
-                    {
-                        visit(value);
-                        continue;
-                    }
-
-                    let value = self.evaluate(source, expression, report).into_owned();
-                    visit(&value);
-                    self.resource_values.push((expression, value));
-                }
                 _ => {
                     self.context
                         .frame_mut(ContextFrame::Item)

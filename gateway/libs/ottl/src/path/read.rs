@@ -26,9 +26,9 @@ pub(super) const KINDS: [(&str, &str); 6] = [
 ];
 
 impl ResolvedPath {
-    /// Whether the path is a resource attribute with a constant key.
-    pub(crate) fn is_resource_attribute(&self) -> bool {
-        self.field.frame == ContextFrame::Resource && self.attribute_key().is_some()
+    /// Whether the path is a field of the resource.
+    pub(crate) fn is_in_resource(&self) -> bool {
+        self.field.frame == ContextFrame::Resource
     }
 
     /// Whether a path of the span context is the span's name.

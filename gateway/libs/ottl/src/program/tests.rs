@@ -536,3 +536,45 @@ proptest! {
         prop_assert_eq!(run(r#"[""#, r#""]"#), run(r#"[Concat([""#, r#""], severity_text)]"#));
     }
 }
+
+/// Logs with two records for each resource attribute `pod`.
+fn logs_of_pods(pods: &[&str], attributes: &[KeyValue]) -> Vec<u8> {
+    let record = LogRecord {
+        attributes: attributes.to_vec(),
+        ..LogRecord::default()
+    };
+    let resource_logs = pods.iter().map(|pod| ResourceLogs {
+        resource: Some(Resource {
+            attributes: vec![text("pod", pod)],
+            ..Resource::default()
+        }),
+        scope_logs: vec![ScopeLogs {
+            log_records: vec![record.clone(); 2],
+            ..ScopeLogs::default()
+        }],
+        ..ResourceLogs::default()
+    });
+    let resource_logs = resource_logs.collect();
+    ExportLogsServiceRequest { resource_logs }.encode_to_vec()
+}
+
+/// Applies statements, and returns the attributes of all log records.
+fn attributes_after(texts: &[&str], body: &[u8]) -> Vec<KeyValue> {
+    let body = apply_statements(&statements(Signal::Logs, ContextLevel::Log, texts), body);
+    let logs = ExportLogsServiceRequest::decode(&*body).unwrap();
+    let scopes = logs.resource_logs.into_iter().flat_map(|resource| resource.scope_logs);
+    let records = scopes.flat_map(|scope| scope.log_records);
+    records.flat_map(|record| record.attributes).collect()
+}
+
+#[test]
+fn cached_values_follow_the_resource() {
+    let body = logs_of_pods(&["a", "b", "c"], &[]);
+    let copy = r#"set(attributes["k"], ToUpperCase(resource.attributes["pod"])) where IsMatch(resource.attributes["pod"], "a|c")"#;
+    let expected = ["A", "A", "C", "C"].map(|value| text("k", value));
+    assert_eq!(attributes_after(&[copy], &body), expected);
+
+    let edit = r#"set(resource.attributes["pod"], Concat([resource.attributes["pod"], "a"], ""))"#;
+    let expected = ["A", "AA", "BA", "C", "CA"].map(|value| text("k", value));
+    assert_eq!(attributes_after(&[copy, edit], &body), expected);
+}
