@@ -1,13 +1,17 @@
-//! Extracts the named groups of a regular expression.
+//! Extracts the groups of a regular expression.
 
 mod scanner;
 
-use regex::Regex;
+use regex::{Match, Regex};
+use regex_automata::util::interpolate;
 
 use self::scanner::GroupScanner;
 
+/// A scan can read the rest of the text, which would be quadratic if a long text has many matches.
+const REPEATED_SCAN_BYTES_MAX: usize = 2048;
+
 /// A regular expression that is prepared for parsing log lines.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct GroupExtractor {
     regex: Regex,
     scanner: Option<GroupScanner>,
@@ -61,6 +65,38 @@ impl GroupExtractor {
         }))
     }
 
+    pub(crate) fn regex(&self) -> &Regex {
+        &self.regex
+    }
+
+    /// Appends `template`, with the groups of a match in `text` in place of `$1` and `${name}`.
+    pub(crate) fn expand(&self, text: &str, found: Match<'_>, template: &str, out: &mut String) {
+        let mut offsets = vec![None; 2 * self.regex.captures_len()];
+        let is_scanned = text.len() <= REPEATED_SCAN_BYTES_MAX
+            && text.is_ascii()
+            && self.scanner.as_ref().is_some_and(|scanner| scanner.scan(text, found.start(), &mut offsets));
+        if !is_scanned {
+            if let Some(groups) = self.regex.captures_at(text, found.start()) {
+                syntax::pattern::expand(&self.regex, &groups, template, out);
+            }
+            return;
+        }
+
+        offsets[0] = Some(found.start());
+        offsets[1] = Some(found.end());
+        let group = |index: usize| {
+            let [start, end] = *offsets.as_chunks::<2>().0.get(index)?;
+            text.get(start?..end?)
+        };
+        let index_of = |name: &str| {
+            let mut names = self.names.iter();
+            let named = names.find(|(index, other)| other == name && group(*index).is_some());
+            named.map(|(index, _)| *index)
+        };
+        let append = |index: usize, out: &mut String| out.push_str(group(index).unwrap_or_default());
+        interpolate::string(template, append, index_of, out);
+    }
+
     /// Returns the start and the end of each group.
     fn find_offsets(&self, text: &str) -> Option<Vec<Option<usize>>> {
         let mut offsets = vec![None; 2 * self.regex.captures_len()];
@@ -101,6 +137,15 @@ mod tests {
             .find_offsets(text)
             .map(|offsets| offsets[2..].to_vec());
         assert_eq!(actual, expected, "{} in {text:?}", extractor.regex);
+
+        for groups in extractor.regex.captures_iter(text).take(8) {
+            let template = "$0|$1|${2}x|$3|$99|$$|$unknown";
+            let mut expected = String::new();
+            groups.expand(template, &mut expected);
+            let mut actual = String::new();
+            extractor.expand(text, groups.get(0).unwrap(), template, &mut actual);
+            assert_eq!(actual, expected, "{} in {text:?}", extractor.regex);
+        }
     }
 
     fn patterns() -> impl Strategy<Value = String> {

@@ -142,7 +142,7 @@ impl FieldType {
 
 impl ResolvedPath {
     /// The location of the attributes, if the path refers to a whole attribute map.
-    fn attributes(&self, context: &EvalContext<'_>) -> Option<(ContextFrame, u32)> {
+    pub(crate) fn attributes(&self, context: &EvalContext<'_>) -> Option<(ContextFrame, u32)> {
         match self.field.form {
             _ if !self.keys.is_empty() => None,
             FieldType::Attributes => Some((self.field.frame, self.field.number)),
@@ -203,25 +203,20 @@ impl ResolvedPath {
         self.set(context, &Value::Map(map))
     }
 
-    /// Replaces each value of the map at this path for which `change` returns one.
+    /// Replaces each value of the map at this path for which `change` returns a string.
     pub(crate) fn update(
         &self,
         context: &mut EvalContext<'_>,
-        mut change: impl FnMut(&str, &Value<'_>) -> Option<Value<'static>>,
+        mut change: impl FnMut(&Value<'_>) -> Option<String>,
     ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
-            let mut entries = std::mem::take(&mut context.merge_buffer);
-            for (key, value) in context.frame(frame).attributes(number) {
-                if let Some(changed) = change(key, &Value::decode(value)) {
-                    entries.push(key, &changed);
-                }
-            }
-            return assign::merge_entries(context, frame, number, entries, |_| true);
+            context.frame_mut(frame).update_attributes(number, |value| change(&Value::decode(value)));
+            return Ok(());
         }
         let mut map = self.map(context)?;
-        for (key, value) in &mut map.0 {
-            if let Some(changed) = change(key, value) {
-                *value = changed;
+        for (_, value) in &mut map.0 {
+            if let Some(changed) = change(value) {
+                *value = changed.into();
             }
         }
         self.set(context, &Value::Map(map))

@@ -525,6 +525,12 @@ impl<'a> EncodedRecord<'a> {
         if found.is_some_and(|at| self.attribute_of(&self.parts[at]).1 == value) {
             return;
         }
+        self.put_attribute(found, number, key, value);
+    }
+
+    /// Encodes an attribute for [`Self::put`].
+    #[inline]
+    fn put_attribute(&mut self, found: Option<usize>, number: u32, key: &str, value: &[u8]) {
         let mut part = append_field(&mut self.new, number, |out| {
             write_attribute(out, number, key, value);
         });
@@ -533,6 +539,27 @@ impl<'a> EncodedRecord<'a> {
             attribute_ranges(self.new.len(), key.len(), value.len()),
         );
         self.put(found, part);
+    }
+
+    /// Replaces each encoded value for which `change` returns a string.
+    pub(crate) fn update_attributes(&mut self, number: u32, mut change: impl FnMut(&[u8]) -> Option<String>) {
+        let AttributeIndex { start, end, .. } = self.find_attributes(number);
+        for at in start..end {
+            if self.parts[at].number != number {
+                continue;
+            }
+            let (key, old) = self.attribute_of(&self.parts[at]);
+            let Some(changed) = change(old) else {
+                continue;
+            };
+
+            let mut value = Vec::with_capacity(changed.len() + 4);
+            write::bytes(&mut value, 1, changed.as_bytes());
+            if value != old {
+                let key = text(key).to_owned();
+                self.put_attribute(Some(at), number, &key, &value);
+            }
+        }
     }
 
     /// Inserts or replaces a pre-encoded attribute. The field's tag must fit in one byte, as it

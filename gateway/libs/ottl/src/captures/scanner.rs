@@ -16,12 +16,12 @@ const DEPTH_MAX: usize = 200;
 /// The length of a run that takes about as long to skip as one step.
 const BYTES_PER_STEP: usize = 8;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct GroupScanner {
     steps: Vec<ScanStep>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum ScanStep {
     Literal(Box<[u8]>),
     Run(Box<ClassRun>),
@@ -34,7 +34,7 @@ enum ScanStep {
 }
 
 /// A repeated character class.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct ClassRun {
     is_member: [bool; 128],
     excluded: Vec<u8>,

@@ -1,8 +1,8 @@
 //! Editors for values and maps.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 
+use hashbrown::HashSet;
 use regex::Regex;
 
 use super::{
@@ -108,9 +108,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
         ))),
     }),
     editor("stringify_all", &[TARGET], |arguments, context| {
-        target(arguments)?.update(context, |_, value| match value {
+        target(arguments)?.update(context, |value| match value {
             Value::Text(_) => None,
-            value => Some(value.stringify().ok()?.into_owned().into()),
+            value => Some(value.stringify().ok()?.into_owned()),
         })
     }),
     editor(
@@ -240,7 +240,7 @@ fn truncate_all(
     }
 
     let marker = inputs.text_or(3, "")?.into_owned();
-    target(arguments)?.update(context, |_, value| {
+    target(arguments)?.update(context, |value| {
         let Value::Text(text) = value else {
             return None;
         };
@@ -249,6 +249,6 @@ fn truncate_all(
         }
         // Truncate at a character boundary to keep the string valid UTF-8.
         let end = text.floor_char_boundary(limit.saturating_sub(marker.len()));
-        Some([&text[..end], marker.as_str()].concat().into())
+        Some([&text[..end], marker.as_str()].concat())
     })
 }

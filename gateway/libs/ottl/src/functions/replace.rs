@@ -1,18 +1,20 @@
 //! Editors that replace matches of a regular expression or glob.
 
 use std::borrow::Cow;
+use std::convert::Infallible;
 
 use gocompat::glob::GlobDialect;
-use regex::Regex;
+use regex::{Match, Regex};
 
 use super::editors::{inputs, target};
 use super::{
-    Check, CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind,
-    editor, literal_text, optional, required,
+    CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind,
+    editor, literal_text, optional, ready, required,
 };
+use crate::context::EvalContext;
 use crate::error::CheckError;
 use crate::value::OrderedMap;
-use crate::{EvalError, Value};
+use crate::{EvalError, GroupExtractor, Value};
 
 const TARGET: FunctionParameter = required("target", ParameterKind::Path);
 const REPLACEMENT: FunctionParameter = required("replacement", ParameterKind::Text);
@@ -30,7 +32,11 @@ pub(super) const TABLE: &[OttlFunction] = &[
             FORMAT,
         ],
         |arguments, context| target(arguments)?.assign(context, arguments, replace_pattern),
-    ),
+    )
+    .checked(|arguments, _| {
+ prepare_pattern(&mut arguments[1]);
+ Ok(())
+ }),
     editor(
         "replace_all_patterns",
         &[
@@ -41,9 +47,17 @@ pub(super) const TABLE: &[OttlFunction] = &[
             FUNCTION,
             FORMAT,
         ],
-        |arguments, context| target(arguments)?.assign(context, arguments, replace_all_patterns),
+        replace_all_patterns,
     )
-    .checked(IS_MODE),
+    .checked(|arguments, _| {
+        prepare_pattern(&mut arguments[2]);
+        match literal_text(arguments, 1) {
+            Some("key" | "value") | None => Ok(()),
+            Some(mode) => Err(CheckError::invalid(format!(
+                "invalid mode {mode}, must be either 'key' or 'value'"
+            ))),
+        }
+    }),
     editor(
         "replace_match",
         &[
@@ -81,20 +95,27 @@ pub(super) const TABLE: &[OttlFunction] = &[
                 _ => Cow::Owned(inputs.glob(1)?.into_owned()),
             };
             let replacement = replace_whole(inputs)?;
-            target(arguments)?.update(context, |_, value| match value {
-                Value::Text(text) if glob.matches(text) => Some(replacement.clone().into()),
+            target(arguments)?.update(context, |value| match value {
+                Value::Text(text) if glob.matches(text) => Some(replacement.clone()),
                 _ => None,
             })
         },
     ),
 ];
 
-const IS_MODE: Check = |arguments, _| match literal_text(arguments, 1) {
-    Some("key" | "value") | None => Ok(()),
-    Some(mode) => Err(CheckError::invalid(format!(
-        "invalid mode {mode}, must be either 'key' or 'value'"
-    ))),
-};
+fn prepare_pattern(argument: &mut CompiledArgument) {
+    if let CompiledArgument::Pattern(pattern) = argument {
+        *argument = CompiledArgument::ready(GroupExtractor::new(pattern.clone()));
+    }
+}
+
+/// Returns a prepared pattern, or compiles one that is not a literal.
+fn read_pattern(inputs: FunctionInputs<'_>, index: usize) -> Result<Cow<'_, GroupExtractor>, EvalError> {
+    Ok(match inputs.ready::<GroupExtractor>(index) {
+        Ok(pattern) => Cow::Borrowed(pattern),
+        Err(_) => Cow::Owned(GroupExtractor::for_single_use(inputs.pattern(index)?.into_owned())),
+    })
+}
 
 /// Computes the replacement for a whole value.
 fn replace_whole(inputs: FunctionInputs<'_>) -> Result<String, EvalError> {
@@ -132,40 +153,52 @@ fn format_replacement(
 
 /// Replaces all matches in `text`. In the replacement, `$1` and `${name}` refer to capture groups.
 /// Returns `None` if there is no match.
-fn replace_matches(
+fn replace_matches(pattern: &GroupExtractor, text: &str, replacement: &str) -> Option<String> {
+    if !replacement.contains('$') {
+        return syntax::pattern::replace_matches(pattern.regex(), text, |_, out| {
+            out.push_str(replacement)
+        });
+    }
+    let Ok(replaced) = rewrite_matches::<Infallible>(pattern.regex(), text, |found, out| {
+        pattern.expand(text, found, replacement, out);
+        Ok(())
+    });
+    replaced
+}
+
+/// Like [`replace_matches`], with the optional converter at argument index `function`.
+fn convert_matches(
     inputs: FunctionInputs<'_>,
-    pattern: &Regex,
+    pattern: &GroupExtractor,
     text: &str,
     replacement: &str,
     function: usize,
 ) -> Result<Option<String>, EvalError> {
-    let has_function = inputs.has(function);
-    if !has_function && !replacement.contains('$') {
-        return Ok(syntax::pattern::replace_matches(pattern, text, |_, out| {
-            out.push_str(replacement)
-        }));
+    if !inputs.has(function) {
+        return Ok(replace_matches(pattern, text, replacement));
     }
-    if !pattern.is_match(text) {
-        return Ok(None);
-    }
+    rewrite_matches(pattern.regex(), text, |found, out| {
+        let mut expanded = String::new();
+        pattern.expand(text, found, replacement, &mut expanded);
+        out.push_str(&format_replacement(inputs, &expanded, function)?);
+        Ok(())
+    })
+}
 
-    let mut out = String::with_capacity(text.len() + replacement.len());
+fn rewrite_matches<E>(
+    regex: &Regex,
+    text: &str,
+    mut append_replacement: impl FnMut(Match<'_>, &mut String) -> Result<(), E>,
+) -> Result<Option<String>, E> {
+    let mut replaced: Option<String> = None;
     let mut end = 0;
-    for groups in pattern.captures_iter(text) {
-        // Group 0 is the whole match.
-        let range = groups.get(0).map_or(end..end, |whole| whole.range());
-        out.push_str(&text[end..range.start]);
-        end = range.end;
-
-        let start = out.len();
-        syntax::pattern::expand(pattern, &groups, replacement, &mut out);
-        if has_function {
-            let converted = format_replacement(inputs, &out[start..], function)?;
-            out.replace_range(start.., &converted);
-        }
+    for found in regex.find_iter(text) {
+        let out = replaced.get_or_insert_with(|| String::with_capacity(text.len()));
+        out.push_str(&text[end..found.start()]);
+        append_replacement(found, out)?;
+        end = found.end();
     }
-    out.push_str(&text[end..]);
-    Ok(Some(out))
+    Ok(replaced.map(|out| out + &text[end..]))
 }
 
 /// Returns the new value of the target, or nil if it does not change.
@@ -174,15 +207,32 @@ fn replace_pattern(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
         return Ok(Value::Nil);
     };
     let replacement = inputs.text(2)?;
-    let pattern = inputs.pattern(1)?;
-    replace_matches(inputs, &pattern, &text, &replacement, 3).map(Value::from)
+    let pattern = read_pattern(inputs, 1)?;
+    convert_matches(inputs, &pattern, &text, &replacement, 3).map(Value::from)
+}
+
+fn replace_all_patterns(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
+    let target = target(arguments)?;
+    // Literal arguments do not borrow the item, so its values can be replaced in place.
+    if literal_text(arguments, 1) == Some("value")
+        && let Some(pattern) = ready::<GroupExtractor>(arguments, 2)
+        && let Some(replacement) = literal_text(arguments, 3)
+        && matches!(arguments[4], CompiledArgument::Absent)
+        && target.attributes(context).is_some()
+    {
+        return target.update(context, |value| match value {
+            Value::Text(text) => replace_matches(pattern, text, replacement),
+            _ => None,
+        });
+    }
+    target.assign(context, arguments, replace_in_map)
 }
 
 /// Returns the new value of the target, or nil if it does not change.
-fn replace_all_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
+fn replace_in_map(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let OrderedMap(mut entries) = inputs.map(0)?;
     let replacement = inputs.text(3)?;
-    let pattern = inputs.pattern(2)?;
+    let pattern = read_pattern(inputs, 2)?;
     let replaces_keys = &*inputs.text(1)? == "key";
 
     let mut is_changed = false;
@@ -193,7 +243,7 @@ fn replace_all_patterns(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalErr
             _ => continue,
         };
         // If the converter fails, the string is left unchanged.
-        if let Ok(Some(replaced)) = replace_matches(inputs, &pattern, text, &replacement, 4) {
+        if let Ok(Some(replaced)) = convert_matches(inputs, &pattern, text, &replacement, 4) {
             *text = Cow::Owned(replaced);
             is_changed = true;
         }

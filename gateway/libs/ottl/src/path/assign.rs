@@ -6,10 +6,10 @@
 use std::mem;
 
 use super::{FieldType, PathKey, ResolvedPath, write::set_encoded_attributes};
-use crate::context::{ContextFrame, EvalContext};
+use crate::context::EvalContext;
 use crate::eval::EvalScope;
 use crate::functions::{CompiledArgument, Convert, FunctionInputs};
-use crate::value::{EncodedEntries, MapBuilder};
+use crate::value::MapBuilder;
 use crate::{EvalError, Value, coerce};
 
 impl ResolvedPath {
@@ -82,7 +82,11 @@ impl ResolvedPath {
                 entries.push(key, value);
             }
             drop(source);
-            return merge_entries(context, frame, number, entries, is_wanted);
+            context.frame_mut(frame).merge_attributes(number, &entries, is_wanted)?;
+
+            entries.clear();
+            context.merge_buffer = entries;
+            return Ok(());
         }
 
         let source = source.into_owned();
@@ -98,21 +102,4 @@ impl ResolvedPath {
         }
         self.set_owned(context, target.into())
     }
-}
-
-/// Merges `entries` into the attributes in field `number`, and returns the buffer to the context.
-pub(super) fn merge_entries(
-    context: &mut EvalContext<'_>,
-    frame: ContextFrame,
-    number: u32,
-    mut entries: EncodedEntries,
-    is_wanted: impl Fn(bool) -> bool,
-) -> Result<(), EvalError> {
-    context
-        .frame_mut(frame)
-        .merge_attributes(number, &entries, is_wanted)?;
-
-    entries.clear();
-    context.merge_buffer = entries;
-    Ok(())
 }

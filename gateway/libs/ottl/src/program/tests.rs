@@ -578,3 +578,15 @@ fn cached_values_follow_the_resource() {
     let expected = ["A", "AA", "BA", "C", "CA"].map(|value| text("k", value));
     assert_eq!(attributes_after(&[copy, edit], &body), expected);
 }
+
+#[test]
+fn every_value_of_a_duplicate_key_is_replaced() {
+    let body = logs_of_pods(&["a"], &[text("k", "x-1"), text("k", "x-2")]);
+    for statement in [
+        r#"replace_all_patterns(attributes, "value", "(.)-.", "$1")"#,
+        r#"replace_all_matches(attributes, "x-*", "x")"#,
+        "truncate_all(attributes, 1)",
+    ] {
+        assert_eq!(attributes_after(&[statement], &body), vec![text("k", "x"); 4], "{statement}");
+    }
+}
