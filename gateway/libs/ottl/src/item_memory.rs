@@ -44,7 +44,10 @@ impl ItemMemory {
     pub(crate) fn charge_split(&self, text: &str, delimiters: &[&str]) -> Result<(), EvalError> {
         let counts = delimiters
             .iter()
-            .map(|delimiter| text.matches(*delimiter).count());
+            .map(|delimiter| match delimiter.as_bytes() {
+ [byte] => memchr::memchr_iter(*byte, text.as_bytes()).count(),
+ _ => text.matches(*delimiter).count(),
+ });
         self.charge(2 * text.len() + ELEMENT_BYTES * counts.sum::<usize>())
     }
 

@@ -41,6 +41,15 @@ fn sprintf(format: &str, values: &[Value<'_>]) -> Result<String, String> {
         };
         let (directive, tail) = rest.split_at(rest.len() - characters.as_str().len());
         let value = if verb == '%' { None } else { values.next() };
+        rest = tail;
+
+        if let Some(value) = value
+            && matches!((value, &directive[start..]), (Value::Text(_), "%s" | "%v") | (Value::Int(_), "%d" | "%v"))
+        {
+            out += &directive[..start];
+            out.push_str(&value.stringify().unwrap_or_default());
+            continue;
+        }
         out += &if let (Some(Value::Bytes(bytes)), 'x' | 'X') = (value, verb) {
             // The formatter only has UTF-8 strings, so it pads the digits but cannot produce them.
             let digits = if verb == 'x' {
@@ -54,7 +63,6 @@ fn sprintf(format: &str, values: &[Value<'_>]) -> Result<String, String> {
             let operand = value.map(|value| to_argument(value, verb));
             go::sprintf(directive, Vec::from_iter(operand), VALUE_BYTES_MAX)?
         };
-        rest = tail;
     }
     let extra = values.map(|value| to_argument(value, 'v')).collect();
     out += &go::sprintf(rest, extra, VALUE_BYTES_MAX)?;

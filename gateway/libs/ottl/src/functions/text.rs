@@ -27,8 +27,8 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |inputs| {
             let text = inputs.text(0)?;
             Ok(match &*inputs.text(1)? {
-                "lower" => convert_case(&text, char::to_lowercase).into(),
-                "upper" => convert_case(&text, char::to_uppercase).into(),
+                "lower" => to_lower_case(&text).into(),
+                "upper" => to_upper_case(&text).into(),
                 "snake" => to_snake_case(&text).into(),
                 _ => to_camel_case(&text).into(),
             })
@@ -42,10 +42,10 @@ pub(super) const TABLE: &[OttlFunction] = &[
         None => Ok(()),
     }),
     converter("ToLowerCase", TARGET, |inputs| {
-        Ok(convert_case(&inputs.text(0)?, char::to_lowercase).into())
+        Ok(to_lower_case(&inputs.text(0)?).into())
     }),
     converter("ToUpperCase", TARGET, |inputs| {
-        Ok(convert_case(&inputs.text(0)?, char::to_uppercase).into())
+        Ok(to_upper_case(&inputs.text(0)?).into())
     }),
     converter("ToSnakeCase", TARGET, |inputs| {
         Ok(to_snake_case(&inputs.text(0)?).into())
@@ -218,15 +218,20 @@ fn split(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     let text = inputs.text(0)?;
     let delimiter = inputs.text(1)?;
     inputs.memory().charge_split(&text, &[&*delimiter])?;
-    let owned = |part: &str| Value::from(part.to_owned());
-    Ok(Value::List(match &*delimiter {
+    Ok(match text {
+        Cow::Borrowed(text) => split_text(text, &delimiter),
+        Cow::Owned(text) => split_text(&text, &delimiter).into_owned(),
+    })
+}
+
+fn split_text<'v>(text: &'v str, delimiter: &str) -> Value<'v> {
+    Value::List(match delimiter.as_bytes() {
         // Split into characters, without empty strings at either end.
-        "" => text
-            .chars()
-            .map(|character| character.to_string().into())
-            .collect(),
-        delimiter => text.split(delimiter).map(owned).collect(),
-    }))
+        [] => text.matches(|_: char| true).map(Value::from).collect(),
+        // Searching for a character needs no preparation, unlike searching for a string.
+        [byte] => text.split(char::from(*byte)).map(Value::from).collect(),
+        _ => text.split(delimiter).map(Value::from).collect(),
+    })
 }
 
 fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
@@ -264,6 +269,20 @@ fn substring(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     // A partial character is invalid UTF-8, which backends reject.
     let part = text.as_bytes().get(start..end).unwrap_or_default();
     Ok(String::from_utf8_lossy(part).into_owned().into())
+}
+
+fn to_lower_case(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    convert_case(text, char::to_lowercase)
+}
+
+fn to_upper_case(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_uppercase();
+    }
+    convert_case(text, char::to_uppercase)
 }
 
 /// Converts the case of each character that maps to a single character.
