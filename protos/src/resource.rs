@@ -66,9 +66,7 @@ impl<'a> Resource<'a> {
 
     /// The value of one attribute.
     pub fn attribute(self, key: &str) -> Option<AttributeValue<'a>> {
-        self.attributes()
-            .find(|attribute| attribute.key == key)
-            .map(|attribute| attribute.value)
+        field::all(self.0, 1).find_map(|resource| Attributes::new(resource, 1).get(key))
     }
 
     /// The scopes.

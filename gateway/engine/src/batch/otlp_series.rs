@@ -78,17 +78,22 @@ fn points_of(resource: Resource<'_>, identity: u64) -> impl Iterator<Item = (u64
 /// Hashes a resource. If it has an instance ID, its other attributes may change without changing
 /// its series.
 pub(crate) fn hash_resource(resource: Resource<'_>) -> u64 {
-    let is_identifying = |attribute: &Attribute<'_>| IDENTIFYING.contains(&attribute.key);
-    let attributes = resource.attributes();
-    let identifying = attributes.clone().filter(is_identifying);
-    let has_target_info = (1..attributes.clone().count()).contains(&identifying.clone().count());
+    let mut has_identifying = false;
+    let mut has_others = false;
+    let mut has_instance = false;
+    let identifying = resource.attributes().filter(|attribute| {
+        let is_identifying = IDENTIFYING.contains(&attribute.key);
+        has_identifying |= is_identifying;
+        has_others |= !is_identifying;
+        has_instance |= attribute.key == INSTANCE;
+        is_identifying
+    });
+    let mut hash = hash_attributes(identifying, 0);
+    if has_others && !has_instance {
+        hash = hash_attributes(resource.attributes(), 0);
+    }
 
-    let hash = if resource.attribute(INSTANCE).is_some() {
-        hash_attributes(identifying, 0)
-    } else {
-        hash_attributes(attributes, 0)
-    };
-    if has_target_info {
+    if has_identifying && has_others {
         hash | HAS_TARGET_INFO
     } else {
         hash & !HAS_TARGET_INFO

@@ -74,7 +74,10 @@ impl GroupExtractor {
         let mut offsets = vec![None; 2 * self.regex.captures_len()];
         let is_scanned = text.len() <= REPEATED_SCAN_BYTES_MAX
             && text.is_ascii()
-            && self.scanner.as_ref().is_some_and(|scanner| scanner.scan(text, found.start(), &mut offsets));
+            && self
+                .scanner
+                .as_ref()
+                .is_some_and(|scanner| scanner.scan(text, found.start(), &mut offsets));
         if !is_scanned {
             if let Some(groups) = self.regex.captures_at(text, found.start()) {
                 syntax::pattern::expand(&self.regex, &groups, template, out);
@@ -93,7 +96,8 @@ impl GroupExtractor {
             let named = names.find(|(index, other)| other == name && group(*index).is_some());
             named.map(|(index, _)| *index)
         };
-        let append = |index: usize, out: &mut String| out.push_str(group(index).unwrap_or_default());
+        let append =
+            |index: usize, out: &mut String| out.push_str(group(index).unwrap_or_default());
         interpolate::string(template, append, index_of, out);
     }
 

@@ -342,11 +342,7 @@ impl Compiler {
         keys.collect()
     }
 
-    fn converter(
-        &mut self,
-        at: usize,
-        call: &tree::CallExpression,
-    ) -> Result<Expr, CompileError> {
+    fn converter(&mut self, at: usize, call: &tree::CallExpression) -> Result<Expr, CompileError> {
         if call
             .name
             .starts_with(|first: char| first.is_ascii_lowercase())

@@ -45,9 +45,9 @@ impl ItemMemory {
         let counts = delimiters
             .iter()
             .map(|delimiter| match delimiter.as_bytes() {
- [byte] => memchr::memchr_iter(*byte, text.as_bytes()).count(),
- _ => text.matches(*delimiter).count(),
- });
+                [byte] => memchr::memchr_iter(*byte, text.as_bytes()).count(),
+                _ => text.matches(*delimiter).count(),
+            });
         self.charge(2 * text.len() + ELEMENT_BYTES * counts.sum::<usize>())
     }
 

@@ -210,7 +210,9 @@ impl ResolvedPath {
         mut change: impl FnMut(&Value<'_>) -> Option<String>,
     ) -> Result<(), EvalError> {
         if let Some((frame, number)) = self.attributes(context) {
-            context.frame_mut(frame).update_attributes(number, |value| change(&Value::decode(value)));
+            context
+                .frame_mut(frame)
+                .update_attributes(number, |value| change(&Value::decode(value)));
             return Ok(());
         }
         let mut map = self.map(context)?;

@@ -542,7 +542,11 @@ impl<'a> EncodedRecord<'a> {
     }
 
     /// Replaces each encoded value for which `change` returns a string.
-    pub(crate) fn update_attributes(&mut self, number: u32, mut change: impl FnMut(&[u8]) -> Option<String>) {
+    pub(crate) fn update_attributes(
+        &mut self,
+        number: u32,
+        mut change: impl FnMut(&[u8]) -> Option<String>,
+    ) {
         let AttributeIndex { start, end, .. } = self.find_attributes(number);
         for at in start..end {
             if self.parts[at].number != number {

@@ -87,7 +87,11 @@ mod tests {
             (Span, r#"Duration("1s")"#, true),
             (Span, "resource.attributes[name]", false),
             (Span, r#"Split(resource.attributes["a"], "-")[kind]"#, false),
-            (Span, r#"Concat([resource.attributes["a"], name], "")"#, false),
+            (
+                Span,
+                r#"Concat([resource.attributes["a"], name], "")"#,
+                false,
+            ),
             (Span, r#"String(cache["a"])"#, false),
             (Span, "String(UUID())", false),
             (Span, "UnixNano(Now())", false),

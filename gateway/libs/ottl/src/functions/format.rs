@@ -44,7 +44,10 @@ fn sprintf(format: &str, values: &[Value<'_>]) -> Result<String, String> {
         rest = tail;
 
         if let Some(value) = value
-            && matches!((value, &directive[start..]), (Value::Text(_), "%s" | "%v") | (Value::Int(_), "%d" | "%v"))
+            && matches!(
+                (value, &directive[start..]),
+                (Value::Text(_), "%s" | "%v") | (Value::Int(_), "%d" | "%v")
+            )
         {
             out += &directive[..start];
             out.push_str(&value.stringify().unwrap_or_default());

@@ -8,8 +8,8 @@ use regex::{Match, Regex};
 
 use super::editors::{inputs, target};
 use super::{
-    CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind,
-    editor, literal_text, optional, ready, required,
+    CompiledArgument, FunctionInputs, FunctionParameter, OttlFunction, ParameterKind, editor,
+    literal_text, optional, ready, required,
 };
 use crate::context::EvalContext;
 use crate::error::CheckError;
@@ -34,9 +34,9 @@ pub(super) const TABLE: &[OttlFunction] = &[
         |arguments, context| target(arguments)?.assign(context, arguments, replace_pattern),
     )
     .checked(|arguments, _| {
- prepare_pattern(&mut arguments[1]);
- Ok(())
- }),
+        prepare_pattern(&mut arguments[1]);
+        Ok(())
+    }),
     editor(
         "replace_all_patterns",
         &[
@@ -110,10 +110,15 @@ fn prepare_pattern(argument: &mut CompiledArgument) {
 }
 
 /// Returns a prepared pattern, or compiles one that is not a literal.
-fn read_pattern(inputs: FunctionInputs<'_>, index: usize) -> Result<Cow<'_, GroupExtractor>, EvalError> {
+fn read_pattern(
+    inputs: FunctionInputs<'_>,
+    index: usize,
+) -> Result<Cow<'_, GroupExtractor>, EvalError> {
     Ok(match inputs.ready::<GroupExtractor>(index) {
         Ok(pattern) => Cow::Borrowed(pattern),
-        Err(_) => Cow::Owned(GroupExtractor::for_single_use(inputs.pattern(index)?.into_owned())),
+        Err(_) => Cow::Owned(GroupExtractor::for_single_use(
+            inputs.pattern(index)?.into_owned(),
+        )),
     })
 }
 
@@ -211,7 +216,10 @@ fn replace_pattern(inputs: FunctionInputs<'_>) -> Result<Value<'_>, EvalError> {
     convert_matches(inputs, &pattern, &text, &replacement, 3).map(Value::from)
 }
 
-fn replace_all_patterns(arguments: &[CompiledArgument], context: &mut EvalContext<'_>) -> Result<(), EvalError> {
+fn replace_all_patterns(
+    arguments: &[CompiledArgument],
+    context: &mut EvalContext<'_>,
+) -> Result<(), EvalError> {
     let target = target(arguments)?;
     // Literal arguments do not borrow the item, so its values can be replaced in place.
     if literal_text(arguments, 1) == Some("value")

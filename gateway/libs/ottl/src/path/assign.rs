@@ -82,7 +82,9 @@ impl ResolvedPath {
                 entries.push(key, value);
             }
             drop(source);
-            context.frame_mut(frame).merge_attributes(number, &entries, is_wanted)?;
+            context
+                .frame_mut(frame)
+                .merge_attributes(number, &entries, is_wanted)?;
 
             entries.clear();
             context.merge_buffer = entries;

@@ -562,7 +562,10 @@ fn logs_of_pods(pods: &[&str], attributes: &[KeyValue]) -> Vec<u8> {
 fn attributes_after(texts: &[&str], body: &[u8]) -> Vec<KeyValue> {
     let body = apply_statements(&statements(Signal::Logs, ContextLevel::Log, texts), body);
     let logs = ExportLogsServiceRequest::decode(&*body).unwrap();
-    let scopes = logs.resource_logs.into_iter().flat_map(|resource| resource.scope_logs);
+    let scopes = logs
+        .resource_logs
+        .into_iter()
+        .flat_map(|resource| resource.scope_logs);
     let records = scopes.flat_map(|scope| scope.log_records);
     records.flat_map(|record| record.attributes).collect()
 }
@@ -587,6 +590,10 @@ fn every_value_of_a_duplicate_key_is_replaced() {
         r#"replace_all_matches(attributes, "x-*", "x")"#,
         "truncate_all(attributes, 1)",
     ] {
-        assert_eq!(attributes_after(&[statement], &body), vec![text("k", "x"); 4], "{statement}");
+        assert_eq!(
+            attributes_after(&[statement], &body),
+            vec![text("k", "x"); 4],
+            "{statement}"
+        );
     }
 }
