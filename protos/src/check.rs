@@ -22,6 +22,8 @@ use crate::{Budget, Counts, Signal, WireError, varint};
 use counter::BudgetCounter;
 use table::{MessageTable, ScalarKind, TagAction};
 
+pub(crate) use text::is_ascii;
+
 /// Validates an encoded `ExportLogsServiceRequest`, `ExportMetricsServiceRequest` or
 /// `ExportTraceServiceRequest` and counts its contents without allocating.
 ///
@@ -41,6 +43,12 @@ pub(crate) fn check_message(
     budget: &Budget,
 ) -> Result<Counts, WireError> {
     walk_message(root, body, budget).map_err(|fault| WireError::locate(root, body, fault))
+}
+
+/// What one message of this type adds to [`Counts::heap_estimate`], without its contents.
+#[inline]
+pub(crate) fn heap_estimate(name: MessageName) -> u64 {
+    u64::from(MessageTable::for_message(name).heap)
 }
 
 /// An enclosing message on the parser's stack.

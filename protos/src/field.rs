@@ -160,6 +160,35 @@ fn find_group_end(message: &[u8], mut at: usize) -> Option<(usize, usize)> {
     }
 }
 
+/// Returns the content of the first field and the bytes after it, if it is the length-delimited
+/// field `number`, has a one-byte tag and is shorter than 16 KiB.
+#[inline(always)]
+pub(crate) fn split_delimited(message: &[u8], number: u8) -> Option<(&[u8], &[u8])> {
+    match message {
+        [tag, ..] if *tag != number << 3 | 2 => None,
+        [_, length @ 0..0x80, rest @ ..] => rest.split_at_checked(usize::from(*length)),
+        [_, low, high @ 0..0x80, rest @ ..] => {
+            rest.split_at_checked(usize::from(low & 0x7f) | usize::from(*high) << 7)
+        }
+        _ => None,
+    }
+}
+
+/// The contents of fields 1 and 2, such as a label's name and value. An absent field is empty.
+#[inline(always)]
+pub(crate) fn pair(message: &[u8]) -> (&[u8], &[u8]) {
+    let content = |number| bytes(message, number).unwrap_or_default();
+    plain_pair(message).unwrap_or_else(|| (content(1), content(2)))
+}
+
+/// Like [`pair`], if the message consists of exactly these two fields in the usual encoding.
+#[inline(always)]
+pub(crate) fn plain_pair(message: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (first, rest) = split_delimited(message, 1)?;
+    let (second, rest) = split_delimited(rest, 2)?;
+    rest.is_empty().then_some((first, second))
+}
+
 /// Iterates over the length-delimited values of field `number`.
 pub(crate) fn all(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> + Clone {
     Fields::new(message)

@@ -8,6 +8,7 @@ mod budget;
 pub mod columns;
 mod consumer;
 mod effects;
+pub mod index_cache;
 mod labels;
 mod loki;
 mod offload;
@@ -18,7 +19,6 @@ mod partition;
 mod prometheus;
 mod pyroscope;
 mod queue_key;
-mod series_index;
 pub(crate) mod shared_log;
 mod signal;
 mod tenant;
@@ -42,7 +42,6 @@ pub use queue_key::{
     QueueKey, QueueLocation, component_of, dead_letters_name, dead_letters_of, exporter_type,
     parse_dead_letters_name,
 };
-pub use series_index::SeriesIndex;
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};
 pub use weights::TenantWeights;

@@ -52,7 +52,7 @@ pub(super) fn valid_len(text: &[u8]) -> usize {
 
 /// Reads whole words. The last one overlaps its predecessor, which avoids a loop for the remainder.
 #[inline(always)]
-fn is_ascii(text: &[u8]) -> bool {
+pub(crate) fn is_ascii(text: &[u8]) -> bool {
     if text.len() > STEP {
         return is_ascii_long(text);
     }

@@ -4,23 +4,26 @@
 //! Prometheus, unsorted labels, empty label values and exemplars sent as separate series are
 //! repaired. Other invalid series are dropped and counted, as the 2.0 specification requires.
 
+mod plain;
 mod v2;
+mod wire;
 
 pub use v2::resolved_size;
 
 use std::ops::AddAssign;
 
-use super::NAME;
 use super::edit::labels_len;
 use super::exemplars::join_exemplars;
 use super::histogram::{check_histogram, write_bytes};
 use super::labels::{LabelSet, pair};
 use super::translate::format_labels;
-use crate::accept::replace_invalid_utf8;
+use super::{NAME, SeriesIndex, SeriesView};
 use crate::check::check_message;
 use crate::field::{self, Fields, Value};
 use crate::schema::MessageName;
-use crate::{Budget, Counts, WireError, WireErrorKind};
+use crate::{Budget, Counts, WireError};
+use plain::PlainSeries;
+use wire::{FieldValidator, check_structure};
 
 /// Maximum length of a rejection message, which goes to the client and the log.
 const MESSAGE_BYTES: usize = 300;
@@ -59,6 +62,7 @@ pub struct Written {
 }
 
 impl AddAssign for Written {
+    #[inline]
     fn add_assign(&mut self, other: Self) {
         self.samples += other.samples;
         self.histograms += other.histograms;
@@ -90,30 +94,39 @@ pub fn check_write(version: Version, body: &[u8], budget: &Budget) -> Result<Cou
     check_message(version.request(), body, budget)
 }
 
-/// Validates a request with [`check_write`] and then each series. Invalid UTF-8 rejects only the
+/// Validates a request as [`check_write`] does, and each of its series. Invalid UTF-8 rejects only the
 /// affected series.
 ///
 /// # Errors
 /// Fails if the body is malformed or exceeds `budget`; nothing is accepted then.
 pub fn accept(version: Version, body: &[u8], budget: &Budget) -> Result<Accepted, WireError> {
-    let (counts, is_text) = match check_write(version, body, budget) {
-        Err(error) if error.reason() == WireErrorKind::Utf8 => {
-            let mut valid = body.to_vec();
-            replace_invalid_utf8(version.request(), &mut valid);
-            (check_write(version, &valid, budget)?, false)
-        }
-        checked => (checked?, true),
-    };
+    accept_indexed(version, body, budget).map(|(accepted, _)| accepted)
+}
+
+/// Like [`accept`], and also returns the index of the accepted series. A 1.0 request of valid float
+/// samples is read only once.
+///
+/// # Errors
+/// As [`accept`].
+pub fn accept_indexed(
+    version: Version,
+    body: &[u8],
+    budget: &Budget,
+) -> Result<(Accepted, SeriesIndex), WireError> {
+    let mut index = SeriesIndex::default();
     let mut accepted = match version {
-        Version::V1 => accept_v1(body, is_text),
-        Version::V2 => v2::accept(body, counts.resources as usize),
+        Version::V1 => accept_v1(body, budget, &mut index)?,
+        Version::V2 => v2::accept(body, check_structure(version, body, budget)?.resources as usize),
     };
     if accepted.written.exemplars > 0
         && let Some(joined) = join_exemplars(accepted.body.as_deref().unwrap_or(body))
     {
         accepted.body = Some(joined);
     }
-    Ok(accepted)
+    if let Some(rewritten) = &accepted.body {
+        index = SeriesIndex::new(rewritten);
+    }
+    Ok((accepted, index))
 }
 
 /// Why a series is invalid.
@@ -168,9 +181,10 @@ enum LabelOrder {
     Careless,
 }
 
-/// Accepts a validated 1.0 request. `is_text` is true if all its strings are valid UTF-8.
-fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
+/// Accepts a 1.0 request, and adds the fields that need no repair to `index`.
+fn accept_v1(body: &[u8], budget: &Budget, index: &mut SeriesIndex) -> Result<Accepted, WireError> {
     let mut accepted = Accepted::default();
+    let mut validator = FieldValidator::new(body, budget);
     let mut set = LabelSet::new();
     // Copying starts only at the first series that has to change.
     let mut writer: Option<Vec<u8>> = None;
@@ -179,8 +193,19 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
 
     while let Some(field) = fields.next() {
         let start = std::mem::replace(&mut at, fields.offset());
-        let is_text = is_text
-            || check_message(MessageName::WriteRequest, field.raw, &Budget::UNLIMITED).is_ok();
+        if let (1, Value::Bytes(series)) = (field.number, field.value)
+            && let Some(series) = PlainSeries::read(series)
+        {
+            validator.add_plain(&series, field.raw.len())?;
+            index.hashes.push(SeriesIndex::hash_of(series.labels));
+            index.summary.append(&series.summary);
+            if let Some(out) = &mut writer {
+                out.extend_from_slice(field.raw);
+            }
+            continue;
+        }
+
+        let is_text = validator.check(&field)?;
         let keep = match (field.number, field.value) {
             (1, Value::Bytes(series)) => {
                 let written = count_v1(series);
@@ -196,7 +221,8 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
                     // Empty series are legal in 1.0 but carry nothing.
                     _ if written == Written::default() => false,
                     (Ok(LabelOrder::Good), Ok(())) => {
-                        accepted.written += written;
+                        let (labels, series) = SeriesView { message: series }.split_labels();
+                        index.add_series(SeriesIndex::hash_of(labels), series);
                         true
                     }
                     (Ok(LabelOrder::Careless), Ok(())) => {
@@ -216,7 +242,7 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
                 }
             }
             (3, Value::Bytes(_)) if is_text => {
-                accepted.written.metadata += 1;
+                index.summary.written.metadata += 1;
                 true
             }
             _ => false,
@@ -229,8 +255,10 @@ fn accept_v1(body: &[u8], is_text: bool) -> Accepted {
         }
     }
 
+    validator.finish(at)?;
+    accepted.written += index.summary.written;
     accepted.body = writer;
-    accepted
+    Ok(accepted)
 }
 
 impl Written {
@@ -271,7 +299,7 @@ pub(super) fn count_v1(series: &[u8]) -> Written {
 /// Checks the labels of a 1.0 series.
 fn check_labels(series: &[u8]) -> Result<LabelOrder, SeriesError> {
     let mut order = LabelOrder::Good;
-    let mut before = "";
+    let mut before: &[u8] = &[];
     let mut named = false;
     let mut are_first = true;
 
@@ -280,19 +308,19 @@ fn check_labels(series: &[u8]) -> Result<LabelOrder, SeriesError> {
             are_first = false;
             continue;
         }
-        let Some((name, value)) = field.value.bytes().and_then(pair) else {
+        let Some((name, value)) = field.value.bytes().map(field::pair) else {
             continue;
         };
         if name.is_empty() {
             return Err(SeriesError::EmptyLabelName);
         }
         if name == before {
-            return Err(SeriesError::Duplicate(name.to_owned()));
+            return Err(SeriesError::Duplicate(field::utf8(name).to_owned()));
         }
         if name < before || value.is_empty() || !are_first {
             order = LabelOrder::Careless;
         }
-        named |= name == NAME && !value.is_empty();
+        named |= name == NAME.as_bytes() && !value.is_empty();
         before = name;
     }
 

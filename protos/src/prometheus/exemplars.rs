@@ -3,7 +3,7 @@
 //! Prometheus sends a sample and its exemplar as two series with the same labels. Remote write 2.0
 //! forbids series without samples, and converters expect exemplars next to their sample.
 
-use std::collections::HashMap;
+use hashbrown::HashMap;
 
 use super::SeriesView;
 use super::edit::labels_len;

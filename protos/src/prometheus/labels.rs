@@ -36,11 +36,17 @@ impl<'a> Labels<'a> {
         Fields::new(self.0).filter_map(|label| pair(label.value.bytes()?))
     }
 
+    /// Like [`iter`](Self::iter), without the cost of checking UTF-8 again.
+    #[inline]
+    pub fn iter_bytes(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        Fields::new(self.0).filter_map(|label| label.value.bytes().map(field::pair))
+    }
+
     /// The value of a label, or empty if it is absent.
     pub fn get(self, name: &str) -> &'a str {
-        self.iter()
-            .find(|(found, _)| *found == name)
-            .map_or("", |(_, value)| value)
+        self.iter_bytes()
+            .find(|(found, _)| *found == name.as_bytes())
+            .map_or("", |(_, value)| field::utf8(value))
     }
 
     /// Appends these labels merged with `others`, which must be sorted and have no empty values. On
@@ -48,21 +54,21 @@ impl<'a> Labels<'a> {
     pub fn encode_with(self, others: &[(String, String)], out: &mut Vec<u8>) {
         let mut others = others.iter().peekable();
         let mut fields = Fields::new(self.0);
+        let mut copied = 0;
         while others.peek().is_some()
-            && let Some(field) = fields.next()
+            && let Some(label) = fields.next()
         {
-            let name = field
-                .value
-                .bytes()
-                .and_then(pair)
-                .map_or("", |(name, _)| name);
-            while let Some((other, value)) = others.next_if(|(other, _)| other.as_str() < name) {
-                write_label(out, 1, other, value);
+            let (name, _) = field::pair(label.value.bytes().unwrap_or_default());
+            while let Some((other, value)) = others.next_if(|(other, _)| other.as_bytes() <= name) {
+                if other.as_bytes() != name {
+                    let start = fields.offset() - label.raw.len();
+                    out.extend_from_slice(&self.0[copied..start]);
+                    write_label(out, 1, other, value);
+                    copied = start;
+                }
             }
-            others.next_if(|(other, _)| other == name);
-            out.extend_from_slice(field.raw);
         }
-        out.extend_from_slice(&self.0[fields.offset()..]);
+        out.extend_from_slice(&self.0[copied..]);
         for (other, value) in others {
             write_label(out, 1, other, value);
         }
@@ -71,9 +77,9 @@ impl<'a> Labels<'a> {
     /// A hash that is stable across nodes and versions, equal to Prometheus's `StableHash`.
     pub fn hash(self) -> u64 {
         let mut hasher = Xxh64::new(0);
-        for (name, value) in self.iter() {
+        for (name, value) in self.iter_bytes() {
             for part in [name, value] {
-                hasher.update(part.as_bytes());
+                hasher.update(part);
                 hasher.update(&[SEPARATOR]);
             }
         }
@@ -95,7 +101,8 @@ impl fmt::Display for Labels<'_> {
 
 /// Name and value of an encoded label.
 pub(super) fn pair(label: &[u8]) -> Option<(&str, &str)> {
-    Some((field::text(label, 1), field::text(label, 2)))
+    let (name, value) = field::pair(label);
+    Some((field::utf8(name), field::utf8(value)))
 }
 
 /// Appends one label as field `number`.

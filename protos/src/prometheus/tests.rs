@@ -3,6 +3,7 @@
 mod arbitrary;
 mod expositions;
 mod from_otlp;
+mod index;
 mod requests;
 mod split;
 mod to_otlp;

@@ -25,6 +25,31 @@ pub struct SampleView {
     pub start: i64,
 }
 
+impl SampleView {
+    /// Reads a sample, if it is valid and in the usual encoding.
+    #[inline]
+    pub(super) fn read_plain(sample: &[u8]) -> Option<Self> {
+        // Go's encoder omits a value of 0.
+        let (value, times) = match sample {
+            [0x09, rest @ ..] => rest.split_first_chunk::<8>()?,
+            _ => (&[0; 8], sample),
+        };
+        if times.first() != Some(&0x10) {
+            return None;
+        }
+        let (timestamp, end) = varint::read(times, 1)?;
+        let (start, end) = match times.get(end) {
+            Some(0x18) => varint::read(times, end + 1)?,
+            _ => (0, end),
+        };
+        (end == times.len()).then_some(Self {
+            value: f64::from_le_bytes(*value),
+            timestamp: timestamp as i64,
+            start: start as i64,
+        })
+    }
+}
+
 /// Iterates over the metric metadata of a request.
 pub fn metadata(body: &[u8]) -> impl Iterator<Item = Metadata<'_>> {
     field::all(body, 3).map(|message| Metadata {
@@ -79,27 +104,10 @@ impl<'a> SeriesView<'a> {
     /// this is much cheaper than iterating over their fields.
     #[inline]
     pub fn only_sample(self) -> Option<SampleView> {
-        let [0x12, length, sample @ ..] = self.after_labels() else {
-            return None;
-        };
-        // Go's encoder omits a value of 0.
-        let (value, times) = match sample {
-            [0x09, rest @ ..] => rest.split_first_chunk::<8>()?,
-            _ => (&[0; 8], sample),
-        };
-        if usize::from(*length) != sample.len() || times.first() != Some(&0x10) {
-            return None;
+        match field::split_delimited(self.after_labels(), 2)? {
+            (sample, []) => SampleView::read_plain(sample),
+            _ => None,
         }
-        let (timestamp, end) = varint::read(times, 1)?;
-        let (start, end) = match times.get(end) {
-            Some(0x18) => varint::read(times, end + 1)?,
-            _ => (0, end),
-        };
-        (end == times.len()).then_some(SampleView {
-            value: f64::from_le_bytes(*value),
-            timestamp: timestamp as i64,
-            start: start as i64,
-        })
     }
 
     #[inline]
@@ -119,8 +127,15 @@ impl<'a> SeriesView<'a> {
     /// Returns its counts and its latest sample timestamp in Unix milliseconds, if any.
     pub fn survey(self) -> (Written, Option<i64>) {
         let mut written = Written::default();
+        let series = self.without_labels();
+        if let Some(sample) = series.only_sample() {
+            written.samples = 1;
+            written.starts = u64::from(sample.start != 0);
+            return (written, Some(sample.timestamp));
+        }
+
         let mut latest = None;
-        for field in Fields::new(self.after_labels()) {
+        for field in Fields::new(series.message) {
             let time = match (field.number, field.value) {
                 (2, Value::Bytes(sample)) => {
                     written.add_sample(sample);

@@ -142,12 +142,13 @@ impl PrometheusPayload {
         let mut parts: BTreeMap<usize, (Vec<u8>, Written)> = BTreeMap::new();
         let mut family_parts: HashMap<&str, BTreeSet<usize>> = HashMap::new();
         for series in prometheus::series(self.body()) {
-            let part = part_of(series.labels());
+            let (labels, items) = series.split_labels();
+            let part = part_of(labels);
             let (body, written) = parts.entry(part).or_default();
             protos::write::bytes(body, SERIES_FIELD, series.bytes());
-            *written += series.survey().0;
+            *written += items.survey().0;
             if self.written().metadata > 0 {
-                for family in families_of(series.labels().get("__name__")) {
+                for family in families_of(labels.get("__name__")) {
                     family_parts.entry(family).or_default().insert(part);
                 }
             }

@@ -72,7 +72,10 @@ pub(super) fn find_request_replica(names: &HaLabels, payload: &Payload) -> Optio
 }
 
 fn find_series_replica(names: &HaLabels, labels: prometheus::Labels<'_>) -> Option<ReplicaId> {
-    let hash_value = |name: &str| Some(hash_label(labels.iter().find(|label| label.0 == name)?).1);
+    let hash_value = |name: &str| {
+        let (_, value) = labels.iter_bytes().find(|label| label.0 == name.as_bytes())?;
+        Some(xxh3_64(value))
+    };
     Some(ReplicaId {
         replica: hash_value(&names.replica)?,
         cluster: hash_value(&names.cluster)?,

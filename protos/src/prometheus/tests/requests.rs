@@ -78,7 +78,7 @@ pub(super) fn write(request: &v1::WriteRequest) -> (Vec<u8>, Written) {
     writer.take()
 }
 
-fn count_written(request: &v1::WriteRequest) -> Written {
+pub(super) fn count_written(request: &v1::WriteRequest) -> Written {
     let sum = |count: fn(&v1::TimeSeries) -> usize| {
         request.timeseries.iter().map(count).sum::<usize>() as u64
     };

@@ -277,7 +277,7 @@ impl Component {
         let cost = costs.sum::<usize>().max(copy_cost(bytes));
         let work = move || {
             if outgoing.is_empty() {
-                return (index_active(&received, &active).latest, Vec::new());
+                return (index_active(&received, &active).summary.latest, Vec::new());
             }
             let prepared = outgoing
                 .iter()

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::{order::OrderKeys, time_order::TimeOrderCheck};
 use crate::{
-    batch::{Codec, CodecError, MergeSettings, OtlpFrame, SeriesIndex, offload},
+    batch::{Codec, CodecError, MergeSettings, OtlpFrame, index_cache, offload},
     delivery::{
         bisect::{
             error_parser::RejectionRules,
@@ -442,11 +442,8 @@ impl MergedRequest {
             bytes,
             plain_length: self.plain_bytes,
         };
-        if self.payload_format == PayloadFormat::Prometheus
-            && let Some(index) =
-                SeriesIndex::joined(self.records.iter().map(|record| &record.frame))
-        {
-            index.cache_for(&frame);
+        if self.payload_format == PayloadFormat::Prometheus {
+            index_cache::insert_joined(&frame, self.records.iter().map(|record| &record.frame));
         }
         Some(frame)
     }

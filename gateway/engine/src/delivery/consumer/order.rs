@@ -1,16 +1,14 @@
 //! Keeps series and streams in order: no two requests in flight share one.
 
-use std::{
-    cmp::Ordering,
-    sync::{Arc, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use hashbrown::HashSet;
 use protos::Signal;
 
 use super::log_times::LogTimeRanges;
 use crate::{
-    batch::{OtlpFrame, SeriesIndex},
+    batch::{OtlpFrame, index_cache},
     delivery::payload_format::PayloadFormat,
 };
 
@@ -18,6 +16,10 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct InFlightOrder {
     busy: Vec<(wal::Position, OrderKeys)>,
+    /// The keys of the first `indexed` requests. With one set for all of them, the cost of a check
+    /// does not grow with the number of requests in flight.
+    numbers: HashSet<u64>,
+    indexed: usize,
 }
 
 /// The hashes of a request's series or streams. They are computed only when needed, because usually
@@ -29,15 +31,21 @@ pub(crate) struct OrderKeys(Arc<OrderState>);
 struct OrderState {
     payload_format: PayloadFormat,
     frames: Vec<OtlpFrame>,
-    /// Sorted.
     numbers: OnceLock<Vec<u64>>,
     log_times: OnceLock<LogTimeRanges>,
 }
 
 impl InFlightOrder {
     /// Whether no request in flight shares a key with these.
-    pub(crate) fn is_free(&self, keys: &OrderKeys) -> bool {
-        !self.busy.iter().any(|(_, busy)| busy.intersects(keys))
+    pub(crate) fn is_free(&mut self, keys: &OrderKeys) -> bool {
+        if self.busy.is_empty() || !keys.0.payload_format.is_ordered() {
+            return true;
+        }
+        for (_, busy) in &self.busy[self.indexed..] {
+            self.numbers.extend(busy.numbers());
+        }
+        self.indexed = self.busy.len();
+        !keys.numbers().iter().any(|key| self.numbers.contains(key))
     }
 
     /// Whether these are OTLP logs that are much newer than a backlog request in flight. Other
@@ -53,14 +61,29 @@ impl InFlightOrder {
             })
     }
 
-    /// Adds the keys of the request that starts at this position.
+    /// Adds the keys of the request that starts at this position. They must be free.
     pub(crate) fn enter(&mut self, position: wal::Position, keys: &OrderKeys) {
         self.busy.push((position, keys.clone()));
     }
 
     /// Removes keys that were added.
     pub(crate) fn leave(&mut self, keys: &OrderKeys) {
-        self.busy.retain(|(_, busy)| !Arc::ptr_eq(&busy.0, &keys.0));
+        let Some(at) = self.busy.iter().position(|(_, busy)| Arc::ptr_eq(&busy.0, &keys.0)) else {
+            return;
+        };
+        self.busy.remove(at);
+        if at >= self.indexed {
+            return;
+        }
+
+        self.indexed -= 1;
+        if self.indexed == 0 {
+            self.numbers = HashSet::new();
+        } else {
+            for key in keys.numbers() {
+                self.numbers.remove(key);
+            }
+        }
     }
 }
 
@@ -93,38 +116,19 @@ impl OrderKeys {
             .get_or_init(|| LogTimeRanges::from_bodies(self.bodies()))
     }
 
-    /// The sorted keys.
     fn numbers(&self) -> &[u64] {
         self.0.numbers.get_or_init(|| {
             let mut numbers = Vec::new();
             match self.0.payload_format {
                 PayloadFormat::Prometheus => {
-                    for index in self.0.frames.iter().filter_map(SeriesIndex::for_frame) {
+                    for index in self.0.frames.iter().filter_map(index_cache::get_or_read) {
                         numbers.extend_from_slice(&index.hashes);
                     }
                 }
                 format => numbers.extend(self.bodies().flat_map(|body| format.order(&body))),
             }
-            numbers.sort_unstable();
             numbers
         })
-    }
-
-    /// Whether the two share a key.
-    fn intersects(&self, other: &Self) -> bool {
-        if !self.0.payload_format.is_ordered() {
-            return false;
-        }
-        let mut ours = self.numbers();
-        let mut theirs = other.numbers();
-        while let ([one, rest @ ..], [other, others @ ..]) = (ours, theirs) {
-            match one.cmp(other) {
-                Ordering::Less => ours = rest,
-                Ordering::Greater => theirs = others,
-                Ordering::Equal => return true,
-            }
-        }
-        false
     }
 }
 
@@ -168,6 +172,25 @@ mod tests {
         order.enter(position_at(2), &other);
         order.leave(&first);
         assert!(order.is_free(&keys_for(&["{a}", "{b}"])) && !order.is_free(&keys_for(&["{c}"])));
+    }
+
+    #[test]
+    fn requests_may_finish_in_any_order() {
+        let names = ["{a}", "{b}", "{c}"];
+        let requests = names.map(|name| order_keys(PayloadFormat::Loki, &[name, name]));
+        for finished in [[0, 1, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let mut order = InFlightOrder::default();
+            for (sequence, keys) in (1..).zip(&requests) {
+                assert!(order.is_free(keys));
+                order.enter(position_at(sequence), keys);
+            }
+            let mut expected = [false; 3];
+            for request in finished {
+                order.leave(&requests[request]);
+                expected[request] = true;
+                assert_eq!(requests.each_ref().map(|keys| order.is_free(keys)), expected);
+            }
+        }
     }
 
     #[test]

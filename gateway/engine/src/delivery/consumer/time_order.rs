@@ -1,9 +1,9 @@
 //! Detects that merging records would put the samples of a series out of order.
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use crate::{
-    batch::{SeriesIndex, otlp_series},
+    batch::{index_cache, otlp_series},
     delivery::{
         payload_format::{PayloadFormat, Sample},
         record::StoredRecord,
@@ -18,6 +18,9 @@ pub(super) struct TimeOrderCheck {
     newest_by_resource: HashMap<u64, u64>,
     /// For Prometheus.
     newest: Option<i64>,
+    /// For Prometheus: the series of the first `indexed_records` records.
+    series: HashSet<u64>,
+    indexed_records: usize,
 }
 
 impl TimeOrderCheck {
@@ -37,7 +40,7 @@ impl TimeOrderCheck {
             if let [first] = merged {
                 self.add_time_ranges(format, first);
             }
-            if self.add_time_ranges(format, next) {
+            if self.add_time_ranges(format, next) || format == PayloadFormat::Prometheus && self.has_only_new_series(merged, next) {
                 return true;
             }
             for earlier in merged {
@@ -50,11 +53,12 @@ impl TimeOrderCheck {
     /// Returns whether the record's time ranges follow those that were added before.
     fn add_time_ranges(&mut self, format: PayloadFormat, record: &StoredRecord) -> bool {
         if format == PayloadFormat::Prometheus {
-            let Some(index) = SeriesIndex::for_frame(&record.frame) else {
+            let read = || Some(index_cache::get_or_read(&record.frame)?.summary);
+            let Some(summary) = index_cache::summary(&record.frame).or_else(read) else {
                 return false;
             };
-            let follows = index.earliest.is_none() || index.earliest >= self.newest;
-            self.newest = self.newest.max(index.latest);
+            let follows = summary.earliest.is_none() || summary.earliest >= self.newest;
+            self.newest = self.newest.max(summary.latest);
             return follows;
         }
 
@@ -65,6 +69,17 @@ impl TimeOrderCheck {
             *newest = (*times.end()).max(*newest);
         }
         follows
+    }
+
+    /// Whether a write request shares no series with the `merged` ones. Records of different clients
+    /// or targets overlap in time, and this clears them without decompression.
+    fn has_only_new_series(&mut self, merged: &[StoredRecord], next: &StoredRecord) -> bool {
+        let index_of = |record: &StoredRecord| index_cache::get_or_read(&record.frame);
+        for index in merged[self.indexed_records..].iter().filter_map(index_of) {
+            self.series.extend(&index.hashes);
+        }
+        self.indexed_records = merged.len();
+        index_of(next).is_some_and(|index| !index.hashes.iter().any(|hash| self.series.contains(hash)))
     }
 
     /// Returns whether each of the record's samples follows those of its series in earlier records.
@@ -126,6 +141,8 @@ mod tests {
             ([(b'a', 1), (b'b', 5), (b'a', 6), (b'b', 4)], false),
             ([(b'a', 5), (b'b', 1), (b'b', 9), (b'b', 8)], false),
             ([(b'a', 5), (b'b', 1), (b'b', 2), (b'a', 3)], false),
+            ([(b'a', 5), (b'b', 4), (b'c', 3), (b'd', 2)], true),
+            ([(b'a', 5), (b'b', 4), (b'c', 6), (b'c', 2)], false),
         ] {
             for format in [
                 PayloadFormat::Prometheus,

@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     Budget,
-    prometheus::{Accepted, Version, Written, accept, resolved_size, up_to, without_metadata},
+    prometheus::{Accepted, SeriesIndex, Version, Written, accept_indexed, resolved_size, up_to, without_metadata},
 };
 use support::{
     blocks::http_server::HttpRequestHandler, clock, component_metrics, push_ingest::PushIngest,
@@ -160,11 +160,11 @@ impl RemoteWriteService {
             // The series are copied when their buffer grows, and when metadata is removed.
             reservation.reserve(2 * resolved_size(&plain))?;
         }
-        let mut accepted = accept(version, &plain, &Budget::default())
+        let (mut accepted, mut index) = accept_indexed(version, &plain, &Budget::default())
             .map_err(|error| Refusal::malformed(error.to_string()))?;
 
         let latest = clock::milliseconds() + AHEAD_MILLISECONDS;
-        if let Some(left) = up_to(accepted.body.as_deref().unwrap_or(&plain), latest) {
+        if index.summary.latest > Some(latest) && let Some(left) = up_to(accepted.body.as_deref().unwrap_or(&plain), latest) {
             let ahead = accepted
                 .written
                 .items()
@@ -176,19 +176,18 @@ impl RemoteWriteService {
                     left.series
                 )
             });
-            accepted.written = left.written;
+            index = SeriesIndex::new(&left.body);
             accepted.body = Some(left.body);
         }
 
-        let mut written = accepted.written;
         let series = match accepted.body.take() {
-            None => PrometheusPayload::new(plain, written).packed(Codec::Snappy, body),
+            None => PrometheusPayload::indexed(plain, index).packed(Codec::Snappy, body),
             Some(rewritten) if version == Version::V2 && !self.keeps_metadata => {
                 let bare = without_metadata(&rewritten);
-                written.metadata = 0;
-                PrometheusPayload::new(bare.into(), written)
+                index.summary.written.metadata = 0;
+                PrometheusPayload::indexed(bare.into(), index)
             }
-            Some(rewritten) => PrometheusPayload::new(rewritten.into(), written),
+            Some(rewritten) => PrometheusPayload::indexed(rewritten.into(), index),
         };
         Ok((accepted, series))
     }

@@ -8,7 +8,7 @@ use engine::{
 };
 use protos::{
     Budget,
-    prometheus::{self, Labels, Version, Written, check_write},
+    prometheus::{Labels, SeriesIndex, Version, accept_indexed, check_write},
 };
 use support::sharding::ShardFormat;
 
@@ -47,15 +47,13 @@ impl ShardFormat for SeriesShards {
 
     fn decode(&self, _: Signal, body: Bytes) -> Result<Payload, ComponentError> {
         let budget = Budget::for_bodies(body.len() as u64);
-        check_write(Version::V1, &body, &budget)?;
-        let mut written = Written {
-            metadata: prometheus::metadata(&body).count() as u64,
-            ..Written::default()
-        };
-        for series in prometheus::series(&body) {
-            written += series.survey().0;
+        let (accepted, mut index) = accept_indexed(Version::V1, &body, &budget)?;
+        // The sending node has decided which series are valid, so the body is kept as it is.
+        if accepted.body.is_some() {
+            check_write(Version::V1, &body, &budget)?;
+            index = SeriesIndex::new(&body);
         }
-        Ok(Payload::Prometheus(PrometheusPayload::new(body, written)))
+        Ok(Payload::Prometheus(PrometheusPayload::indexed(body, index)))
     }
 }
 
@@ -67,14 +65,14 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
     // Never occurs in UTF-8.
     const SEPARATOR: u8 = 0xff;
     scratch.clear();
-    for (name, mut value) in labels.iter() {
+    for (name, mut value) in labels.iter_bytes() {
         match name {
-            "le" | "quantile" => continue,
-            "__name__" => {
+            b"le" | b"quantile" => continue,
+            b"__name__" => {
                 // Repeated, because a summary's own name may end in one of the suffixes.
                 while let Some(stem) = ["_bucket", "_count", "_created", "_sum"]
                     .into_iter()
-                    .find_map(|suffix| value.strip_suffix(suffix))
+                    .find_map(|suffix| value.strip_suffix(suffix.as_bytes()))
                 {
                     value = stem;
                 }
@@ -82,7 +80,7 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
             _ => {}
         }
         for text in [name, value] {
-            scratch.extend_from_slice(text.as_bytes());
+            scratch.extend_from_slice(text);
             scratch.push(SEPARATOR);
         }
     }
@@ -93,7 +91,7 @@ fn series_key(labels: Labels<'_>, scratch: &mut Vec<u8>) -> RingKey {
 mod tests {
     use std::collections::BTreeMap;
 
-    use protos::prometheus::{LabelSet, Metadata, SeriesWriter};
+    use protos::prometheus::{self, LabelSet, Metadata, SeriesWriter, Written};
 
     use super::*;
 

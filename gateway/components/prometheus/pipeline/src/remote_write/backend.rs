@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use engine::{
-    batch::{Codec, CodecError, OtlpFrame, SeriesIndex, Tenant, offload},
+    batch::{Codec, CodecError, OtlpFrame, Tenant, index_cache, offload},
     boxed,
     delivery::{
         DeliveryVerdict, Destination, ExportRequest, Rejection, SendFuture, Uplink,
@@ -22,7 +22,7 @@ use engine::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use protos::prometheus::{Parts, SeriesWriter, Translator, Version, Written, metadata, series};
+use protos::prometheus::{Parts, SeriesSummary, SeriesWriter, Translator, Version, Written, metadata, series};
 use support::blocks::{
     http_client::{HttpClient, RequestError},
     push_endpoint::{no_response, retry_attempt},
@@ -228,8 +228,8 @@ impl RemoteWriteBackend {
         let since = self.age_max.map(earliest_timestamp);
         if version == Version::V1
             && rules.is_none()
-            && let Some(index) = SeriesIndex::cached(&frame)
-            && let Some(encoded) = reuse_body(&frame, &index, since)
+            && let Some(summary) = index_cache::summary(&frame)
+            && let Some(encoded) = reuse_body(&frame, &summary, since)
         {
             return Ok(encoded);
         }
@@ -422,20 +422,20 @@ impl Destination for RemoteWriteBackend {
     }
 }
 
-/// Returns a queued body as a 1.0 request, if its index shows that nothing must be removed.
+/// Returns a queued body as a 1.0 request, if its summary shows that nothing must be removed.
 fn reuse_body(
     frame: &OtlpFrame,
-    index: &SeriesIndex,
+    summary: &SeriesSummary,
     since: Option<i64>,
 ) -> Option<EncodedRequest> {
     let is_ready =
-        index.written.starts == 0 && !index.has_custom_buckets && index.earliest >= since;
+        summary.written.starts == 0 && !summary.has_custom_buckets && summary.earliest >= since;
     is_ready.then(|| EncodedRequest {
         version: Version::V1,
         body: frame.bytes.clone(),
         untranslated: None,
-        written: index.written,
-        latest: index.latest,
+        written: summary.written,
+        latest: summary.latest,
         too_old: 0,
         custom_buckets: 0,
         relabelled: 0,
@@ -465,6 +465,7 @@ fn encode_request(
     let mut too_old = 0;
     let mut custom_buckets = 0;
     for series in series(&plain) {
+        let series = series.without_labels();
         let (own, time) = series.survey();
         written += own;
         latest = latest.max(time);
@@ -537,6 +538,8 @@ async fn read_body(mut body: PooledBody) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use protos::prometheus::SeriesIndex;
+
     use super::*;
 
     #[test]
@@ -555,7 +558,7 @@ mod tests {
             bytes: Codec::Snappy.compress(&plain),
             plain_length: plain.len() as u64,
         };
-        assert!(reuse_body(&frame, &SeriesIndex::new(&plain), None).is_none());
+        assert!(reuse_body(&frame, &SeriesIndex::new(&plain).summary, None).is_none());
         for (version, histograms, left_out) in [(Version::V1, 1, 1), (Version::V2, 2, 0)] {
             let encoded = encode_request(version, &frame, None, None).unwrap();
             let found = (

@@ -5,11 +5,12 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
 use engine::{
-    batch::{Codec, PrometheusPayload, SeriesIndex, copy_cost},
+    batch::{Codec, PrometheusPayload, copy_cost, index_cache},
     delivery::HaLabels,
     graph::ComponentError,
     relabel::{RelabelRules, RelabelScratch},
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 use protos::{
     Fields,
     prometheus::{
-        HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesView, SeriesWriter,
+        HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesIndex, SeriesView, SeriesWriter,
         Version, families_of, metadata, series,
     },
     write,
@@ -170,19 +171,46 @@ impl SeriesEncoder {
         active: &ActiveSeries,
     ) -> PreparedRequests {
         let described = self.describe(received);
-        if described.is_none() && self.passes(received) {
-            let index = index_active(received, active);
-            return PreparedRequests {
-                latest: index.latest,
-                pieces: pack_by_replica(received.clone(), index, &self.options.ha_labels),
-                ..PreparedRequests::default()
-            };
+        if described.is_none() && let Some(requests) = self.slice(received) {
+            let mut prepared = PreparedRequests::default();
+            for request in requests {
+                let index = index_active(&request, active);
+                prepared.latest = prepared.latest.max(index.summary.latest);
+                prepared.pieces.extend(pack_by_replica(request, index, &self.options.ha_labels));
+            }
+            return prepared;
         }
         self.rewrite(received, described.unwrap_or_default(), active)
     }
 
-    /// Whether the series can be sent unchanged.
+    /// Divides a request without copying it. Returns `None` if a series must be changed or split.
+    fn slice(&self, received: &PrometheusPayload) -> Option<Vec<PrometheusPayload>> {
+        if self.passes(received) {
+            return Some(vec![received.clone()]);
+        }
+        if !self.keeps_series(received) {
+            return None;
+        }
+
+        let mut requests = Vec::new();
+        let mut rest = received.body().clone();
+        while !rest.is_empty() {
+            let (index, length) = SeriesIndex::of_prefix(&rest, self.options.items_max);
+            if length == 0 {
+                return None;
+            }
+            requests.push(PrometheusPayload::indexed(rest.split_to(length), index));
+        }
+        Some(requests)
+    }
+
+    /// Whether the series can be sent unchanged in one request.
     fn passes(&self, received: &PrometheusPayload) -> bool {
+        self.keeps_series(received) && received.items() <= self.options.items_max
+    }
+
+    /// Whether the options leave every series unchanged.
+    fn keeps_series(&self, received: &PrometheusPayload) -> bool {
         let options = &self.options;
         let written = received.written();
         options.external.is_empty()
@@ -191,7 +219,6 @@ impl SeriesEncoder {
             && (options.histograms || written.histograms == 0)
             && (options.version == Version::V2 || written.starts == 0)
             && options.age_max.is_none()
-            && written.items() <= options.items_max
     }
 
     fn rewrite(
@@ -436,9 +463,10 @@ impl<'w, 'a> RequestSplitter<'w, 'a> {
         self.families_written.clear();
         let (body, written) = self.writer.take();
         let mut index = std::mem::take(&mut self.index);
-        index.written.metadata = written.metadata;
+        index.summary.written.metadata = written.metadata;
         if !body.is_empty() {
-            let request = PrometheusPayload::new(body.into(), written);
+            let request = PrometheusPayload::indexed(body.into(), index);
+            let index = request.index();
             self.done
                 .extend(pack_by_replica(request, index, &self.options.ha_labels));
         }
@@ -471,8 +499,8 @@ fn find_chunk_ends(fields: &[u8], chunk_items: u64) -> Vec<usize> {
 }
 
 /// Indexes a request, and marks its series as active.
-pub(super) fn index_active(received: &PrometheusPayload, active: &ActiveSeries) -> SeriesIndex {
-    let index = SeriesIndex::new(received.body());
+pub(super) fn index_active(received: &PrometheusPayload, active: &ActiveSeries) -> Arc<SeriesIndex> {
+    let index = received.index();
     for hash in &index.hashes {
         active.record(*hash);
     }
@@ -482,7 +510,7 @@ pub(super) fn index_active(received: &PrometheusPayload, active: &ActiveSeries) 
 /// Splits a request by HA replica, and compresses each part.
 fn pack_by_replica(
     request: PrometheusPayload,
-    index: SeriesIndex,
+    index: Arc<SeriesIndex>,
     ha_labels: &HaLabels,
 ) -> Vec<(String, PrometheusPayload)> {
     if let Some(replica) = ha_labels.find_only_series_replica(request.body()) {
@@ -490,7 +518,7 @@ fn pack_by_replica(
     }
 
     let pack_part = |(replica, part): (String, PrometheusPayload)| {
-        let index = SeriesIndex::new(part.body());
+        let index = part.index();
         (replica, compress_request(part, index))
     };
     ha_labels
@@ -501,13 +529,12 @@ fn pack_by_replica(
 }
 
 /// Adds the Snappy-compressed form to a request, and caches its index for delivery.
-fn compress_request(mut series: PrometheusPayload, index: SeriesIndex) -> PrometheusPayload {
-    debug_assert_eq!(index, SeriesIndex::new(series.body()));
+fn compress_request(mut series: PrometheusPayload, index: Arc<SeriesIndex>) -> PrometheusPayload {
     if series.frame().codec != Codec::Snappy {
         let packed = Codec::Snappy.compress(series.body());
         series = series.packed(Codec::Snappy, packed);
     }
-    index.cache_for(&series.frame());
+    index_cache::insert(&series.frame(), index);
     series
 }
 
