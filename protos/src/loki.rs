@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::{
-    field::{self, Fields, Value},
+    field::{self, Field, Fields, Value},
     varint,
 };
 
@@ -49,48 +49,58 @@ pub struct Entry<'a>(&'a [u8]);
 /// Fails if a message is truncated or a field has the wrong wire type.
 pub fn check(request: &[u8]) -> Result<Counts, PushRequestError> {
     let mut counts = Counts::default();
-    check_messages(request, 1, "has a truncated stream", &mut |stream| {
+    check_fields(request, "has a truncated stream", |field| {
+        if field.number != 1 {
+            return Ok(());
+        }
         counts.streams += 1;
-        check_messages(stream, 2, "has a truncated entry", &mut |entry| {
-            counts.entries += 1;
-            check_messages(entry, 1, "has a truncated timestamp", &mut check_fields)?;
-            let truncated = "has truncated structured metadata";
-            check_messages(entry, 3, truncated, &mut |pair| {
-                counts.pairs += 1;
-                check_fields(pair)
-            })
+        check_fields(nested(field)?, "has a truncated entry", |field| {
+            if field.number == 2 {
+                counts.entries += 1;
+                counts.pairs += check_entry(nested(field)?)?;
+            }
+            Ok(())
         })
     })?;
     Ok(counts)
 }
 
-fn check_fields(message: &[u8]) -> Result<(), PushRequestError> {
-    check_messages(message, 0, "has a truncated message", &mut |_| Ok(()))
+/// Validates an entry, and returns its number of structured metadata pairs.
+fn check_entry(entry: &[u8]) -> Result<u64, PushRequestError> {
+    let mut pairs = 0;
+    check_fields(entry, "has a truncated entry", |field| {
+        let truncated = match field.number {
+            1 => "has a truncated timestamp",
+            3 => "has truncated structured metadata",
+            _ => return Ok(()),
+        };
+        pairs += u64::from(field.number == 3);
+        check_fields(nested(field)?, truncated, |_| Ok(()))
+    })?;
+    Ok(pairs)
 }
 
-fn check_messages(
+#[inline]
+fn check_fields(
     message: &[u8],
-    number: u32,
     truncated: &'static str,
-    each: &mut dyn FnMut(&[u8]) -> Result<(), PushRequestError>,
+    mut check_field: impl FnMut(Field<'_>) -> Result<(), PushRequestError>,
 ) -> Result<(), PushRequestError> {
     let mut fields = Fields::new(message);
     for field in fields.by_ref() {
-        if field.number != number {
-            continue;
-        }
-        match field.value {
-            Value::Bytes(inner) => each(inner)?,
-            _ => {
-                return Err(PushRequestError {
-                    reason: "has a field with the wrong wire type",
-                });
-            }
-        }
+        check_field(field)?;
     }
     fields
         .finish()
         .map_err(|_| PushRequestError { reason: truncated })
+}
+
+/// The message in a field.
+#[inline]
+fn nested(field: Field<'_>) -> Result<&[u8], PushRequestError> {
+    field.value.bytes().ok_or(PushRequestError {
+        reason: "has a field with the wrong wire type",
+    })
 }
 
 /// The streams of a request.
@@ -118,11 +128,29 @@ impl<'a> Stream<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// Returns the [timestamp](Self::timestamp_nanoseconds) and the line, and calls `on_metadata`
+    /// with each name and value, all in one pass.
+    #[inline]
+    pub fn read(self, mut on_metadata: impl FnMut(&'a [u8], &'a [u8])) -> (i64, &'a [u8]) {
+        let mut timestamp = 0;
+        let mut line: &[u8] = &[];
+        for field in Fields::new(self.0) {
+            match (field.number, field.value) {
+                (1, Value::Bytes(time)) => timestamp = read_timestamp(time),
+                (2, Value::Bytes(text)) => line = text,
+                (3, Value::Bytes(pair)) => {
+                    let (name, value) = field::pair(pair);
+                    on_metadata(name, value);
+                }
+                _ => {}
+            }
+        }
+        (timestamp, line)
+    }
+
     /// The timestamp in Unix nanoseconds, saturating at the limits of `i64`.
     pub fn timestamp_nanoseconds(self) -> i64 {
-        let time = field::bytes(self.0, 1).unwrap_or_default();
-        let signed = |number| i64::from_ne_bytes(field::varint(time, number).to_ne_bytes());
-        signed(1).saturating_mul(SECOND).saturating_add(signed(2))
+        field::bytes(self.0, 1).map_or(0, read_timestamp)
     }
 
     /// The line.
@@ -132,11 +160,21 @@ impl<'a> Entry<'a> {
 
     /// The structured metadata as name-value pairs.
     pub fn metadata(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        field::all(self.0, 3).map(|pair| {
-            let part = |number| field::bytes(pair, number).unwrap_or_default();
-            (part(1), part(2))
-        })
+        field::all(self.0, 3).map(field::pair)
     }
+}
+
+fn read_timestamp(message: &[u8]) -> i64 {
+    let mut seconds: i64 = 0;
+    let mut nanoseconds = 0;
+    for field in Fields::new(message) {
+        match (field.number, field.value) {
+            (1, Value::Varint(value)) => seconds = value.cast_signed(),
+            (2, Value::Varint(value)) => nanoseconds = value.cast_signed(),
+            _ => {}
+        }
+    }
+    seconds.saturating_mul(SECOND).saturating_add(nanoseconds)
 }
 
 /// Writes a request, stream by stream.
@@ -214,15 +252,18 @@ impl Writer {
 }
 
 /// Encoded size of a length-delimited field with a one-byte tag.
+#[inline]
 fn field_size(length: usize) -> usize {
     1 + varint::len(length as u64) + length
 }
 
+#[inline]
 fn write_key(out: &mut Vec<u8>, tag: u8, length: usize) {
     out.push(tag);
     varint::write(out, length as u64);
 }
 
+#[inline]
 fn write_field(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
     write_key(out, tag, content.len());
     out.extend_from_slice(content);
@@ -305,7 +346,61 @@ pub fn split_points(request: &[u8], bytes_max: usize) -> Vec<u64> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*};
+    use prost::Message;
+
     use super::*;
+    use crate::prometheus::messages::v1::Label;
+
+    #[derive(Clone, PartialEq, Message)]
+    struct ProstEntry {
+        #[prost(message, optional, tag = "1")]
+        timestamp: Option<ProstTimestamp>,
+        #[prost(string, tag = "2")]
+        line: String,
+        #[prost(message, repeated, tag = "3")]
+        metadata: Vec<Label>,
+    }
+
+    #[derive(Clone, PartialEq, Message)]
+    struct ProstTimestamp {
+        #[prost(int64, tag = "1")]
+        seconds: i64,
+        #[prost(int64, tag = "2")]
+        nanoseconds: i64,
+    }
+
+    proptest! {
+        #[test]
+        fn entry_is_read_as_prost_reads_it(
+            time in prop::option::of(-SECOND * SECOND..i64::MAX),
+            line in ".{0,100}",
+            pairs in vec(("[a-z]{0,3}", ".{0,70}"), 0..3),
+        ) {
+            let expected = ProstEntry {
+                timestamp: time.map(|time| ProstTimestamp {
+                    seconds: time.div_euclid(SECOND),
+                    nanoseconds: time.rem_euclid(SECOND),
+                }),
+                line,
+                metadata: pairs.into_iter().map(|(name, value)| Label { name, value }).collect(),
+            };
+            let entry = expected.encode_to_vec();
+            for end in 0..=entry.len() {
+                let decoded = ProstEntry::decode(&entry[..end]).ok();
+                let pairs = decoded.map(|entry| entry.metadata.len() as u64);
+                prop_assert_eq!(check_entry(&entry[..end]).ok(), pairs);
+            }
+
+            let text = |bytes: &[u8]| field::utf8(bytes).to_owned();
+            let mut metadata = Vec::new();
+            let read = Entry(&entry).read(|name, value| {
+                metadata.push(Label { name: text(name), value: text(value) });
+            });
+            prop_assert_eq!(read, (time.unwrap_or(0), expected.line.as_bytes()));
+            prop_assert_eq!(metadata, expected.metadata);
+        }
+    }
 
     /// Builds a request from labels and lines.
     fn build_request(streams: &[(&str, &[&str])]) -> Vec<u8> {

@@ -116,7 +116,10 @@ pub fn accept_indexed(
     let mut index = SeriesIndex::default();
     let mut accepted = match version {
         Version::V1 => accept_v1(body, budget, &mut index)?,
-        Version::V2 => v2::accept(body, check_structure(version, body, budget)?.resources as usize),
+        Version::V2 => v2::accept(
+            body,
+            check_structure(version, body, budget)?.resources as usize,
+        ),
     };
     if accepted.written.exemplars > 0
         && let Some(joined) = join_exemplars(accepted.body.as_deref().unwrap_or(body))

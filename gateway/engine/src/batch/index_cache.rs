@@ -83,7 +83,12 @@ struct FifoCache<T> {
 
 impl<T> FifoCache<T> {
     fn new(bytes_max: usize) -> Self {
-        Self { values: HashMap::new(), order: VecDeque::new(), bytes: 0, bytes_max }
+        Self {
+            values: HashMap::new(),
+            order: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+        }
     }
 
     fn insert(&mut self, key: u128, value: T, bytes: usize) {

@@ -64,6 +64,11 @@ impl Labels {
         }
     }
 
+    /// Keeps the labels for whose name and value `keep` returns true.
+    pub fn retain(&mut self, mut keep: impl FnMut(&str, &str) -> bool) {
+        self.pairs.retain(|(name, value)| keep(name, value));
+    }
+
     /// Returns the name and value of the label that identifies the service.
     pub fn service(&self) -> Option<(&'static str, &str)> {
         let mut names = [SERVICE_NAME].into_iter().chain(SERVICES);

@@ -22,7 +22,9 @@ pub struct PrometheusPayload {
 /// The index is ignored, because it follows from the body.
 impl PartialEq for PrometheusPayload {
     fn eq(&self, other: &Self) -> bool {
-        self.body == other.body && self.written == other.written && self.compressed == other.compressed
+        self.body == other.body
+            && self.written == other.written
+            && self.compressed == other.compressed
     }
 }
 
@@ -53,7 +55,9 @@ impl PrometheusPayload {
 
     /// The index of the request. Unless the producer supplied it, each call reads the body.
     pub fn index(&self) -> Arc<SeriesIndex> {
-        self.index.clone().unwrap_or_else(|| Arc::new(SeriesIndex::new(&self.body)))
+        self.index
+            .clone()
+            .unwrap_or_else(|| Arc::new(SeriesIndex::new(&self.body)))
     }
 
     /// Attaches the compressed form of the request.

@@ -73,7 +73,9 @@ pub(super) fn find_request_replica(names: &HaLabels, payload: &Payload) -> Optio
 
 fn find_series_replica(names: &HaLabels, labels: prometheus::Labels<'_>) -> Option<ReplicaId> {
     let hash_value = |name: &str| {
-        let (_, value) = labels.iter_bytes().find(|label| label.0 == name.as_bytes())?;
+        let (_, value) = labels
+            .iter_bytes()
+            .find(|label| label.0 == name.as_bytes())?;
         Some(xxh3_64(value))
     };
     Some(ReplicaId {

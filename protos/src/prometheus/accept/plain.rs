@@ -48,7 +48,11 @@ impl<'a> PlainSeries<'a> {
             let sample = SampleView::read_plain(sample)?;
             summary.add_sample(sample.timestamp, sample.start != 0);
             if after.is_empty() {
-                return Some(Self { labels, label_count, summary });
+                return Some(Self {
+                    labels,
+                    label_count,
+                    summary,
+                });
             }
             rest = after;
         }
@@ -58,5 +62,7 @@ impl<'a> PlainSeries<'a> {
 #[inline(never)]
 fn is_utf8(labels: Labels<'_>) -> bool {
     let is_valid = |text: &[u8]| is_ascii(text) || str::from_utf8(text).is_ok();
-    labels.iter_bytes().all(|(name, value)| is_valid(name) && is_valid(value))
+    labels
+        .iter_bytes()
+        .all(|(name, value)| is_valid(name) && is_valid(value))
 }

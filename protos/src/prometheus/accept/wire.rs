@@ -40,12 +40,22 @@ pub(super) struct FieldValidator<'a> {
 
 impl<'a> FieldValidator<'a> {
     pub(super) fn new(body: &'a [u8], budget: &'a Budget) -> Self {
-        Self { body, budget, elements: 0, heap: 0, is_checked: false }
+        Self {
+            body,
+            budget,
+            elements: 0,
+            heap: 0,
+            is_checked: false,
+        }
     }
 
     /// Charges a valid series, whose field has this length, to the budget.
     #[inline]
-    pub(super) fn add_plain(&mut self, series: &PlainSeries<'_>, length: usize) -> Result<(), WireError> {
+    pub(super) fn add_plain(
+        &mut self,
+        series: &PlainSeries<'_>,
+        length: usize,
+    ) -> Result<(), WireError> {
         let samples = series.summary.written.samples;
         let heap = heap_estimate(MessageName::WriteSeries)
             + heap_estimate(MessageName::WriteLabel) * series.label_count

@@ -25,7 +25,12 @@ fn careless_request() -> impl Strategy<Value = v1::WriteRequest> {
         },
     );
     let usually = || prop::bool::weighted(0.9);
-    let one = (vec((name, value), 0..4), vec(sample, 0..3), usually(), usually());
+    let one = (
+        vec((name, value), 0..4),
+        vec(sample, 0..3),
+        usually(),
+        usually(),
+    );
     let one = one.prop_map(|(mut pairs, samples, is_named, is_sorted)| {
         if is_named {
             pairs.push((NAME.to_owned(), "up".to_owned()));
@@ -33,10 +38,19 @@ fn careless_request() -> impl Strategy<Value = v1::WriteRequest> {
         if is_sorted {
             pairs.sort();
         }
-        let labels = pairs.into_iter().map(|(name, value)| v1::Label { name, value });
-        v1::TimeSeries { labels: labels.collect(), samples, ..v1::TimeSeries::default() }
+        let labels = pairs
+            .into_iter()
+            .map(|(name, value)| v1::Label { name, value });
+        v1::TimeSeries {
+            labels: labels.collect(),
+            samples,
+            ..v1::TimeSeries::default()
+        }
     });
-    vec(one, 1..4).prop_map(|timeseries| v1::WriteRequest { timeseries, metadata: Vec::new() })
+    vec(one, 1..4).prop_map(|timeseries| v1::WriteRequest {
+        timeseries,
+        metadata: Vec::new(),
+    })
 }
 
 fn any_request() -> impl Strategy<Value = v1::WriteRequest> {
@@ -69,7 +83,10 @@ fn summarize(request: &v1::WriteRequest) -> SeriesSummary {
 }
 
 fn hash_labels(series: &v1::TimeSeries) -> u64 {
-    let bare = v1::TimeSeries { labels: series.labels.clone(), ..v1::TimeSeries::default() };
+    let bare = v1::TimeSeries {
+        labels: series.labels.clone(),
+        ..v1::TimeSeries::default()
+    };
     SeriesIndex::hash_of(Labels::new(&bare.encode_to_vec()))
 }
 

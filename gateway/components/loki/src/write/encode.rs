@@ -1,6 +1,9 @@
 //! Encodes streams as push requests, by tenant and within a size limit.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+};
 
 use engine::batch::{LokiEntry, LokiStream, Tenant};
 use protos::loki::Writer;
@@ -79,10 +82,10 @@ impl<'e> PushEncoder<'e> {
             }
         };
 
-        let mut labels = stream.labels.clone();
+        let mut labels = Cow::Borrowed(&stream.labels);
         for (name, value) in self.external_labels {
             if labels.get(name).is_none() {
-                labels.set(name, value);
+                labels.to_mut().set(name, value);
             }
         }
         let text = labels::write(&labels);

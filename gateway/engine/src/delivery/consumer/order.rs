@@ -68,7 +68,11 @@ impl InFlightOrder {
 
     /// Removes keys that were added.
     pub(crate) fn leave(&mut self, keys: &OrderKeys) {
-        let Some(at) = self.busy.iter().position(|(_, busy)| Arc::ptr_eq(&busy.0, &keys.0)) else {
+        let Some(at) = self
+            .busy
+            .iter()
+            .position(|(_, busy)| Arc::ptr_eq(&busy.0, &keys.0))
+        else {
             return;
         };
         self.busy.remove(at);
@@ -188,7 +192,10 @@ mod tests {
             for request in finished {
                 order.leave(&requests[request]);
                 expected[request] = true;
-                assert_eq!(requests.each_ref().map(|keys| order.is_free(keys)), expected);
+                assert_eq!(
+                    requests.each_ref().map(|keys| order.is_free(keys)),
+                    expected
+                );
             }
         }
     }

@@ -40,7 +40,9 @@ impl TimeOrderCheck {
             if let [first] = merged {
                 self.add_time_ranges(format, first);
             }
-            if self.add_time_ranges(format, next) || format == PayloadFormat::Prometheus && self.has_only_new_series(merged, next) {
+            if self.add_time_ranges(format, next)
+                || format == PayloadFormat::Prometheus && self.has_only_new_series(merged, next)
+            {
                 return true;
             }
             for earlier in merged {
@@ -79,7 +81,8 @@ impl TimeOrderCheck {
             self.series.extend(&index.hashes);
         }
         self.indexed_records = merged.len();
-        index_of(next).is_some_and(|index| !index.hashes.iter().any(|hash| self.series.contains(hash)))
+        index_of(next)
+            .is_some_and(|index| !index.hashes.iter().any(|hash| self.series.contains(hash)))
     }
 
     /// Returns whether each of the record's samples follows those of its series in earlier records.

@@ -89,13 +89,15 @@ pub(super) fn weigh_raw(body: &[u8]) -> u64 {
 pub(super) fn read_protobuf(body: &[u8]) -> DecodedPush {
     let mut push = DecodedPush::default();
     for stream in protos::loki::streams(body) {
-        let entries = stream.entries().map(|entry| LokiEntry {
-            timestamp_nanoseconds: entry.timestamp_nanoseconds(),
-            line: text(entry.line()),
-            metadata: entry
-                .metadata()
-                .map(|(name, value)| (text(name), text(value)))
-                .collect(),
+        let entries = stream.entries().map(|entry| {
+            let mut metadata = Vec::new();
+            let (timestamp_nanoseconds, line) =
+                entry.read(|name, value| metadata.push((text(name), text(value))));
+            LokiEntry {
+                timestamp_nanoseconds,
+                line: text(line),
+                metadata,
+            }
         });
         let labels = String::from_utf8_lossy(stream.labels());
         let labels = labels::read(&labels).map_err(|error| error.to_string());

@@ -290,8 +290,15 @@ impl PushService {
             for (name, value) in self.labels.iter() {
                 all.set(name, value);
             }
-            let Some(labels) = relabel(&self.rules, &all, &mut set, &mut scratch) else {
-                if all.is_empty() {
+            let has_no_labels = all.is_empty();
+            let relabeled = if self.rules.is_empty() {
+                all.retain(|_, value| !value.is_empty());
+                (!all.is_empty()).then_some(all)
+            } else {
+                relabel(&self.rules, &all, &mut set, &mut scratch)
+            };
+            let Some(mut labels) = relabeled else {
+                if has_no_labels {
                     push.refuse(entries.len(), NO_LABELS)
                 } else {
                     push.dropped += entries.len() as u64
@@ -299,7 +306,7 @@ impl PushService {
                 continue;
             };
 
-            let mut labels = without_internal_labels(&labels);
+            labels.retain(|name, _| !name.starts_with(INTERNAL));
             if let Some(name) = tenant.header_value() {
                 labels.set(TENANT, name);
             }
@@ -333,14 +340,6 @@ impl PushService {
             ..DecodedPush::default()
         }
     }
-}
-
-/// Removes the internal labels.
-fn without_internal_labels(labels: &Labels) -> Labels {
-    let without_internal_labels = labels
-        .iter()
-        .filter(|(name, _)| !name.starts_with(INTERNAL));
-    without_internal_labels.collect()
 }
 
 /// Gives each entry a distinct timestamp.

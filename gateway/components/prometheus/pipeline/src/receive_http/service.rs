@@ -19,7 +19,10 @@ use hyper::body::Incoming;
 use prometheus_client::metrics::counter::Counter;
 use protos::{
     Budget,
-    prometheus::{Accepted, SeriesIndex, Version, Written, accept_indexed, resolved_size, up_to, without_metadata},
+    prometheus::{
+        Accepted, SeriesIndex, Version, Written, accept_indexed, resolved_size, up_to,
+        without_metadata,
+    },
 };
 use support::{
     blocks::http_server::HttpRequestHandler, clock, component_metrics, push_ingest::PushIngest,
@@ -164,7 +167,9 @@ impl RemoteWriteService {
             .map_err(|error| Refusal::malformed(error.to_string()))?;
 
         let latest = clock::milliseconds() + AHEAD_MILLISECONDS;
-        if index.summary.latest > Some(latest) && let Some(left) = up_to(accepted.body.as_deref().unwrap_or(&plain), latest) {
+        if index.summary.latest > Some(latest)
+            && let Some(left) = up_to(accepted.body.as_deref().unwrap_or(&plain), latest)
+        {
             let ahead = accepted
                 .written
                 .items()

@@ -22,7 +22,9 @@ use engine::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Uri, header};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use protos::prometheus::{Parts, SeriesSummary, SeriesWriter, Translator, Version, Written, metadata, series};
+use protos::prometheus::{
+    Parts, SeriesSummary, SeriesWriter, Translator, Version, Written, metadata, series,
+};
 use support::blocks::{
     http_client::{HttpClient, RequestError},
     push_endpoint::{no_response, retry_attempt},

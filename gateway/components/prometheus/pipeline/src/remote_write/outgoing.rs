@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use protos::{
     Fields,
     prometheus::{
-        HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesIndex, SeriesView, SeriesWriter,
-        Version, families_of, metadata, series,
+        HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesIndex, SeriesView,
+        SeriesWriter, Version, families_of, metadata, series,
     },
     write,
 };
@@ -171,12 +171,16 @@ impl SeriesEncoder {
         active: &ActiveSeries,
     ) -> PreparedRequests {
         let described = self.describe(received);
-        if described.is_none() && let Some(requests) = self.slice(received) {
+        if described.is_none()
+            && let Some(requests) = self.slice(received)
+        {
             let mut prepared = PreparedRequests::default();
             for request in requests {
                 let index = index_active(&request, active);
                 prepared.latest = prepared.latest.max(index.summary.latest);
-                prepared.pieces.extend(pack_by_replica(request, index, &self.options.ha_labels));
+                prepared
+                    .pieces
+                    .extend(pack_by_replica(request, index, &self.options.ha_labels));
             }
             return prepared;
         }
@@ -499,7 +503,10 @@ fn find_chunk_ends(fields: &[u8], chunk_items: u64) -> Vec<usize> {
 }
 
 /// Indexes a request, and marks its series as active.
-pub(super) fn index_active(received: &PrometheusPayload, active: &ActiveSeries) -> Arc<SeriesIndex> {
+pub(super) fn index_active(
+    received: &PrometheusPayload,
+    active: &ActiveSeries,
+) -> Arc<SeriesIndex> {
     let index = received.index();
     for hash in &index.hashes {
         active.record(*hash);
