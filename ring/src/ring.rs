@@ -174,6 +174,13 @@ impl Ring {
         &self.members
     }
 
+    /// Whether a member has this name.
+    pub fn contains(&self, name: &str) -> bool {
+        self.members()
+            .binary_search_by(|member| member.as_str().cmp(name))
+            .is_ok()
+    }
+
     /// The owner of a key, or `None` if the ring is empty.
     pub fn owner(&self, key: RingKey) -> Option<&str> {
         self.owner_index(key).map(|index| &*self.members[index])

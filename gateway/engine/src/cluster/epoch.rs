@@ -28,7 +28,7 @@ pub(crate) use self::{
     tenure::KeyTenure,
 };
 use super::HandoverTimes;
-use crate::batch::{QueueLocation, SeriesTakeover};
+use crate::batch::QueueLocation;
 
 /// The inputs that decide which records may be sent.
 #[derive(Debug, Default)]
@@ -44,8 +44,6 @@ pub(crate) struct DeliverySchedule {
     /// How long a backlog that makes no progress is awaited.
     pub(crate) order_timeout: Duration,
     pub(crate) handover_times: HandoverTimes,
-    /// The last handover that moved series to this node.
-    pub(super) takeover: SeriesTakeover,
 }
 
 impl DeliverySchedule {

@@ -16,7 +16,6 @@ mod peers;
 mod report;
 mod saved;
 mod stall;
-mod takeover;
 #[cfg(test)]
 mod tests;
 
@@ -31,10 +30,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::backlogs::HANDOFF_OVERLAP;
-use self::{
-    backlogs::BacklogReporter, peers::PeerReports, report::HandoverReport,
-    takeover::TakeoverTracker,
-};
+use self::{backlogs::BacklogReporter, peers::PeerReports, report::HandoverReport};
 pub(super) use self::{
     saved::SavedEpoch,
     stall::{StallDetector, StallGate},
@@ -82,7 +78,6 @@ struct HandoverTask {
     node: Handovers,
     started: Instant,
     stalls: StallDetector,
-    takeovers: TakeoverTracker,
     peers: PeerReports,
     report: HandoverReport,
     logged_quorum: Quorum,
@@ -128,13 +123,18 @@ impl Handovers {
             schedule.peer_heads = peers.heads(view.me());
             schedule.order_timeout = self.order_timeout;
             schedule.handover_times = handover_times;
+            schedule.tenure.record_release((self.clock)());
         });
 
         let storage = self.storage.clone();
         let schedule = self.schedule.subscribe();
         let current = self.owners.borrow().clone();
+        // The ring can contain this node's previous process, whose keys others may have owned since.
+        let previous_ring = current
+            .ring()
+            .filter(|ring| !ring.contains(view.me()))
+            .cloned();
         let task = HandoverTask {
-            takeovers: TakeoverTracker::new(view.me().to_owned(), current.clone(), (self.clock)()),
             node: self,
             started: Instant::now(),
             stalls,
@@ -146,7 +146,7 @@ impl Handovers {
             current,
             logged_quorum: Quorum::Majority,
             leased: Vec::new(),
-            previous_ring: None,
+            previous_ring,
             skipped_rings: Vec::new(),
             deadline: None,
         };
@@ -297,7 +297,10 @@ impl HandoverTask {
     /// Treats all keys as moved, because this node's ring cannot show whether others have had them.
     fn rejoin(&mut self) {
         self.stalls.close();
-        self.takeovers.record_stall((self.node.clock)());
+        let now = (self.node.clock)();
+        self.node
+            .schedule
+            .send_modify(|schedule| schedule.tenure.record_release(now));
         self.previous_ring = None;
         self.deadline = None;
         self.begin();
@@ -349,13 +352,12 @@ impl HandoverTask {
 
         self.node.schedule.send_modify(|schedule| {
             schedule.handover_times.push(unix_milliseconds(now));
-            schedule.takeover = self.takeovers.record_handover(&self.current, now);
             if let Some(ring) = self.current.ring() {
                 schedule
                     .tenure
-                    .record(me, self.previous_ring.as_ref(), ring, epoch);
+                    .record_handover(me, self.previous_ring.as_ref(), ring, epoch, now);
                 for skipped in self.skipped_rings.drain(..) {
-                    schedule.tenure.record(me, Some(&skipped), ring, epoch);
+                    schedule.tenure.record_move(me, Some(&skipped), ring, epoch);
                 }
             }
             schedule.ring = Some(self.current.fingerprint());

@@ -249,7 +249,7 @@ impl ClusterNode {
     /// When this node last took over series from another member.
     pub fn last_takeover(&self) -> SeriesTakeover {
         self.schedule()
-            .map(|schedule| schedule.takeover)
+            .map(|schedule| schedule.tenure.last_takeover())
             .unwrap_or_default()
     }
 

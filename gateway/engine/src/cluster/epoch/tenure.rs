@@ -1,9 +1,15 @@
-//! Tracks since which epoch this node has owned its keys.
+//! Tracks which keys the handovers have moved to this node, and when.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use ring::{Ring, RingKey};
 use tokio::time::Instant;
+
+use super::unix_milliseconds;
+use crate::batch::SeriesTakeover;
 
 /// How long a move is remembered although no backlog is known, in case gossip is behind.
 const RETENTION_MIN: Duration = Duration::from_secs(30);
@@ -14,9 +20,16 @@ const RETENTION_MAX: Duration = Duration::from_secs(15 * 60);
 /// Each move costs a ring in memory, and a pass over every request.
 const MOVES_MAX: usize = 8;
 
-/// The recent handovers that moved keys to this node, newest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KeyTenure(Vec<KeyMove>);
+pub(crate) struct KeyTenure {
+    /// The recent handovers that moved keys to this node, newest first.
+    moves: Vec<KeyMove>,
+    takeover: SeriesTakeover,
+    /// When keys last moved away from this node, in Unix nanoseconds.
+    released: u64,
+    /// Whether the last ring had other members.
+    had_peers: bool,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct KeyMove {
@@ -28,7 +41,7 @@ pub(crate) struct KeyMove {
 
 impl KeyTenure {
     pub(crate) fn moves(&self) -> &[KeyMove] {
-        &self.0
+        &self.moves
     }
 
     /// The epoch in which a key moved to this node, or 0 if that no longer matters.
@@ -37,14 +50,47 @@ impl KeyTenure {
             let previous = key_move.previous.as_ref();
             previous.is_none_or(|(ring, me)| ring.owner_index(key) != Some(*me))
         };
-        self.0
+        self.moves
             .iter()
             .find(includes_key)
             .map_or(0, |key_move| key_move.epoch)
     }
 
+    pub(in crate::cluster) fn last_takeover(&self) -> SeriesTakeover {
+        self.takeover
+    }
+
+    /// Records that other members may have processed this node's series since this time.
+    pub(in crate::cluster) fn record_release(&mut self, time: SystemTime) {
+        self.released = unix_nanoseconds(time);
+    }
+
     /// Records a handover. Without an `old` ring, other members may have owned every key.
-    pub(in crate::cluster) fn record(
+    pub(in crate::cluster) fn record_handover(
+        &mut self,
+        me: &str,
+        old: Option<&Ring>,
+        new: &Ring,
+        epoch: u64,
+        time: SystemTime,
+    ) {
+        self.record_move(me, old, new, epoch);
+
+        let has_peers = new.members().iter().any(|member| member != me);
+        let had_peers = std::mem::replace(&mut self.had_peers, has_peers);
+        if old.map_or(had_peers || has_peers, |old| gains_keys(me, old, new)) {
+            self.takeover = SeriesTakeover {
+                time: unix_nanoseconds(time),
+                stale_before: self.released,
+            };
+        }
+        if old.is_some_and(|old| gains_keys(me, new, old)) {
+            self.record_release(time);
+        }
+    }
+
+    /// Makes the keys that were elsewhere in `old` wait for the epochs before this one.
+    pub(in crate::cluster) fn record_move(
         &mut self,
         me: &str,
         old: Option<&Ring>,
@@ -56,9 +102,9 @@ impl KeyTenure {
             Some((Arc::new(ring.clone()), index))
         });
         if previous.is_none() {
-            self.0.clear();
+            self.moves.clear();
         }
-        self.0.insert(
+        self.moves.insert(
             0,
             KeyMove {
                 epoch,
@@ -67,23 +113,21 @@ impl KeyTenure {
             },
         );
 
-        // Keys come only from members that leave or from pins, and return with those members.
-        self.0.retain(|key_move| {
-            key_move.previous.as_ref().is_none_or(|(ring, _)| {
-                let has_left = |member| new.members().binary_search(member).is_err();
-                ring.pins() != new.pins() || ring.members().iter().any(has_left)
-            })
+        // Keys return with the members that they came from.
+        self.moves.retain(|key_move| {
+            let previous = key_move.previous.as_ref();
+            previous.is_none_or(|(ring, _)| frees_keys(ring, new))
         });
 
-        if self.0.len() > MOVES_MAX {
-            self.0.truncate(MOVES_MAX);
-            self.0[MOVES_MAX - 1].previous = None;
+        if self.moves.len() > MOVES_MAX {
+            self.moves.truncate(MOVES_MAX);
+            self.moves[MOVES_MAX - 1].previous = None;
         }
     }
 
     /// Forgets the moves whose keys need no more stamps.
     pub(in crate::cluster) fn expire(&mut self, oldest_awaited_epoch: Option<u64>) {
-        self.0.retain(|key_move| {
+        self.moves.retain(|key_move| {
             let is_waiting = oldest_awaited_epoch.is_some_and(|epoch| epoch < key_move.epoch);
             key_move.time.elapsed()
                 < if is_waiting {
@@ -95,9 +139,50 @@ impl KeyTenure {
     }
 }
 
+/// Whether keys can move to a member of both rings: only from members that leave, or through pins.
+fn frees_keys(from: &Ring, to: &Ring) -> bool {
+    from.pins() != to.pins() || from.members().iter().any(|member| !to.contains(member))
+}
+
+/// Whether keys can move from another member to this node.
+fn gains_keys(me: &str, from: &Ring, to: &Ring) -> bool {
+    let had_peers = from.members().iter().any(|member| member != me);
+    had_peers && to.contains(me) && (!from.contains(me) || frees_keys(from, to))
+}
+
+fn unix_nanoseconds(time: SystemTime) -> u64 {
+    unix_milliseconds(time).saturating_mul(1_000_000)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn state_is_stale_only_if_its_series_can_have_left_and_returned() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let ring = |members: &str| Ring::new(members.chars().map(String::from));
+        let mut tenure = KeyTenure::default();
+        tenure.record_release(at(1));
+
+        for (now, old, new, (time, stale_before)) in [
+            (1, Some(""), "a", (0, 0)),
+            (2, Some("bc"), "abc", (2, 1)),
+            (3, Some("abc"), "ab", (3, 1)),
+            (4, Some("ab"), "abc", (3, 1)),
+            (5, Some("abc"), "ab", (5, 4)),
+            (6, None, "a", (6, 4)),
+            (7, None, "a", (6, 4)),
+            (8, None, "ab", (8, 4)),
+        ] {
+            tenure.record_handover("a", old.map(ring).as_ref(), &ring(new), now, at(now));
+            let expected = SeriesTakeover {
+                time: unix_nanoseconds(at(time)),
+                stale_before: unix_nanoseconds(at(stale_before)),
+            };
+            assert_eq!(tenure.last_takeover(), expected, "at {now}");
+        }
+    }
 
     #[test]
     fn tenure_matches_the_history_of_each_key() {
@@ -108,7 +193,7 @@ mod tests {
         let mut tenure = KeyTenure::default();
 
         for epoch in 1..rings.len() {
-            tenure.record("a", Some(&rings[epoch - 1]), &rings[epoch], epoch as u64);
+            tenure.record_move("a", Some(&rings[epoch - 1]), &rings[epoch], epoch as u64);
 
             let keys = (0..200_u32).map(|number| RingKey::from_identity(&number.to_be_bytes()));
             for key in keys.filter(|key| rings[epoch].owner(*key) == Some("a")) {
