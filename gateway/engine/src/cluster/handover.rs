@@ -243,6 +243,9 @@ impl HandoverTask {
             Some(deadline) => self.seek_agreement(view, &peers, deadline, is_stopped),
             None => self.follow_epoch(&peers),
         }
+        if self.deadline.is_none() {
+            self.allow_routing(view);
+        }
         self.report.ring = self.report.ring.filter(|_| !is_stopped);
     }
 
@@ -341,7 +344,7 @@ impl HandoverTask {
         }
     }
 
-    /// Starts the next epoch, and lets metrics be routed by the current ring.
+    /// Starts the next epoch.
     fn complete(&mut self, me: &str) {
         let now = (self.node.clock)();
         let epoch = self
@@ -365,8 +368,15 @@ impl HandoverTask {
         self.previous_ring = self.current.ring().cloned();
         self.deadline = None;
         self.report.clock.changing_since = None;
+    }
 
-        self.node.roster.lock().record_handover();
+    /// Lets metrics be routed by the current ring. A handover also ends without an agreement, so the
+    /// roster decides whether this node has rejoined.
+    fn allow_routing(&mut self, view: &View) {
+        let disagreeing = self
+            .peers
+            .count_disagreeing(view, self.current.fingerprint());
+        self.node.roster.lock().record_routing(disagreeing);
         self.current.set_agreed();
         self.stalls.open();
     }

@@ -105,7 +105,7 @@ pub(super) struct Roster {
     borrowed_quorum: Option<Quorum>,
     /// The start of the minority from which this node has not rejoined.
     minority_since: Option<Instant>,
-    /// Whether the handover that follows a regained quorum is in progress.
+    /// Whether this node has regained a quorum that does not use its ring yet.
     is_rejoining: bool,
     forgotten: Vec<String>,
 }
@@ -199,8 +199,12 @@ impl Roster {
         must_rejoin
     }
 
-    pub(super) fn record_handover(&mut self) {
-        self.is_rejoining = false;
+    /// Records that this node routes by a ring with which this many members in contact disagree.
+    pub(super) fn record_routing(&mut self, disagreeing: usize) {
+        let present = self.present_voters();
+        let total = present + self.unreachable_voters().count();
+        self.is_rejoining &= Quorum::from_counts(present.saturating_sub(disagreeing), total)
+            < Quorum::from_counts(present, total);
         self.track_minority();
     }
 

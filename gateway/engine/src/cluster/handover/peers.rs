@@ -119,6 +119,16 @@ impl PeerReports {
             .collect()
     }
 
+    /// The number of members in contact that route by another ring, including evicted ones.
+    pub(super) fn count_disagreeing(&self, view: &View, ring: u64) -> usize {
+        self.members
+            .iter()
+            .filter(|(name, _)| view.is_in_contact(name))
+            .filter_map(|(_, known)| known.report.as_ref())
+            .filter(|report| !report.agrees_on(ring))
+            .count()
+    }
+
     /// The lowest epoch that is higher than all in which a member has routed by another ring.
     pub(super) fn next_epoch(&self, ring: u64, now: u64) -> u64 {
         let lower_bounds = self.members.values().filter_map(|known| {

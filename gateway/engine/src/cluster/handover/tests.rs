@@ -89,60 +89,107 @@ async fn starting_node_does_not_wait_for_a_version_without_handovers() {
     assert_eq!(waited, Duration::ZERO);
 }
 
+fn snapshot(members: &str) -> Arc<OwnershipSnapshot> {
+    let ring = Ring::new(members.chars().map(String::from));
+    Arc::new(OwnershipSnapshot::member("a".to_owned(), ring, true))
+}
+
+/// The handovers of the node `a`, beside a member `b` whose reports the test writes.
+struct HandoverFixture {
+    transport: ChannelTransport,
+    peer: Arc<Cluster>,
+    roster: Arc<Mutex<Roster>>,
+    owners: watch::Sender<Arc<OwnershipSnapshot>>,
+    schedule: watch::Sender<DeliverySchedule>,
+    _directory: tempfile::TempDir,
+}
+
+impl HandoverFixture {
+    /// Returns once both use the ring `ab`.
+    async fn start() -> Self {
+        let transport = ChannelTransport::default();
+        let (cluster, peer) = tokio::join!(
+            join_cluster("a", 1, &transport),
+            join_cluster("b", 2, &transport)
+        );
+        peer.set_state(State::Active).await;
+        publish_report(&peer, "ab", "epoch=1 next=1").await;
+
+        let directory = tempfile::tempdir().unwrap();
+        let roster = new_roster(&cluster);
+        let owners = watch::Sender::new(snapshot("ab"));
+        let schedule = watch::Sender::default();
+        let handovers = Handovers {
+            roster: roster.clone(),
+            cluster,
+            wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
+            storage: directory.path().to_owned(),
+            clock: Arc::new(std::time::SystemTime::now),
+            order_timeout: Duration::from_secs(120),
+            owners: owners.subscribe(),
+            schedule: schedule.clone(),
+            stopped: CancellationToken::new(),
+            is_handing_off: watch::channel(false).1,
+        };
+        let (stalls, _) = StallDetector::with_gate();
+        tokio::spawn(handovers.restore(SavedEpoch::default(), stalls).await);
+        sleep(AGREEMENT_TIMEOUT).await;
+        assert_eq!(schedule.borrow().ring, Some(snapshot("ab").fingerprint()));
+        Self {
+            transport,
+            peer,
+            roster,
+            owners,
+            schedule,
+            _directory: directory,
+        }
+    }
+
+    fn owned_since(&self) -> u64 {
+        let key = ring::RingKey::from_identity(b"key");
+        self.schedule.borrow().tenure.owned_since(key)
+    }
+}
+
+/// Gossips a report, and waits for longer than a handover can take.
+async fn publish_report(member: &Cluster, ring: &str, words: &str) {
+    let ring = snapshot(ring).fingerprint();
+    member.set_handover(&format!("{ring:x} - {words}")).await;
+    sleep(2 * AGREEMENT_TIMEOUT).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn keys_count_as_moved_after_a_ring_that_only_a_peer_has_used() {
-    let transport = ChannelTransport::default();
-    let (cluster, peer) = tokio::join!(
-        join_cluster("a", 1, &transport),
-        join_cluster("b", 2, &transport)
-    );
-    let snapshot = |members: &str| {
-        let ring = Ring::new(members.chars().map(String::from));
-        Arc::new(OwnershipSnapshot::member("a".to_owned(), ring, true))
-    };
-    let both = snapshot("ab").fingerprint();
-    peer.set_handover(&format!("{both:x} - epoch=1 next=1"))
-        .await;
-
-    let directory = tempfile::tempdir().unwrap();
-    let owners = watch::Sender::new(snapshot("ab"));
-    let schedule = watch::Sender::default();
-    let handovers = Handovers {
-        roster: new_roster(&cluster),
-        cluster,
-        wal: wal::Wal::open(wal::Options::new(directory.path().join("wal"))).unwrap(),
-        storage: directory.path().to_owned(),
-        clock: Arc::new(std::time::SystemTime::now),
-        order_timeout: Duration::from_secs(120),
-        owners: owners.subscribe(),
-        schedule: schedule.clone(),
-        stopped: CancellationToken::new(),
-        is_handing_off: watch::channel(false).1,
-    };
-    tokio::spawn(
-        handovers
-            .restore(SavedEpoch::default(), StallDetector::with_gate().0)
-            .await,
-    );
-    sleep(AGREEMENT_TIMEOUT).await;
-    assert_eq!(schedule.borrow().ring, Some(both));
-
+    let node = HandoverFixture::start().await;
     for members in ["b", "ab"] {
-        owners.send_replace(snapshot(members));
+        node.owners.send_replace(snapshot(members));
         sleep(GOSSIP_INTERVAL).await;
     }
-    let current = owners.borrow().clone();
+    let current = node.owners.borrow().clone();
     assert!(!current.is_agreed(), "the peer's report is outdated");
-    assert_eq!(schedule.borrow().ring, None);
+    assert_eq!(node.schedule.borrow().ring, None);
 
-    peer.set_handover(&format!("{both:x} - stalls=1 epoch=2 next=3"))
-        .await;
-    current.agreed().await;
-    let schedule = schedule.borrow();
-    assert_eq!(
-        schedule
-            .tenure
-            .owned_since(ring::RingKey::from_identity(b"key")),
-        schedule.epoch
-    );
+    publish_report(&node.peer, "ab", "stalls=1 epoch=2 next=3").await;
+    assert!(current.is_agreed());
+    assert_eq!(node.owned_since(), node.schedule.borrow().epoch);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_stays_cut_off_until_a_majority_uses_its_ring() {
+    let node = HandoverFixture::start().await;
+    let third = join_cluster("c", 3, &node.transport).await;
+    third.set_state(State::Active).await;
+    sleep(AGREEMENT_TIMEOUT).await;
+    tokio::join!(node.peer.stop(), third.stop());
+    sleep(4 * ring::SILENCE_MAX).await;
+    assert_eq!(node.roster.lock().quorum(), Quorum::Minority);
+
+    let peer = join_cluster("b", 4, &node.transport).await;
+    peer.set_state(State::Active).await;
+    publish_report(&peer, "bc", "epoch=2 next=2").await;
+    assert_eq!(node.roster.lock().quorum(), Quorum::Majority);
+    assert!(node.roster.lock().is_cut_off());
+
+    publish_report(&peer, "ab", "epoch=3 next=3").await;
+    assert!(!node.roster.lock().is_cut_off());
 }
