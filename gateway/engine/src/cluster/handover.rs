@@ -36,7 +36,7 @@ pub(super) use self::{
     stall::{StallDetector, StallGate},
 };
 use super::{
-    NodeClock, OwnershipSnapshot, Quorum,
+    NodeClock, OrderStamp, OwnershipSnapshot, Quorum,
     clock_order::{HANDOVERS_FILE, HandoverTimes},
     epoch::{BacklogScan, BacklogScanner, DeliverySchedule, QueueHead, unix_milliseconds},
     roster::Roster,
@@ -234,7 +234,10 @@ impl HandoverTask {
             schedule.tenure.expire(schedule.oldest_awaited_epoch());
         });
 
-        if self.stalls.begin_round(&peers) || has_regained_quorum {
+        if self.stalls.begin_round(&peers)
+            || has_regained_quorum
+            || self.was_replaced(view.me(), &peers)
+        {
             self.rejoin();
         }
         self.report.stalls = self.stalls.count();
@@ -297,6 +300,18 @@ impl HandoverTask {
         must_rejoin && !is_first_round
     }
 
+    /// Whether a member has routed without this node since its last handover. On an overloaded host,
+    /// that can happen although the node has detected neither a stall nor a partition.
+    fn was_replaced(&self, me: &str, peers: &[HandoverReport]) -> bool {
+        let writer = OrderStamp::writer_id(me);
+        let mut epochs = peers.iter().filter_map(|peer| peer.replaced.get(&writer));
+        let had_keys = self
+            .previous_ring
+            .as_ref()
+            .is_some_and(|ring| ring.contains(me));
+        had_keys && epochs.any(|epoch| *epoch > self.report.epoch)
+    }
+
     /// Treats all keys as moved, because this node's ring cannot show whether others have had them.
     fn rejoin(&mut self) {
         self.stalls.close();
@@ -352,6 +367,9 @@ impl HandoverTask {
             .next_epoch(self.current.fingerprint(), unix_milliseconds(now));
         let epoch = epoch.max(self.report.next_epoch);
         self.set_epoch(epoch);
+        if self.node.roster.lock().quorum() >= Quorum::Tie {
+            self.peers.record_replacement(epoch);
+        }
 
         self.node.schedule.send_modify(|schedule| {
             schedule.handover_times.push(unix_milliseconds(now));
@@ -406,6 +424,7 @@ impl HandoverTask {
             .extend(scan.open_epoch.map(QueueHead::open_epoch));
         self.report.clock.set_backlogs(scan);
         self.report.awaited = self.peers.absent_epochs();
+        self.report.replaced = self.peers.replaced_epochs();
     }
 }
 

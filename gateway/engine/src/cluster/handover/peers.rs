@@ -13,7 +13,7 @@ use crate::cluster::{
     OrderStamp, QueueHead, roster::MISSING_RETENTION, withdrawal::evicted_members,
 };
 
-/// The absent members that a report lists for nodes that have not seen them.
+/// The most members that a report lists as awaited, and as replaced.
 const AWAITED_MAX: usize = 8;
 
 pub(super) struct PeerReports {
@@ -30,6 +30,8 @@ struct KnownMember {
     /// Whether this node has seen it running.
     was_running: bool,
     absent_since: Option<Instant>,
+    /// The last epoch that began while it was absent and had not stopped.
+    replaced_in: Option<u64>,
 }
 
 impl KnownMember {
@@ -183,6 +185,29 @@ impl PeerReports {
             ))
         });
         epochs.take(AWAITED_MAX).collect()
+    }
+
+    /// Records that other members own the keys of the absent ones in this epoch.
+    pub(super) fn record_replacement(&mut self, epoch: u64) {
+        for known in self.members.values_mut() {
+            let may_route = known
+                .report
+                .as_ref()
+                .is_some_and(|report| report.ring.is_some());
+            if may_route && known.absent_since.is_some() {
+                known.replaced_in = Some(epoch);
+            }
+        }
+    }
+
+    /// The value of [`HandoverReport::replaced`].
+    pub(super) fn replaced_epochs(&self) -> BTreeMap<u32, u64> {
+        let mut epochs: Vec<_> = self
+            .awaited()
+            .filter_map(|(name, known)| Some((OrderStamp::writer_id(name), known.replaced_in?)))
+            .collect();
+        epochs.sort_unstable_by_key(|(_, epoch)| *epoch);
+        epochs.into_iter().rev().take(AWAITED_MAX).collect()
     }
 
     /// The members that may have undelivered samples.

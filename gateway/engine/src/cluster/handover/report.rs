@@ -19,6 +19,8 @@ pub(super) struct HandoverReport {
     pub(super) heads: Vec<QueueHead>,
     /// The lowest epoch of each absent member that it awaits, by writer ID.
     pub(super) awaited: BTreeMap<u32, u64>,
+    /// The last epoch in which it routed without each member that has been absent, by writer ID.
+    pub(super) replaced: BTreeMap<u32, u64>,
     /// `None` for a version without a roster.
     pub(super) quorum: Option<QuorumReport>,
     pub(super) clock: ClockReport,
@@ -41,6 +43,7 @@ impl HandoverReport {
             Some(("next", value)) => self.next_epoch = parse_number(value)?,
             Some(("head", value)) => self.heads.push(QueueHead::parse(value)?),
             Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
+            Some(("back", value)) => self.replaced.extend(parse_entry(value.split_once(',')?)),
             Some(("quorum", value)) => {
                 let (quorum, unreachable_voters) = parse_entry(value.split_once(',')?)?;
                 self.quorum = Some(QuorumReport {
@@ -79,6 +82,9 @@ impl fmt::Display for HandoverReport {
         }
         for (writer, epoch) in &self.awaited {
             write!(formatter, " await={writer:x},{epoch:x}")?;
+        }
+        for (writer, epoch) in &self.replaced {
+            write!(formatter, " back={writer:x},{epoch:x}")?;
         }
         if let Some(report) = self.quorum {
             let quorum = report.quorum as u8;
@@ -167,6 +173,7 @@ mod tests {
             next_epoch: EPOCH + 1,
             heads: scan.summarize(),
             awaited: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
+            replaced: (0..8).map(|number| (u32::MAX - number, EPOCH)).collect(),
             quorum: Some(QuorumReport {
                 quorum: Quorum::Tie,
                 unreachable_voters: 150,

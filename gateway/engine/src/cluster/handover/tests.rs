@@ -193,3 +193,38 @@ async fn node_stays_cut_off_until_a_majority_uses_its_ring() {
     publish_report(&peer, "ab", "epoch=3 next=3").await;
     assert!(!node.roster.lock().is_cut_off());
 }
+
+#[tokio::test(start_paused = true)]
+async fn keys_count_as_moved_once_a_peer_reports_having_replaced_this_node() {
+    let node = HandoverFixture::start().await;
+    let replaced_in = node.schedule.borrow().epoch + 1;
+    let next = replaced_in + 1;
+    let writer = OrderStamp::writer_id("a");
+    let words = format!("epoch={next:x} next={next:x} back={writer:x},{replaced_in:x}");
+    publish_report(&node.peer, "ab", &words).await;
+    let owned_since = node.owned_since();
+    assert!(owned_since > replaced_in);
+
+    sleep(2 * AGREEMENT_TIMEOUT).await;
+    assert_eq!(node.owned_since(), owned_since, "it rejoins only once");
+}
+
+/// Versions without a roster depend on this word after a stall.
+#[tokio::test(start_paused = true)]
+async fn report_names_the_epoch_in_which_a_member_was_replaced() {
+    let node = HandoverFixture::start().await;
+    node.peer.stop().await;
+    sleep(4 * ring::SILENCE_MAX).await;
+    node.owners.send_replace(snapshot("a"));
+
+    let observer = join_cluster("c", 3, &node.transport).await;
+    sleep(AGREEMENT_TIMEOUT).await;
+    let view = observer.views().borrow().clone();
+    let (_, report, _) = view.handovers().find(|(name, ..)| *name == "a").unwrap();
+    let writer = OrderStamp::writer_id("b");
+    let epoch = node.schedule.borrow().epoch;
+    assert!(
+        report.contains(&format!(" back={writer:x},{epoch:x}")),
+        "{report}"
+    );
+}
