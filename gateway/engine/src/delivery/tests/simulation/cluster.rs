@@ -31,6 +31,7 @@ use super::{
 };
 use crate::{
     batch::{Batch, BatchContext, MergeSettings, QueueKey, Signal, Tenant},
+    cluster::Quorum,
     delivery::{QueueSettings, tests::settings},
     ingest::ShardFormat,
 };
@@ -60,6 +61,8 @@ struct ClusterSimulation {
     requests: RefCell<Vec<(usize, Range<Duration>, bool)>>,
     /// The nodes that were missing from the ring of any node, or had no quorum, at some time.
     displaced: RefCell<BTreeSet<usize>>,
+    /// The period of a partition that left the cut-off node in a tie.
+    tie: RefCell<Option<Range<u64>>>,
     dead_letters: [BTreeSet<u32>; 2],
     /// When the queues were empty, counted from the last request.
     drain_time: Duration,
@@ -91,6 +94,7 @@ impl ClusterSimulation {
             acknowledged: RefCell::default(),
             requests: RefCell::default(),
             displaced: RefCell::default(),
+            tie: RefCell::default(),
             dead_letters: Default::default(),
             drain_time: Duration::ZERO,
         };
@@ -205,6 +209,9 @@ impl ClusterSimulation {
                 if !node.services.cluster().has_majority() {
                     self.displaced.borrow_mut().insert(index);
                 }
+                if node.services.cluster().status().unwrap().quorum == Quorum::Tie {
+                    self.record_tie(index);
+                }
                 let owners = node.services.cluster().owners().borrow().clone();
                 let members = owners.shared().map_or_else(
                     || vec![index.to_string()],
@@ -216,6 +223,16 @@ impl ClusterSimulation {
                 );
             }
             sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    /// A node that loses contact with its peers one by one passes through a tie before any keys move.
+    fn record_tie(&self, index: usize) {
+        for (node, fault, period) in &self.plan.faults {
+            let replaced = self.instant(period.start) + ring::SILENCE_MAX..self.instant(period.end);
+            if *node == index && fault.is_partition() && replaced.contains(&Instant::now()) {
+                *self.tie.borrow_mut() = Some(period.clone());
+            }
         }
     }
 
@@ -326,9 +343,21 @@ impl ClusterSimulation {
             .collect()
     }
 
+    /// Neither half of a tie can distinguish it from a crash of the other, so both accept samples.
+    /// Those that the backend then rejects must be dead letters.
+    fn is_dead_letter_of_tie(&self, destination: usize, id: u32) -> bool {
+        let is_in_tie = self.tie.borrow().as_ref().is_some_and(|period| {
+            let until_rejoined =
+                self.instant(period.start)..self.instant(period.end) + RECOVERY_MAX;
+            until_rejoined.contains(&self.acknowledged.borrow()[&id])
+        });
+        is_in_tie && self.dead_letters[destination].contains(&id)
+    }
+
     fn assert_all_stored(&self) {
         for (destination, backend) in self.backends.iter().enumerate() {
-            let missing = self.missing(destination);
+            let mut missing = self.missing(destination);
+            missing.retain(|id| !self.is_dead_letter_of_tie(destination, *id));
             let Some(first) = missing.first() else {
                 continue;
             };

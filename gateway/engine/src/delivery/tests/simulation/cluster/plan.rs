@@ -40,6 +40,10 @@ impl Fault {
         Self::NoPacketsOut,
         Self::BrokenEgress,
     ];
+
+    pub(super) fn is_partition(self) -> bool {
+        matches!(self, Self::NoPacketsIn | Self::NoPacketsOut)
+    }
 }
 
 /// Times are milliseconds after the clients have started.
@@ -90,12 +94,6 @@ impl ClusterPlan {
                 random_period(&mut random),
             ));
         }
-
-        // Both halves of a tie accept samples, so a partition needs three members to keep the order.
-        let has_any = |kinds: &[Fault]| faults.iter().any(|(_, fault, _)| kinds.contains(fault));
-        let may_tie = has_any(&[Fault::NoPacketsIn, Fault::NoPacketsOut])
-            && has_any(&[Fault::Stop, Fault::Decommission, Fault::Join]);
-        let nodes = if may_tie { nodes.max(4) } else { nodes };
 
         let failures = [
             FailureMode::ConnectionRefused,

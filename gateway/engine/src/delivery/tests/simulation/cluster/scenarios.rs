@@ -126,8 +126,22 @@ fn second_partition_leaves_minorities_and_no_tie() {
         (0, Fault::NoPacketsOut, 5000..40_000),
         (1, Fault::NoPacketsIn, 19_000..36_000),
     ];
-    simulate(
-        with_outage(faults, 2000..47_000),
-        ClusterSimulation::assert_all_stored,
-    );
+    simulate(with_outage(faults, 2000..47_000), |simulation| {
+        assert_eq!(*simulation.tie.borrow(), None);
+        simulation.assert_all_stored();
+    });
+}
+
+#[test]
+fn samples_that_a_tie_reorders_are_dead_letters() {
+    for fault in [Fault::NoPacketsIn, Fault::NoPacketsOut] {
+        let plan = ClusterPlan {
+            skews: vec![Duration::ZERO; 2],
+            ..with_outage(vec![(0, fault, 5000..30_000)], 2000..35_000)
+        };
+        simulate(plan, |simulation| {
+            assert!(simulation.tie.borrow().is_some());
+            simulation.assert_all_stored();
+        });
+    }
 }
