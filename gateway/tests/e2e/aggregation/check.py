@@ -330,6 +330,29 @@ def full_owner(testbed: Testbed) -> None:
     assert owner.ledger("dead_lettered") == 0
 
 
+def full_survivor(testbed: Testbed) -> None:
+    """Input that waits for a majority fills its share of the WAL. Other series pass, and no input is lost."""
+    pipeline = Pipeline(testbed, node_count=3, prepare=lambda node: node.flags.append("--storage.budget=16MiB"))
+    survivor, *others = pipeline.nodes
+    time.sleep(DELAY)
+    for node in others:
+        node.kill()
+    wait_until("quorum is lost", lambda: survivor.metric("corten_cluster_no_quorum"))
+    fill_wal(survivor, "matched_total")
+
+    series = wire.field(1, wire.label("__name__", "unmatched") + wire.sample(1, int(time.time() * 1000)))
+    remote_write(survivor.write_port, bytes(cramjam.snappy.compress_raw(series)))
+    wait_until("the unmatched series is stored", lambda: pipeline.aggregated.value("unmatched"))
+    call(survivor.admin_port, "/-/ready")
+
+    # After a shorter absence, the first two nodes would continue without waiting for the third.
+    time.sleep(DELAY)
+    for node in others:
+        node.start()
+    pipeline.finish()
+    assert check_totals(pipeline.raw, pipeline.aggregated) == 0
+
+
 def backlog(testbed: Testbed) -> None:
     """An edge node delivers the last hour at once, with the default interval and delay."""
     raw = Prometheus(testbed, "raw")
@@ -362,7 +385,9 @@ def backlog(testbed: Testbed) -> None:
 def main() -> None:
     scenarios = {
         scenario.__name__: scenario
-        for scenario in (pods, kills, scaling, crash, outage, quorum, withdrawal, full_wal, full_owner, backlog)
+        for scenario in (
+            pods, kills, scaling, crash, outage, quorum, withdrawal, full_wal, full_owner, full_survivor, backlog,
+        )
     }
     for name in sys.argv[2:] or scenarios:
         print(f"{name}: {scenarios[name].__doc__}", flush=True)
