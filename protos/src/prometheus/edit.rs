@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::accept::count_v1;
-use super::{Labels, Written};
-use crate::field::{Fields, Value};
+use super::{LabelBuffers, LabelEditor, Labels, Written};
+use crate::field::{self, Fields, Value};
 use crate::varint;
 
 /// The action for a series.
@@ -21,49 +21,82 @@ pub enum Edit {
 /// Applies `decide` to each series of a request in the internal format. Returns `None` if nothing
 /// changed. Metadata is always kept.
 pub fn edit(body: &[u8], mut decide: impl FnMut(Labels<'_>) -> Edit) -> Option<(Vec<u8>, Written)> {
-    let mut out: Option<Vec<u8>> = None;
     let mut written = Written::default();
-    let mut fields = Fields::new(body);
-    let mut at = 0;
-
-    while let Some(field) = fields.next() {
-        let start = std::mem::replace(&mut at, fields.offset());
-        let (1, Value::Bytes(series)) = (field.number, field.value) else {
-            written.metadata += u64::from(field.number == 3);
-            if let Some(out) = &mut out {
-                out.extend_from_slice(field.raw);
-            }
-            continue;
-        };
-
-        let end = labels_len(series);
-        let edit = decide(Labels::new(&series[..end]));
-        if edit != Edit::Drop {
-            written += count_v1(series);
+    let edited = rewrite_series(body, |series, editor| {
+        let (labels, rest) = series.split_at(labels_len(series));
+        match decide(Labels::new(labels)) {
+            Edit::Keep => {}
+            Edit::Drop => return false,
+            Edit::Relabel(new) => editor.splice(0..labels.len(), |out| out.extend_from_slice(&new)),
         }
-        match edit {
-            Edit::Keep => {
-                if let Some(out) = &mut out {
-                    out.extend_from_slice(field.raw);
-                }
-            }
-            Edit::Drop => {
-                out.get_or_insert_with(|| body[..start].to_vec());
-            }
-            Edit::Relabel(labels) => {
-                let out = out.get_or_insert_with(|| body[..start].to_vec());
-                write_series(out, &labels, &series[end..]);
-            }
-        }
-    }
-    out.map(|out| (out, written))
+        written += count_v1(rest);
+        true
+    })?;
+    written.metadata = field::all(&edited, 3).count() as u64;
+    Some((edited, written))
 }
 
-fn write_series(out: &mut Vec<u8>, labels: &[u8], rest: &[u8]) {
-    out.push(0x0a);
-    varint::write(out, (labels.len() + rest.len()) as u64);
-    out.extend_from_slice(labels);
-    out.extend_from_slice(rest);
+/// Like [`edit`], but reads only the labels that `keep` uses, and allocates nothing per series.
+/// `written` must be the counts of `body`.
+pub fn edit_labels(
+    body: &[u8],
+    mut written: Written,
+    mut keep: impl FnMut(&mut LabelEditor<'_>) -> bool,
+) -> Option<(Vec<u8>, Written)> {
+    let mut dropped = Written::default();
+    let edited = rewrite_series(body, |series, editor| {
+        let is_kept = keep(editor);
+        if !is_kept {
+            dropped += count_v1(&series[labels_len(series)..]);
+        }
+        is_kept
+    })?;
+    written.samples = written.samples.saturating_sub(dropped.samples);
+    written.histograms = written.histograms.saturating_sub(dropped.histograms);
+    written.starts = written.starts.saturating_sub(dropped.starts);
+    written.exemplars = written.exemplars.saturating_sub(dropped.exemplars);
+    Some((edited, written))
+}
+
+/// Passes each series and its editor to `keep`. Consecutive unchanged fields are copied together.
+fn rewrite_series(
+    body: &[u8],
+    mut keep: impl FnMut(&[u8], &mut LabelEditor<'_>) -> bool,
+) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    let mut buffers = LabelBuffers::default();
+    let mut fields = Fields::new(body);
+    let mut copied = 0;
+
+    while let Some(field) = fields.next() {
+        let (1, Value::Bytes(series)) = (field.number, field.value) else {
+            continue;
+        };
+        let mut editor = LabelEditor::for_series(series, &mut buffers);
+        let is_kept = keep(series, &mut editor);
+        let edited = editor.finish();
+        if is_kept && std::ptr::eq(edited, series) {
+            continue;
+        }
+
+        if copied == 0 {
+            // The margin is for added labels.
+            out.reserve(body.len() + body.len() / 4);
+        }
+        out.extend_from_slice(&body[copied..fields.offset() - field.raw.len()]);
+        copied = fields.offset();
+        if is_kept {
+            out.push(0x0a);
+            varint::write(&mut out, edited.len() as u64);
+            out.extend_from_slice(edited);
+        }
+    }
+
+    (copied > 0).then(|| {
+        out.extend_from_slice(&body[copied..]);
+        out.shrink_to(2 * out.len());
+        out
+    })
 }
 
 /// Length of the label fields at the start of a series.
@@ -150,6 +183,15 @@ mod tests {
             (remaining.samples, remaining.exemplars, remaining.metadata),
             (written.samples - 1, written.exemplars - 1, 1)
         );
+
+        assert_eq!(edit_labels(&body, written, |_| true), None);
+        let in_place = edit_labels(&body, written, |labels| {
+            if labels.get(b"__name__") == b"c" {
+                labels.set(b"__name__", b"other");
+            }
+            labels.get(b"__name__") != b"b"
+        });
+        assert_eq!(in_place, Some((edited.clone(), remaining)));
 
         let before = WriteRequest::decode(&body[..]).unwrap();
         let after = WriteRequest::decode(&edited[..]).unwrap();
