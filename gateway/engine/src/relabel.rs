@@ -1,19 +1,25 @@
 //! Prometheus relabeling, for targets, series and log streams.
 //!
-//! Rules are compiled once, and applying them does not allocate once the [`RelabelScratch`] has grown.
+//! A rule reads only the labels that it names. Literals and wildcards are compared directly, and
+//! the results of other regular expressions are cached by input value.
+//!
 //! Every action matches Prometheus 3 exactly: patterns are anchored, `.` matches newlines, and
 //! names may be any UTF-8.
 
+mod cache;
+mod labels;
+mod literal;
 mod pattern;
 mod rule;
 mod template;
 
+pub use cache::cached_results;
 pub use pattern::{PatternError, RelabelPattern, search};
 pub use rule::{RelabelAction, RelabelRule, RuleError, RuleSettings};
 
 use std::{fmt, sync::Arc};
 
-use protos::prometheus::LabelSet;
+use protos::prometheus::{LabelEditor, LabelSet};
 use syntax::{CapsuleValue, FromValue, ToValue, Value, ValueError, value::from_capsule};
 
 /// An ordered list of rules. Cheap to clone. It is also the value that `discovery.relabel` exports.
@@ -24,12 +30,20 @@ pub struct RelabelRules(Arc<[RelabelRule]>);
 #[derive(Debug, Default)]
 pub struct RelabelScratch {
     /// The values of the source labels, joined.
-    pub(self) value: String,
-    /// An expanded template.
-    pub(self) name: String,
-    pub(self) text: String,
-    pub(self) letters: String,
-    pub(self) renamed: Vec<(String, String)>,
+    joined: Vec<u8>,
+    /// The expanded templates.
+    name: Vec<u8>,
+    value: Vec<u8>,
+    converted: String,
+    search: pattern::SearchState,
+}
+
+impl RelabelScratch {
+    /// Whether a rule has run the regex engine since the last call.
+    #[inline]
+    pub fn take_cache_miss(&mut self) -> bool {
+        std::mem::take(&mut self.search.missed_cache)
+    }
 }
 
 impl RelabelRules {
@@ -52,6 +66,15 @@ impl RelabelRules {
     /// are not applied.
     pub fn apply(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) -> bool {
         self.0.iter().all(|rule| rule.apply(labels, scratch))
+    }
+
+    /// Like [`Self::apply`], for an encoded series. A series without labels is dropped.
+    pub fn apply_encoded(
+        &self,
+        labels: &mut LabelEditor<'_>,
+        scratch: &mut RelabelScratch,
+    ) -> bool {
+        self.0.iter().all(|rule| rule.apply_to(labels, scratch)) && !labels.is_empty()
     }
 }
 

@@ -81,11 +81,11 @@ impl Processor for LogRelabeler {
         let cache = [
             metric(
                 "loki_relabel_cache_hits",
-                "Total number of relabel cache hits",
+                "Total number of streams relabeled without running a regular expression",
             ),
             metric(
                 "loki_relabel_cache_misses",
-                "Total number of relabel cache misses",
+                "Total number of streams for which a regular expression had to run",
             ),
         ];
         Ok(Self {
@@ -125,9 +125,9 @@ impl Processor for LogRelabeler {
 
 impl LogRelabeler {
     fn apply(&self, loki: &LokiPayload) -> LokiPayload {
-        let mut relabelling = self.relabeller.begin();
+        let mut relabel = self.relabeller.for_batch();
         let streams = loki.streams().iter().filter_map(|stream| {
-            let labels = relabelling.labels(&stream.labels)?;
+            let labels = relabel(&stream.labels)?;
             Some(LokiStream {
                 labels,
                 entries: stream.entries.clone(),

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use engine::{
     batch::{Batch, CommitEffects, Consumer, LabeledProfile, Payload, PyroscopePayload, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
-    relabel::RelabelRules,
+    relabel::{RelabelRules, cached_results},
 };
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use support::{
@@ -84,11 +84,11 @@ impl Processor for ProfileRelabeler {
         let cache = [
             metric(
                 "pyroscope_relabel_cache_hits",
-                "Number of relabel cache hits",
+                "Number of profiles relabeled without running a regular expression",
             ),
             metric(
                 "pyroscope_relabel_cache_misses",
-                "Number of relabel cache misses",
+                "Number of profiles for which a regular expression had to run",
             ),
         ];
 
@@ -109,7 +109,7 @@ impl Processor for ProfileRelabeler {
             known: gauge(
                 ctx,
                 "pyroscope_relabel_cache_size",
-                "Number of label sets in the relabel cache",
+                "Number of results in the relabel cache, which all components share",
             ),
         })
     }
@@ -140,18 +140,18 @@ impl Processor for ProfileRelabeler {
 
 impl ProfileRelabeler {
     fn apply(&self, pyroscope: &PyroscopePayload) -> Vec<LabeledProfile> {
-        let mut relabelling = self.relabeller.begin();
+        let mut relabel = self.relabeller.for_batch();
         let profiles = pyroscope.profiles().iter().filter_map(|profile| {
             if profile.labels.is_empty() {
                 return Some(profile.clone());
             }
             Some(LabeledProfile {
-                labels: relabelling.labels(&profile.labels)?,
+                labels: relabel(&profile.labels)?,
                 content: profile.content.clone(),
             })
         });
         let relabeled = profiles.collect();
-        self.known.set(relabelling.known() as i64);
+        self.known.set(cached_results() as i64);
         relabeled
     }
 }

@@ -1,12 +1,9 @@
-//! Cached relabeling for log streams and profiles, whose label sets repeat.
-
-use std::collections::HashMap;
+//! Relabeling for log streams and profiles.
 
 use engine::{
     batch::Labels,
     relabel::{RelabelRules, RelabelScratch},
 };
-use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::LabelSet;
 
@@ -19,7 +16,7 @@ use crate::{
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
 pub struct RelabelArguments {
-    /// Maximum number of label sets in the relabeling cache.
+    /// Accepted for compatibility. Corten caches results by label value, in a cache of fixed size.
     #[attr(default = 10000)]
     max_cache_size: u64,
     /// Relabeling rules, applied in order.
@@ -39,29 +36,11 @@ impl RelabelArguments {
     }
 }
 
-/// Relabeling rules with a result cache.
+/// Relabeling rules and their cache metrics.
 pub struct Relabeller {
     rules: RelabelRules,
-    /// Capacity of the cache.
-    cache_capacity: usize,
-    known: Mutex<RelabelCache>,
-    /// Cache hits and misses.
     hits: Counter,
     misses: Counter,
-}
-
-/// Relabeling results. `None` means that the label set was dropped.
-#[derive(Default)]
-struct RelabelCache {
-    labels: HashMap<Labels, Option<Labels>>,
-    set: LabelSet,
-    scratch: RelabelScratch,
-}
-
-/// Holds the cache lock for one batch.
-pub struct RelabelGuard<'r> {
-    relabeller: &'r Relabeller,
-    known: MutexGuard<'r, RelabelCache>,
 }
 
 impl Relabeller {
@@ -75,8 +54,6 @@ impl Relabeller {
     ) -> Result<Self, rule::RuleBlockError> {
         Ok(Self {
             rules: rule::compile(&arguments.rules)?,
-            cache_capacity: usize::try_from(arguments.max_cache_size).unwrap_or(usize::MAX),
-            known: Mutex::default(),
             hits,
             misses,
         })
@@ -87,46 +64,23 @@ impl Relabeller {
         &self.rules
     }
 
-    /// Locks the cache for a batch.
-    pub fn begin(&self) -> RelabelGuard<'_> {
-        RelabelGuard {
-            relabeller: self,
-            known: self.known.lock(),
+    /// Returns [`relabel`] with buffers for the label sets of one batch.
+    pub fn for_batch(&self) -> impl FnMut(&Labels) -> Option<Labels> {
+        let mut set = LabelSet::new();
+        let mut scratch = RelabelScratch::default();
+        move |labels| {
+            let relabeled = relabel(&self.rules, labels, &mut set, &mut scratch);
+            if scratch.take_cache_miss() {
+                self.misses.inc();
+            } else {
+                self.hits.inc();
+            }
+            relabeled
         }
     }
 }
 
-impl RelabelGuard<'_> {
-    /// Relabels `labels`. Returns `None` if they are dropped or end up empty.
-    pub fn labels(&mut self, labels: &Labels) -> Option<Labels> {
-        let Relabeller {
-            rules,
-            cache_capacity,
-            hits,
-            misses,
-            ..
-        } = self.relabeller;
-        let known = &mut *self.known;
-        if let Some(relabeled) = known.labels.get(labels) {
-            hits.inc();
-            return relabeled.clone();
-        }
-        misses.inc();
-        let relabeled = relabel(rules, labels, &mut known.set, &mut known.scratch);
-        if known.labels.len() >= *cache_capacity {
-            known.labels.clear();
-        }
-        known.labels.insert(labels.clone(), relabeled.clone());
-        relabeled
-    }
-
-    /// Number of cached label sets.
-    pub fn known(&self) -> usize {
-        self.known.labels.len()
-    }
-}
-
-/// Relabels `labels` without a cache. Returns `None` if they are dropped or end up empty.
+/// Relabels `labels`. Returns `None` if they are dropped or end up empty.
 pub fn relabel(
     rules: &RelabelRules,
     labels: &Labels,
@@ -156,7 +110,7 @@ mod tests {
             rule {
                 action        = "drop"
                 source_labels = ["level"]
-                regex         = "debug"
+                regex         = "(?i)debug"
             }
             rule {
                 action = "labeldrop"
@@ -167,9 +121,9 @@ mod tests {
         let hits = Counter::default();
         let misses = Counter::default();
         let relabeller = Relabeller::new(&arguments, [hits.clone(), misses.clone()]).unwrap();
-        let mut relabelling = relabeller.begin();
+        let mut relabel = relabeller.for_batch();
         let mut apply = |pairs: &[(&str, &str)]| {
-            let relabeled = relabelling.labels(&pairs.iter().copied().collect());
+            let relabeled = relabel(&pairs.iter().copied().collect());
             relabeled.map(|labels| labels.to_string())
         };
 
@@ -181,6 +135,6 @@ mod tests {
 
         let remaining = apply(&[("pod", "x"), ("job", "a")]);
         assert_eq!(remaining.as_deref(), Some(r#"{job="a"}"#));
-        assert_eq!(relabelling.known(), 1, "the full cache was cleared");
+        assert_eq!(misses.get(), 2, "only the value of `level` is cached");
     }
 }

@@ -4,32 +4,51 @@ use std::fmt;
 
 use gocompat::regexp::{PATTERN_BYTES, compile};
 pub use gocompat::regexp::{PatternError, search};
-use regex::{CaptureLocations, Regex};
+use regex::Regex;
+
+use super::{
+    cache::{SearchId, cached_search},
+    labels::as_text,
+    literal::LiteralPattern,
+};
 
 /// A compiled, fully anchored regular expression.
 #[derive(Clone)]
 pub struct RelabelPattern {
     source: String,
-    /// `None` for the default `(.*)`, which matches and captures everything.
-    regex: Option<Regex>,
+    matcher: PatternMatcher,
 }
 
-/// The capture groups of a match.
-pub(super) enum Captures {
-    /// The whole string, as groups 0 and 1.
-    Whole,
-    Groups(CaptureLocations),
+#[derive(Clone)]
+enum PatternMatcher {
+    Literal(LiteralPattern),
+    Regex {
+        regex: Regex,
+        without_groups: SearchId,
+        with_groups: SearchId,
+    },
 }
 
-impl Captures {
-    /// The text of a group, or `None` if it did not participate.
-    pub(super) fn group<'t>(&self, number: usize, text: &'t str) -> Option<&'t str> {
-        match self {
-            Self::Whole => (number < 2).then_some(text),
-            Self::Groups(groups) => groups
-                .get(number)
-                .and_then(|(start, end)| text.get(start..end)),
-        }
+/// The start and end of a capture group, or `None` if it did not participate in the match.
+pub(super) type GroupSpan = Option<(u32, u32)>;
+
+/// The outcome of searches.
+#[derive(Debug, Default)]
+pub(super) struct SearchState {
+    /// The capture groups of the last match, from group 1 on.
+    groups: Vec<GroupSpan>,
+    /// Set by a search that ran the regex engine.
+    pub(super) missed_cache: bool,
+}
+
+impl SearchState {
+    /// A group of the last match, which was on `text`.
+    pub(super) fn group<'t>(&self, number: usize, text: &'t [u8]) -> Option<&'t [u8]> {
+        let Some(index) = number.checked_sub(1) else {
+            return Some(text);
+        };
+        let (start, end) = (*self.groups.get(index)?)?;
+        text.get(start as usize..end as usize)
     }
 }
 
@@ -50,13 +69,17 @@ impl RelabelPattern {
                 source.len()
             )));
         }
-        let regex = match source {
-            Self::DEFAULT => None,
-            source => Some(compile(source, |pattern| format!("^(?s:{pattern})$"))?),
+        let matcher = match LiteralPattern::parse(source) {
+            Some(literal) => PatternMatcher::Literal(literal),
+            None => PatternMatcher::Regex {
+                regex: compile(source, |pattern| format!("^(?s:{pattern})$"))?,
+                without_groups: SearchId::unique(),
+                with_groups: SearchId::unique(),
+            },
         };
         Ok(Self {
             source: source.to_owned(),
-            regex,
+            matcher,
         })
     }
 
@@ -67,28 +90,72 @@ impl RelabelPattern {
 
     /// Whether it matches the whole string.
     pub fn is_match(&self, text: &str) -> bool {
-        self.regex.as_ref().is_none_or(|regex| regex.is_match(text))
+        match &self.matcher {
+            PatternMatcher::Literal(literal) => literal.is_match(text.as_bytes()),
+            PatternMatcher::Regex { regex, .. } => regex.is_match(text),
+        }
     }
 
-    /// The capture groups, if it matches the whole string.
-    pub(super) fn captures(&self, text: &str) -> Option<Captures> {
-        let Some(regex) = &self.regex else {
-            return Some(Captures::Whole);
-        };
-        let mut groups = regex.capture_locations();
-        regex.captures_read(&mut groups, text)?;
-        Some(Captures::Groups(groups))
+    /// Like [`Self::is_match`], for strings that are likely to repeat.
+    #[inline]
+    pub(super) fn matches(&self, text: &[u8], state: &mut SearchState) -> bool {
+        match &self.matcher {
+            PatternMatcher::Literal(literal) => literal.is_match(text),
+            PatternMatcher::Regex {
+                regex,
+                without_groups,
+                ..
+            } => cached_search(*without_groups, text, &mut state.groups, |_| {
+                state.missed_cache = true;
+                regex.is_match(as_text(text))
+            }),
+        }
+    }
+
+    /// Like [`Self::matches`], and stores the capture groups in `state`.
+    #[inline]
+    pub(super) fn captures(&self, text: &[u8], state: &mut SearchState) -> bool {
+        match &self.matcher {
+            PatternMatcher::Literal(literal) => {
+                let is_match = literal.is_match(text);
+                if is_match {
+                    state.groups.clear();
+                    state.groups.push(literal.group(text));
+                }
+                is_match
+            }
+            PatternMatcher::Regex {
+                regex, with_groups, ..
+            } => cached_search(*with_groups, text, &mut state.groups, |groups| {
+                state.missed_cache = true;
+                find_groups(regex, as_text(text), groups)
+            }),
+        }
     }
 
     /// The indexes of the groups with this name. Go allows several.
     pub(super) fn group_numbers(&self, name: &str) -> Vec<usize> {
-        let names = self.regex.iter().flat_map(|regex| regex.capture_names());
+        let PatternMatcher::Regex { regex, .. } = &self.matcher else {
+            return Vec::new();
+        };
+        let names = regex.capture_names();
         let names = names.map(|found| found.map(syntax::pattern::group_name));
         names
             .enumerate()
             .filter_map(|(number, found)| (found == Some(name)).then_some(number))
             .collect()
     }
+}
+
+/// Returns whether `regex` matches, and appends its capture groups.
+fn find_groups(regex: &Regex, text: &str, groups: &mut Vec<GroupSpan>) -> bool {
+    let Some(captures) = regex.captures(text) else {
+        return false;
+    };
+    for group in captures.iter().skip(1) {
+        groups.push(group.map(|group| (group.start() as u32, group.end() as u32)));
+    }
+    true
 }
 
 impl PartialEq for RelabelPattern {

@@ -5,7 +5,12 @@ use std::fmt::{self, Write};
 use md5::{Digest, Md5};
 use protos::prometheus::LabelSet;
 
-use super::{RelabelScratch, pattern::RelabelPattern, template::ReplacementTemplate};
+use super::{
+    RelabelScratch,
+    labels::{EditableLabels, as_text},
+    pattern::RelabelPattern,
+    template::ReplacementTemplate,
+};
 
 /// The action of a relabeling rule.
 #[derive(syntax::Keyword, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -145,92 +150,98 @@ impl RelabelRule {
 
     /// Applies the rule, and returns whether to keep the label set.
     pub fn apply(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) -> bool {
+        self.apply_to(labels, scratch)
+    }
+
+    #[inline]
+    pub(super) fn apply_to(
+        &self,
+        labels: &mut impl EditableLabels,
+        scratch: &mut RelabelScratch,
+    ) -> bool {
+        let RelabelScratch { joined, search, .. } = scratch;
+        let pattern = &self.pattern;
         let target = &self.settings.target_label;
         match self.settings.action {
+            RelabelAction::Keep => return pattern.matches(self.input(labels, joined), search),
+            RelabelAction::Drop => return !pattern.matches(self.input(labels, joined), search),
+            RelabelAction::KeepEqual => return labels.value(target) == self.input(labels, joined),
+            RelabelAction::DropEqual => return labels.value(target) != self.input(labels, joined),
+            RelabelAction::Replace => self.replace(labels, scratch),
             RelabelAction::LabelMap => self.map(labels, scratch),
-            RelabelAction::LabelDrop => labels.retain(|name, _| !self.pattern.is_match(name)),
-            RelabelAction::LabelKeep => labels.retain(|name, _| self.pattern.is_match(name)),
-            action => {
-                self.join(labels, &mut scratch.value);
-                let value = scratch.value.as_str();
-                match action {
-                    RelabelAction::Keep => return self.pattern.is_match(value),
-                    RelabelAction::Drop => return !self.pattern.is_match(value),
-                    RelabelAction::KeepEqual => return labels.get(target) == value,
-                    RelabelAction::DropEqual => return labels.get(target) != value,
-                    RelabelAction::HashMod => {
-                        scratch.text.clear();
-                        // Writing to a String cannot fail.
-                        let _ = write!(
-                            scratch.text,
-                            "{}",
-                            md5_suffix(value) % self.settings.modulus
-                        );
-                        labels.set(target, &scratch.text);
-                    }
-                    RelabelAction::Lowercase => {
-                        map_characters(value, simple_lowercase, &mut scratch.letters);
-                        labels.set(target, &scratch.letters);
-                    }
-                    RelabelAction::Uppercase => {
-                        map_characters(value, simple_uppercase, &mut scratch.letters);
-                        labels.set(target, &scratch.letters);
-                    }
-                    _ => self.replace(labels, scratch),
-                }
-            }
+            RelabelAction::LabelDrop => labels.retain_names(|name| !pattern.matches(name, search)),
+            RelabelAction::LabelKeep => labels.retain_names(|name| pattern.matches(name, search)),
+            RelabelAction::HashMod => self.convert(labels, scratch, |input, out| {
+                // Writing to a String cannot fail.
+                let _ = write!(out, "{}", md5_suffix(input) % self.settings.modulus);
+            }),
+            RelabelAction::Lowercase => self.convert(labels, scratch, |input, out| {
+                out.extend(input.chars().map(simple_lowercase));
+            }),
+            RelabelAction::Uppercase => self.convert(labels, scratch, |input, out| {
+                out.extend(input.chars().map(simple_uppercase));
+            }),
         }
         true
     }
 
-    /// Replaces `value` with the values of the source labels, joined.
-    fn join(&self, labels: &LabelSet, value: &mut String) {
-        value.clear();
+    /// The values of the source labels, joined.
+    #[inline]
+    fn input<'a>(&self, labels: &'a impl EditableLabels, joined: &'a mut Vec<u8>) -> &'a [u8] {
+        if let [name] = self.settings.source_labels.as_slice() {
+            return labels.value(name);
+        }
+        joined.clear();
         for (index, name) in self.settings.source_labels.iter().enumerate() {
             if index > 0 {
-                value.push_str(&self.settings.separator);
+                joined.extend_from_slice(self.settings.separator.as_bytes());
             }
-            value.push_str(labels.get(name));
+            joined.extend_from_slice(labels.value(name));
         }
+        joined
     }
 
-    fn replace(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) {
-        let Some(captures) = self.pattern.captures(&scratch.value) else {
-            return;
-        };
-        self.target
-            .expand(&captures, &scratch.value, &mut scratch.name);
-        if scratch.name.is_empty() {
+    /// Sets the target label to a function of the source labels.
+    fn convert(
+        &self,
+        labels: &mut impl EditableLabels,
+        scratch: &mut RelabelScratch,
+        function: impl FnOnce(&str, &mut String),
+    ) {
+        let RelabelScratch {
+            joined, converted, ..
+        } = scratch;
+        converted.clear();
+        function(as_text(self.input(labels, joined)), converted);
+        labels.set_value(self.settings.target_label.as_bytes(), converted.as_bytes());
+    }
+
+    fn replace(&self, labels: &mut impl EditableLabels, scratch: &mut RelabelScratch) {
+        let search = &mut scratch.search;
+        let input = self.input(labels, &mut scratch.joined);
+        if !self.pattern.captures(input, search) {
             return;
         }
-        self.replacement
-            .expand(&captures, &scratch.value, &mut scratch.text);
-        labels.set(&scratch.name, &scratch.text);
+        let name = self.target.expand(search, input, &mut scratch.name);
+        let value = self.replacement.expand(search, input, &mut scratch.value);
+        if !name.is_empty() {
+            labels.set_value(name, value);
+        }
     }
 
     /// Implements `labelmap`. All names are matched before any label is overwritten.
-    fn map(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) {
-        labels.sort();
-        scratch.renamed.clear();
-        for (name, value) in labels.iter() {
-            if let Some(captures) = self.pattern.captures(name) {
-                let mut renamed = String::new();
-                self.replacement.expand(&captures, name, &mut renamed);
-                scratch.renamed.push((renamed, value.to_owned()));
+    fn map(&self, labels: &mut impl EditableLabels, scratch: &mut RelabelScratch) {
+        let search = &mut scratch.search;
+        let mut copies = Vec::new();
+        for (name, value) in labels.sorted() {
+            if self.pattern.captures(name, search) {
+                let name = self.replacement.expand(search, name, &mut scratch.name);
+                if !name.is_empty() {
+                    copies.push((name.to_vec(), value.to_vec()));
+                }
             }
         }
-        for (name, value) in scratch
-            .renamed
-            .drain(..)
-            .filter(|(name, _)| !name.is_empty())
-        {
-            if value.is_empty() {
-                labels.retain(|present, _| present != name);
-            } else {
-                labels.push(&name, &value);
-            }
-        }
-        labels.settle();
+        labels.set_values(&copies);
     }
 }
 
@@ -240,11 +251,6 @@ fn md5_suffix(value: &str) -> u64 {
     digest[8..]
         .iter()
         .fold(0, |hash, byte| hash << 8 | u64::from(*byte))
-}
-
-fn map_characters(value: &str, change: fn(char) -> char, out: &mut String) {
-    out.clear();
-    out.extend(value.chars().map(change));
 }
 
 /// Lowercases one character to exactly one character, as Go does.

@@ -1,6 +1,6 @@
 //! Replacement templates with `$1` and `${name}`.
 
-use super::pattern::{Captures, RelabelPattern};
+use super::pattern::{RelabelPattern, SearchState};
 
 /// A template that follows Go's rules: a name extends over all letters, digits and underscores
 /// (`$1x` is the group `1x`), and both `$$` and a `$` without a name are a literal dollar sign.
@@ -54,18 +54,28 @@ impl ReplacementTemplate {
         Self { pieces }
     }
 
-    /// Replaces `out` with the expansion for a match on `value`.
-    pub(super) fn expand(&self, captures: &Captures, value: &str, out: &mut String) {
-        out.clear();
+    /// Returns the expansion for the last match, which was on `value`.
+    #[inline]
+    pub(super) fn expand<'a>(
+        &'a self,
+        search: &SearchState,
+        value: &[u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> &'a [u8] {
+        if let [TemplateSegment::Text(text)] = self.pieces.as_slice() {
+            return text.as_bytes();
+        }
+        buffer.clear();
         for piece in &self.pieces {
-            out.push_str(match piece {
-                TemplateSegment::Text(text) => text,
+            buffer.extend_from_slice(match piece {
+                TemplateSegment::Text(text) => text.as_bytes(),
                 TemplateSegment::Group(numbers) => numbers
                     .iter()
-                    .find_map(|number| captures.group(*number, value))
+                    .find_map(|number| search.group(*number, value))
                     .unwrap_or_default(),
             });
         }
+        buffer
     }
 }
 
@@ -99,19 +109,24 @@ fn parse_group_number(name: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
+    fn expand(template: &str, pattern: &RelabelPattern, value: &str) -> String {
+        let mut search = SearchState::default();
+        assert!(pattern.captures(value.as_bytes(), &mut search));
+        let template = ReplacementTemplate::new(template, pattern);
+        let mut buffer = b"old".to_vec();
+        let expanded = template.expand(&search, value.as_bytes(), &mut buffer);
+        String::from_utf8(expanded.to_vec()).unwrap()
+    }
+
     #[test]
     fn duplicate_group_name_refers_to_the_group_that_matched() {
         let pattern = RelabelPattern::new("(?P<port>[0-9]+)|.*:(?P<port>[0-9]+)").unwrap();
-        let mut out = String::new();
-        let captures = pattern.captures("host:80").unwrap();
-        ReplacementTemplate::new("${port}", &pattern).expand(&captures, "host:80", &mut out);
-        assert_eq!(out, "80");
+        assert_eq!(expand("${port}", &pattern, "host:80"), "80");
     }
 
     #[test]
     fn templates_expand_as_in_go() {
         let pattern = RelabelPattern::new("(?P<first>a+)(b)?").unwrap();
-        let captures = pattern.captures("aa").unwrap();
         let table = [
             ("$1", "aa"),
             ("${1}x", "aax"),
@@ -127,9 +142,7 @@ mod tests {
             ("", ""),
         ];
         for (source, expected) in table {
-            let mut out = "old".to_owned();
-            ReplacementTemplate::new(source, &pattern).expand(&captures, "aa", &mut out);
-            assert_eq!(out, expected, "{source}");
+            assert_eq!(expand(source, &pattern, "aa"), expected, "{source}");
         }
     }
 }

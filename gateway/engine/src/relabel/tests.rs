@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protos::prometheus::{LabelBuffers, Labels};
 use serde::Deserialize;
 
 use super::*;
@@ -74,6 +75,12 @@ fn to_map(labels: &LabelSet) -> BTreeMap<String, String> {
         .collect()
 }
 
+fn encode(labels: &BTreeMap<String, String>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    LabelSet::from_iter(labels).encode(&mut encoded).unwrap();
+    encoded
+}
+
 #[test]
 fn rules_match_prometheus() {
     let cases: Vec<RelabelCase> = serde_json::from_str(GOLDEN).unwrap();
@@ -92,6 +99,17 @@ fn rules_match_prometheus() {
         let is_retained = rules.apply(&mut labels, &mut scratch);
         let actual = is_retained.then(|| to_map(&labels));
         assert_eq!(actual, case.expect, "{}", case.name);
+        scratch.take_cache_miss();
+
+        let original = encode(&case.labels);
+        let mut buffers = LabelBuffers::default();
+        let mut editor = LabelEditor::new(Labels::new(&original), &mut buffers);
+        let is_retained = rules.apply_encoded(&mut editor, &mut scratch);
+        let actual = is_retained.then(|| editor.finish().to_vec());
+        let expected = case.expect.as_ref().map(encode);
+        let expected = expected.filter(|labels| !labels.is_empty());
+        assert_eq!(actual, expected, "{} (encoded)", case.name);
+        assert!(!scratch.take_cache_miss(), "{}", case.name);
     }
 }
 

@@ -10,7 +10,7 @@ use engine::{
     graph::{ComponentError, ErrorContext},
     relabel::{RelabelRule, RelabelRules, RelabelScratch},
 };
-use protos::prometheus::{LabelSet, Parts, SeriesWriter, metadata, series};
+use protos::prometheus::{LabelBuffers, LabelEditor, Parts, SeriesWriter, metadata, series};
 use support::blocks::rule::RuleBlock;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -62,22 +62,14 @@ impl BacklogRules {
 
 /// Relabels a write request. Returns it with the number of samples that the rules dropped.
 pub(super) fn relabel_request(plain: &[u8], rules: &RelabelRules) -> (Bytes, u64) {
-    let mut set = LabelSet::new();
+    let mut buffers = LabelBuffers::default();
     let mut scratch = RelabelScratch::default();
-    let mut labels = Vec::new();
     let mut writer = SeriesWriter::new();
     let mut dropped = 0;
     for series in series(plain) {
-        set.clear();
-        labels.clear();
-        for (name, value) in series.labels().iter() {
-            set.push(name, value);
-        }
-        if rules.apply(&mut set, &mut scratch)
-            && set.encode(&mut labels).is_ok()
-            && !labels.is_empty()
-        {
-            writer.copy(&labels, series, Parts::ALL);
+        let mut labels = LabelEditor::new(series.labels(), &mut buffers);
+        if rules.apply_encoded(&mut labels, &mut scratch) {
+            writer.copy(labels.finish(), series, Parts::ALL);
         } else {
             dropped += series.items();
         }
@@ -106,6 +98,7 @@ fn hash_rule(rule: &RuleBlock) -> String {
 #[cfg(test)]
 mod tests {
     use engine::relabel::RelabelAction;
+    use protos::prometheus::LabelSet;
 
     use super::*;
 

@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use protos::{
     Fields,
     prometheus::{
-        HistogramView, LabelSet, Labels, Metadata, Parts, SampleView, SeriesIndex, SeriesView,
-        SeriesWriter, Version, families_of, metadata, series,
+        HistogramView, LabelBuffers, LabelEditor, Labels, Metadata, Parts, SampleView, SeriesIndex,
+        SeriesView, SeriesWriter, Version, families_of, metadata, series,
     },
     write,
 };
@@ -70,7 +70,7 @@ pub(super) struct EncodingOptions {
 /// Buffers that are reused between series.
 #[derive(Debug, Default)]
 struct EncodeBuffers {
-    set: LabelSet,
+    edited: LabelBuffers,
     rules: RelabelScratch,
     labels: Vec<u8>,
 }
@@ -304,29 +304,25 @@ impl SeriesEncoder {
 
     /// Returns the encoded labels of a series after relabelling, or `None` if it is dropped.
     fn relabel<'a>(&self, original: Labels<'a>, memory: &'a mut EncodeBuffers) -> Option<&'a [u8]> {
-        let EncodeBuffers { set, rules, labels } = memory;
-        labels.clear();
+        let EncodeBuffers {
+            edited,
+            rules,
+            labels,
+        } = memory;
         let options = &self.options;
-        if options.rules.is_empty() {
-            if options.external.is_empty() {
-                return Some(original.encoded());
-            }
+        let labels = if options.external.is_empty() {
+            original
+        } else {
+            labels.clear();
             original.encode_with(&options.external, labels);
-            return Some(labels.as_slice());
+            Labels::new(labels)
+        };
+        if options.rules.is_empty() {
+            return Some(labels.encoded());
         }
-        set.clear();
-        for (name, value) in original.iter() {
-            set.push(name, value);
-        }
-        for (name, value) in &options.external {
-            if set.get(name).is_empty() {
-                set.set(name, value);
-            }
-        }
-        // Relabelling cannot produce duplicate names.
-        let survives =
-            options.rules.apply(set, rules) && set.encode(labels).is_ok() && !labels.is_empty();
-        survives.then_some(labels.as_slice())
+        let mut editor = LabelEditor::new(labels, edited);
+        let is_kept = options.rules.apply_encoded(&mut editor, rules);
+        is_kept.then(|| editor.finish())
     }
 
     /// The metadata to send. Returns `None` if the request's metadata is sent unchanged, or it has
