@@ -10,6 +10,7 @@ mod admission;
 mod audit;
 mod balance;
 mod batcher;
+mod call_compression;
 mod clock_order;
 mod environment;
 mod epoch;

@@ -1,12 +1,21 @@
 //! The client and server for peer requests: gRPC over mutual TLS, with certificate fingerprints
 //! distributed through the encrypted gossip.
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use http::{HeaderMap, Method, Response, StatusCode, Uri, uri::PathAndQuery};
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use ring::{Member, View, scale_timeout};
 use tokio::{
     sync::{oneshot, watch},
@@ -17,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     PeerAck, PeerRequest,
     batcher::{Batchable, RequestBatcher},
+    call_compression,
     handlers::PeerHandlers,
     wire::{self, CallResponse, METHOD},
 };
@@ -78,6 +88,7 @@ pub(super) struct PeerClient {
     identity: Arc<NodeIdentity>,
     views: watch::Receiver<Arc<View>>,
     connections: Mutex<HashMap<String, PeerConnection>>,
+    pub(super) sent_bytes: Counter,
 }
 
 /// A connection to the address and certificate that a member has published.
@@ -85,16 +96,26 @@ pub(super) struct PeerClient {
 struct PeerConnection {
     address: SocketAddr,
     certificate: CertificateFingerprint,
-    channel: GrpcChannel,
+    transport: Arc<PeerTransport>,
     /// The requests of a call get their responses together. One queue per component, signal and
     /// tenant keeps a request that blocks on the peer from delaying unrelated ones.
     queues: HashMap<(String, Signal, Tenant), Arc<PeerChannel>>,
 }
 
+/// Carries the calls to one process of a member.
+#[derive(Debug)]
+struct PeerTransport {
+    channel: GrpcChannel,
+    /// From the member's last response. A downgraded member has a new certificate, and so a new
+    /// transport.
+    accepts_zstd: AtomicBool,
+    sent_bytes: Counter,
+}
+
 /// One tenant's requests for one component on one member.
 #[derive(Debug)]
 struct PeerChannel {
-    channel: GrpcChannel,
+    transport: Arc<PeerTransport>,
     batcher: RequestBatcher<PendingRequest>,
     /// The codec in which the member queues these shards. Compressing them here instead is the same
     /// work, and saves traffic. A restarted member has a new certificate, and so a new channel.
@@ -114,6 +135,7 @@ impl PeerClient {
             identity,
             views,
             connections: Mutex::default(),
+            sent_bytes: Counter::default(),
         }
     }
 
@@ -154,10 +176,11 @@ impl PeerClient {
             (connection.address, connection.certificate) == (address, certificate)
         });
         if !is_present {
+            let channel = self.dial(address, certificate)?;
             let connection = PeerConnection {
                 address,
                 certificate,
-                channel: self.dial(address, certificate)?,
+                transport: PeerTransport::new(channel, self.sent_bytes.clone()),
                 queues: HashMap::new(),
             };
             connections.retain(|name, _| view.member(name).is_some());
@@ -213,7 +236,7 @@ impl PeerConnection {
         );
         let queue = self.queues.entry(key).or_insert_with(|| {
             Arc::new(PeerChannel {
-                channel: self.channel.clone(),
+                transport: self.transport.clone(),
                 batcher: RequestBatcher::default(),
                 shard_codec: Mutex::default(),
             })
@@ -270,30 +293,69 @@ impl PeerChannel {
             return Vec::new();
         }
 
+        match self.transport.call(requests).await {
+            Ok(response) => {
+                if let Some(codec) = response.shard_codec {
+                    *self.shard_codec.lock() = codec;
+                }
+                let results = response.results.into_iter();
+                results
+                    .map(|result| result.map_err(PeerError::Refused))
+                    .collect()
+            }
+            Err(error) => vec![Err(error); count],
+        }
+    }
+}
+
+impl PeerTransport {
+    fn new(channel: GrpcChannel, sent_bytes: Counter) -> Arc<Self> {
+        Arc::new(Self {
+            channel,
+            accepts_zstd: AtomicBool::new(false),
+            sent_bytes,
+        })
+    }
+
+    async fn call(&self, requests: Vec<PeerRequest>) -> Result<CallResponse, PeerError> {
+        let count = requests.len();
+        let (codec, message) = self.encode(requests).await;
+        let length: usize = message.iter().map(Bytes::len).sum();
+        self.sent_bytes.inc_by(length as u64);
         let call = OutgoingCall {
             path: PathAndQuery::from_static(METHOD),
-            codec: Codec::Identity,
-            message: wire::encode_requests(requests),
+            codec,
+            message,
             headers: HeaderMap::new(),
             timeout: scale_timeout(REQUEST_TIMEOUT),
         };
-        let error = match self.channel.unary(call).await {
-            Ok(response) => match wire::decode_responses(response, count) {
-                Some(response) => {
-                    if let Some(codec) = response.shard_codec {
-                        *self.shard_codec.lock() = codec;
-                    }
-                    let results = response.results.into_iter();
-                    return results
-                        .map(|result| result.map_err(PeerError::Refused))
-                        .collect();
-                }
-                None => PeerError::Unreachable("failed to decode the peer's response".to_owned()),
-            },
-            Err(CallError::NoAnswer(cause)) => PeerError::Unreachable(cause.to_string()),
-            Err(CallError::Status(status)) => PeerError::Refused(wire::refusal_of(&status)),
-        };
-        vec![Err(error); count]
+
+        let response = self
+            .channel
+            .unary(call)
+            .await
+            .map_err(|error| match error {
+                CallError::NoAnswer(cause) => PeerError::Unreachable(cause.to_string()),
+                CallError::Status(status) => PeerError::Refused(wire::refusal_of(&status)),
+            })?;
+        let response = wire::decode_responses(response, count).ok_or_else(|| {
+            PeerError::Unreachable("failed to decode the peer's response".to_owned())
+        })?;
+        self.accepts_zstd
+            .store(response.accepts_zstd, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    async fn encode(&self, requests: Vec<PeerRequest>) -> (Codec, Vec<Bytes>) {
+        let is_compressible = call_compression::is_compressible(&requests);
+        let plain = wire::encode_requests(requests);
+        if is_compressible
+            && self.accepts_zstd.load(Ordering::Relaxed)
+            && let Some(compressed) = call_compression::compress(plain.clone()).await
+        {
+            return (Codec::Zstd, vec![compressed]);
+        }
+        (Codec::Identity, plain)
     }
 }
 
@@ -399,10 +461,11 @@ impl PeerServer {
         Ok(CallResponse {
             results,
             shard_codec: first_shard.map(|shard| shard.queue_codec()),
+            accepts_zstd: true,
         })
     }
 
-    /// Reads a message within the process's memory budget.
+    /// Reads and decompresses a message within the process's memory budget.
     async fn read(
         &self,
         mut body: PacedBodyReader<&mut CallBody>,
@@ -419,7 +482,12 @@ impl PeerServer {
             }
         })?;
         share.shrink_to(message.bytes.len() as u64);
-        Ok((message.bytes, share))
+        if !message.compressed {
+            return Ok((message.bytes, share));
+        }
+        let plain = call_compression::decompress(message.bytes, CALL_BYTES_MAX, &mut share).await?;
+        share.shrink_to(plain.len() as u64);
+        Ok((plain, share))
     }
 }
 
@@ -476,6 +544,39 @@ mod tests {
         }
     }
 
+    /// Expects [`shard_body`], with its memory reserved.
+    struct CheckingHandler;
+
+    impl PeerHandler for CheckingHandler {
+        fn handle(
+            &self,
+            request: PeerRequest,
+            reservation: Option<Arc<MemoryReservation>>,
+        ) -> PeerFuture<'_> {
+            assert_eq!(request.body, shard_body());
+            assert!(reservation.unwrap().bytes() >= request.body.len() as u64);
+            Box::pin(async { Ok(PeerAck::default()) })
+        }
+    }
+
+    /// A version that cannot read compressed calls.
+    struct OlderServer;
+
+    impl grpc_server::GrpcMethodService for OlderServer {
+        async fn respond(
+            &self,
+            call: &mut grpc_server::IncomingCall,
+        ) -> Response<GrpcResponseBody> {
+            let mut body = call.body();
+            let message = grpc::read(&mut body, CALL_BYTES_MAX, &mut |_| Ok(())).await;
+            wire::decode_requests(message.unwrap().bytes).unwrap();
+            grpc::succeed(grpc::frame(&GrpcMessage {
+                compressed: false,
+                bytes: Bytes::from_static(b"\x0a\x00"),
+            }))
+        }
+    }
+
     fn shard_body() -> Bytes {
         vec![7; 100_000].into()
     }
@@ -494,6 +595,13 @@ mod tests {
     }
 
     async fn connect_peer(handlers: PeerHandlers) -> (PeerConnection, ListenerRegistry) {
+        let memory = MemoryBudget::new(1 << 20);
+        connect_service(PeerServer { handlers, memory }).await
+    }
+
+    async fn connect_service(
+        service: impl grpc_server::GrpcMethodService,
+    ) -> (PeerConnection, ListenerRegistry) {
         let listeners = ListenerRegistry::new(&MetricsRegistry::default());
         let any_port = ListenAddress::Tcp("127.0.0.1:0".to_owned());
         let listener = listeners.open(&any_port).await.unwrap();
@@ -503,8 +611,6 @@ mod tests {
             versions: HttpVersions::Http2,
             tls: None.into(),
         };
-        let memory = MemoryBudget::new(1 << 20);
-        let service = PeerServer { handlers, memory };
         tokio::spawn(server.serve_grpc(listener, service, CancellationToken::new()));
         let settings = peers::PeerSettings {
             destination: format!("http://{address}").parse().unwrap(),
@@ -516,10 +622,44 @@ mod tests {
         let connection = PeerConnection {
             address,
             certificate: CertificateFingerprint(Default::default()),
-            channel: GrpcChannel::new(settings, None, false),
+            transport: PeerTransport::new(
+                GrpcChannel::new(settings, None, false),
+                Counter::default(),
+            ),
             queues: HashMap::new(),
         };
         (connection, listeners)
+    }
+
+    /// Sends a request, and returns the size of its call.
+    async fn call_bytes(connection: &mut PeerConnection, tenant: &str) -> u64 {
+        let before = connection.transport.sent_bytes.get();
+        let request = PeerRequest {
+            body: shard_body(),
+            ..peer_request(tenant)
+        };
+        let response = connection.queue(&request).send(request);
+        response.await.unwrap().unwrap();
+        connection.transport.sent_bytes.get() - before
+    }
+
+    #[tokio::test]
+    async fn calls_of_all_tenants_are_compressed_after_the_first_response() {
+        let handlers = PeerHandlers::default();
+        let _guard = handlers.open("receiver", Arc::new(CheckingHandler));
+        let (mut connection, _listeners) = connect_peer(handlers).await;
+        assert!(call_bytes(&mut connection, "a").await > 100_000);
+        for tenant in ["a", "b"] {
+            assert!(call_bytes(&mut connection, tenant).await < 1000);
+        }
+    }
+
+    #[tokio::test]
+    async fn older_version_receives_uncompressed_calls() {
+        let (mut connection, _listeners) = connect_service(OlderServer).await;
+        for _ in 0..2 {
+            assert!(call_bytes(&mut connection, "a").await > 100_000);
+        }
     }
 
     #[tokio::test]

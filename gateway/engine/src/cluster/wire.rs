@@ -128,6 +128,8 @@ struct WireResponses {
     responses: Vec<WireResponse>,
     #[prost(string, optional, tag = "2")]
     shard_codec: Option<String>,
+    #[prost(bool, tag = "3")]
+    accepts_zstd: bool,
 }
 
 /// An owner's response to one call.
@@ -137,6 +139,8 @@ pub(super) struct CallResponse {
     /// The codec in which the owner queues shards like these, if the call revealed it. Versions
     /// that cannot read compressed shards never set it.
     pub(super) shard_codec: Option<Codec>,
+    /// Whether the owner can read compressed calls.
+    pub(super) accepts_zstd: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -176,7 +180,7 @@ pub(super) fn decode_requests(bytes: Bytes) -> Result<Vec<Result<PeerRequest, Re
     Ok(batch.requests.into_iter().map(PeerRequest::read).collect())
 }
 
-fn decode_refusal(cause: String) -> Refusal {
+pub(super) fn decode_refusal(cause: String) -> Refusal {
     let message = format!("failed to decode the peer request: {cause}");
     Refusal::unavailable("peer", message)
 }
@@ -293,6 +297,7 @@ pub(super) fn encode_responses(response: CallResponse) -> Bytes {
             .map(WireResponse::from)
             .collect(),
         shard_codec: response.shard_codec.map(|codec| codec.as_str().to_owned()),
+        accepts_zstd: response.accepts_zstd,
     };
     wire.encode_to_vec().into()
 }
@@ -306,6 +311,7 @@ pub(super) fn decode_responses(bytes: Bytes, requests: usize) -> Option<CallResp
         shard_codec: wire
             .shard_codec
             .map(|name| name.parse::<Codec>().unwrap_or_default()),
+        accepts_zstd: wire.accepts_zstd,
     })
 }
 
@@ -489,6 +495,7 @@ mod tests {
         let bytes = encode_responses(CallResponse {
             results,
             shard_codec: None,
+            accepts_zstd: true,
         });
         assert_eq!(decode_responses(bytes.clone(), count + 1), None);
 

@@ -97,6 +97,11 @@ impl ClusterNode {
             memory: memory.clone(),
         };
         let link = Arc::new(PeerClient::new(identity.clone(), cluster.views()));
+        metrics.single(
+            "corten_cluster_sent_bytes",
+            "Bytes of requests sent to other nodes, after compression",
+            || link.sent_bytes.clone(),
+        );
         let views = cluster.views();
         tasks.spawn(async move {
             let stop = CancellationToken::new();
