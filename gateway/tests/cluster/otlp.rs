@@ -1,6 +1,6 @@
 //! OTLP data is routed to its owners, and nothing is lost when a node is killed.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use loadtest::{
     CheckLevel, DeliveryOracle, Signal,
@@ -69,33 +69,98 @@ async fn forwarded(nodes: &[TestNode]) -> Vec<f64> {
     forwarded
 }
 
+/// Active nodes that deliver to one backend.
+struct OtlpCluster {
+    nodes: Vec<TestNode>,
+    grpc: Vec<SocketAddr>,
+    oracle: Arc<DeliveryOracle>,
+    _backend: MockBackend,
+    _cluster: TestCluster,
+}
+
+impl OtlpCluster {
+    async fn start(configuration: &str) -> Self {
+        let free = ports::free(NODES + 1).unwrap();
+        let (backend, grpc) = free.split_first().unwrap();
+        let oracle = DeliveryOracle::new(7, &["http"]);
+        let _backend = MockBackend::start(BackendOptions {
+            protocol: OtlpProtocol::Http,
+            address: *backend,
+            check: CheckLevel::Verify,
+            destination: oracle.destination("http"),
+        })
+        .await
+        .unwrap();
+        let cluster = TestCluster::new(NODES, configuration);
+        let environment = |index: usize| {
+            [("GRPC", grpc[index]), ("BACKEND", *backend)]
+                .map(|(name, address)| (name.to_owned(), address.to_string().into()))
+        };
+        let launch = |index| {
+            let name = format!("node-{index}");
+            cluster.launch_with(index, &name, &[], environment(index).into())
+        };
+        let mut nodes: Vec<TestNode> = (0..NODES).map(launch).collect();
+        for node in &mut nodes {
+            node.ready().await;
+        }
+        until_active(&nodes).await;
+
+        Self {
+            nodes,
+            grpc: grpc.to_vec(),
+            oracle,
+            _backend,
+            _cluster: cluster,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signals_without_a_routing_key_stay_on_the_receiving_node() {
+    let keys = "enabled = true\nlogs_by = \"none\"\ntraces_by = \"none\"";
+    let tier = OtlpCluster::start(&CONFIGURATION.replace("enabled = true", keys)).await;
+
+    for signal in [Signal::Logs, Signal::Traces, Signal::Metrics] {
+        for (seed, address) in (0..).zip(&tier.grpc) {
+            let profile = RequestProfile {
+                seed,
+                ..RequestProfile::new(signal, 50)
+            };
+            let generator = Arc::new(RequestGenerator::new(profile));
+            let load = LoadConfig {
+                in_flight: 1,
+                ..LoadConfig::new(ClientTarget::new(OtlpProtocol::Grpc, address.to_string()))
+            };
+            let gauges = [Arc::new(LoadCounters::default())];
+            let (stop, stopped) = watch::channel(false);
+            let (result, ()) = tokio::join!(
+                load.run(&generator, &tier.oracle, &gauges[0], &stopped),
+                async {
+                    after_progress(&gauges).await;
+                    stop.send_replace(true);
+                }
+            );
+            result.unwrap();
+        }
+        let items: f64 = forwarded(&tier.nodes).await.iter().sum();
+        assert_eq!(items > 0.0, signal == Signal::Metrics, "{signal:?}");
+    }
+    until("everything has arrived", async || {
+        tier.oracle.outstanding("http") == 0
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn otlp_is_routed_to_owners_and_survives_a_kill() {
-    let free = ports::free(NODES + 1).unwrap();
-    let (backend, grpc) = free.split_first().unwrap();
-    let oracle = DeliveryOracle::new(7, &["http"]);
-    let _backend = MockBackend::start(BackendOptions {
-        protocol: OtlpProtocol::Http,
-        address: *backend,
-        check: CheckLevel::Verify,
-        destination: oracle.destination("http"),
-    })
-    .await
-    .unwrap();
-    let cluster = TestCluster::new(NODES, CONFIGURATION);
-    let environment = |index: usize| {
-        [("GRPC", grpc[index]), ("BACKEND", *backend)]
-            .map(|(name, address)| (name.to_owned(), address.to_string().into()))
-    };
-    let launch = |index| {
-        let name = format!("node-{index}");
-        cluster.launch_with(index, &name, &[], environment(index).into())
-    };
-    let mut nodes: Vec<TestNode> = (0..NODES).map(launch).collect();
-    for node in &mut nodes {
-        node.ready().await;
-    }
-    until_active(&nodes).await;
+    let mut tier = OtlpCluster::start(CONFIGURATION).await;
+    let OtlpCluster {
+        nodes,
+        grpc,
+        oracle,
+        ..
+    } = &mut tier;
 
     let (stop, stopped) = watch::channel(false);
     let mut loads = JoinSet::new();
@@ -122,7 +187,7 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
     }
     after_progress(&gauges).await;
     let mut written = 0.0;
-    for node in &nodes {
+    for node in &*nodes {
         written += node.metric("corten_wal_written_bytes_total").await;
     }
     let sent: u64 = gauges.iter().map(|gauge| gauge.sent().bytes).sum();
@@ -130,7 +195,7 @@ async fn otlp_is_routed_to_owners_and_survives_a_kill() {
         written < 0.75 * sent as f64,
         "shards are not compressed: {written} of {sent} bytes"
     );
-    let before = forwarded(&nodes).await;
+    let before = forwarded(nodes).await;
     assert!(before.iter().all(|items| *items > 0.0), "{before:?}");
 
     // A node is killed under load, and after a restart delivers what it had acknowledged to its

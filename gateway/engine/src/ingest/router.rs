@@ -39,6 +39,11 @@ pub trait ShardFormat: Send + Sync + 'static {
     /// it ahead of the owner's backlog. The client is told to retry instead.
     fn is_ordered(&self, signal: Signal) -> bool;
 
+    /// Whether data of this signal has an owner. If not, it stays on the node that received it.
+    fn is_routed(&self, _signal: Signal) -> bool {
+        true
+    }
+
     /// Splits a payload into one shard per owner, given as an index into [`Ring::members`]. Keys
     /// that can be heavy enough to pin are recorded in `workload`.
     ///
@@ -164,7 +169,8 @@ impl ShardRouter {
 
     async fn route(&self, batch: Batch) -> Result<AcceptedBatch, Refusal> {
         let (owners, lease) = self.owners_for(&batch).await;
-        let Some((me, ring)) = owners.shared() else {
+        let is_routed = self.format.is_routed(batch.signal());
+        let Some((me, ring)) = owners.shared().filter(|_| is_routed) else {
             return self.store(batch).await;
         };
         let shards = self.split(&batch, ring, me)?;

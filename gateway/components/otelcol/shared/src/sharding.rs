@@ -35,6 +35,9 @@ pub enum ShardingKey {
     /// The trace ID.
     #[keyword("trace_id")]
     TraceId,
+    /// No key: data stays on the node that received it.
+    #[keyword("none")]
+    Unrouted,
 }
 
 impl ShardingKeys {
@@ -57,7 +60,7 @@ impl ShardingKeys {
 impl ShardingKey {
     fn grain(self) -> SplitGranularity {
         match self {
-            Self::Resource | Self::Service => SplitGranularity::Resource,
+            Self::Resource | Self::Service | Self::Unrouted => SplitGranularity::Resource,
             Self::TraceId => SplitGranularity::Entry,
         }
     }
@@ -65,7 +68,7 @@ impl ShardingKey {
     /// The ring key of an encoded resource or span.
     pub fn ring_key(self, piece: &[u8]) -> RingKey {
         match self {
-            Self::Resource => RingKey::from_hash(resource(piece)),
+            Self::Resource | Self::Unrouted => RingKey::from_hash(resource(piece)),
             Self::Service => service_key(piece),
             Self::TraceId => RingKey::from_identity(Span::new(piece).trace_id()),
         }
@@ -97,6 +100,11 @@ fn service_key(piece: &[u8]) -> RingKey {
 impl ShardFormat for ShardingKeys {
     fn is_ordered(&self, signal: batch::Signal) -> bool {
         signal == batch::Signal::Metrics
+    }
+
+    fn is_routed(&self, signal: batch::Signal) -> bool {
+        let key = signal.otlp().map(|signal| self.for_signal(signal));
+        key != Some(ShardingKey::Unrouted)
     }
 
     fn split(

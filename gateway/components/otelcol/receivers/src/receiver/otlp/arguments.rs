@@ -44,25 +44,33 @@ pub struct ClusteringBlock {
     /// Whether to forward data to the node that owns it. Has no effect without a cluster.
     #[attr]
     enabled: bool,
-    /// The routing key for log records: `resource` or `service`.
+    /// The routing key for log records: `resource`, `service`, or `none` to keep them on the node
+    /// that received them.
     #[attr(default = ShardingKey::Resource)]
     logs_by: ShardingKey,
     /// The routing key for data points: `resource` or `service`.
     #[attr(default = ShardingKey::Resource)]
     metrics_by: ShardingKey,
-    /// The routing key for spans: `trace_id`, `resource` or `service`.
+    /// The routing key for spans: `trace_id`, `resource`, `service`, or `none` to keep them on the
+    /// node that received them.
     #[attr(default = ShardingKey::TraceId)]
     traces_by: ShardingKey,
 }
 
 impl ClusteringBlock {
     fn check(&self) -> Result<(), ArgumentError> {
-        for (argument, key) in [("logs_by", self.logs_by), ("metrics_by", self.metrics_by)] {
-            if key == ShardingKey::TraceId {
-                let why = "must be \"resource\" or \"service\", because only spans always have a \
-                     trace ID";
-                return Err(ArgumentError::new(argument, why));
-            }
+        if self.logs_by == ShardingKey::TraceId {
+            let why = "must be \"resource\", \"service\" or \"none\", because only spans always \
+                 have a trace ID";
+            return Err(ArgumentError::new("logs_by", why));
+        }
+        if !matches!(
+            self.metrics_by,
+            ShardingKey::Resource | ShardingKey::Service
+        ) {
+            let why = "must be \"resource\" or \"service\", because the data points of a series \
+                 stay in order only on one node";
+            return Err(ArgumentError::new("metrics_by", why));
         }
         Ok(())
     }
@@ -176,5 +184,22 @@ impl HttpServerBlock {
     /// Returns the listen address.
     pub fn address(&self) -> Result<ListenAddress, ComponentError> {
         Ok(ListenAddress::new("tcp", &self.endpoint)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_cannot_stay_on_the_receiving_node() {
+        let block = |metrics_by| ClusteringBlock {
+            enabled: true,
+            logs_by: ShardingKey::Unrouted,
+            metrics_by,
+            traces_by: ShardingKey::Unrouted,
+        };
+        assert!(block(ShardingKey::Service).check().is_ok());
+        assert!(block(ShardingKey::Unrouted).check().is_err());
     }
 }
