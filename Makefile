@@ -183,8 +183,11 @@ bench-aggregation: build aggregation-tools
 bench-collector: build
 	python3 -m venv $(TOOLS)/$@
 	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
-	CGO_ENABLED=0 go build -C $(E2E)/collector/server -tags remove_all_sd -buildvcs=false -gcflags=all=-dwarf=false -o $(TOOLS)/$@/otelcol .
-	$(TOOLS)/$@/bin/python -B loadtest/collector/compare.py $(CORTEN) $(TOOLS)/$@/otelcol $(ARGS)
+ifndef BASELINE
+	CGO_ENABLED=0 go build -C $(E2E)/collector/server -tags remove_all_sd -buildvcs=false -gcflags=all=-dwarf=false -o $(TOOLS)/$@/bin/otelcol .
+	CGO_ENABLED=0 GOBIN=$(TOOLS)/$@/bin go install -gcflags=all=-dwarf=false github.com/VictoriaMetrics/VictoriaMetrics/app/vmagent@v1.151.0
+endif
+	PATH="$(TOOLS)/$@/bin:$$PATH" python3 -B loadtest/collector/compare.py $(CORTEN) --loadtest $(LOADTEST) $(BASELINE:%=--baseline %) $(ARGS)
 
 chart: tools kubernetes-tools
 	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart

@@ -1,64 +1,102 @@
-"""Compares the CPU time, memory and output size of Corten and the OpenTelemetry Collector.
+"""Compares the CPU time, memory and output size of Corten and a peer, or of two Corten builds.
 
-Both run the same configuration on the same input, and export gzip over OTLP/HTTP. Each figure is the median of
-alternating runs. The comparison fails unless both deliver the same number of items.
+The peers are `otelcol` and `vmagent` on the PATH. Both sides run the same pipeline on the same input. Each figure is the
+median of alternating runs. The comparison fails if the runs deliver different numbers of items.
 """
 
 import argparse
+import itertools
+import math
 import os
 import statistics
 import sys
 
-from measurement import Backend, Measurement, find_free_port, measure_collector
-from telemetry import generate_input
-from workloads import WORKLOADS
+import remote_write
+import telemetry
+from measurement import Backend, Measurement, measure_pipeline, measure_scrapes
+from systems import System
+from workloads import REALISTIC, TUNED, WORKLOADS, Workload
+
+GROUPS = {"tuned": TUNED, "realistic": REALISTIC}
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("corten", type=os.path.abspath)
-    parser.add_argument("otelcol", type=os.path.abspath)
-    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--baseline", type=os.path.abspath, help="a Corten binary to use as the peer")
+    parser.add_argument("--loadtest", default="loadtest", help="the binary that runs the scrape workload")
+    parser.add_argument("--workloads", nargs="+", choices=[*GROUPS, *WORKLOADS], default=list(GROUPS))
     parser.add_argument("--rounds", type=int, choices=range(1, 10), default=3)
+    parser.add_argument("--seconds", type=float, default=10, help="the minimum duration of each run")
     parser.add_argument("--levels", nargs="+", type=int, choices=range(1, 10), default=[], help="also run Corten at these gzip levels")
     return parser.parse_args()
 
 
-def print_row(name: str, corten: Measurement, collector: Measurement) -> None:
+def measure_rounds(systems: list[System], workload: Workload, backend: Backend, rounds: int, seconds: float) -> list[Measurement]:
+    """Runs the systems in turn. After a run that is too short, it starts over with more input."""
+    generate = remote_write.generate_cycles if workload.source == "remote-write" else telemetry.generate_cycles
+    source = generate(workload)
+    cycles = [next(source)]
+    runs: list[Measurement] = []
+    while len(runs) < rounds * len(systems):
+        run = measure_pipeline(systems[len(runs) % len(systems)], workload, cycles, backend)
+        if run.delivered_items == 0:
+            raise RuntimeError("no items were delivered")
+
+        runs.append(run)
+        if run.seconds < seconds:
+            # The margin allows for the variation between runs.
+            wanted = math.ceil(1.3 * len(cycles) * seconds / run.seconds)
+            cycles.extend(itertools.islice(source, wanted - len(cycles)))
+            runs.clear()
+    return runs
+
+
+def check_counts(name: str, workload: Workload, runs: list[Measurement]) -> None:
+    # Samplers may choose different traces, and the number of target_info samples depends on batching.
+    is_converted = workload.source == "sdk" and workload.exporter == "prometheusremotewrite"
+    tolerance = 0.02 if workload.is_sampled or is_converted else 0
+    counts = [run.delivered_items for run in runs]
+    if not math.isclose(min(counts), max(counts), rel_tol=tolerance):
+        sys.exit(f"{name}: the runs delivered different numbers of items: {counts}")
+
+
+def print_row(name: str, peer_name: str, corten: Measurement, peer: Measurement) -> None:
     print(
-        f"| {name} | {collector.microseconds_per_item / corten.microseconds_per_item:.1f} "
-        f"| {corten.microseconds_per_item:.1f}, {collector.microseconds_per_item:.1f} "
-        f"| {corten.peak_mib:.0f}, {collector.peak_mib:.0f} "
-        f"| {corten.bytes_per_item:.1f}, {collector.bytes_per_item:.1f} |",
+        f"| {name} | {peer_name} | {peer.microseconds_per_item / corten.microseconds_per_item:.2f} "
+        f"| {corten.microseconds_per_item:.2f}, {peer.microseconds_per_item:.2f} "
+        f"| {corten.peak_mib:.0f}, {peer.peak_mib:.0f} "
+        f"| {corten.bytes_per_item:.1f}, {peer.bytes_per_item:.1f} |",
         flush=True,
     )
+
+
+def compare_workload(name: str, backend: Backend, arguments: argparse.Namespace) -> None:
+    workload = WORKLOADS[name]
+    uses_gzip = workload.peer == "otelcol" and workload.exporter == "otlphttp"
+    levels: list[int | None] = [None, *arguments.levels] if uses_gzip else [None]
+    systems = [System("corten", arguments.corten, level) for level in levels]
+    systems.append(System("corten", arguments.baseline) if arguments.baseline else System(workload.peer, workload.peer))
+
+    if workload.source == "scrape":
+        runs = [measure_scrapes(system, arguments.loadtest, arguments.seconds) for system in systems * arguments.rounds]
+    else:
+        runs = measure_rounds(systems, workload, backend, arguments.rounds, arguments.seconds)
+        check_counts(name, workload, runs)
+
+    *corten, peer = (Measurement(*map(statistics.median, zip(*runs[index :: len(systems)]))) for index in range(len(systems)))
+    for level, measurement in zip(levels, corten):
+        print_row(name if level is None else f"{name}, level {level}", os.path.basename(systems[-1].binary), measurement, peer)
 
 
 def main() -> None:
     arguments = parse_arguments()
     backend = Backend()
-    flags = ["--config.format=otelcol", "--stability.level=experimental", f"--server.http.listen-addr=127.0.0.1:{find_free_port()}"]
-    levels: list[int | None] = [None, *arguments.levels]
-    systems = [([arguments.corten, "run", *flags], level) for level in levels]
-    systems.append(([arguments.otelcol, "--config"], None))
-
-    print("Pairs are Corten's figure and the Collector's.\n")
-    print("| Workload | CPU ratio | µs per item | Peak MiB | Bytes sent per item |\n|---|--:|--:|--:|--:|")
-    for name in arguments.workloads:
-        workload = WORKLOADS[name]
-        chunks = generate_input(workload)
-        rounds = [
-            [measure_collector(command, workload, chunks, backend, level) for command, level in systems]
-            for _ in range(arguments.rounds)
-        ]
-
-        counts = [run.delivered_items for runs in rounds for run in runs]
-        if min(counts) == 0 or min(counts) != max(counts):
-            sys.exit(f"{name}: the runs delivered different numbers of items, or none: {counts}")
-
-        *corten, collector = (Measurement(*map(statistics.median, zip(*runs))) for runs in zip(*rounds))
-        for level, measurement in zip(levels, corten):
-            print_row(name if level is None else f"{name}, level {level}", measurement, collector)
+    print("The ratio is the peer's CPU time divided by Corten's. Pairs are Corten's figure and the peer's.\n")
+    print("| Workload | Peer | CPU ratio | µs per item | Peak MiB | Bytes sent per item |\n|---|---|--:|--:|--:|--:|")
+    for choice in arguments.workloads:
+        for name in GROUPS.get(choice, [choice]):
+            compare_workload(name, backend, arguments)
 
 
 if __name__ == "__main__":

@@ -1,25 +1,19 @@
 """Runs one collector on the input of a workload, and measures what it uses."""
 
-import json
 import socket
 import subprocess
 import tempfile
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
+from clients import feed_input
+from remote_write import count_samples
+from systems import System, find_free_port, prepare_command
 from telemetry import count_items
 from workloads import Workload
-
-CLIENTS = 5
-# Five times the default timeout of the batch processor.
-QUIET_SECONDS = 1
-CONTAINER_LOG = "pods/shop_shop-1_49cc7c1f-d370-2c40-b268-6ea7486091d6/app/0.log"
 
 
 class Measurement(NamedTuple):
@@ -27,19 +21,22 @@ class Measurement(NamedTuple):
     peak_mib: float
     bytes_per_item: float
     delivered_items: float
+    seconds: float
 
 
 class Backend(ThreadingHTTPServer):
+    request_queue_size = 128
+
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), ExportHandler)
         self.bodies: list[bytes] = []
+        self.last_arrival = 0.0
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
-    def wait_until_quiet(self) -> None:
-        requests = -1
-        while requests < len(self.bodies):
-            requests = len(self.bodies)
-            time.sleep(QUIET_SECONDS)
+    def wait_until_quiet(self, seconds: float) -> None:
+        started = time.monotonic()
+        while time.monotonic() < max(started, self.last_arrival) + seconds:
+            time.sleep(0.1)
 
 
 class ExportHandler(BaseHTTPRequestHandler):
@@ -47,16 +44,15 @@ class ExportHandler(BaseHTTPRequestHandler):
     server: Backend
 
     def do_POST(self) -> None:
-        self.server.bodies.append(self.rfile.read(int(self.headers["Content-Length"])))
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        if not self.path.startswith("/discard"):
+            self.server.bodies.append(body)
+            self.server.last_arrival = time.monotonic()
+
         self.send_response_only(200)
         self.send_header("Content-Type", "application/x-protobuf")
         self.send_header("Content-Length", "0")
         self.end_headers()
-
-
-def find_free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
 
 
 def read_cpu_seconds(pid: int) -> float:
@@ -68,23 +64,6 @@ def read_peak_mib(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
 
 
-def build_configuration(workload: Workload, directory: str, port: int, exporter: dict[str, object]) -> str:
-    receivers: dict[str, object] = {"otlp": {"protocols": {"http": {"endpoint": f"127.0.0.1:{port}"}}}}
-    if workload.source == "file":
-        receivers["filelog"] = {
-            "include": [f"{directory}/pods/*/*/*.log"],
-            "start_at": "beginning",
-            "include_file_path": True,
-            "operators": [{"type": "container"}],
-        }
-
-    processors = {**workload.processors, "batch": {}}
-    pipeline = {"receivers": list(receivers), "processors": list(processors), "exporters": ["otlphttp"]}
-    telemetry = {"metrics": {"level": "none"}, "logs": {"level": "error"}}
-    service = {"pipelines": {workload.signal: pipeline}, "telemetry": telemetry}
-    return json.dumps({"receivers": receivers, "processors": processors, "exporters": {"otlphttp": exporter}, "service": service})
-
-
 def wait_for_port(port: int, log: Path) -> None:
     for _ in range(300):
         time.sleep(0.1)
@@ -94,52 +73,55 @@ def wait_for_port(port: int, log: Path) -> None:
     raise RuntimeError(f"the collector did not start: {log.read_text()}")
 
 
-def send_requests(workload: Workload, port: int, bodies: list[bytes]) -> None:
-    content_type = "application/json" if workload.source == "json" else "application/x-protobuf"
-    with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-        for body in bodies:
-            connection.request("POST", f"/v1/{workload.signal}", body, {"Content-Type": content_type, "Content-Encoding": "gzip"})
-            response = connection.getresponse()
-            message = response.read()
-            if response.status != 200:
-                raise RuntimeError(f"the collector responded with {response.status}: {message!r}")
+def choose_quiet_seconds(workload: Workload) -> float:
+    """Exceeds the time for which the pipeline can hold back data."""
+    if workload.exporter == "prometheusremotewrite":
+        return 6
+    return 3 if workload.is_sampled else 1
 
 
-def feed_input(workload: Workload, directory: str, port: int, chunks: list[bytes]) -> None:
-    if workload.source == "file":
-        path = Path(directory, CONTAINER_LOG)
-        path.parent.mkdir(parents=True)
-        path.write_bytes(b"".join(chunks))
-        return
-
-    with ThreadPoolExecutor(CLIENTS) as pool:
-        list(pool.map(lambda client: send_requests(workload, port, chunks[client::CLIENTS]), range(CLIENTS)))
+def count_delivered(workload: Workload, body: bytes) -> int:
+    return count_items(workload.signal, body) if workload.exporter == "otlphttp" else count_samples(body)
 
 
-def measure_collector(command: list[str], workload: Workload, chunks: list[bytes], backend: Backend, level: int | None) -> Measurement:
-    """The command gets the configuration file as its last argument. `level` is the exporter's gzip level."""
-    exporter: dict[str, object] = {"endpoint": f"http://127.0.0.1:{backend.server_port}"}
-    if level is not None:
-        exporter |= {"compression": "gzip", "compression_params": {"level": level}}
-
+def measure_pipeline(system: System, workload: Workload, cycles: list[list[bytes]], backend: Backend) -> Measurement:
     port = find_free_port()
+    items = len(cycles) * workload.items_per_cycle
     backend.bodies.clear()
     with tempfile.TemporaryDirectory() as directory:
-        Path(directory, "config.yaml").write_text(build_configuration(workload, directory, port, exporter))
+        command = prepare_command(system, workload, directory, port, f"http://127.0.0.1:{backend.server_port}")
         log = Path(directory, "stderr")
-        with log.open("w") as stderr, subprocess.Popen([*command, "config.yaml"], cwd=directory, stderr=stderr) as process:
+        with log.open("w") as stderr, subprocess.Popen(command, cwd=directory, stderr=stderr) as process:
             try:
                 wait_for_port(port, log)
                 time.sleep(0.3)
                 startup_seconds = read_cpu_seconds(process.pid)
 
-                feed_input(workload, directory, port, chunks)
-                backend.wait_until_quiet()
+                started = time.monotonic()
+                feed_input(system, workload, directory, port, [chunk for cycle in cycles for chunk in cycle])
+                fed = time.monotonic()
+                backend.wait_until_quiet(choose_quiet_seconds(workload))
                 return Measurement(
-                    (read_cpu_seconds(process.pid) - startup_seconds) / workload.items * 1e6,
+                    (read_cpu_seconds(process.pid) - startup_seconds) / items * 1e6,
                     read_peak_mib(process.pid),
-                    sum(map(len, backend.bodies)) / workload.items,
-                    sum(count_items(workload.signal, body) for body in backend.bodies),
+                    sum(map(len, backend.bodies)) / items,
+                    sum(count_delivered(workload, body) for body in backend.bodies),
+                    (backend.last_arrival if workload.source == "file" else fed) - started,
                 )
             finally:
                 process.kill()
+
+
+def measure_scrapes(system: System, loadtest: str, seconds: float) -> Measurement:
+    """Runs `loadtest scrape`. Its timing scales with `seconds`, and is its default at 10."""
+    interval = max(2, round(1.5 * seconds))
+    timing = [f"--interval={interval}s", f"--warm-up={3 * interval}s", f"--duration={4 * interval}s"]
+    with tempfile.TemporaryDirectory() as directory:
+        command = [loadtest, "scrape", f"--system={system.kind}={system.binary}", f"--directory={directory}", *timing]
+        header, *_, row = subprocess.check_output(command, text=True).strip().splitlines()
+
+    cells = {name.strip(): cell for name, cell in zip(header.split("|"), row.split("|"))}
+    microseconds, peak, size, samples = (float(cells[name]) for name in ("CPU-s per million", "RSS peak", "bytes per sample", "samples measured"))
+    if int(cells["arrived"]) < int(cells["shown"]):
+        raise RuntimeError(f"{system.binary} lost scraped samples: {row}")
+    return Measurement(microseconds, peak, size, samples, 4 * interval)

@@ -1,21 +1,40 @@
 """The pipelines of the comparison, in the Collector's configuration format."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal
+
+# The number of SDKs or Prometheus servers. Each has its own connection.
+SENDERS = 100
 
 
 @dataclass(frozen=True)
 class Workload:
     signal: Literal["logs", "metrics", "traces"]
     processors: dict[str, object] = field(default_factory=dict)
-    source: Literal["protobuf", "json", "file"] = "protobuf"
+    source: Literal["protobuf", "json", "file", "sdk", "remote-write", "scrape"] = "protobuf"
     items_per_request: int = 200
-    items: int = 100_000
+    # A run consists of whole cycles, which differ only in timestamps and trace IDs.
+    items_per_cycle: int = 20_000
+    exporter: Literal["otlphttp", "prometheusremotewrite"] = "otlphttp"
+    has_span_metrics: bool = False
+    relabel_rules: list[dict[str, object]] = field(default_factory=list)
+
+    @property
+    def peer(self) -> str:
+        return "vmagent" if self.source in ("remote-write", "scrape") else "otelcol"
+
+    @property
+    def is_sampled(self) -> bool:
+        return "tail_sampling" in self.processors
+
+
+def transform(context: str, *statements: str) -> dict[str, object]:
+    signal = {"log": "log", "span": "trace", "datapoint": "metric"}[context]
+    return {"transform": {"error_mode": "ignore", f"{signal}_statements": [{"context": context, "statements": statements}]}}
 
 
 def transform_logs(*statements: str) -> Workload:
-    group = {"context": "log", "statements": statements}
-    return Workload("logs", {"transform": {"error_mode": "ignore", "log_statements": [group]}})
+    return Workload("logs", transform("log", *statements))
 
 
 EMAIL = "[a-z0-9.]+@[a-z]+[.][a-z]+"
@@ -23,9 +42,9 @@ CARD_NUMBER = "4[0-9]{12}(?:[0-9]{3})?"
 FILTER = 'IsMatch(attributes["url.path"], "^/api/(cart|users)/")'
 ACTIONS = [{"key": "user.email", "action": "hash"}, {"key": "client.address", "action": "delete"}]
 
-WORKLOADS = {
+TUNED = {
     "batch-only": Workload("traces"),
-    "five-spans-a-request": Workload("traces", items_per_request=5, items=20_000),
+    "five-spans-a-request": Workload("traces", items_per_request=5, items_per_cycle=10_000),
     "otlp-json": Workload("traces", source="json"),
     "parse-json-body": transform_logs('merge_maps(attributes, ParseJSON(body), "upsert")', 'set(body, attributes["msg"])'),
     "mask-body": transform_logs(f'replace_pattern(body, "{EMAIL}", "***")', 'replace_pattern(body, "token=[0-9a-f]+", "token=***")'),
@@ -35,3 +54,43 @@ WORKLOADS = {
     "delta-to-cumulative": Workload("metrics", {"deltatocumulative": {}}),
     "container-logs": Workload("logs", source="file"),
 }
+
+SET_CLUSTER: dict[str, object] = {"resource": {"attributes": [{"key": "k8s.cluster.name", "value": "prod-eu-1", "action": "upsert"}]}}
+SDK_SPANS = Workload("traces", SET_CLUSTER, "sdk", items_per_request=20)
+SDK_LOGS = replace(SDK_SPANS, signal="logs")
+SDK_HISTOGRAMS = Workload("metrics", SET_CLUSTER, "sdk", items_per_request=30, items_per_cycle=15_000)
+REMOTE_WRITE = Workload("metrics", source="remote-write", items_per_request=2000, items_per_cycle=1_000_000, exporter="prometheusremotewrite")
+
+SAMPLING = {
+    "decision_wait": "1s",
+    "policies": [
+        {"name": "failed", "type": "status_code", "status_code": {"status_codes": ["ERROR"]}},
+        {"name": "slow", "type": "latency", "latency": {"threshold_ms": 95}},
+        {"name": "baseline", "type": "probabilistic", "probabilistic": {"sampling_percentage": 10}},
+    ],
+}
+COPY_NAMESPACE = 'set(attributes["namespace"], resource.attributes["k8s.namespace.name"])'
+SPAN_STATEMENTS = [
+    r'replace_pattern(attributes["url.path"], "^/api/(\\w+)/\\d+", "/api/$$1/{id}")',
+    'set(name, Concat([attributes["http.request.method"], attributes["url.path"]], " "))',
+    f'replace_all_patterns(attributes, "value", "{EMAIL}", "***")',
+    f'{COPY_NAMESPACE} where IsMatch(resource.attributes["k8s.pod.name"], "^shop-")',
+]
+RELABEL_RULES: list[dict[str, object]] = [
+    {"source_labels": ["__name__"], "regex": "go_.*", "action": "drop"},
+    {"source_labels": ["pod"], "regex": "(.*)-[0-9a-f]+", "target_label": "workload"},
+]
+
+REALISTIC = {
+    "sdk-spans": SDK_SPANS,
+    "sdk-logs": SDK_LOGS,
+    "span-metrics-and-sampling": replace(SDK_SPANS, processors={"tail_sampling": SAMPLING}, has_span_metrics=True),
+    "edit-spans": replace(SDK_SPANS, processors=transform("span", *SPAN_STATEMENTS)),
+    "edit-data-points": replace(SDK_HISTOGRAMS, processors=transform("datapoint", COPY_NAMESPACE)),
+    "histograms-to-remote-write": replace(SDK_HISTOGRAMS, exporter="prometheusremotewrite"),
+    "relay-remote-write": REMOTE_WRITE,
+    "relabel-remote-write": replace(REMOTE_WRITE, relabel_rules=RELABEL_RULES),
+    "scrape": Workload("metrics", source="scrape"),
+}
+
+WORKLOADS = TUNED | REALISTIC
