@@ -254,18 +254,19 @@ pub struct RunOptions {
     #[arg(long = "storage.drain-timeout", value_name = "DURATION", value_parser = duration)]
     pub drain_timeout: Option<Duration>,
 
-    /// Maximum memory for in-flight requests, such as 256MiB. Above the limit, new requests are
-    /// refused and clients are told to retry later
-    #[arg(long = "memory.budget", default_value = "256MiB", value_name = "BYTES", value_parser = bytes)]
-    pub memory_budget: u64,
-
-    /// Memory that the process may use. A tenant whose series would exhaust it cannot add more. The
-    /// default is the memory limit of the container, or the memory of the host
-    #[arg(long = "memory.limit", value_name = "BYTES", value_parser = bytes, conflicts_with = "state_budget")]
+    /// Memory that the process may use, such as 512MiB. Requests, connections, the WAL's buffers and
+    /// the state of components share it. The default is the memory limit of the container, or the
+    /// memory of the host
+    #[arg(long = "memory.limit", value_name = "BYTES", value_parser = bytes)]
     pub memory_limit: Option<u64>,
 
-    /// Fixed maximum for the series and buffers that components keep between requests. Unlike
-    /// --memory.limit, which it replaces, it also applies to scrapes
+    /// Overrides the memory for in-flight requests, above which clients get a retryable error. The
+    /// default is an eighth of --memory.limit, and at most 256MiB
+    #[arg(long = "memory.budget", value_name = "BYTES", value_parser = bytes)]
+    pub memory_budget: Option<u64>,
+
+    /// Overrides the memory for the series and buffers that components keep between requests. By
+    /// default, they can use the free memory below --memory.limit
     #[arg(long = "memory.state-budget", value_name = "BYTES", value_parser = bytes)]
     pub state_budget: Option<u64>,
 

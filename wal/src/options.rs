@@ -10,9 +10,9 @@ pub(crate) const AHEAD_BYTES: usize = 16 << 20;
 /// The number of segment files.
 pub(crate) const SEGMENTS: usize = 4;
 
-/// The block cache shared by all column families. Records are read once and sequentially, so it
+/// The largest block cache, shared by all column families. Records are read once and sequentially, so it
 /// only serves metadata and range deletions.
-pub(crate) const BLOCK_CACHE_BYTES: usize = 8 << 20;
+const BLOCK_CACHE_BYTES: usize = 8 << 20;
 
 /// The limit on open data files. A 10 GB backlog has thousands, and each needs a descriptor.
 pub(crate) const OPEN_FILES: i32 = 256;
@@ -129,6 +129,9 @@ const GROUP_BYTES_MIN: usize = 1 << 20;
 /// entries.
 const REQUEST_BYTES: usize = 56;
 
+/// The minimum limit on deduplication keys: five minutes of 200 requests per second.
+const REQUEST_KEYS_MIN: usize = 1 << 16;
+
 impl Options {
     /// The approximate maximum memory use with these settings. A memtable may exceed its size by
     /// one checkpoint, three record memtables may await a flush before writes stall, and each
@@ -162,6 +165,11 @@ impl Options {
         self.memtable_bytes / 2
     }
 
+    /// Memory for the blocks that RocksDB has read.
+    pub(crate) fn block_cache_bytes(&self) -> usize {
+        (self.memtable_bytes.max(MEMTABLE_BYTES_MIN) / 4).min(BLOCK_CACHE_BYTES)
+    }
+
     /// Scales the settings down for a process that has about `bytes` of memory for data.
     #[must_use]
     pub fn within(mut self, bytes: u64) -> Self {
@@ -174,6 +182,7 @@ impl Options {
         at_most(&mut self.chunks_bytes, part(8).max(READ_CHUNK_BYTES));
         at_most(&mut self.waiting_bytes_max, part(2));
         at_most(&mut self.group_bytes_max, part(16).max(GROUP_BYTES_MIN));
+        at_most(&mut self.request_keys_max, (part(4) / REQUEST_BYTES).max(REQUEST_KEYS_MIN));
         self
     }
 
@@ -213,6 +222,8 @@ mod tests {
             (8 << 20, 8 << 20)
         );
         assert!(small.memory_bytes_max() < usual.memory_bytes_max() / 2);
+        assert_eq!(small.block_cache_bytes(), 2 << 20);
+        assert!(small.request_keys_max * REQUEST_BYTES <= 8 << 20);
         let none = Options::new("x").within(0);
         assert!(none.memtable_bytes > 0 && none.group_bytes_max > 0 && none.chunks_bytes > 0);
         let mut mindful = usual.clone();

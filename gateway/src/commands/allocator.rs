@@ -1,5 +1,5 @@
-//! Makes the allocator return freed memory to the kernel when the process is idle or nears twice
-//! its budget.
+//! Makes the allocator return freed memory to the kernel when the process is idle or exceeds its
+//! budget.
 //!
 //! mimalloc keeps freed memory for at least a second. That saves page faults under ordinary load, but
 //! a burst of large requests leaves behind more than the whole budget.
@@ -9,7 +9,7 @@ use std::{fs::File, hint::black_box, os::unix::fs::FileExt, thread, time::Durati
 use tokio::time::Instant;
 
 /// Smaller budgets count as this much, because fixed costs dominate the memory of such a process.
-const BUDGET_MIN: u64 = 64 << 20;
+const BUDGET_MIN: u64 = 40 << 20;
 
 /// The assumed growth of resident memory, which determines how soon it is measured again.
 const BYTES_PER_MICROSECOND: u64 = 2000;
@@ -17,27 +17,30 @@ const BYTES_PER_MICROSECOND: u64 = 2000;
 /// The shortest time between two measurements.
 const INTERVAL_MIN: Duration = Duration::from_millis(2);
 
+/// The same while resident memory is constant.
+const STEADY_INTERVAL_MIN: Duration = Duration::from_millis(25);
+
 /// How long resident memory must be constant for the process to count as idle. mimalloc purges only
 /// during allocations, so an idle process would keep the memory of its last burst.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// Watches resident memory on its own thread, because large requests occupy the runtime's threads.
 /// Each measurement is also passed to `report`.
-pub(super) fn purge_under_pressure(budget: u64, report: impl FnMut(u64) + Send + 'static) {
+pub(super) fn purge_under_pressure(budget: u64, limit: u64, report: impl FnMut(u64) + Send + 'static) {
     let started = File::open("/proc/self/status").and_then(|status| {
         thread::Builder::new()
             .name("memory-purge".to_owned())
-            .spawn(move || watch_resident_size(&status, budget.max(BUDGET_MIN), report))
+            .spawn(move || watch_resident_size(&status, budget.max(BUDGET_MIN), limit, report))
     });
     if let Err(error) = started {
         tracing::warn!(
-            "cannot watch resident memory, so it can exceed twice --memory.budget: {error}"
+            "cannot watch resident memory, so it can exceed --memory.limit: {error}"
         );
     }
 }
 
-fn watch_resident_size(status: &File, budget: u64, mut report: impl FnMut(u64)) {
-    let mut history = ResidentHistory::new(Instant::now());
+fn watch_resident_size(status: &File, budget: u64, limit: u64, mut report: impl FnMut(u64)) {
+    let mut history = ResidentHistory::new(limit, Instant::now());
     while let Some(mut resident) = resident_bytes(status) {
         if history.needs_purge(budget, resident, Instant::now()) {
             purge_allocator();
@@ -45,12 +48,14 @@ fn watch_resident_size(status: &File, budget: u64, mut report: impl FnMut(u64)) 
             history.in_use = resident;
         }
         report(resident);
-        let headroom = next_threshold(budget, history.in_use).saturating_sub(resident);
-        thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(INTERVAL_MIN));
+        let headroom = next_threshold(budget, limit, history.in_use).saturating_sub(resident);
+        let interval_min = history.changed.elapsed().clamp(INTERVAL_MIN, STEADY_INTERVAL_MIN);
+        thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(interval_min));
     }
 }
 
 struct ResidentHistory {
+    limit: u64,
     /// The smallest resident size since the last purge.
     in_use: u64,
     previous: u64,
@@ -58,8 +63,9 @@ struct ResidentHistory {
 }
 
 impl ResidentHistory {
-    fn new(now: Instant) -> Self {
+    fn new(limit: u64, now: Instant) -> Self {
         Self {
+limit,
             in_use: 0,
             previous: 0,
             changed: now,
@@ -73,15 +79,15 @@ impl ResidentHistory {
             self.changed = now;
         }
         let is_idle = resident > self.in_use && now - self.changed >= IDLE_TIME;
-        is_idle || resident >= next_threshold(budget, self.in_use)
+        is_idle || resident >= next_threshold(budget, self.limit, self.in_use)
     }
 }
 
 /// The resident size for the next purge, if `in_use` bytes remained after the last one.
-fn next_threshold(budget: u64, in_use: u64) -> u64 {
+fn next_threshold(budget: u64, limit: u64, in_use: u64) -> u64 {
     // Memory above the bound is the state of components, which frequent purges would not reduce.
     let step = if in_use / 2 > budget {
-        budget / 2
+        (limit.saturating_sub(in_use) / 8).clamp(budget / 16, budget / 2)
     } else {
         budget / 16
     };
@@ -132,7 +138,7 @@ mod tests {
     #[test]
     fn idle_process_is_purged_once_after_each_burst() {
         let start = Instant::now();
-        let mut history = ResidentHistory::new(start);
+        let mut history = ResidentHistory::new(u64::MAX, start);
         // The time in milliseconds, the resident size, and whether a purge is due.
         for (time, resident, is_due) in [
             (0, 100, false),
@@ -156,8 +162,13 @@ mod tests {
     #[test]
     fn steady_memory_use_is_not_purged_repeatedly() {
         assert_eq!(
-            [0, 400, 1000].map(|in_use| next_threshold(256, in_use)),
+            [0, 400, 1000].map(|in_use| next_threshold(256, u64::MAX, in_use)),
             [320, 416, 1128]
         );
+    }
+
+    #[test]
+    fn purges_become_more_frequent_near_the_limit() {
+        assert_eq!([600, 960].map(|in_use| next_threshold(256, 1000, in_use)), [650, 976]);
     }
 }

@@ -15,6 +15,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// In-flight bytes that count as load. Host metrics alone use about 1% of this.
 const LOAD_BYTES: u64 = 1 << 20;
 
+/// Below this memory limit, partly used huge pages would take too much of it.
+const MEMORY_LIMIT_MIN: u64 = 1 << 30;
+
 /// Disables huge pages. Call this first in `main`, because huge pages that are already mapped
 /// remain.
 pub fn disable_huge_pages() {
@@ -22,7 +25,8 @@ pub fn disable_huge_pages() {
 }
 
 /// Enables huge pages once the gateway is under load.
-pub(super) async fn enable_under_load(memory: MemoryBudget) {
+pub(super) async fn enable_under_load(memory: MemoryBudget, memory_limit: u64) {
+if memory_limit < MEMORY_LIMIT_MIN { return; }
     while memory.used() < LOAD_BYTES {
         tokio::time::sleep(INTERVAL).await;
     }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandError, admin_password, allocator, cluster::node_options, critical_tasks,
-    ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit,
+    ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit::MemoryPlan,
     sources::ConfigSources,
 };
 use crate::{
@@ -117,18 +117,18 @@ async fn run_gateway(
 ) -> Result<(), CommandError> {
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = SignalStreams::install()?;
-    let memory = MemoryBudget::new(options.memory_budget);
-    engine::task::spawn(huge_pages::enable_under_load(memory.clone()));
+    let plan = MemoryPlan::new(&options);
+    let memory = plan.create_budget();
+    engine::task::spawn(huge_pages::enable_under_load(memory.clone(), plan.limit));
     let services = Services::new(memory, logs);
     if let Some(credentials) = admin_password::read_credentials(&options)? {
         services.admin_auth().set_default(credentials);
     }
-    let report = memory_limit::limit_state(services.state_budget().clone(), &options);
-    let purge_budget = memory_limit::purge_budget(options.memory_budget, options.memory_limit);
-    allocator::purge_under_pressure(purge_budget, report);
+    let report = plan.follow_resident(services.memory().clone(), services.state_budget().clone());
+    allocator::purge_under_pressure(plan.purge_budget(), plan.limit, report);
 
     let wal = tokio::select! {
-        wal = open_wal(&options) => wal?,
+        wal = open_wal(&options, services.memory()) => wal?,
         // Nothing has been written yet, and the next start recovers the WAL as it would after a
         // crash.
         () = signals.stop() => {
@@ -353,9 +353,9 @@ async fn join_cluster(options: &RunOptions, services: &Services) -> Result<(), C
     Ok(())
 }
 
-async fn open_wal(options: &RunOptions) -> Result<wal::Wal, CommandError> {
+async fn open_wal(options: &RunOptions, memory: &MemoryBudget) -> Result<wal::Wal, CommandError> {
     let mut storage = wal::Options::new(&options.storage)
-        .within(options.memory_budget)
+        .within(memory.limit())
         .on_its_disk();
     storage.budget_bytes = options.storage_budget;
     storage.request_age = if options.repeat_window.is_zero() {

@@ -116,7 +116,8 @@ pub(crate) async fn start_gateway(
     variables: &[(&str, &str)],
 ) -> Gateway {
     let state_budget = format!("--memory.state-budget={}MiB", budget_mib() / 2);
-    start_with_flags(directory, pipeline, variables, &[&state_budget]).await
+    let limit = format!("--memory.limit={}MiB", 2 * budget_mib());
+    start_with_flags(directory, pipeline, variables, &[&limit, &state_budget]).await
 }
 
 pub(crate) async fn start_with_flags(

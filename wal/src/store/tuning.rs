@@ -5,7 +5,7 @@ use rocksdb::{
 };
 
 use crate::format::record::RecordKey;
-use crate::options::{BLOCK_CACHE_BYTES, OPEN_FILES, Options};
+use crate::options::{OPEN_FILES, Options};
 use crate::store::RecoveryMode;
 
 /// The block size of data files. Larger records get their own block.
@@ -31,7 +31,7 @@ pub(crate) struct StoreMemory {
 
 impl StoreMemory {
     pub(crate) fn new(options: &Options) -> Self {
-        let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES + options.rocksdb_bytes());
+        let cache = Cache::new_lru_cache(options.block_cache_bytes() + options.rocksdb_bytes());
         // No stalls: lagging flushes show up in the disk budget instead.
         let memtables = WriteBufferManager::new_write_buffer_manager_with_cache(
             options.rocksdb_bytes(),

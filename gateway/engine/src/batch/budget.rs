@@ -3,11 +3,14 @@
 //! Reservations made for a tenant are also limited to a fair share, which shrinks as the budget
 //! fills up (dynamic thresholds, as in the shared buffer of a network switch). One tenant therefore
 //! cannot use up the budget with concurrent requests, and the shares need no configuration.
+//!
+//! The budget is sized for ordinary traffic. One large request at a time can overdraw it, so that
+//! the largest accepted request depends on the memory of the process and not on the budget.
 
 use std::{
     collections::HashMap,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -24,6 +27,10 @@ const SHARE_OF_FREE: u64 = 3;
 /// The largest weight that multiplies [`SHARE_OF_FREE`], so that other tenants keep some memory.
 const WEIGHT_MAX: u32 = 10;
 
+/// A request above this fraction (1/n) of the budget may overdraw it. A busy node would otherwise
+/// refuse it at every retry.
+const LARGE_REQUEST_DIVISOR: u64 = 4;
+
 /// The number of bytes that all data in flight may use. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
@@ -37,16 +44,37 @@ struct BudgetState {
     /// Bytes reserved by each tenant. Tenants without a reservation have no entry.
     tenants: Mutex<HashMap<Tenant, u64>>,
     weights: OnceLock<TenantWeights>,
+    request_max: u64,
+    spare: AtomicU64,
+    overdraft: Mutex<Overdraft>,
+}
+
+/// The memory that one request holds outside the budget.
+#[derive(Debug, Default)]
+struct Overdraft {
+    /// Identifies the request by the counter that its reservations share.
+    request: Weak<AtomicU64>,
+    bytes: u64,
+    /// The spare memory before the request took any of it.
+    bytes_max: u64,
 }
 
 impl MemoryBudget {
     /// Creates a budget of `limit_bytes`.
     pub fn new(limit_bytes: u64) -> Self {
+        Self::with_request_max(limit_bytes, 0)
+    }
+
+    /// Creates a budget that one request at a time may exceed, up to `request_max` bytes.
+    pub fn with_request_max(limit_bytes: u64, request_max: u64) -> Self {
         let shared = BudgetState {
             limit: AtomicU64::new(limit_bytes),
             used: AtomicU64::new(0),
             tenants: Mutex::default(),
             weights: OnceLock::new(),
+request_max,
+spare: AtomicU64::new(u64::MAX),
+overdraft: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -70,6 +98,7 @@ impl MemoryBudget {
             budget: self.clone(),
             tenant,
             bytes: 0,
+overdrawn: 0,
             request_bytes: Arc::default(),
         }
     }
@@ -77,6 +106,21 @@ impl MemoryBudget {
     /// The size of the budget, in bytes.
     pub fn limit(&self) -> u64 {
         self.shared.limit.load(Ordering::Relaxed)
+    }
+
+    /// The most that one request can ever reserve, in bytes.
+    pub fn request_max(&self) -> u64 {
+        self.shared.request_max.max(self.limit())
+    }
+
+    /// The free memory of the process that connections and a large request may take, in bytes.
+    pub fn spare(&self) -> u64 {
+        self.shared.spare.load(Ordering::Relaxed)
+    }
+
+    /// Records a measurement of the spare memory, which is unlimited before the first one.
+    pub fn set_spare(&self, bytes: u64) {
+        self.shared.spare.store(bytes, Ordering::Relaxed);
     }
 
     /// Changes the size of the budget. Existing reservations are not affected.
@@ -89,7 +133,7 @@ impl MemoryBudget {
         self.shared.weights.get_or_init(|| weights);
     }
 
-    /// The number of bytes currently reserved.
+    /// The number of bytes currently reserved, without the overdraft of a large request.
     pub fn used(&self) -> u64 {
         self.shared.used.load(Ordering::Relaxed)
     }
@@ -144,6 +188,29 @@ impl MemoryBudget {
         Ok(())
     }
 
+    /// Charges `bytes` outside the budget, and returns whether the request may do that now.
+    fn overdraw(&self, request: &Arc<AtomicU64>, bytes: u64) -> bool {
+        let (limit, request_max) = (self.limit(), self.request_max());
+        let total = request.load(Ordering::Relaxed).saturating_add(bytes);
+        if request_max == limit || total <= limit / LARGE_REQUEST_DIVISOR || total > request_max {
+            return false;
+        }
+
+        let mut overdraft = self.shared.overdraft.lock();
+        let request = Arc::downgrade(request);
+        if overdraft.bytes == 0 {
+            overdraft.request = request;
+            overdraft.bytes_max = self.spare();
+        } else if !overdraft.request.ptr_eq(&request) {
+            return false;
+        }
+        let fits = overdraft.bytes + bytes <= overdraft.bytes_max;
+        if fits {
+            overdraft.bytes += bytes;
+        }
+        fits
+    }
+
     fn release(&self, tenant: Option<&Tenant>, bytes: u64) {
         if let Some(tenant) = tenant {
             let mut tenants = self.tenants();
@@ -166,6 +233,8 @@ pub struct MemoryReservation {
     budget: MemoryBudget,
     tenant: Option<Tenant>,
     bytes: u64,
+    /// The part of `bytes` that is outside the budget.
+    overdrawn: u64,
     /// The bytes in all reservations of the same request.
     request_bytes: Arc<AtomicU64>,
 }
@@ -182,6 +251,7 @@ impl MemoryReservation {
             budget: self.budget.clone(),
             tenant: self.tenant.clone(),
             bytes: 0,
+overdrawn: 0,
             request_bytes: self.request_bytes.clone(),
         }
     }
@@ -195,12 +265,17 @@ impl MemoryReservation {
     /// # Errors
     /// If they are not available. The reservation is unchanged in that case.
     pub fn grow(&mut self, bytes: u64) -> Result<(), BudgetExhausted> {
-        match &self.tenant {
+        let charged = match &self.tenant {
             Some(tenant) if bytes > 0 => {
                 self.budget
-                    .charge_tenant(tenant, self.request_bytes(), bytes)?
+                    .charge_tenant(tenant, self.request_bytes(), bytes)
             }
-            _ => self.budget.charge(bytes)?,
+            _ => self.budget.charge(bytes),
+        };
+        if charged.is_err() && self.budget.overdraw(&self.request_bytes, bytes) {
+            self.overdrawn += bytes;
+        } else {
+            charged?;
         }
         self.bytes += bytes;
         self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -212,7 +287,12 @@ impl MemoryReservation {
         let surplus = self.bytes.saturating_sub(bytes);
         if surplus > 0 {
             self.bytes -= surplus;
-            self.budget.release(self.tenant.as_ref(), surplus);
+            let repaid = surplus.min(self.overdrawn);
+            if repaid > 0 {
+                self.overdrawn -= repaid;
+                self.budget.shared.overdraft.lock().bytes -= repaid;
+            }
+            self.budget.release(self.tenant.as_ref(), surplus - repaid);
             self.request_bytes.fetch_sub(surplus, Ordering::Relaxed);
         }
     }
@@ -294,5 +374,34 @@ mod tests {
             }
         }
         assert_eq!(held.map(|(_, requests)| requests.len()), [30, 120]);
+    }
+
+    #[test]
+    fn large_requests_overdraw_the_budget_in_turn() {
+        let budget = MemoryBudget::with_request_max(100, 400);
+        assert!(reserve_for(&budget, "a", 401).is_none());
+        let mut large = reserve_for(&budget, "a", 10).unwrap();
+        large.grow(190).unwrap();
+        let mut converted = large.sibling();
+        converted.grow(200).unwrap();
+        assert!(reserve_for(&budget, "b", 200).is_none());
+        assert!(reserve_for(&budget, "b", 90).is_some());
+
+        drop((large, converted));
+        assert_eq!((budget.used(), budget.tenants().len()), (0, 0));
+        let _others = budget.reserve(100).unwrap();
+        assert!(reserve_for(&budget, "b", 25).is_none());
+        assert!(reserve_for(&budget, "b", 400).is_some());
+    }
+
+    #[test]
+    fn overdraft_is_limited_to_the_memory_that_was_spare_at_its_start() {
+        let budget = MemoryBudget::with_request_max(100, 900);
+        budget.set_spare(400);
+        assert!(budget.reserve(401).is_err());
+        let mut large = budget.reserve(250).unwrap();
+        budget.set_spare(0);
+        assert!(large.grow(151).is_err());
+        assert_eq!(large.grow(150), Ok(()));
     }
 }

@@ -30,7 +30,7 @@ impl WorkingMemory {
             None => budget.empty_reservation(Some(context.tenant.clone())),
         };
         // A request that needed all of the budget would be retried indefinitely on a busy node.
-        let available = budget.limit().saturating_sub(reservation.request_bytes());
+        let available = budget.request_max().saturating_sub(reservation.request_bytes());
         Self {
             reservation,
             used: 0,
@@ -87,7 +87,7 @@ impl WorkingMemory {
         if self.used > self.bytes_max {
             let message = format!(
                 "processing the request needs more than {} bytes of memory: send smaller \
-                 requests, or raise --memory.budget",
+                 requests, or raise --memory.limit",
                 self.bytes_max
             );
             return Err(Refusal {

@@ -12,6 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 /// bounds the memory of request bodies when thousands of tenants retry at once.
 const RESERVED_PERMITS: usize = 64;
 
+/// Requests are merged up to this size, however many queues are sending.
+const MERGE_BYTES_MIN: u64 = 64 << 10;
+
 /// Further reserved permits for each priority on an uplink. Without them, the log backlogs of many
 /// tenants would hold all permits, and metrics would not reach the uplink's scheduler.
 const RANK_PERMITS: usize = 4;
@@ -109,6 +112,15 @@ impl QueuePermits {
         destination
             .extended
             .call_once(|| destination.shared.add_permits(permits));
+    }
+
+    /// The size up to which a request may be merged, so that the backlogs of many tenants together
+    /// take about a quarter of the memory budget. The dispatcher limits a single queue.
+    pub(crate) fn merge_bytes(&self, budget_bytes: u64) -> u64 {
+        match RESERVED_PERMITS - self.destination.reserved.available_permits() {
+            0 | 1 => u64::MAX,
+            queues => (budget_bytes / 4 / queues as u64).max(MERGE_BYTES_MIN),
+        }
     }
 
     /// Waits until a request may be decompressed to `bytes`.
@@ -240,5 +252,16 @@ mod tests {
         }
         // The first queue also takes the second turn, because it starts to wait earlier.
         assert_eq!(sent, [21, 79]);
+    }
+
+    #[test]
+    fn requests_shrink_while_many_queues_are_sending() {
+        let destination = DestinationPermits::new(1);
+        let queue = destination.for_queue();
+        let _own = acquire_all(&queue);
+        let others: Vec<_> = (0..100).flat_map(|_| acquire_all(&destination.for_queue())).collect();
+        assert_eq!(queue.merge_bytes(32 << 20), 128 << 10);
+        drop(others);
+        assert_eq!(queue.merge_bytes(32 << 20), u64::MAX);
     }
 }

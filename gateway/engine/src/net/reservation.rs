@@ -108,7 +108,7 @@ impl RequestReservation {
     ) -> Result<T, Refusal> {
         let input = input_bytes as u64;
         let held = self.bytes();
-        let limit = self.memory.limit();
+        let limit = self.memory.request_max();
         let limits = Budget::for_bodies(input);
 
         // A request that needed all of the budget would be retried indefinitely on a busy node.
@@ -128,7 +128,7 @@ impl RequestReservation {
                 Err(_) => {
                     return Err(too_large(format!(
                         "translating a request of {input} bytes needs more than {heap} bytes of \
-                         memory: send smaller requests, or raise --memory.budget"
+                         memory: send smaller requests, or raise --memory.limit"
                     )));
                 }
             }
@@ -146,15 +146,14 @@ impl RequestReservation {
         self.keep()
     }
 
-    /// The refusal for a failed reservation. It is retryable unless the request exceeds the whole
-    /// budget.
+    /// The refusal for a failed reservation. It is retryable unless the request can never fit.
     pub fn no_memory(&self, exhausted: BudgetExhausted) -> Refusal {
         let BudgetExhausted { wanted, free } = exhausted;
-        let limit = self.memory.limit();
+        let limit = self.memory.request_max();
         if wanted > limit {
             return too_large(format!(
-                "request needs more memory than the whole budget of {limit} bytes: send smaller \
-                 requests, or raise --memory.budget"
+                "request needs more than {limit} bytes of memory: send smaller \
+                 requests, or raise --memory.limit"
             ));
         }
 
@@ -165,10 +164,10 @@ impl RequestReservation {
         Refusal::out_of_memory(message)
     }
 
-    /// Lowers a size limit to the size of the budget, so that a body that can never fit is refused
+    /// Lowers a size limit to the maximum for a request, so that a body that can never fit is refused
     /// before it is read.
     pub(super) fn cap(&self, limit: u64) -> u64 {
-        limit.min(self.memory.limit())
+        limit.min(self.memory.request_max())
     }
 
     /// Like [`RequestReservation::unread`], for a body read with a capped limit. `limit` is the size limit

@@ -97,6 +97,11 @@ impl StateBudget {
         usage.limit = usize::try_from(free.saturating_add(usage.used as u64)).ok();
     }
 
+    /// The sum of all estimates, in bytes.
+    pub fn estimated_bytes(&self) -> u64 {
+        self.usage().used as u64
+    }
+
     /// The memory that queues may use, and the flag that determines it.
     pub(super) fn queue_capacity(&self) -> (u64, &'static str) {
         let usage = self.usage();

@@ -129,7 +129,7 @@ class ProfilesTest(ProcessTest):
         self.wait_until(lambda: node.ledger('"delivered"', 'tenant="a"') == 4)
 
     def test_refusals(self) -> None:
-        node = Node(self, self.exporters, "--memory.budget=64MiB")
+        node = Node(self, self.exporters, "--memory.limit=128MiB")
         dangling, short_id = build("a/x"), build("a/x")
         dangling.dictionary.stack_table.pop()
         short_id.dictionary.link_table[1].span_id = b"1"

@@ -8,16 +8,16 @@ CONFIG = 'discovery.scaleway "test" {{\nrole = "instance"\nsecret_key = "k"\napi
 
 
 class LimitsTest(DiscoveryTest):
-    def check(self, budget: str, *failures: tuple[Response, str]) -> None:
+    def check(self, limit: str, *failures: tuple[Response, str]) -> None:
         api = self.serve(lambda _: {"servers": [{"private_ip": "10.0.0.1"}]})
-        url = self.corten(CONFIG.format(api.url), f"--memory.budget={budget}")
+        url = self.corten(CONFIG.format(api.url), f"--memory.limit={limit}")
         component = Component(f"{url}/api/v0/web/components/discovery.scaleway.test")
         self.wait_until(component.targets, "targets")
         self.check_failures(api, component, failures)
 
     def test_memory_budget(self) -> None:
         many_pages = {"total_count": 500, "servers": [{"unused": [0] * 400_000}]}
-        self.check("16MiB", *((Response(200, body), "memory budget") for body in ([0] * 800_000, many_pages)))
+        self.check("128MiB", *((Response(200, body), "memory budget") for body in ([0] * 800_000, many_pages)))
 
     def test_discovery_does_not_use_the_budget_of_receivers(self) -> None:
         api = self.serve(lambda _: {"servers": [{"private_ip": "10.0.0.1", "unused": [0] * 200_000}]})
@@ -25,7 +25,7 @@ class LimitsTest(DiscoveryTest):
         self.wait_until(Component(f"{url}/api/v0/web/components/discovery.scaleway.test").targets, "targets")
 
     def test_size_and_retry_after(self) -> None:
-        self.check("256MiB", (Response(200, b" " * (65 << 20)), "larger than"), (Response(429, {"message": "quota"}, {"Retry-After": "20"}), "quota"))
+        self.check("512MiB", (Response(200, b" " * (65 << 20)), "larger than"), (Response(429, {"message": "quota"}, {"Retry-After": "20"}), "quota"))
 
     def test_cloudwatch_exporter_retries_throttling(self) -> None:
         points = {"Datapoints": [{"Timestamp": 1, "Sum": 7}]}

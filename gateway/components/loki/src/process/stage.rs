@@ -85,7 +85,7 @@ impl StageMemory<'_> {
             Self::Remaining(_) => {
                 tracing::warn!(
                     bytes,
-                    "skipping a stage for a line that needs too much memory; raise --memory.budget"
+                    "skipping a stage for a line that needs too much memory; raise --memory.limit"
                 );
                 false
             }

@@ -395,5 +395,5 @@ impl TenantWorker {
 
 /// The limit for a worker's pending blocks, and for the values that its stages parse.
 fn memory_share(component: &Component) -> usize {
-    (component.ctx.services().memory().limit() / 4) as usize
+    (component.ctx.services().memory().request_max() / 4) as usize
 }

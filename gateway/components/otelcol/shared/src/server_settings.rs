@@ -26,11 +26,10 @@ const HTTP_BODY_SIZE: u64 = 20 << 20;
 /// The limit on a decompressed body, as recommended by the OTLP specification.
 const PLAIN_SIZE: u64 = 64 << 20;
 
-/// Queues hold acknowledged requests outside the memory budget, so a few successive requests that
-/// each nearly filled a small budget would take several times that budget. A quarter is the
-/// proportion between the defaults.
-fn decompressed_max(wire_max: u64, memory_budget: u64) -> u64 {
-    PLAIN_SIZE.min(memory_budget / 4).max(wire_max)
+/// A queue can decompress one request for delivery while the receiver decompresses the next, so
+/// each gets less than half of the memory for a request.
+fn decompressed_max(wire_max: u64, request_max: u64) -> u64 {
+    PLAIN_SIZE.min(request_max / 8 * 3).max(wire_max)
 }
 
 /// A name in `compression_algorithms` is unknown.
@@ -57,8 +56,8 @@ pub struct GrpcSettings {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or a quarter of
-    /// `--memory.budget`, whichever is smaller, but at least this value.
+    /// Maximum size of a message on the wire. After decompression, the limit is 64 MiB or 3/16 of
+    /// `--memory.limit`, whichever is smaller, but at least this value.
     #[attr(default = "4MiB")]
     pub max_recv_msg_size: ByteSize,
     /// Bytes read from a connection at a time; 64 KiB by default. Idle connections use no buffer.
@@ -151,8 +150,8 @@ pub struct HttpSettings {
     /// the one that has been idle the longest. Specific to Corten.
     #[attr(default = 0)]
     pub max_connections: u32,
-    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or a quarter of
-    /// `--memory.budget`, whichever is smaller, but at least this value.
+    /// Maximum size of a body on the wire. After decompression, the limit is 64 MiB or 3/16 of
+    /// `--memory.limit`, whichever is smaller, but at least this value.
     #[attr(default = "20MiB")]
     pub max_request_body_size: ByteSize,
     /// Timeout for reading the request headers.
@@ -208,8 +207,8 @@ impl GrpcSettings {
     }
 
     /// Maximum message size after decompression, in bytes.
-    pub fn plain_max(&self, memory_budget: u64) -> u64 {
-        decompressed_max(self.message_max(), memory_budget)
+    pub fn plain_max(&self, request_max: u64) -> u64 {
+        decompressed_max(self.message_max(), request_max)
     }
 
     /// Returns the connection limits.
@@ -295,8 +294,8 @@ impl HttpSettings {
     }
 
     /// Maximum body size after decompression, in bytes.
-    pub fn plain_max(&self, memory_budget: u64) -> u64 {
-        decompressed_max(self.body_max(), memory_budget)
+    pub fn plain_max(&self, request_max: u64) -> u64 {
+        decompressed_max(self.body_max(), request_max)
     }
 
     /// Returns the connection limits.

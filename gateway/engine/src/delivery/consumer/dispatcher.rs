@@ -27,7 +27,7 @@ const FAST_RESPONSE: Duration = Duration::from_millis(10);
 /// A queue's requests in flight may decompress to this fraction (1/n) of the memory budget, or to
 /// the minimum below. Records that are small on disk can be a thousand times larger in memory.
 const MEMORY_DIVISOR: u64 = 8;
-const IN_FLIGHT_BYTES_MIN: u64 = 8 << 20;
+const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
 
 /// Why the send loop ended.
 pub(super) enum DispatchEnd {

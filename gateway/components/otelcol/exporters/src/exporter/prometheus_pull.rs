@@ -79,8 +79,8 @@ pub struct Arguments {
     /// Whether scrapers may request the OpenMetrics format.
     #[attr(default = false)]
     enable_open_metrics: bool,
-    /// Maximum memory for series. Beyond it, new series are dropped. Defaults to a quarter of
-    /// `--memory.budget`.
+    /// Maximum memory for series. Beyond it, new series are dropped. Defaults to an eighth of
+    /// `--memory.limit` up to 64 MiB, or a quarter of `--memory.budget` if that is more.
     #[attr]
     max_memory: Option<ByteSize>,
     /// How long a series is exposed after its last update.
@@ -225,7 +225,7 @@ impl Component {
             let memory = ctx.services().memory();
             let limit = arguments
                 .max_memory
-                .map_or(memory.limit() / BUDGET_PARTS, |size| size.bytes());
+                .map_or(memory.request_max() / BUDGET_PARTS, |size| size.bytes());
             let mut store = store.lock();
             store.use_settings(&arguments.translation);
             let dropped = store.apply(translated, memory, limit);

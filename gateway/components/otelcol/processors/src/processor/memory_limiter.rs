@@ -280,15 +280,11 @@ impl Consumer for Component {
 
 /// Admits or refuses a batch that accounts for `own` bytes of the current usage.
 fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), Refusal> {
-    let used = memory.used();
-    let threshold = arguments.threshold(memory.limit());
-    if used <= threshold {
-        return Ok(());
-    }
-    if own > threshold {
+    let own_max = arguments.threshold(memory.request_max());
+    if own > own_max {
         // The batch alone exceeds the limit, so a retry could never succeed.
         let message = format!(
-            "memory limit exceeded: the request needs {own} bytes, and the limit is {threshold}"
+            "memory limit exceeded: the request needs {own} bytes, and the limit is {own_max}"
         );
         return Err(Refusal {
             kind: RefusalKind::TooLarge,
@@ -296,6 +292,12 @@ fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result
             cause: None,
             message: message.into(),
         });
+    }
+    let used = memory.used();
+    let threshold = arguments.threshold(memory.limit());
+    // The budget already makes larger requests take turns.
+    if used <= threshold || own > threshold {
+        return Ok(());
     }
     let retry_after = arguments.check_interval.max(Refusal::RETRY_AFTER);
     let message =
@@ -399,5 +401,13 @@ mod tests {
         let refusal = admit_batch(&arguments, &memory, 601).unwrap_err();
         assert_eq!(refusal.kind, RefusalKind::TooLarge);
         assert!(!refusal.is_retryable());
+    }
+
+    #[test]
+    fn small_budget_does_not_refuse_a_batch_that_fits_the_process() {
+        let memory = MemoryBudget::with_request_max(1000, 4000);
+        let arguments = limit_arguments(0, 0, (80, 20));
+        let _held = memory.reserve(900).unwrap();
+        assert_eq!(admit_batch(&arguments, &memory, 900), Ok(()));
     }
 }

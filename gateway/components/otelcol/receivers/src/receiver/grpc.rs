@@ -56,7 +56,7 @@ impl GrpcService {
         identification: ClientIdentifier,
         methods: Vec<UnaryMethod>,
     ) -> Self {
-        let plain_max = settings.plain_max(admission.memory.limit());
+        let plain_max = settings.plain_max(admission.memory.request_max());
         Self {
             durations: admission
                 .intake

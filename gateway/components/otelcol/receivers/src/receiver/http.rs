@@ -114,7 +114,7 @@ impl HttpIngest {
             .filter(|name| !name.is_empty())
             .collect();
         let positive = |time: Duration| Some(time).filter(|time| !time.is_zero());
-        let plain_max = settings.plain_max(admission.memory.limit());
+        let plain_max = settings.plain_max(admission.memory.request_max());
         Ok(Self {
             durations: admission
                 .intake

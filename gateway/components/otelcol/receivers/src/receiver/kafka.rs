@@ -626,14 +626,14 @@ impl RecordForwarder {
         let sizes =
             extracted.map(|(name, value)| name.len() + String::from_utf8_lossy(value).len());
         let bytes = sizes.sum::<usize>() as u64 * u64::from(resources);
-        // The same part of the budget as the largest request of other receivers.
-        let bytes_max = self.admission.memory.limit() / 12;
+        // About the default size limit of other receivers.
+        let bytes_max = self.admission.memory.request_max() / 12;
         if bytes <= bytes_max {
             return Ok(());
         }
         let message = format!(
             "copying the record's headers to its {resources} resources needs more than \
-             {bytes_max} bytes: extract fewer headers, or raise --memory.budget"
+             {bytes_max} bytes: extract fewer headers, or raise --memory.limit"
         );
         Err(batch::Refusal::invalid("too_large", message))
     }

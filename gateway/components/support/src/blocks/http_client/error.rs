@@ -59,7 +59,7 @@ pub enum RequestError {
     #[error("response from {url} needs more than {bytes_max} bytes to parse")]
     TooManyValues { url: String, bytes_max: u64 },
     /// The response does not fit in the memory budget.
-    #[error("failed to read response from {url}: {source}; raise --memory.budget")]
+    #[error("failed to read response from {url}: {source}; raise --memory.limit")]
     Memory {
         url: String,
         source: BudgetExhausted,

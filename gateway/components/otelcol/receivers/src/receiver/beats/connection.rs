@@ -66,7 +66,7 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The state that all connections share.
 pub(super) struct BeatsListener {
     arguments: Arguments,
-    tls: Option<ServerTls>,
+    pub(super) tls: Option<ServerTls>,
     identifier: ClientIdentifier,
     intake: Intake,
     outputs: TenantGuard,
@@ -267,7 +267,7 @@ impl BeatsListener {
         batch: &mut EventBatch,
     ) -> Result<(), Refusal> {
         let held = batch.memory.bytes();
-        let memory_max = self.memory.limit() / 2;
+        let memory_max = self.memory.request_max() / 2;
         let buffer_bytes = BUFFER_COPIES * length as u64;
         let size_max = self.arguments.max_event_size.bytes();
         let fits = length as u64 <= size_max && buffer_bytes <= memory_max;
@@ -300,7 +300,8 @@ impl BeatsListener {
                 format!("an event of {length} bytes exceeds max_event_size ({size_max} bytes)")
             } else {
                 format!(
-                    "decoding an event of {length} bytes needs more than half of --memory.budget"
+                    "decoding an event of {length} bytes needs more than {memory_max} bytes of \
+                     memory: raise --memory.limit"
                 )
             };
             Err((Refusal::invalid("too_large", message), json))

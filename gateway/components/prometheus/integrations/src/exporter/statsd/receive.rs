@@ -22,6 +22,9 @@ use super::Arguments;
 /// Maximum size of a packet, and of a line on a TCP connection.
 const BYTES_MAX: usize = 1 << 16;
 
+/// The initial buffer of a connection. It doubles only when one line fills it.
+const CONNECTION_BUFFER_BYTES: usize = 4 << 10;
+
 /// Maximum number of concurrent connections. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 1000;
 
@@ -181,7 +184,7 @@ async fn accept_connections(listener: &Listener, sinks: &Arc<LineSinks>) -> Resu
 }
 
 async fn read_connection(mut stream: AcceptedStream, sinks: &LineSinks) {
-    let mut buffer: Vec<u8> = Vec::with_capacity(BYTES_MAX);
+    let mut buffer: Vec<u8> = Vec::with_capacity(CONNECTION_BUFFER_BYTES);
     loop {
         match stream.read_buf(&mut buffer).await {
             Ok(0) if buffer.is_empty() => return,
