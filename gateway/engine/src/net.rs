@@ -7,6 +7,7 @@ pub mod activity;
 pub mod admin_auth;
 pub mod body;
 pub mod client_errors;
+pub mod connection_memory;
 mod connection_metrics;
 mod cork;
 pub mod cors;

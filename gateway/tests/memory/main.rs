@@ -12,5 +12,6 @@ mod pipelines;
 mod processors;
 mod pulling;
 mod receivers;
+mod requests;
 mod state;
 mod transport;

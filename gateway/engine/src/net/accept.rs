@@ -1,15 +1,17 @@
-//! The accept loop, with a limit on the number of open connections.
+//! The accept loop, with limits on the number and the memory of open connections.
 
 use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::time::sleep;
+use tokio::{sync::Notify, time::{Instant, sleep, timeout, timeout_at}};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     activity::ConnectionActivity,
+    connection_memory::{BufferSize, ConnectionCharge, ConnectionCost, ConnectionMemory},
     connection_metrics::ConnectionMetrics,
     listener::{AcceptedStream, Listener},
+    server::HEADER_TIMEOUT,
 };
 
 /// Backoff after `accept` fails because the process is out of file descriptors or memory.
@@ -19,21 +21,28 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// evict each other between two requests.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
+/// How often memory is reclaimed while connections are waiting for it.
+const RECLAIM_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Serves connections until `stop` is cancelled, then cancels their tokens and waits for them to
 /// close.
 ///
 /// At `connections_max`, a new connection evicts the one that has been idle the longest, or is
 /// refused if none is idle. `serve` must record its work in the [`ConnectionActivity`].
+///
+/// If memory is short, a connection waits unread until others have closed.
 pub async fn accept_evicting<F>(
     listener: Listener,
     connections_max: usize,
+    cost: ConnectionCost,
     stop: CancellationToken,
-    serve: impl Fn(AcceptedStream, Arc<ConnectionActivity>, CancellationToken) -> F,
+    serve: impl Fn(AcceptedStream, Arc<ConnectionActivity>, CancellationToken) -> F + Send + Sync + 'static,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
     let tasks = TaskTracker::new();
     let connections = ConnectionTracker::new(connections_max, listener.metrics());
+    let serve = Arc::new(serve);
     let mut is_full = false;
     loop {
         let accepted = tokio::select! {
@@ -69,10 +78,19 @@ pub async fn accept_evicting<F>(
 
         is_full = false;
         let stop = stop.child_token();
-        let activity = Arc::new(ConnectionActivity::new());
-        let connection = serve(stream, activity.clone(), stop.clone());
-        let slot = connections.insert(TrackedConnection { activity, stop });
+        let mut slot = connections.insert(stop.clone());
+        let (serve, memory) = (serve.clone(), listener.memory().clone());
         tasks.spawn(async move {
+            let activity = if let Some(charge) = memory.charge_large(cost) {
+                slot.admit(charge, ConnectionActivity::new())
+            } else {
+                // A client needs no buffers before it sends. `serve` handles errors and silence.
+                let readable = timeout(HEADER_TIMEOUT, stream.readable());
+                let _ = stop.run_until_cancelled(readable).await;
+                slot.wait_for_memory(&memory, cost).await
+            };
+            // Boxed, so that the task of a waiting connection is small.
+            let connection = Box::pin(serve(stream, activity, stop));
             connection.await;
             drop(slot);
         });
@@ -88,6 +106,9 @@ struct ConnectionTracker {
     limit: usize,
     metrics: ConnectionMetrics,
     table: Mutex<ConnectionTable>,
+    /// When memory is reclaimed next. The lock is fair, and queues the waiting connections.
+    next_reclaim: tokio::sync::Mutex<Instant>,
+    closed: Notify,
 }
 
 #[derive(Default)]
@@ -95,18 +116,24 @@ struct ConnectionTable {
     serving: HashMap<u64, TrackedConnection>,
     /// The number of evicted connections that have not closed yet.
     closing: usize,
+    /// The number of connections that have memory.
+    admitted: usize,
+    /// The number of connections that are waiting for memory.
+    waiting: usize,
     next_id: u64,
 }
 
 struct TrackedConnection {
     activity: Arc<ConnectionActivity>,
     stop: CancellationToken,
+    is_admitted: bool,
 }
 
 /// Counts a connection as open until it is dropped.
 struct ConnectionSlot {
     connections: Arc<ConnectionTracker>,
     id: u64,
+    charge: Option<ConnectionCharge>,
 }
 
 impl ConnectionTracker {
@@ -116,6 +143,8 @@ impl ConnectionTracker {
             limit,
             metrics,
             table: Mutex::default(),
+next_reclaim: tokio::sync::Mutex::new(Instant::now()),
+closed: Notify::new(),
         })
     }
 
@@ -141,7 +170,42 @@ impl ConnectionTracker {
         true
     }
 
-    fn insert(self: &Arc<Self>, connection: TrackedConnection) -> ConnectionSlot {
+    /// Ends one connection for each that is waiting, the least recently used first. A connection
+    /// that is in use ends after its requests, if its protocol supports that.
+    fn reclaim_memory(&self) {
+        let mut table = self.table();
+        let mut candidates: Vec<_> = table
+            .serving
+            .iter()
+            .filter(|(_, connection)| connection.is_admitted)
+            .map(|(id, connection)| {
+                let activity = &connection.activity;
+                (activity.in_flight() > 0, activity.last(), *id)
+            })
+            .collect();
+        let closing = table.admitted - candidates.len();
+        candidates.sort_unstable();
+        candidates.truncate(table.waiting.saturating_sub(closing));
+
+        for (is_busy, since, id) in candidates {
+            let connection = &table.serving[&id];
+            if !is_busy && since.elapsed() >= IDLE_MIN {
+                connection.stop.cancel();
+                table.serving.remove(&id);
+                table.closing += 1;
+                self.metrics.evicted.inc();
+            } else if connection.activity.requests() > 0 {
+                connection.activity.request_reconnect();
+            }
+        }
+    }
+
+    fn insert(self: &Arc<Self>, stop: CancellationToken) -> ConnectionSlot {
+        let connection = TrackedConnection {
+            activity: Arc::new(ConnectionActivity::new()),
+            stop,
+            is_admitted: false,
+        };
         let mut table = self.table();
         let id = table.next_id;
         table.next_id += 1;
@@ -150,6 +214,7 @@ impl ConnectionTracker {
         ConnectionSlot {
             connections: self.clone(),
             id,
+charge: None,
         }
     }
 
@@ -170,11 +235,55 @@ impl ConnectionTable {
     }
 }
 
+impl ConnectionSlot {
+    /// Waits until memory for small buffers is available, and admits the connection.
+    async fn wait_for_memory(&mut self, memory: &ConnectionMemory, cost: ConnectionCost) -> Arc<ConnectionActivity> {
+        let connections = self.connections.clone();
+        connections.table().waiting += 1;
+        let mut next_reclaim = connections.next_reclaim.lock().await;
+        let mut was_short = false;
+        let charge = loop {
+            let admitted = connections.table().admitted;
+            if let Some(charge) = memory.charge_small(cost, admitted) {
+                break charge;
+            }
+            was_short = true;
+            if timeout_at(*next_reclaim, connections.closed.notified()).await.is_err() {
+                connections.reclaim_memory();
+*next_reclaim = Instant::now() + RECLAIM_INTERVAL;
+            }
+        };
+        connections.table().waiting -= 1;
+
+        let mut activity = ConnectionActivity::new();
+        activity.buffers = BufferSize::Small;
+        activity.is_single_use = was_short && connections.table().waiting > 0;
+        self.admit(charge, activity)
+    }
+
+    /// Replaces the connection's activity, so that the wait does not count towards its timeouts.
+    fn admit(&mut self, charge: ConnectionCharge, activity: ConnectionActivity) -> Arc<ConnectionActivity> {
+        let activity = Arc::new(activity);
+        self.charge = Some(charge);
+        let mut table = self.connections.table();
+        table.admitted += 1;
+        if let Some(connection) = table.serving.get_mut(&self.id) {
+            connection.activity = activity.clone();
+            connection.is_admitted = true;
+        }
+        activity
+    }
+}
+
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut table = self.connections.table();
         if table.serving.remove(&self.id).is_none() {
             table.closing -= 1;
+        }
+        if self.charge.take().is_some() {
+            table.admitted -= 1;
+            self.connections.closed.notify_one();
         }
         self.connections.metrics.open.dec();
     }
@@ -188,6 +297,7 @@ mod tests {
         super::{ListenAddress, connection_metrics::ConnectionFamilies},
         *,
     };
+    use crate::batch::MemoryBudget;
 
     fn limited(limit: usize) -> Arc<ConnectionTracker> {
         let address = ListenAddress::Tcp(":0".to_owned());
@@ -198,12 +308,10 @@ mod tests {
         connections: &Arc<ConnectionTracker>,
     ) -> (ConnectionSlot, Arc<ConnectionActivity>, CancellationToken) {
         assert!(connections.make_space());
-        let activity = Arc::new(ConnectionActivity::new());
         let stop = CancellationToken::new();
-        let slot = connections.insert(TrackedConnection {
-            activity: activity.clone(),
-            stop: stop.clone(),
-        });
+        let mut slot = connections.insert(stop.clone());
+        let charge = ConnectionMemory::default().charge_large(ConnectionCost::GRPC);
+        let activity = slot.admit(charge.unwrap(), ConnectionActivity::new());
         (slot, activity, stop)
     }
 
@@ -226,5 +334,27 @@ mod tests {
         assert_eq!((metrics.open.get(), metrics.limit.get()), (3, 3));
         assert_eq!((metrics.evicted.get(), metrics.refused.get()), (1, 2));
         assert!(connections.make_space() && newer_stop.is_cancelled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_without_memory_waits_and_replaces_one_idle_connection() {
+        let budget = MemoryBudget::new(0);
+        budget.set_spare(0);
+        let memory = ConnectionMemory::new(budget);
+        let connections = limited(1000);
+        // These use up the listener's guaranteed memory.
+        let mut served: Vec<_> = (0..64).map(|_| open(&connections)).collect();
+        let _request = served[0].1.begin();
+
+        let mut slot = connections.insert(CancellationToken::new());
+        let mut waiting = Box::pin(slot.wait_for_memory(&memory, ConnectionCost::GRPC));
+        assert!(timeout(2 * IDLE_MIN, &mut waiting).await.is_err());
+        assert!(served[1].2.is_cancelled());
+        assert_eq!(connections.metrics.evicted.get(), 1);
+
+        drop(served.remove(1));
+        let activity = waiting.await;
+        assert_eq!(activity.buffers, BufferSize::Small);
+        assert_eq!(activity.opened, Instant::now());
     }
 }

@@ -27,6 +27,7 @@ use tokio::{
 };
 
 use super::{
+    connection_memory::BufferSize,
     service::{AnyBody, AnyError, AnyService},
     verified_client::VerifiedClient,
 };
@@ -38,6 +39,9 @@ const STREAMING_CALLS_MAX: usize = 8;
 #[derive(Debug)]
 pub struct ConnectionActivity {
     pub(super) opened: Instant,
+    pub(super) buffers: BufferSize,
+    /// Whether the first request ends the connection, because others are waiting for its memory.
+    pub(super) is_single_use: bool,
     /// Set by the TLS handshake, and added to each request.
     pub(super) certificate: OnceLock<Arc<VerifiedClient>>,
     /// Milliseconds after `opened` when the last request began or ended.
@@ -62,6 +66,8 @@ impl ConnectionActivity {
     pub(super) fn new() -> Self {
         Self {
             opened: Instant::now(),
+buffers: BufferSize::Large,
+is_single_use: false,
             certificate: OnceLock::new(),
             last: AtomicU64::new(0),
             last_received: AtomicU64::new(0),
@@ -168,6 +174,9 @@ impl ConnectionActivity {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.in_flight.fetch_add(1, Ordering::Relaxed);
         self.touch();
+        if self.is_single_use {
+            self.request_reconnect();
+        }
         InFlightGuard(self.clone())
     }
 }

@@ -35,9 +35,11 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 pub use self::reserve::ReservedSockets;
 use super::{
     client_errors::ClientErrors,
+    connection_memory::ConnectionMemory,
     connection_metrics::{ConnectionFamilies, ConnectionMetrics},
 };
 use crate::{
+    batch::MemoryBudget,
     boxed,
     states::{StateKind, StateList, StatePublisher},
     telemetry::MetricsRegistry,
@@ -167,6 +169,7 @@ pub struct ListenerRegistry {
     /// Whether sockets close as soon as their servers stop.
     is_closing: Arc<AtomicBool>,
     metrics: ConnectionFamilies,
+    memory: ConnectionMemory,
 }
 
 impl Default for ListenerRegistry {
@@ -178,6 +181,7 @@ impl Default for ListenerRegistry {
             shutdown: CancellationToken::new(),
             is_closing: Arc::default(),
             metrics: ConnectionFamilies::default(),
+memory: ConnectionMemory::default(),
         }
     }
 }
@@ -197,6 +201,13 @@ impl ListenerRegistry {
             metrics: ConnectionFamilies::new(metrics),
             ..Self::default()
         }
+    }
+
+    /// Limits the connections of all listeners to the spare memory that `budget` reports.
+    #[must_use]
+    pub fn with_memory(mut self, budget: MemoryBudget) -> Self {
+        self.memory = ConnectionMemory::new(budget);
+        self
     }
 
     /// Returns the socket for an address, reusing one that is still open. Waits briefly if another
@@ -411,6 +422,10 @@ impl Listener {
         self.registry.shutdown.clone()
     }
 
+    pub(super) fn memory(&self) -> &ConnectionMemory {
+        &self.registry.memory
+    }
+
     pub(super) fn metrics(&self) -> ConnectionMetrics {
         self.registry.metrics.for_listener(&self.address)
     }
@@ -608,6 +623,14 @@ pub enum AcceptedStream {
 }
 
 impl AcceptedStream {
+    /// Waits until the client has sent data or closed the connection.
+    pub(super) async fn readable(&self) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.readable().await,
+            Self::Unix(stream) => stream.readable().await,
+        }
+    }
+
     /// The peer's IP address, or `None` for a Unix socket.
     pub fn peer(&self) -> Option<IpAddr> {
         self.ends()[0].map(|address| address.ip())

@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// A filter for the reads of a connection.
 pub(super) trait ReadFilter: Unpin {
@@ -25,6 +25,20 @@ pub(super) trait ReadFilter: Unpin {
     {
         let reader = self;
         FilteredStream { reader, stream }
+    }
+}
+
+/// Limits each read to this many bytes.
+pub(super) struct ShortReads(pub(super) u64);
+
+impl ReadFilter for ShortReads {
+    fn poll_read(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut stream.take(self.0)).poll_read(context, buffer)
     }
 }
 

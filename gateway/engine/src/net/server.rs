@@ -32,24 +32,24 @@ use super::{
     accept::accept_evicting,
     activity::{ClientAddress, ConnectionActivity, CountedService},
     client_errors::{ClientErrors, ProtocolCheck, UnroutedRequests},
+    connection_memory::{BufferSize, ConnectionCost},
     cors::CorsPolicy,
     grpc_server,
     http_health::HttpHealthService,
-    large_frames::{LargeFrameLimiter, WHOLE_CONNECTIONS},
+    large_frames::{LargeFrameLimiter, whole_connections},
     lifetime::{ConnectionLifetime, FAR, FIRST_REQUEST, LifetimeAction},
     linger::LingeringStream,
     listener::{AcceptedStream, Listener},
     pings::{PingLimitedStream, PingPolicy},
     read_ahead::ReadAhead,
-    reading::ReadFilter,
+    reading::{ReadFilter, ShortReads},
     service::{AnyError, AnyService, TowerAdapter},
     subtasks::{RequestExecutor, Subtasks},
     tls::ServerTlsHandle,
 };
 use crate::boxed;
 
-/// The default limit on open connections per server. That many idle connections use a few hundred
-/// megabytes.
+/// The default limit on open connections per server.
 pub const CONNECTIONS: usize = 8192;
 
 /// The connection limit for a `max_connections` argument, in which 0 selects the default.
@@ -91,6 +91,13 @@ const GRPC_READ_BUFFER: usize = 64 << 10;
 
 /// Maximum read buffer size of an HTTP/1 connection. It also limits the size of the headers.
 const HTTP1_BUFFER: usize = 64 << 10;
+
+/// The read size of an HTTP connection with small buffers. hyper doubles its buffer of 8 KiB whenever
+/// a read fills it. A lower maximum would do the same, but refuse large headers.
+const SMALL_READ: u64 = (8 << 10) - 1;
+
+/// The frame size of a connection with small buffers, which is the minimum of HTTP/2.
+const SMALL_FRAME_SIZE: u32 = 16 << 10;
 
 /// The HTTP versions that a server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,7 +240,7 @@ impl ServerConfig {
     ) -> impl Future<Output = ()> + Send + 'static {
         let handler = RequestService::Grpc {
             service: Arc::new(service),
-            whole_frames: Arc::new(Semaphore::new(WHOLE_CONNECTIONS)),
+            whole_frames: Arc::new(Semaphore::new(whole_connections(listener.memory().budget_bytes()))),
         };
         self.serve_any(listener, handler, stop)
     }
@@ -243,11 +250,16 @@ impl ServerConfig {
         let this = Arc::new(self);
         let limit = this.limits.connections;
         let errors = listener.client_errors();
-        let serve = |stream, activity, stop| {
+        let cost = match this.versions {
+            HttpVersions::All => ConnectionCost::HTTP,
+            HttpVersions::Http2 => ConnectionCost::GRPC,
+        };
+        let cost = cost.with_tls(this.tls.current().is_some());
+        let serve = move |stream, activity, stop| {
             this.clone()
                 .connection(stream, activity, handler.clone(), errors.clone(), stop)
         };
-        accept_evicting(listener, limit, stop, serve).await;
+        accept_evicting(listener, limit, cost, stop, serve).await;
     }
 
     async fn connection(
@@ -273,14 +285,17 @@ impl ServerConfig {
 
         let limits = &self.limits;
         let subtasks = Subtasks::new();
-        let executor = subtasks.executor().of_requests();
+        let (executor, frame_size) = match activity.buffers {
+            BufferSize::Large => (subtasks.executor().of_requests(), limits.frame_size),
+            BufferSize::Small => (subtasks.executor().of_inline_requests(), SMALL_FRAME_SIZE),
+        };
         let lifetime = ConnectionLifetime::new(limits, &activity);
 
         match handler {
             RequestService::Http(service) => {
                 let service =
                     CountedService::new(service, activity.clone(), client.map(ClientAddress));
-                let builder = self.builder(executor);
+                let builder = self.builder(executor, frame_size);
                 let connection = pin!(builder.serve_connection(TokioIo::new(wire), service));
                 let shut_down = auto::Connection::graceful_shutdown;
                 drive_connection(connection, shut_down, subtasks, lifetime, &stop).await;
@@ -290,7 +305,7 @@ impl ServerConfig {
                 whole_frames,
             } => {
                 let wire =
-                    Box::new(LargeFrameLimiter::new(limits.frame_size, whole_frames).over(wire));
+                    Box::new(LargeFrameLimiter::new(frame_size, whole_frames).over(wire));
                 let activity = activity.clone();
                 let connection = pin!(grpc_server::GrpcConnection::new(
                     wire, limits, service, executor, activity, client
@@ -356,10 +371,13 @@ impl ServerConfig {
                 activity.clone(),
             )));
         }
+        if activity.buffers == BufferSize::Small {
+            return Some(Box::new(ShortReads(SMALL_READ).over(wire)));
+        }
         Some(Box::new(wire))
     }
 
-    fn builder(&self, executor: RequestExecutor) -> auto::Builder<RequestExecutor> {
+    fn builder(&self, executor: RequestExecutor, frame_size: u32) -> auto::Builder<RequestExecutor> {
         let limits = &self.limits;
         let mut builder = auto::Builder::new(executor);
         // hyper's header timeout also runs while a connection is idle, so it must not be shorter
@@ -378,7 +396,7 @@ impl ServerConfig {
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(limits.frame_size)
+            .max_frame_size(frame_size)
             .auto_date_header(self.versions == HttpVersions::All)
             .max_header_list_size(HEADER_LIST_SIZE)
             .max_concurrent_streams(limits.concurrent_streams)

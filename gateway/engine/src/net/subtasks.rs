@@ -56,8 +56,9 @@ pub(super) struct SubtaskExecutor(Arc<SubtaskQueue>);
 #[derive(Clone)]
 pub(super) struct RequestExecutor {
     subtasks: SubtaskExecutor,
-    /// Whether the last request was expensive. A client's requests tend to be similar.
-    is_heavy: Arc<AtomicBool>,
+    /// Whether the last request was expensive. A client's requests tend to be similar. With
+    /// `None`, all requests are subtasks.
+    is_heavy: Option<Arc<AtomicBool>>,
 }
 
 impl Subtasks {
@@ -146,8 +147,14 @@ impl SubtaskExecutor {
     pub(super) fn of_requests(self) -> RequestExecutor {
         RequestExecutor {
             subtasks: self,
-            is_heavy: Arc::new(AtomicBool::new(true)),
+            is_heavy: Some(Arc::new(AtomicBool::new(true))),
         }
+    }
+
+    /// Returns an executor that starts no tasks. Received data is outside the memory budget until
+    /// its handler runs, and a task could wait behind thousands of connections that read more.
+    pub(super) fn of_inline_requests(self) -> RequestExecutor {
+        RequestExecutor { subtasks: self, is_heavy: None }
     }
 }
 
@@ -162,7 +169,9 @@ impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for SubtaskExecuto
 
 impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for RequestExecutor {
     fn execute(&self, handler: F) {
-        let is_heavy = self.is_heavy.clone();
+        let Some(is_heavy) = self.is_heavy.clone() else {
+return self.subtasks.execute(handler);
+};
         if is_heavy.load(Ordering::Relaxed) {
             tokio::spawn(run_timed(handler, is_heavy));
             return;
@@ -240,7 +249,7 @@ mod tests {
     async fn requests_after_an_expensive_one_get_tasks() {
         let ran_inline = run(|executor| async {
             let executor = executor.of_requests();
-            executor.is_heavy.store(false, Ordering::Relaxed);
+            executor.is_heavy.as_ref().unwrap().store(false, Ordering::Relaxed);
             let together = [HEAVY; 3].map(|busy| is_handled_here(&executor, busy));
             let mut ran_inline = futures::future::join_all(together).await;
             ran_inline.push(is_handled_here(&executor, Duration::ZERO).await);

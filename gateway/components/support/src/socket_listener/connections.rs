@@ -7,6 +7,7 @@ use engine::net::{
     accept::accept_evicting,
     activity::ConnectionActivity,
     client_errors::ClientErrors,
+    connection_memory::ConnectionCost,
     listener::AcceptedStream,
     server::{HEADER_TIMEOUT, connection_limit},
 };
@@ -49,7 +50,8 @@ pub(super) async fn accept_connections<S: LineProtocol>(
 ) {
     let memory = Arc::new(ListenerMemory::new(&service.context().memory));
     let errors = socket.client_errors();
-    let serve = |stream, activity, stop| {
+    let cost = ConnectionCost::SOCKET.with_tls(service.context().encryption.current().is_some());
+    let serve = move |stream, activity, stop| {
         serve_connection(
             service.clone(),
             memory.clone(),
@@ -59,7 +61,7 @@ pub(super) async fn accept_connections<S: LineProtocol>(
             stop,
         )
     };
-    accept_evicting(socket, connection_limit(max_connections), stop, serve).await;
+    accept_evicting(socket, connection_limit(max_connections), cost, stop, serve).await;
 }
 
 async fn serve_connection<S: LineProtocol>(

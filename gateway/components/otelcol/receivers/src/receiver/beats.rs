@@ -34,7 +34,7 @@ use connection::BeatsListener;
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{
-        ListenAddress, accept::accept_evicting, listener::has_port, server::connection_limit,
+        ListenAddress, accept::accept_evicting, connection_memory::ConnectionCost, listener::has_port, server::connection_limit,
         tls::ServerTls,
     },
 };
@@ -64,8 +64,8 @@ pub struct Arguments {
     /// Frames are decompressed as a stream, so this limits CPU time and not memory.
     #[attr(default = "1GiB")]
     max_decompressed_size: ByteSize,
-    /// Maximum size of an event. A larger one is refused. An event also needs a `--memory.budget`
-    /// of 14 times its size, or more if it has many fields.
+    /// Maximum size of an event. A larger one is refused. An event also needs a `--memory.limit`
+    /// of 28 times its size, or more if it has many fields.
     #[attr(default = "16MiB")]
     max_event_size: ByteSize,
     /// Whether to acknowledge and discard an event that is too large or is not a JSON object. By
@@ -143,10 +143,12 @@ impl graph::Component for Component {
         let listener = Arc::new(BeatsListener::new(&self.arguments, &self.ctx)?);
         let address = ListenAddress::Tcp(self.arguments.endpoint.clone());
         let socket = self.ctx.listen(&address).await?;
+        let cost = ConnectionCost::SOCKET.with_tls(listener.tls.is_some());
         let serve = move |stream, activity, stop| listener.clone().serve(stream, activity, stop);
         accept_evicting(
             socket,
             connection_limit(self.arguments.max_connections),
+cost,
             stop,
             serve,
         )
