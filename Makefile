@@ -162,6 +162,7 @@ kafka-scenarios:    tested ; $(E2E)/kafka/run $(TESTED) scenarios
 long-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- nightly::
 lost-node:          tested ; $(E2E)/kafka/run-log lost_node $(TESTED)
 memory:             tools  ; CORTEN_MEMORY_BUDGET_MIB=256 $(CARGO) test $(WORKSPACE) --test memory -- --nocapture
+memory-limit:       build  ; $(PYTHON) $(E2E)/memory_limit/check.py $(CORTEN) $(ARGS)
 prometheus:         tested ; $(E2E)/prometheus/run $(TESTED)
 sdk:                tested ; $(E2E)/sdk/run $(TESTED)
 sick-node:          tested ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)

@@ -1,0 +1,94 @@
+"""OTLP clients that are cheap enough to run by the thousand."""
+
+import asyncio
+import collections
+import os
+import ssl
+import struct
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from wire import field
+
+CLIENTS = 2000
+MARKER = b"request-0000000"
+DATA, HEADERS, RESET, SETTINGS, PING = 0, 1, 3, 4, 6
+END_STREAM, ACK, END_HEADERS = 1, 1, 4
+FRAME_BYTES = 16 << 10
+
+
+def attribute(number: int, key: bytes, value: bytes) -> bytes:
+    return field(number, field(1, key) + field(2, field(1, value)))
+
+
+def encode_spans(names: Iterable[bytes], attributes: int = 0) -> bytes:
+    """A request whose first span has the attribute MARKER."""
+    common = struct.pack("<BQBQ", 57, 10**18, 65, 10**18 + 1000) + field(1, os.urandom(16)) + field(2, os.urandom(8))
+    common += b"".join(attribute(9, b"request.detail%d" % n, b"the value of detail %d" % n) for n in range(attributes))
+    spans = [common + field(5, name) for name in names]
+    spans[0] += attribute(9, b"id", MARKER)
+    return field(1, field(1, attribute(1, b"service.name", b"shop")) + field(2, b"".join(field(2, span) for span in spans)))
+
+
+def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
+    return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
+
+
+async def export_http(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, body: bytes) -> str:
+    writer.write(b"POST /v1/traces HTTP/1.1\r\nHost: corten\r\nContent-Type: application/x-protobuf\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+    head = await reader.readuntil(b"\r\n\r\n")
+    if b"connection: close" in head:
+        writer.transport.abort()
+    return {b"200": "accepted", b"429": "refused", b"503": "refused"}.get(head[9:12], head[:12].decode())
+
+
+async def export_grpc(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, body: bytes) -> str:
+    """Sends after the server's settings, whose windows exceed the body. Only a successful call has a response message."""
+    path = b"/opentelemetry.proto.collector.trace.v1.TraceService/Export"
+    headers = {b":method": b"POST", b":scheme": b"http", b":authority": b"corten", b":path": path, b"content-type": b"application/grpc", b"te": b"trailers"}
+    block = b"".join(bytes([0, len(name)]) + name + bytes([len(value)]) + value for name, value in headers.items())
+    writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0))
+    is_leaving = False
+    while True:
+        head = await reader.readexactly(9)
+        await reader.readexactly(int.from_bytes(head[:3], "big"))
+        kind, flags = head[3:5]
+        is_leaving |= kind == PING
+        if kind == SETTINGS and not flags & ACK:
+            message = struct.pack(">BI", 0, len(body)) + body
+            data = b"".join(frame(DATA, 0, 1, message[at : at + FRAME_BYTES]) for at in range(0, len(message), FRAME_BYTES))
+            writer.write(frame(SETTINGS, ACK, 0) + frame(HEADERS, END_HEADERS, 1, block) + data + frame(DATA, END_STREAM, 1))
+        elif kind in (DATA, RESET) or (kind == HEADERS and flags & END_STREAM):
+            if is_leaving:
+                writer.transport.abort()
+            return {DATA: "accepted", HEADERS: "refused", RESET: "reset"}[kind]
+
+
+@dataclass
+class Burst:
+    port: int
+    is_grpc: bool
+    tls: ssl.SSLContext | None
+
+    async def send(self, acknowledged: set[bytes]) -> collections.Counter[str]:
+        """Connects all clients, then sends 512 spans from each at once. Returns the outcomes."""
+        template = encode_spans([b"checkout"] * 512, attributes=8)
+
+        async def export(number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
+            marker = b"request-1%06d" % number
+            try:
+                if self.tls:
+                    await writer.start_tls(self.tls, server_hostname="localhost")
+                outcome = await (export_grpc if self.is_grpc else export_http)(reader, writer, template.replace(MARKER, marker, 1))
+            except (OSError, EOFError) as error:
+                return type(error).__name__
+            if outcome == "accepted":
+                acknowledged.add(marker)
+            return outcome
+
+        clients = [await asyncio.open_connection("127.0.0.1", self.port) for _ in range(CLIENTS)]
+        try:
+            return collections.Counter(await asyncio.wait_for(asyncio.gather(*(export(n, *client) for n, client in enumerate(clients))), 120))
+        finally:
+            for _, writer in clients:
+                writer.transport.abort()
