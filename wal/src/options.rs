@@ -182,7 +182,10 @@ impl Options {
         at_most(&mut self.chunks_bytes, part(8).max(READ_CHUNK_BYTES));
         at_most(&mut self.waiting_bytes_max, part(2));
         at_most(&mut self.group_bytes_max, part(16).max(GROUP_BYTES_MIN));
-        at_most(&mut self.request_keys_max, (part(4) / REQUEST_BYTES).max(REQUEST_KEYS_MIN));
+        at_most(
+            &mut self.request_keys_max,
+            (part(4) / REQUEST_BYTES).max(REQUEST_KEYS_MIN),
+        );
         self
     }
 

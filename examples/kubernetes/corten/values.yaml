@@ -172,6 +172,7 @@ resources:
     cpu: 500m
     memory: 512Mi
   limits:
+    # Corten sizes its buffers from this limit, so it needs no memory flag.
     memory: 1Gi
 
 # How long a terminating pod keeps delivering queued data. Empty uses Corten's default.

@@ -26,16 +26,18 @@ const IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// Watches resident memory on its own thread, because large requests occupy the runtime's threads.
 /// Each measurement is also passed to `report`.
-pub(super) fn purge_under_pressure(budget: u64, limit: u64, report: impl FnMut(u64) + Send + 'static) {
+pub(super) fn purge_under_pressure(
+    budget: u64,
+    limit: u64,
+    report: impl FnMut(u64) + Send + 'static,
+) {
     let started = File::open("/proc/self/status").and_then(|status| {
         thread::Builder::new()
             .name("memory-purge".to_owned())
             .spawn(move || watch_resident_size(&status, budget.max(BUDGET_MIN), limit, report))
     });
     if let Err(error) = started {
-        tracing::warn!(
-            "cannot watch resident memory, so it can exceed --memory.limit: {error}"
-        );
+        tracing::warn!("cannot watch resident memory, so it can exceed --memory.limit: {error}");
     }
 }
 
@@ -49,7 +51,10 @@ fn watch_resident_size(status: &File, budget: u64, limit: u64, mut report: impl 
         }
         report(resident);
         let headroom = next_threshold(budget, limit, history.in_use).saturating_sub(resident);
-        let interval_min = history.changed.elapsed().clamp(INTERVAL_MIN, STEADY_INTERVAL_MIN);
+        let interval_min = history
+            .changed
+            .elapsed()
+            .clamp(INTERVAL_MIN, STEADY_INTERVAL_MIN);
         thread::sleep(Duration::from_micros(headroom / BYTES_PER_MICROSECOND).max(interval_min));
     }
 }
@@ -65,7 +70,7 @@ struct ResidentHistory {
 impl ResidentHistory {
     fn new(limit: u64, now: Instant) -> Self {
         Self {
-limit,
+            limit,
             in_use: 0,
             previous: 0,
             changed: now,
@@ -169,6 +174,9 @@ mod tests {
 
     #[test]
     fn purges_become_more_frequent_near_the_limit() {
-        assert_eq!([600, 960].map(|in_use| next_threshold(256, 1000, in_use)), [650, 976]);
+        assert_eq!(
+            [600, 960].map(|in_use| next_threshold(256, 1000, in_use)),
+            [650, 976]
+        );
     }
 }

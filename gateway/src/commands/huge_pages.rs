@@ -26,7 +26,9 @@ pub fn disable_huge_pages() {
 
 /// Enables huge pages once the gateway is under load.
 pub(super) async fn enable_under_load(memory: MemoryBudget, memory_limit: u64) {
-if memory_limit < MEMORY_LIMIT_MIN { return; }
+    if memory_limit < MEMORY_LIMIT_MIN {
+        return;
+    }
     while memory.used() < LOAD_BYTES {
         tokio::time::sleep(INTERVAL).await;
     }

@@ -26,7 +26,9 @@ pub(super) struct MemoryPlan {
 
 impl MemoryPlan {
     pub(super) fn new(options: &RunOptions) -> Self {
-        let limit = options.memory_limit.or_else(|| memory_limit(Path::new("/")));
+        let limit = options
+            .memory_limit
+            .or_else(|| memory_limit(Path::new("/")));
         Self {
             limit: limit.unwrap_or(u64::MAX),
             follows_container: options.memory_limit.is_none(),
@@ -46,7 +48,9 @@ impl MemoryPlan {
     /// The budget that determines when the allocator purges freed memory. It is far below the limit,
     /// because freed memory that is still resident counts as used.
     pub(super) fn purge_budget(&self) -> u64 {
-        self.request_budget.unwrap_or(BUDGET_MAX).min(self.limit / 4)
+        self.request_budget
+            .unwrap_or(BUDGET_MAX)
+            .min(self.limit / 4)
     }
 
     /// Returns the function that adjusts both budgets to the resident memory in bytes.

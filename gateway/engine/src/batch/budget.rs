@@ -72,9 +72,9 @@ impl MemoryBudget {
             used: AtomicU64::new(0),
             tenants: Mutex::default(),
             weights: OnceLock::new(),
-request_max,
-spare: AtomicU64::new(u64::MAX),
-overdraft: Mutex::default(),
+            request_max,
+            spare: AtomicU64::new(u64::MAX),
+            overdraft: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -98,7 +98,7 @@ overdraft: Mutex::default(),
             budget: self.clone(),
             tenant,
             bytes: 0,
-overdrawn: 0,
+            overdrawn: 0,
             request_bytes: Arc::default(),
         }
     }
@@ -251,7 +251,7 @@ impl MemoryReservation {
             budget: self.budget.clone(),
             tenant: self.tenant.clone(),
             bytes: 0,
-overdrawn: 0,
+            overdrawn: 0,
             request_bytes: self.request_bytes.clone(),
         }
     }

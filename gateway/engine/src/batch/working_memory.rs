@@ -30,7 +30,9 @@ impl WorkingMemory {
             None => budget.empty_reservation(Some(context.tenant.clone())),
         };
         // A request that needed all of the budget would be retried indefinitely on a busy node.
-        let available = budget.request_max().saturating_sub(reservation.request_bytes());
+        let available = budget
+            .request_max()
+            .saturating_sub(reservation.request_bytes());
         Self {
             reservation,
             used: 0,

@@ -259,7 +259,9 @@ mod tests {
         let destination = DestinationPermits::new(1);
         let queue = destination.for_queue();
         let _own = acquire_all(&queue);
-        let others: Vec<_> = (0..100).flat_map(|_| acquire_all(&destination.for_queue())).collect();
+        let others: Vec<_> = (0..100)
+            .flat_map(|_| acquire_all(&destination.for_queue()))
+            .collect();
         assert_eq!(queue.merge_bytes(32 << 20), 128 << 10);
         drop(others);
         assert_eq!(queue.merge_bytes(32 << 20), u64::MAX);

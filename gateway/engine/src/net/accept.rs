@@ -3,7 +3,10 @@
 use std::{collections::HashMap, io, sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::{sync::Notify, time::{Instant, sleep, timeout, timeout_at}};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
@@ -36,7 +39,10 @@ pub async fn accept_evicting<F>(
     connections_max: usize,
     cost: ConnectionCost,
     stop: CancellationToken,
-    serve: impl Fn(AcceptedStream, Arc<ConnectionActivity>, CancellationToken) -> F + Send + Sync + 'static,
+    serve: impl Fn(AcceptedStream, Arc<ConnectionActivity>, CancellationToken) -> F
+    + Send
+    + Sync
+    + 'static,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -143,8 +149,8 @@ impl ConnectionTracker {
             limit,
             metrics,
             table: Mutex::default(),
-next_reclaim: tokio::sync::Mutex::new(Instant::now()),
-closed: Notify::new(),
+            next_reclaim: tokio::sync::Mutex::new(Instant::now()),
+            closed: Notify::new(),
         })
     }
 
@@ -214,7 +220,7 @@ closed: Notify::new(),
         ConnectionSlot {
             connections: self.clone(),
             id,
-charge: None,
+            charge: None,
         }
     }
 
@@ -237,7 +243,11 @@ impl ConnectionTable {
 
 impl ConnectionSlot {
     /// Waits until memory for small buffers is available, and admits the connection.
-    async fn wait_for_memory(&mut self, memory: &ConnectionMemory, cost: ConnectionCost) -> Arc<ConnectionActivity> {
+    async fn wait_for_memory(
+        &mut self,
+        memory: &ConnectionMemory,
+        cost: ConnectionCost,
+    ) -> Arc<ConnectionActivity> {
         let connections = self.connections.clone();
         connections.table().waiting += 1;
         let mut next_reclaim = connections.next_reclaim.lock().await;
@@ -248,9 +258,12 @@ impl ConnectionSlot {
                 break charge;
             }
             was_short = true;
-            if timeout_at(*next_reclaim, connections.closed.notified()).await.is_err() {
+            if timeout_at(*next_reclaim, connections.closed.notified())
+                .await
+                .is_err()
+            {
                 connections.reclaim_memory();
-*next_reclaim = Instant::now() + RECLAIM_INTERVAL;
+                *next_reclaim = Instant::now() + RECLAIM_INTERVAL;
             }
         };
         connections.table().waiting -= 1;
@@ -262,7 +275,11 @@ impl ConnectionSlot {
     }
 
     /// Replaces the connection's activity, so that the wait does not count towards its timeouts.
-    fn admit(&mut self, charge: ConnectionCharge, activity: ConnectionActivity) -> Arc<ConnectionActivity> {
+    fn admit(
+        &mut self,
+        charge: ConnectionCharge,
+        activity: ConnectionActivity,
+    ) -> Arc<ConnectionActivity> {
         let activity = Arc::new(activity);
         self.charge = Some(charge);
         let mut table = self.connections.table();

@@ -66,8 +66,8 @@ impl ConnectionActivity {
     pub(super) fn new() -> Self {
         Self {
             opened: Instant::now(),
-buffers: BufferSize::Large,
-is_single_use: false,
+            buffers: BufferSize::Large,
+            is_single_use: false,
             certificate: OnceLock::new(),
             last: AtomicU64::new(0),
             last_received: AtomicU64::new(0),

@@ -41,11 +41,20 @@ pub struct ConnectionCost {
 
 impl ConnectionCost {
     /// A protocol that Corten reads directly from the socket, such as syslog.
-    pub const SOCKET: Self = Self { bytes: 16 << 10, large_buffer_bytes: 0 };
+    pub const SOCKET: Self = Self {
+        bytes: 16 << 10,
+        large_buffer_bytes: 0,
+    };
 
-    pub(super) const HTTP: Self = Self { bytes: 32 << 10, large_buffer_bytes: LARGE_BUFFER_BYTES };
+    pub(super) const HTTP: Self = Self {
+        bytes: 32 << 10,
+        large_buffer_bytes: LARGE_BUFFER_BYTES,
+    };
 
-    pub(super) const GRPC: Self = Self { bytes: 64 << 10, large_buffer_bytes: LARGE_BUFFER_BYTES };
+    pub(super) const GRPC: Self = Self {
+        bytes: 64 << 10,
+        large_buffer_bytes: LARGE_BUFFER_BYTES,
+    };
 
     /// Adds a TLS session if the listener uses TLS.
     #[must_use]
@@ -77,7 +86,10 @@ impl Default for ConnectionMemory {
 
 impl ConnectionMemory {
     pub(super) fn new(budget: MemoryBudget) -> Self {
-        Self { budget, used: Arc::default() }
+        Self {
+            budget,
+            used: Arc::default(),
+        }
     }
 
     /// The size of the request budget.
@@ -92,9 +104,17 @@ impl ConnectionMemory {
     }
 
     /// Charges a connection with small buffers, for a listener that already serves `served` others.
-    pub(super) fn charge_small(&self, cost: ConnectionCost, served: usize) -> Option<ConnectionCharge> {
+    pub(super) fn charge_small(
+        &self,
+        cost: ConnectionCost,
+        served: usize,
+    ) -> Option<ConnectionCharge> {
         let is_guaranteed = served as u64 * cost.bytes < GUARANTEED_BYTES;
-        let limit = if is_guaranteed { u64::MAX } else { self.allowance() };
+        let limit = if is_guaranteed {
+            u64::MAX
+        } else {
+            self.allowance()
+        };
         self.charge(cost.bytes, limit)
     }
 
@@ -104,8 +124,13 @@ impl ConnectionMemory {
 
     fn charge(&self, bytes: u64, limit: u64) -> Option<ConnectionCharge> {
         let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
-        Some(ConnectionCharge { used: self.used.clone(), bytes })
+        self.used
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
+            .ok()?;
+        Some(ConnectionCharge {
+            used: self.used.clone(),
+            bytes,
+        })
     }
 }
 

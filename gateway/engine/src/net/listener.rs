@@ -181,7 +181,7 @@ impl Default for ListenerRegistry {
             shutdown: CancellationToken::new(),
             is_closing: Arc::default(),
             metrics: ConnectionFamilies::default(),
-memory: ConnectionMemory::default(),
+            memory: ConnectionMemory::default(),
         }
     }
 }

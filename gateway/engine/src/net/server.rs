@@ -240,7 +240,9 @@ impl ServerConfig {
     ) -> impl Future<Output = ()> + Send + 'static {
         let handler = RequestService::Grpc {
             service: Arc::new(service),
-            whole_frames: Arc::new(Semaphore::new(whole_connections(listener.memory().budget_bytes()))),
+            whole_frames: Arc::new(Semaphore::new(whole_connections(
+                listener.memory().budget_bytes(),
+            ))),
         };
         self.serve_any(listener, handler, stop)
     }
@@ -304,8 +306,7 @@ impl ServerConfig {
                 service,
                 whole_frames,
             } => {
-                let wire =
-                    Box::new(LargeFrameLimiter::new(frame_size, whole_frames).over(wire));
+                let wire = Box::new(LargeFrameLimiter::new(frame_size, whole_frames).over(wire));
                 let activity = activity.clone();
                 let connection = pin!(grpc_server::GrpcConnection::new(
                     wire, limits, service, executor, activity, client
@@ -377,7 +378,11 @@ impl ServerConfig {
         Some(Box::new(wire))
     }
 
-    fn builder(&self, executor: RequestExecutor, frame_size: u32) -> auto::Builder<RequestExecutor> {
+    fn builder(
+        &self,
+        executor: RequestExecutor,
+        frame_size: u32,
+    ) -> auto::Builder<RequestExecutor> {
         let limits = &self.limits;
         let mut builder = auto::Builder::new(executor);
         // hyper's header timeout also runs while a connection is idle, so it must not be shorter

@@ -154,7 +154,10 @@ impl SubtaskExecutor {
     /// Returns an executor that starts no tasks. Received data is outside the memory budget until
     /// its handler runs, and a task could wait behind thousands of connections that read more.
     pub(super) fn of_inline_requests(self) -> RequestExecutor {
-        RequestExecutor { subtasks: self, is_heavy: None }
+        RequestExecutor {
+            subtasks: self,
+            is_heavy: None,
+        }
     }
 }
 
@@ -170,8 +173,8 @@ impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for SubtaskExecuto
 impl<F: Future<Output = ()> + Send + 'static> rt::Executor<F> for RequestExecutor {
     fn execute(&self, handler: F) {
         let Some(is_heavy) = self.is_heavy.clone() else {
-return self.subtasks.execute(handler);
-};
+            return self.subtasks.execute(handler);
+        };
         if is_heavy.load(Ordering::Relaxed) {
             tokio::spawn(run_timed(handler, is_heavy));
             return;
@@ -249,7 +252,11 @@ mod tests {
     async fn requests_after_an_expensive_one_get_tasks() {
         let ran_inline = run(|executor| async {
             let executor = executor.of_requests();
-            executor.is_heavy.as_ref().unwrap().store(false, Ordering::Relaxed);
+            executor
+                .is_heavy
+                .as_ref()
+                .unwrap()
+                .store(false, Ordering::Relaxed);
             let together = [HEAVY; 3].map(|busy| is_handled_here(&executor, busy));
             let mut ran_inline = futures::future::join_all(together).await;
             ran_inline.push(is_handled_here(&executor, Duration::ZERO).await);

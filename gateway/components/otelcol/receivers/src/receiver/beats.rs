@@ -34,8 +34,8 @@ use connection::BeatsListener;
 use engine::{
     graph::{self, ComponentContext, ComponentError, TenantRole},
     net::{
-        ListenAddress, accept::accept_evicting, connection_memory::ConnectionCost, listener::has_port, server::connection_limit,
-        tls::ServerTls,
+        ListenAddress, accept::accept_evicting, connection_memory::ConnectionCost,
+        listener::has_port, server::connection_limit, tls::ServerTls,
     },
 };
 use otelcol_shared::ServerTlsBlock;
@@ -148,7 +148,7 @@ impl graph::Component for Component {
         accept_evicting(
             socket,
             connection_limit(self.arguments.max_connections),
-cost,
+            cost,
             stop,
             serve,
         )
