@@ -161,6 +161,9 @@ impl DockerHost {
     }
 }
 
+/// Each followed container has a connection, which keeps its largest read buffer.
+const READ_BUFFER_BYTES: usize = 16 << 10;
+
 /// Sends a GET request over a single-use connection.
 async fn send_request(
     stream: Either<UnixStream, TcpStream>,
@@ -170,7 +173,7 @@ async fn send_request(
     let request = Request::get(path)
         .header(HOST, host)
         .body(Empty::<Bytes>::new())?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let (mut sender, connection) = http1::Builder::new().max_buf_size(READ_BUFFER_BYTES).handshake(TokioIo::new(stream)).await?;
     // The task ends when the response is complete or dropped.
     engine::task::spawn(connection);
     let response = sender.send_request(request).await?;

@@ -84,6 +84,16 @@ impl ApiServerConfig {
         &self,
         opened: Arc<dyn WatchOpenedListener>,
     ) -> Result<Client, AccessError> {
+        Ok(build_client(self.service(false).await?, opened))
+    }
+
+    /// Creates a client with small receive buffers, for the logs of many containers.
+    #[boxed]
+    pub async fn connect_for_logs(&self) -> Result<Client, AccessError> {
+        Ok(build_client(self.service(true).await?, Arc::new(())))
+    }
+
+    async fn service(&self, is_for_logs: bool) -> Result<ApiService, AccessError> {
         let server = match self {
             Self::Server(..) => self.clone(),
             Self::File(path) => {
@@ -95,10 +105,7 @@ impl ApiServerConfig {
                     Some((server, arguments)) => {
                         Self::server(&server, &arguments).map_err(|error| failed(error.into()))?
                     }
-                    None => {
-                        let service = load_plugin_service(path).await.map_err(failed)?;
-                        return Ok(build_client(service, opened));
-                    }
+None => return load_plugin_service(path).await.map_err(failed),
                 }
             }
             Self::Pod => {
@@ -115,13 +122,11 @@ impl ApiServerConfig {
             }
         };
 
-        let Self::Server(server, client, _) = server else {
+        let Self::Server(server, mut client, arguments) = server else {
             return Err(AccessError::NoUrl);
         };
-        Ok(build_client(
-            BoxCloneService::new(KubeTransport { server, client }),
-            opened,
-        ))
+if is_for_logs { client = HttpClient::for_log_streams(&arguments)?; }
+Ok(BoxCloneService::new(KubeTransport { server, client }))
     }
 }
 

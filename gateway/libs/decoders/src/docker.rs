@@ -76,8 +76,6 @@ impl LogDecoder {
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
-        self.buffer.drain(..self.start);
-        self.start = 0;
         self.buffer.extend_from_slice(bytes);
     }
 
@@ -86,6 +84,17 @@ impl LogDecoder {
     /// # Errors
     /// Fails if the framing is invalid.
     pub fn next_line(&mut self) -> Result<Option<DockerLine>, InvalidStreamError> {
+        let line = self.decode_line()?;
+        if line.is_none() {
+            // The container may now be silent for a long time.
+            self.buffer.drain(..self.start);
+            self.start = 0;
+            self.buffer.shrink_to(2 * self.buffer.len());
+        }
+        Ok(line)
+    }
+
+    fn decode_line(&mut self) -> Result<Option<DockerLine>, InvalidStreamError> {
         loop {
             if let Some(found) = self.found.pop_front() {
                 return Ok(Some(found));
@@ -393,5 +402,14 @@ mod tests {
             let expected = decode_lines(has_terminal, &bytes, usize::MAX);
             prop_assert_eq!(decode_lines(has_terminal, &bytes, size), expected);
         }
+    }
+
+    #[test]
+    fn idle_decoder_keeps_only_the_incomplete_line() {
+        let mut decoder = LogDecoder::new(true);
+        decoder.push(format!("2026-01-01T00:00:00Z {}\n2026", "x".repeat(1 << 20)).as_bytes());
+        assert_eq!(std::iter::from_fn(|| decoder.next_line().unwrap()).count(), 1);
+        assert_eq!(decoder.buffer, b"2026");
+        assert!(decoder.buffer.capacity() < 100);
     }
 }

@@ -30,10 +30,15 @@ pub struct LineDecoder {
 
 impl LineDecoder {
     pub fn push(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Frees the returned lines, because the container may now be silent for a long time.
+    fn compact(&mut self) {
         self.buffer.drain(..self.start);
         self.searched -= self.start;
         self.start = 0;
-        self.buffer.extend_from_slice(bytes);
+        self.buffer.shrink_to(2 * self.buffer.len());
     }
 
     /// Returns the next complete or oversized line.
@@ -47,6 +52,7 @@ impl LineDecoder {
                 None => {
                     self.searched = self.buffer.len();
                     if self.searched - self.start <= LINE_BYTES_MAX {
+self.compact();
                         return None;
                     }
                     (self.searched, self.searched)
@@ -143,5 +149,14 @@ mod tests {
         assert_eq!(found.len(), 3);
         assert_eq!(found[..2].concat(), long);
         assert_eq!(found[2], "next");
+    }
+
+    #[test]
+    fn idle_decoder_keeps_only_the_incomplete_line() {
+        let mut decoder = LineDecoder::default();
+        decoder.push(format!("2026-01-01T00:00:00Z {}\n2026", "x".repeat(1 << 20)).as_bytes());
+        assert_eq!(std::iter::from_fn(|| decoder.next_line()).count(), 1);
+        assert_eq!(decoder.buffer, b"2026");
+        assert!(decoder.buffer.capacity() < 100);
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::{
     cookies::CookieJar,
     dial::{self, Dialer},
-    pool::ConnectionPool,
+    pool::{ConnectionPool, ReadAhead},
     url::{UrlCredentials, split_credentials},
 };
 pub use super::{no_response::NoResponseError, pool::PooledBody};
@@ -67,10 +67,19 @@ pub struct BackendResponse {
 
 impl PooledClient {
     /// Creates a client. Connections are opened on demand.
-    pub fn new(mut settings: ClientSettings) -> Self {
+    pub fn new(settings: ClientSettings) -> Self {
+        Self::with_read_ahead(settings, ReadAhead::DEFAULT)
+    }
+
+    /// Creates a client with small receive buffers, for hundreds of endless responses.
+    pub fn for_log_streams(settings: ClientSettings) -> Self {
+        Self::with_read_ahead(settings, ReadAhead::SMALL)
+    }
+
+    fn with_read_ahead(mut settings: ClientSettings, read_ahead: ReadAhead) -> Self {
         let dialer = Dialer::new(std::mem::take(&mut settings.dial));
         Self {
-            pool: ConnectionPool::new(dialer.clone(), &settings),
+            pool: ConnectionPool::new(dialer.clone(), &settings, read_ahead),
             dialer,
             jar: settings.cookies.then(Arc::default),
         }

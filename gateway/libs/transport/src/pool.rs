@@ -182,12 +182,25 @@ struct SendError {
     is_refused: bool,
 }
 
+/// The bytes of a response that are received before the caller reads them.
+#[derive(Clone, Copy)]
+pub(super) struct ReadAhead {
+    /// Also limits the size of the headers.
+    http1: u32,
+    http2: u32,
+}
+
+impl ReadAhead {
+    pub(super) const DEFAULT: Self = Self { http1: HEADER_BYTES_MAX, http2: STREAM_WINDOW_BYTES };
+    pub(super) const SMALL: Self = Self { http1: 16 << 10, http2: 64 << 10 };
+}
+
 impl ConnectionPool {
-    pub(super) fn new(dialer: Dialer, settings: &ClientSettings) -> Self {
+    pub(super) fn new(dialer: Dialer, settings: &ClientSettings, read_ahead: ReadAhead) -> Self {
         let mut http1 = http1::Builder::new();
         // Go's client accepts these responses, so targets that Prometheus scrapes can send them.
         http1
-            .max_buf_size(HEADER_BYTES_MAX as usize)
+            .max_buf_size(read_ahead.http1 as usize)
             .max_headers(HEADERS_MAX)
             .allow_obsolete_multiline_headers_in_responses(true)
             .ignore_invalid_headers_in_responses(true)
@@ -197,7 +210,7 @@ impl ConnectionPool {
             .timer(TokioTimer::new())
             .initial_max_send_streams(STREAMS_UNKNOWN)
             .max_header_list_size(HEADER_BYTES_MAX)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_stream_window_size(read_ahead.http2)
             .initial_connection_window_size(WINDOW_BYTES)
             .keep_alive_interval(settings.ping_interval)
             .keep_alive_timeout(settings.ping_timeout)

@@ -153,7 +153,7 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             host: DockerHost::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
-            client: HttpClient::new(&arguments.client())?,
+            client: HttpClient::for_log_streams(&arguments.client())?,
             arguments,
             ctx,
         })

@@ -105,7 +105,7 @@ impl TailerState {
             self.readers.clear_reusable_state();
         }
         let pods = PodLogSource {
-            client: options.server.access()?.connect(Arc::new(())).await?,
+            client: options.server.access()?.connect_for_logs().await?,
             output: SourceOutput::new(ctx, options.forward_to),
             wal: ctx.services().wal().clone(),
             from_end: options.from_end,

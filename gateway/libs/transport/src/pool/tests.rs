@@ -24,7 +24,7 @@ fn pool(dial: dial::DialSettings) -> ConnectionPool {
         ping_timeout: Duration::from_secs(10),
         cookies: false,
     };
-    ConnectionPool::new(Dialer::new(dial), &settings)
+    ConnectionPool::new(Dialer::new(dial), &settings, ReadAhead::DEFAULT)
 }
 
 /// Sends a request, and waits until its connection is back in the pool.

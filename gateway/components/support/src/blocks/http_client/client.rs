@@ -5,7 +5,7 @@ use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use engine::{
     boxed,
-    net::client::{PooledBody, PooledClient, USER_AGENT},
+    net::client::{ClientSettings, PooledBody, PooledClient, USER_AGENT},
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri,
@@ -81,15 +81,30 @@ impl HttpClient {
         arguments: &HttpClientArguments,
         filter: Option<fn(IpAddr) -> bool>,
     ) -> Result<Self, HttpClientError> {
-        let mut settings = client_settings(
+        let mut settings = Self::settings(arguments)?;
+        settings.dial.address_filter = filter;
+        Self::with_client(arguments, PooledClient::new(settings))
+    }
+
+    /// Creates a client with small receive buffers, for hundreds of endless responses.
+    ///
+    /// # Errors
+    /// See [`HttpClient::new`].
+    pub fn for_log_streams(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
+        Self::with_client(arguments, PooledClient::for_log_streams(Self::settings(arguments)?))
+    }
+
+    fn settings(arguments: &HttpClientArguments) -> Result<ClientSettings, HttpClientError> {
+        client_settings(
             arguments.proxy(),
             arguments.tls_config.as_ref(),
             arguments.enable_http2.unwrap_or(true),
-        )?;
-        settings.dial.address_filter = filter;
+        )
+    }
 
+    fn with_client(arguments: &HttpClientArguments, client: PooledClient) -> Result<Self, HttpClientError> {
         let shared = HttpClientInner {
-            client: PooledClient::new(settings),
+            client,
             scheme: AuthorizationSource::new(arguments)?,
             headers: parse_headers("http_headers", &arguments.http_headers)?,
             header_files: arguments.parse_header_files()?,
