@@ -55,6 +55,7 @@ struct ServicesInner {
     memory: MemoryBudget,
     api_memory: MemoryBudget,
     queue_memory: QueueMemory,
+    source_memory: MemoryBudget,
     state_budget: StateBudget,
     listeners: ListenerRegistry,
     admin_auth: AdminAuth,
@@ -102,6 +103,7 @@ impl Services {
         let shared = ServicesInner {
             queue_memory: QueueMemory::new(state_budget.clone()),
             state_budget,
+            source_memory: MemoryBudget::new(memory.limit() / 4),
             tenants,
             wal: OnceLock::new(),
             cluster: OnceLock::new(),
@@ -228,6 +230,12 @@ impl Services {
     /// clients cannot make them fail, and a long listing cannot make receivers refuse data.
     pub fn api_memory(&self) -> &MemoryBudget {
         &self.shared.api_memory
+    }
+
+    /// The budget for large batches from files and container logs. It is separate from the budget
+    /// for requests, because a blocked pipeline holds its batches indefinitely.
+    pub fn source_memory(&self) -> &MemoryBudget {
+        &self.shared.source_memory
     }
 
     /// The listening sockets, which stay open across reloads.

@@ -27,8 +27,13 @@ use engine::{batch::Labels, graph::ComponentContext};
 
 use crate::positions::TargetPosition;
 
-/// Maximum number of files forwarding lines concurrently. Each may hold several megabytes.
+/// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
+/// only a small batch; see [`crate::batch_memory`].
 const TURNS: usize = 128;
+
+/// Maximum number of files that read a long line or an archive without a reservation. It applies
+/// per component, so that a blocked component cannot stop the others.
+const UNRESERVED_READERS: usize = 2;
 
 /// Maximum number of concurrent reads. Each uses a thread.
 const READS: usize = 4;
@@ -113,6 +118,7 @@ pub struct TailContext {
     pauses: [Duration; 2],
     turns: Semaphore,
     reads: Semaphore,
+    unreserved_readers: Semaphore,
     ctx: ComponentContext,
 }
 
@@ -123,6 +129,7 @@ impl TailContext {
             pauses,
             turns: Semaphore::new(TURNS),
             reads: Semaphore::new(READS),
+unreserved_readers: Semaphore::new(UNRESERVED_READERS),
             ctx,
         }
     }

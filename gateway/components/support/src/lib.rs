@@ -1,6 +1,7 @@
 //! Code shared by the component families. This crate defines no components.
 
 mod argument_error;
+pub mod batch_memory;
 pub mod blocks;
 pub mod bucket;
 pub mod charset;

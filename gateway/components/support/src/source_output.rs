@@ -16,6 +16,7 @@ use protos::{Signal, StateCharge};
 use tokio::time::sleep;
 
 use crate::{
+    batch_memory::BatchMemory,
     identity::ClientIdentity,
     receivers::loki::{LogsReceiver, fanout},
     tenant_admission,
@@ -135,6 +136,11 @@ impl SourceOutput {
     pub fn buffer_charge(&self) -> StateCharge {
         let budget = self.services.state_budget();
         budget.charge(self.intake.component(), &Tenant::default())
+    }
+
+    /// Returns an empty reservation for the batches of one file or container.
+    pub fn batch_memory(&self) -> BatchMemory {
+        BatchMemory::new(self.services.source_memory())
     }
 
     /// Forwards lines and returns when they are durable. It retries during backpressure, and

@@ -26,5 +26,6 @@ pub use archive::ArchiveFormat;
 pub use disk::{FileHandle, FileStat, FileSystem, HostFileSystem, nanoseconds};
 pub use lines::LINE_BYTES_MAX;
 pub use log::{TailNotice, TailOptions, TailStart, TailedLine, Tailer};
+pub use log_file::ReadSize;
 pub use position::ReadPosition;
 pub use registry::{FileRegistry, LEFT_MAX};

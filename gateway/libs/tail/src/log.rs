@@ -14,7 +14,7 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use crate::{
     ArchiveFormat, FileRegistry, FileStat, FileSystem, ReadPosition,
     archive::DecompressingReader,
-    log_file::{LogFile, ReadProgress},
+    log_file::{LogFile, ReadProgress, ReadSize},
 };
 
 /// Maximum number of files that one call advances through, so that other logs get their turn.
@@ -252,6 +252,10 @@ impl<D: FileSystem> Tailer<D> {
             if !is_open {
                 self.known.settle(&self.real, now);
             }
+            // All logs are opened at once, but only a few may hold a decompressor.
+            if let Some(part) = &mut self.part {
+                part.text.rest();
+            }
             return is_open;
         }
 
@@ -319,7 +323,18 @@ impl<D: FileSystem> Tailer<D> {
 
     /// Returns the next lines, which may be none.
     pub fn read(&mut self, now: u64) -> Vec<TailedLine> {
-        let lines = self.read_next(now);
+        self.read_sized(ReadSize::Large, now)
+    }
+
+    /// Whether a [`ReadSize::Small`] read would leave the available lines unread.
+    #[must_use]
+    pub fn needs_large_read(&self) -> bool {
+        self.part.as_ref().is_some_and(LogFile::needs_large_read)
+    }
+
+    /// Like [`Self::read`], with a choice of size.
+    pub fn read_sized(&mut self, size: ReadSize, now: u64) -> Vec<TailedLine> {
+        let lines = self.read_next(size, now);
         if lines.is_empty() {
             self.read_late(now)
         } else {
@@ -338,11 +353,12 @@ impl<D: FileSystem> Tailer<D> {
                 continue;
             }
 
-            let mut lines = match part.read(&self.disk, now) {
+            let mut lines = match part.read(&self.disk, ReadSize::Large, now) {
                 Ok(ReadProgress::Lines(lines)) => lines,
                 Ok(ReadProgress::End) if part.may_be_late(now) => Vec::new(),
                 Ok(ReadProgress::End) => part.rest(),
-                Ok(ReadProgress::CutOff) | Err(_) => continue,
+                Ok(ReadProgress::Deferred) => Vec::new(),
+Ok(ReadProgress::CutOff) | Err(_) => continue,
             };
 
             if !lines.is_empty() && part.stat.links > 0 {
@@ -362,7 +378,7 @@ impl<D: FileSystem> Tailer<D> {
         Vec::new()
     }
 
-    fn read_next(&mut self, now: u64) -> Vec<TailedLine> {
+    fn read_next(&mut self, size: ReadSize, now: u64) -> Vec<TailedLine> {
         for _ in 0..FILES_AT_ONCE {
             if self.part.is_none() && !self.open(now) {
                 break;
@@ -372,7 +388,7 @@ impl<D: FileSystem> Tailer<D> {
             let Some(part) = &mut self.part else {
                 break;
             };
-            let read = part.read(&self.disk, now);
+            let read = part.read(&self.disk, size, now);
             if matches!(read, Ok(ReadProgress::Lines(_))) {
                 self.known.read(part.end());
                 if part.is_current() {
@@ -387,6 +403,7 @@ impl<D: FileSystem> Tailer<D> {
                 Ok(ReadProgress::Lines(lines)) => (lines, false),
                 Ok(ReadProgress::CutOff) => (self.restart(now), true),
                 Ok(ReadProgress::End) => self.advance(now),
+Ok(ReadProgress::Deferred) => break,
                 Err(error) => {
                     // Report the error unless reopening may fix it.
                     if !self.reopen(&error) {

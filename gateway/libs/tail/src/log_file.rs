@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use encoding_rs::Encoding;
+use memchr::memchr_iter;
 
 use crate::{
     FileStat, FileSystem, ReadPosition, TailedLine,
@@ -11,8 +12,11 @@ use crate::{
     position,
 };
 
-/// Number of bytes read at once.
-const CHUNK_BYTES: u64 = 256 << 10;
+/// The approximate memory of a line apart from its text. It limits the lines of one read.
+const LINE_OVERHEAD_BYTES: usize = 64;
+
+/// The longest incomplete line that a small read extends. Container runtimes split lines at 16 KiB.
+const SMALL_LINE_BYTES_MAX: usize = 24 << 10;
 
 /// How long after the last write a file counts as finished. A writer may continue after a rename,
 /// and a partly written compressed file cannot be decompressed.
@@ -69,12 +73,32 @@ pub(crate) struct LogFile<D: FileSystem> {
     pub(crate) is_finished: bool,
 }
 
+/// The amount of memory that a read may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadSize {
+    /// Reads 16 KiB, and stops at a long line or a compressed file.
+    Small,
+    /// Reads 256 KiB, or to the end of a longer line.
+    Large,
+}
+
+impl ReadSize {
+    fn bytes(self) -> usize {
+        match self {
+            Self::Small => 16 << 10,
+            Self::Large => 256 << 10,
+        }
+    }
+}
+
 /// The result of a read.
 pub(crate) enum ReadProgress {
     Lines(Vec<TailedLine>),
     End,
     /// The contents up to the position are gone.
     CutOff,
+    /// Only a [`ReadSize::Large`] read can continue.
+    Deferred,
 }
 
 impl<D: FileSystem> LogFile<D> {
@@ -317,8 +341,13 @@ impl<D: FileSystem> LogFile<D> {
         Ok(usize::try_from(text - offset).unwrap_or(bytes.len()))
     }
 
+    /// Whether reading more needs a decompressor or extends a long line.
+    pub(crate) fn needs_large_read(&self) -> bool {
+        !self.is_done() && (self.text.is_compressed() || self.lines.waiting() > SMALL_LINE_BYTES_MAX)
+    }
+
     /// Reads the next lines.
-    pub(crate) fn read(&mut self, disk: &Arc<D>, now: u64) -> io::Result<ReadProgress> {
+    pub(crate) fn read(&mut self, disk: &Arc<D>, size: ReadSize, now: u64) -> io::Result<ReadProgress> {
         self.update_stat(disk.stat_open(self.text.file())?, now);
         let is_compressed = self.text.is_compressed();
         if self.is_done() || is_compressed && !self.is_quiet(now) {
@@ -328,6 +357,9 @@ impl<D: FileSystem> LogFile<D> {
             return Ok(ReadProgress::CutOff);
         }
         loop {
+            if size == ReadSize::Small && self.needs_large_read() {
+                return Ok(ReadProgress::Deferred);
+            }
             self.lines.pass_zeros(self.hole_end);
             let (end, ..) = self.lines.end();
             // Reread the last bytes to detect replaced contents immediately.
@@ -338,18 +370,22 @@ impl<D: FileSystem> LogFile<D> {
                 tail
             };
             let more = if is_compressed {
-                CHUNK_BYTES
+size.bytes() as u64
             } else {
-                self.stat.size.saturating_sub(end).min(CHUNK_BYTES)
+                self.stat.size.saturating_sub(end).min(size.bytes() as u64)
             };
             let most = again.len() + usize::try_from(more).unwrap_or(0);
 
             let read = self.text.read(end - again.len() as u64, most);
             let bytes =
                 read.inspect_err(|_| self.done = Some((self.stat.size, self.stat.modified)))?;
-            let Some(new) = bytes.strip_prefix(again) else {
+            let Some(mut new) = bytes.strip_prefix(again) else {
                 return Ok(ReadProgress::CutOff);
             };
+            // A decompressor cannot go back for the remaining lines.
+            if !is_compressed {
+                new = first_lines(new, size.bytes() / LINE_OVERHEAD_BYTES);
+            }
             let new = &new[..self.written(end, new)?];
 
             self.modified = self.stat.modified;
@@ -364,10 +400,22 @@ impl<D: FileSystem> LogFile<D> {
             let found = std::iter::from_fn(|| self.lines.next());
             let found: Vec<SplitLine> = found.collect();
             if !found.is_empty() {
+// The file may now wait for its pipeline.
+self.lines.shrink();
                 return Ok(ReadProgress::Lines(self.finish_lines(found)));
             }
         }
     }
+}
+
+/// Truncates `bytes` after `count` newlines.
+fn first_lines(bytes: &[u8], count: usize) -> &[u8] {
+    // Counting is much faster than visiting each newline.
+    if memchr_iter(b'\n', bytes).count() <= count {
+        return bytes;
+    }
+    let last = memchr_iter(b'\n', bytes).nth(count - 1);
+    last.map_or(bytes, |last| &bytes[..=last])
 }
 
 /// Returns the end of the NUL run at `offset` and whether it is the end of the file.

@@ -1,7 +1,7 @@
 //! Batches the entries of a source that tracks its position.
 
 use engine::batch::{Labels, LokiEntry, LokiPayload, LokiStream};
-use protos::StateCharge;
+use support::batch_memory::BatchMemory;
 
 use super::{
     positions::TargetPosition,
@@ -13,9 +13,6 @@ const BATCH_LINES: usize = 2000;
 
 /// Approximate maximum batch size.
 const BATCH_BYTES: usize = 1 << 20;
-
-/// A batch may reach this size even if the state budget is used up.
-const BATCH_BYTES_MIN: usize = 16 << 10;
 
 /// An entry and its source position.
 #[derive(Debug)]
@@ -32,13 +29,13 @@ pub(super) struct PendingEntries<const N: usize> {
     position: TargetPosition<N>,
     lines: Vec<PendingLine<N>>,
     bytes: usize,
-    charge: StateCharge,
+    memory: BatchMemory,
 }
 
 impl<const N: usize> PendingEntries<N> {
     pub(super) fn new(output: SourceOutput, labels: Labels, position: TargetPosition<N>) -> Self {
         Self {
-            charge: output.buffer_charge(),
+            memory: output.batch_memory(),
             output,
             labels,
             position,
@@ -63,18 +60,16 @@ impl<const N: usize> PendingEntries<N> {
 
     /// Discards the buffered entries, which will be read again.
     pub(super) fn clear(&mut self) {
-        self.lines.clear();
+        self.lines = Vec::new();
         self.bytes = 0;
-        self.charge.set(0);
+        self.memory.release();
     }
 
     /// Forwards the batch if it is full. Returns the number of entries forwarded.
     pub(super) async fn forward_full(&mut self) -> usize {
-        // Forwarding copies the entries.
-        let memory = 2 * (self.bytes + size_of_val(&self.lines[..]));
         if self.lines.len() >= BATCH_LINES
             || self.bytes >= BATCH_BYTES
-            || self.bytes >= BATCH_BYTES_MIN && !self.charge.resize(memory)
+            || !self.memory.admits(self.bytes + size_of_val(&self.lines[..]))
         {
             self.flush().await
         } else {

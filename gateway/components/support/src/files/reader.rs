@@ -3,7 +3,7 @@
 use std::{io::ErrorKind, sync::Arc, time::Duration};
 
 use engine::graph::{ComponentContext, StateKind, StatePublisher};
-use tail::{HostFileSystem, TailNotice, TailedLine, Tailer};
+use tail::{HostFileSystem, ReadSize, TailNotice, TailedLine, Tailer};
 use tokio::time::Instant;
 
 use super::{
@@ -16,9 +16,12 @@ use crate::clock;
 /// How long after its last new data a file is still polled at the highest frequency.
 const ACTIVE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The most lines that are processed at once. One read can return over 100,000 short lines, and each
-/// then takes about a kilobyte.
+/// The most lines that are processed at once. One read of an archive can return over 100,000 short
+/// lines, and each then takes about a kilobyte.
 const LINES_AT_ONCE: usize = 4096;
+
+/// The memory of a large read, including the copies that a pipeline makes of its lines.
+const LARGE_READ_BYTES: u64 = 2 << 20;
 
 /// A tailed file and its buffered lines.
 pub(super) struct TailedFile<L> {
@@ -109,12 +112,29 @@ impl<L: LineForwarder> TailedFile<L> {
 
     async fn read_all(&mut self, work: &TailContext) {
         let mut pacer = ReadPacer::new();
+        let budget = work.ctx.services().source_memory();
+        let mut reservation = None;
+        let mut permit = None;
         loop {
             if self.unprocessed.as_slice().is_empty() {
-                self.unprocessed = self.read(work).await.into_iter();
+                reservation = reservation.or_else(|| budget.reserve(LARGE_READ_BYTES).ok());
+                if reservation.is_some() || !self.needs_large_read() {
+                    permit = None;
+                } else if permit.is_none() {
+                    permit = work.unreserved_readers.acquire().await.ok();
+                }
+
+                let size = if reservation.is_some() || permit.is_some() { ReadSize::Large } else { ReadSize::Small };
+                let lines = self.read(work, size).await;
+                if lines.is_empty() && size == ReadSize::Small && self.needs_large_read() {
+                    continue;
+                }
+                self.unprocessed = lines.into_iter();
             }
             let count = self.lines.lines_max().unwrap_or(LINES_AT_ONCE);
-            let lines: Vec<_> = self.unprocessed.by_ref().take(count).collect();
+            let lines: Vec<_> = if self.unprocessed.len() <= count {
+std::mem::take(&mut self.unprocessed).collect()
+} else { self.unprocessed.by_ref().take(count).collect() };
             if lines.is_empty() {
                 return;
             }
@@ -129,12 +149,16 @@ impl<L: LineForwarder> TailedFile<L> {
         }
     }
 
-    async fn read(&mut self, work: &TailContext) -> Vec<TailedLine> {
+    fn needs_large_read(&self) -> bool {
+        self.tailer.as_ref().is_some_and(Tailer::needs_large_read)
+    }
+
+    async fn read(&mut self, work: &TailContext, size: ReadSize) -> Vec<TailedLine> {
         let (Some(mut tailer), Ok(_turn)) = (self.tailer.take(), work.reads.acquire().await) else {
             return Vec::new();
         };
         let read = engine::task::run_blocking(move || {
-            let lines = tailer.read(clock::nanoseconds());
+            let lines = tailer.read_sized(size, clock::nanoseconds());
             (tailer, lines)
         });
         match read.await {

@@ -8,7 +8,7 @@ use std::{
 
 use encoding_rs::UTF_8;
 use rand::{Rng, rngs::StdRng};
-use tail::{FileRegistry, ReadPosition, TailNotice, TailOptions, TailStart, TailedLine, Tailer};
+use tail::{FileRegistry, ReadPosition, ReadSize, TailNotice, TailOptions, TailStart, TailedLine, Tailer};
 
 use super::disk::MemoryFileSystem;
 
@@ -115,7 +115,10 @@ impl SimulatedAgent {
 
     fn read(&mut self, path: &Path) -> bool {
         let tailed = self.logs.get_mut(path).unwrap();
-        let lines = tailed.log.read(self.disk.now());
+        let mut lines = tailed.log.read_sized(ReadSize::Small, self.disk.now());
+        if lines.is_empty() && tailed.log.needs_large_read() {
+            lines = tailed.log.read(self.disk.now());
+        }
         let found = !lines.is_empty();
         tailed.pending.extend(lines);
         self.notices.extend(tailed.log.take_notices());

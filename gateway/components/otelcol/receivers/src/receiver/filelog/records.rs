@@ -8,6 +8,7 @@ use stanza::{
     Value,
 };
 use support::{
+    batch_memory::BatchMemory,
     clock,
     files::{FilePositions, LineForwarder, numbers},
     positions::TargetPosition,
@@ -65,6 +66,7 @@ pub(super) struct PendingRecords {
     record: u64,
     bytes: usize,
     charge: StateCharge,
+    memory: BatchMemory,
     news: Instant,
 }
 
@@ -100,6 +102,7 @@ impl PendingRecords {
             record: 0,
             bytes: 0,
             charge: files.output.buffer_charge(),
+memory: files.output.batch_memory(),
             news: Instant::now(),
         }
     }
@@ -378,14 +381,14 @@ impl LineForwarder for PendingRecords {
     }
 
     async fn forward_full(&mut self) -> bool {
+        let held_bytes = self.encoder.bytes() + self.state.done_bytes();
         let is_full = self.encoder.records() + self.state.done() >= BATCH_RECORDS
             || self.bytes.max(self.encoder.bytes()) >= BATCH_BYTES
             || self.state.done_bytes() >= DECODED_BYTES_MAX
-            || !self
-                .charge
-                .resize(self.encoder.bytes() + self.state.done_bytes());
+|| !self.charge.resize(held_bytes) || !self.memory.admits(held_bytes);
         if is_full {
             self.offer().await;
+            self.memory.release();
         }
         is_full
     }
@@ -402,6 +405,12 @@ impl LineForwarder for PendingRecords {
             self.pipeline.flush(now, &mut self.state);
         }
         self.offer().await;
+
+        // The file may now be idle for a long time.
+        self.memory.release();
+        self.ends.shrink_to_fit();
+        self.starts.shrink_to_fit();
+        self.splitter.shrink();
     }
 
     fn reached_end(&mut self, position: &ReadPosition, bytes: u64) {
