@@ -9,6 +9,7 @@ mod cluster;
 mod components;
 mod csrf;
 mod dead_letters;
+mod details;
 mod findings;
 mod fleet;
 mod flow;

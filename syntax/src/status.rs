@@ -11,40 +11,90 @@ use crate::literal::quote;
 use crate::schema::{FieldKind, Schema};
 use crate::value::{Object, Value};
 
-/// Converts a body to a JSON array. Statements that fail to evaluate or are not in the schema are
-/// omitted.
-pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> Json {
+/// A statement with evaluated values. Unlike its JSON, it shares the values' memory.
+#[derive(Clone, Debug, PartialEq)]
+pub enum EvaluatedStatement {
+    /// `name = value`
+    Attribute(String, Value),
+    /// `name "label" { ... }`
+    Block {
+        /// The dotted name.
+        name: String,
+        /// The label, if there is one.
+        label: Option<String>,
+        /// The statements in the block.
+        body: Vec<Self>,
+    },
+}
+
+impl EvaluatedStatement {
+    /// Returns an attribute for each field of an object.
+    pub fn attributes(object: &Object) -> Vec<Self> {
+        let fields = object.iter();
+        fields.map(|(name, value)| Self::Attribute(name.clone(), value.clone())).collect()
+    }
+
+    /// Returns a block without a label, with an attribute for each field of an object.
+    pub fn block(name: &str, object: &Object) -> Self {
+        Self::Block { name: name.to_owned(), label: None, body: Self::attributes(object) }
+    }
+
+    /// Converts the statement to a JSON object.
+    pub fn to_json(&self) -> Json {
+        match self {
+            Self::Attribute(name, value) => json_object([
+                ("name", name.as_str().into()),
+                ("type", "attr".into()),
+                ("value", value_to_json(value)),
+            ]),
+            Self::Block { name, label, body } => {
+                let mut shown = json_object([
+                    ("name", name.as_str().into()),
+                    ("type", "block".into()),
+                    ("body", statements_to_json(body)),
+                ]);
+                if let Some(label) = label {
+                    shown["label"] = label.as_str().into();
+                }
+                shown
+            }
+        }
+    }
+}
+
+/// Evaluates a body. Statements that fail to evaluate or are not in the schema are omitted.
+pub fn evaluate_body(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> Vec<EvaluatedStatement> {
     let statement = |statement: &Statement| match statement {
         Statement::Attribute(attribute) => {
             let name = attribute.name.text.as_str();
             let field = schema.field(name)?;
             let value = evaluator.evaluate(&attribute.value).ok()?;
-            let value = value_to_json(&(field.shown)(&value));
-            Some(json_object([
-                ("name", name.into()),
-                ("type", "attr".into()),
-                ("value", value),
-            ]))
+            Some(EvaluatedStatement::Attribute(name.to_owned(), (field.shown)(&value)))
         }
         Statement::Block(block) => {
             let name = block.name.dotted();
             let FieldKind::Block { schema, .. } = schema.field(&name)?.kind else {
                 return None;
             };
-            let body = body_to_json(&block.body, schema(), evaluator);
-            let mut shown = json_object([
-                ("name", name.into()),
-                ("type", "block".into()),
-                ("body", body),
-            ]);
-            if let Some(label) = &block.label {
-                shown["label"] = label.text.as_str().into();
-            }
-            Some(shown)
+            Some(EvaluatedStatement::Block {
+                name,
+                label: block.label.as_ref().map(|label| label.text.clone()),
+                body: evaluate_body(&block.body, schema(), evaluator),
+            })
         }
     };
 
-    Json::Array(body.statements.iter().filter_map(statement).collect())
+    body.statements.iter().filter_map(statement).collect()
+}
+
+/// Converts statements to a JSON array.
+pub fn statements_to_json(statements: &[EvaluatedStatement]) -> Json {
+    statements.iter().map(EvaluatedStatement::to_json).collect()
+}
+
+/// Converts the result of [`evaluate_body`] to a JSON array.
+pub fn body_to_json(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> Json {
+    statements_to_json(&evaluate_body(body, schema, evaluator))
 }
 
 /// Builds a JSON object. `json!` would deep-copy the values at every nesting level.
@@ -59,25 +109,12 @@ fn json_object<const N: usize>(entries: [(&str, Json); N]) -> Json {
 
 /// Converts exports, or any object, to a JSON array of attributes.
 pub fn object_to_json(object: &Object) -> Json {
-    let attribute = |(name, value): (&String, &Value)| {
-        json_object([
-            ("name", name.as_str().into()),
-            ("type", "attr".into()),
-            ("value", value_to_json(value)),
-        ])
-    };
-    Json::Array(object.iter().map(attribute).collect())
+statements_to_json(&EvaluatedStatement::attributes(object))
 }
 
 /// Converts named, attribute-only blocks to a JSON array.
 pub fn blocks_to_json(blocks: &[(&str, Object)]) -> Json {
-    let block = |(name, object): &(&str, Object)| {
-        json_object([
-            ("name", (*name).into()),
-            ("type", "block".into()),
-            ("body", object_to_json(object)),
-        ])
-    };
+let block = |(name, object): &(&str, Object)| EvaluatedStatement::block(name, object).to_json();
     Json::Array(blocks.iter().map(block).collect())
 }
 

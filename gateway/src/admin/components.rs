@@ -1,21 +1,30 @@
 //! Components as JSON, in the format of Alloy's web API.
 
-use std::sync::Arc;
+use std::{convert::Infallible, io::{self, Write}, sync::Arc};
 
 use axum::{
+    body::Body,
     extract::{Path, State},
-    http::StatusCode,
+    http::{HeaderName, StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
 use serde::Serialize;
-use serde_json::Value as Json;
 
-use super::redact;
+use super::{details::{self, ComponentJson}, redact};
 use crate::{
     app::{App, REMOTE},
     graph::{NodeDetail, NodeKind, NodeView},
 };
 
+/// The components of a support bundle divide this number of targets per list among them.
+const BUNDLE_TARGETS: usize = 2000;
+
+/// The targets per list that a component has in a support bundle regardless.
+const BUNDLE_TARGETS_MIN: usize = 10;
+
+const JSON: [(HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
+
+/// A component without its arguments, exports and debug information.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Component {
@@ -34,12 +43,12 @@ struct Component {
     health: HealthResponse,
     /// Always empty, as it is in Alloy.
     original: &'static str,
-    arguments: Json,
-    exports: Json,
-    debug_info: Json,
     live_debugging_enabled: bool,
     #[serde(rename = "createdModuleIDs", skip_serializing_if = "Vec::is_empty")]
     created_module_ids: Vec<Arc<str>>,
+    /// The number of targets and debug blocks that a support bundle omits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omitted_items: Option<usize>,
 }
 
 #[derive(Serialize)]
@@ -67,31 +76,16 @@ impl From<NodeView> for Component {
                 updated_time: humantime::format_rfc3339_millis(view.health.updated).to_string(),
             },
             original: "",
-            arguments: Json::Array(Vec::new()),
-            exports: Json::Array(Vec::new()),
-            debug_info: Json::Array(Vec::new()),
             live_debugging_enabled: view.can_be_watched,
             created_module_ids: view.modules,
+omitted_items: None,
         }
     }
 }
 
-impl From<NodeDetail> for Component {
-    fn from(mut detail: NodeDetail) -> Self {
-        for shown in [
-            &mut detail.arguments,
-            &mut detail.exports,
-            &mut detail.debug_info,
-        ] {
-            redact::json(shown);
-        }
-        Self {
-            arguments: detail.arguments,
-            exports: detail.exports,
-            debug_info: detail.debug_info,
-            ..Self::from(detail.view)
-        }
-    }
+fn encode_detail(detail: NodeDetail, omitted: usize) -> ComponentJson {
+    let summary = Component { omitted_items: (omitted > 0).then_some(omitted), ..Component::from(detail.view) };
+    ComponentJson::new(&summary, [detail.arguments, detail.exports, detail.debug_info])
 }
 
 /// Lists the components that are not in a module.
@@ -108,7 +102,7 @@ pub(super) async fn list_module(State(app): State<Arc<App>>, Path(path): Path<St
 }
 
 pub(super) async fn detail(State(app): State<Arc<App>>, Path(id): Path<String>) -> Response {
-    detail_response(app.engine().detail(&id).await)
+    detail_response(details::redacted(app.engine(), &id).await)
 }
 
 /// Lists the top-level components of the remote configuration.
@@ -128,18 +122,25 @@ pub(super) async fn list_remote_module(
 }
 
 pub(super) async fn remote_detail(State(app): State<Arc<App>>, Path(id): Path<String>) -> Response {
-    detail_response(app.remote().detail(&id).await)
+    detail_response(details::redacted(app.remote(), &id).await)
 }
 
-/// Returns all components with their arguments, exports and debug information.
-pub(super) async fn describe_all(app: &App) -> Json {
-    let mut all = Vec::new();
+/// Writes an array of all components, one per line, with long lists of targets truncated.
+pub(super) async fn write_all(app: &App, output: &mut (impl Write + Send)) -> io::Result<()> {
+    output.write_all(b"[")?;
+    let mut separator = "\n";
     for engine in [app.engine(), app.remote()] {
-        for view in engine.view().await {
-            all.extend(engine.detail(&view.id).await.map(Component::from));
+        let views = engine.view().await;
+let count = (BUNDLE_TARGETS / views.len().max(1)).max(BUNDLE_TARGETS_MIN);
+for view in views {
+let Some(mut detail) = engine.detail_of(view).await else { continue; };
+let omitted = details::truncate_and_redact(&mut detail, count);
+            output.write_all(separator.as_bytes())?;
+            separator = ",\n";
+            encode_detail(detail, omitted).try_for_each(|chunk| output.write_all(&chunk))?;
         }
     }
-    serde_json::to_value(all).unwrap_or_default()
+    output.write_all(b"\n]\n")
 }
 
 /// Extracts the ID from `{id}/components`.
@@ -160,13 +161,31 @@ fn in_module(views: Vec<NodeView>, graph: &str, module: &str) -> Response {
     let shown = |view: &NodeView| {
         matches!(view.kind, NodeKind::Component | NodeKind::Custom) && view.module_id() == module
     };
-    let components = views.into_iter().filter(shown).map(Component::from);
-    axum::Json(components.collect::<Vec<_>>()).into_response()
+    let mut body = vec![b'['];
+    for (index, view) in views.into_iter().filter(shown).enumerate() {
+        if index > 0 {
+            body.push(b',');
+        }
+        body.extend(ComponentJson::new(&Component::from(view), Default::default()).flatten());
+    }
+    body.push(b']');
+    (JSON, body).into_response()
+}
+
+/// A response of a single chunk has a `Content-Length`.
+fn stream_body(json: ComponentJson) -> Body {
+    let mut chunks = json.peekable();
+    let first = chunks.next().unwrap_or_default();
+    if chunks.peek().is_none() {
+        return first.into();
+    }
+    let chunks = std::iter::once(first).chain(chunks);
+    Body::from_stream(futures::stream::iter(chunks.map(Ok::<_, Infallible>)))
 }
 
 fn detail_response(detail: Option<NodeDetail>) -> Response {
     match detail {
-        Some(detail) => axum::Json(Component::from(detail)).into_response(),
+        Some(detail) => (JSON, stream_body(encode_detail(detail, 0))).into_response(),
         None => (StatusCode::NOT_FOUND, "no component has this ID\n").into_response(),
     }
 }

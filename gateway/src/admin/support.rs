@@ -19,7 +19,7 @@ use axum::{
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::sync::Mutex;
-use zip::{ZipWriter, write::SimpleFileOptions};
+use zip::{ZipWriter, result::ZipResult, write::SimpleFileOptions};
 
 use super::{components, redact};
 use crate::{
@@ -60,26 +60,7 @@ pub(super) async fn bundle(
     };
 
     let _turn = TURN.lock().await;
-    let metrics = || app.services().metrics().encode().unwrap_or_default();
-    let start = metrics();
-    tokio::time::sleep(duration).await;
-    let files = [
-        ("metadata.yaml", build_metadata()),
-        ("flags.txt", format_flags()),
-        (
-            "components.json",
-            pretty_json(&components::describe_all(&app).await),
-        ),
-        (
-            "cluster.json",
-            pretty_json(&json!(app.services().cluster().status())),
-        ),
-        ("dead-letters.json", pretty_json(&dead_letters(&app).await)),
-        ("metrics-sample-start.txt", start),
-        ("metrics-sample-end.txt", metrics()),
-    ];
-
-    match zip_files(&files) {
+    match build_archive(&app, duration).await {
         Ok(archive) => {
             let content_type = (CONTENT_TYPE, "application/zip".to_owned());
             let name = format!("attachment; filename=\"{DIRECTORY}.zip\"");
@@ -90,6 +71,26 @@ pub(super) async fn bundle(
             (StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
         }
     }
+}
+
+/// Compresses each file before it collects the next one.
+async fn build_archive(app: &App, duration: Duration) -> ZipResult<Vec<u8>> {
+    let metrics = || app.services().metrics().encode().unwrap_or_default();
+    let mut archive = Box::new(ZipWriter::new(Cursor::new(Vec::new())));
+    let second_sample = tokio::time::sleep(duration);
+    add_file(&mut archive, "metrics-sample-start.txt", &metrics())?;
+    second_sample.await;
+    add_file(&mut archive, "metrics-sample-end.txt", &metrics())?;
+
+    add_file(&mut archive, "metadata.yaml", &build_metadata())?;
+    add_file(&mut archive, "flags.txt", &format_flags())?;
+    let cluster = json!(app.services().cluster().status());
+    add_file(&mut archive, "cluster.json", &pretty_json(&cluster))?;
+    let letters = dead_letters(app).await;
+    add_file(&mut archive, "dead-letters.json", &pretty_json(&letters))?;
+    add_file(&mut archive, "components.json", "")?;
+    components::write_all(app, &mut archive).await?;
+    Ok(archive.finish()?.into_inner())
 }
 
 /// Returns build information in Alloy's format.
@@ -134,22 +135,22 @@ async fn dead_letters(app: &App) -> Json {
         let letters = destination.letters.iter();
         entries.extend(letters.map(|letter| letter.to_json(&destination.component, false)));
     }
-    let mut all = Json::Array(entries);
-    redact::json(&mut all);
-    all
+    for (_, value) in entries.iter_mut().filter_map(Json::as_object_mut).flatten() {
+        if let Json::String(text) = value {
+            *text = redact::document(text).into_owned();
+        }
+    }
+    Json::Array(entries)
 }
 
 fn pretty_json(value: &Json) -> String {
     format!("{value:#}\n")
 }
 
-fn zip_files(files: &[(&str, String)]) -> zip::result::ZipResult<Vec<u8>> {
-    let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
-    for (name, text) in files {
-        writer.start_file(format!("{DIRECTORY}/{name}"), SimpleFileOptions::default())?;
-        writer.write_all(text.as_bytes())?;
-    }
-    Ok(writer.finish()?.into_inner())
+/// Starts a file with `text`. Later writes to the archive append to it.
+fn add_file(archive: &mut ZipWriter<Cursor<Vec<u8>>>, name: &str, text: &str) -> ZipResult<()> {
+    archive.start_file(format!("{DIRECTORY}/{name}"), SimpleFileOptions::default())?;
+    Ok(archive.write_all(text.as_bytes())?)
 }
 
 #[cfg(test)]
@@ -161,8 +162,9 @@ mod tests {
     #[test]
     fn archive_contains_all_files() {
         let files = [("a.txt", "first".repeat(100)), ("b.json", "{}".to_owned())];
-        let packed = zip_files(&files).unwrap();
-        let mut archive = zip::ZipArchive::new(Cursor::new(packed)).unwrap();
+        let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
+for (name, text) in &files { add_file(&mut writer, name, text).unwrap(); }
+        let mut archive = zip::ZipArchive::new(writer.finish().unwrap()).unwrap();
         for (name, expected) in files {
             let mut text = String::new();
             let mut file = archive.by_name(&format!("{DIRECTORY}/{name}")).unwrap();

@@ -165,13 +165,13 @@ impl TestGraph {
     /// A scrape component's debug information.
     pub(crate) async fn debug_info(&self, label: &str) -> serde_json::Value {
         let id = format!("prometheus.scrape.{label}");
-        self.engine.detail(&id).await.unwrap().debug_info
+        self.detail(&id).await.1
     }
 
     /// A component's health message and debug information.
     pub(crate) async fn detail(&self, id: &str) -> (String, serde_json::Value) {
         let detail = self.engine.detail(id).await.unwrap();
-        (detail.view.health.message, detail.debug_info)
+        (detail.view.health.message, syntax::status::statements_to_json(&detail.debug_info))
     }
 
     /// Stops everything.

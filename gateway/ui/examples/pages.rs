@@ -8,7 +8,7 @@ use std::{
 };
 
 use ui::{
-    ClusterPage, ComponentDetails, CostEntry, CostPage, CostTable, DeadLetterRow,
+    ClusterPage, ComponentDetails, CostEntry, CostPage, CostTable, DeadLetterRow, DebugTables,
     DestinationAccount, DiscoveredTarget, DiskCapacity, DisplayState, DisplayStatement,
     DisplayValue, HealthChange, HealthProblem, LivePage, MemberRow, MissingDataPage, OverviewPage,
     OwnerQuery, PageContext, PipelineNode, PipelinePage, QueueRow, QueuesPage, RelabelExplanation,
@@ -377,7 +377,7 @@ fn component_page(frame: &PageContext) -> ComponentDetails {
                 ],
             },
         ],
-        info: (1..12).map(target).collect(),
+        info: DebugTables::new((1..12).map(target), ""),
         can_be_watched: true,
         ..ComponentDetails::default()
     }

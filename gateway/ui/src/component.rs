@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use crate::{
-    DestinationAccount, DisplayState, DisplayStatement, PageContext, account,
+    DebugTables, DestinationAccount, DisplayState, DisplayStatement, PageContext, account,
     frame::{NavigationTab, inline_code, name, nothing, verdict},
     pipeline::trail,
     units, value,
@@ -47,9 +47,7 @@ pub struct ComponentDetails {
     /// The exports.
     pub exports: Vec<DisplayStatement>,
     /// The debug information.
-    pub info: Vec<DisplayStatement>,
-    /// The search terms for the debug information.
-    pub search: String,
+    pub info: DebugTables,
     /// The delivery totals, if it is a destination.
     pub accounts: Vec<DestinationAccount>,
     /// Whether it supports live debugging.
@@ -109,7 +107,7 @@ impl ComponentDetails {
             }
             @if !self.targets.is_empty() { (state_table("States", &self.targets[..self.targets.len().min(TARGETS_MAX)])) }
             @if self.targets.len() > TARGETS_MAX { p.note { "Showing " (TARGETS_MAX) " of " (self.targets.len()) ". Search for the others on the Why missing? page." } }
-            @if !self.info.is_empty() { section { h2 { "Debug info" } (value::tables(&self.info, &self.search)) } }
+            @if !self.info.is_empty() { section { h2 { "Debug info" } (self.info.render()) } }
             @if !self.accounts.is_empty() {
                 section { h2 { "Delivery" } (account::table(frame, &self.accounts)) }
             }

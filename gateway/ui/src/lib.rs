@@ -46,7 +46,7 @@ pub use component::{ComponentDetails, HealthChange, RelatedComponent, SourceExce
 pub use cost::{AggregationRules, CostEntry, CostPage, CostTable};
 pub use fleet::{EdgeRow, FleetPage};
 pub use frame::{PageContext, StaticAsset, assets};
-pub use live::LivePage;
+pub use live::{LivePage, MatchingTargets};
 pub use manage_queue::{ManageQueuePage, PlannedChange};
 pub use missing::{
     DiscoveredTarget, Labels, MissingDataPage, RecentData, RelabelExplanation, RelabelStep,
@@ -64,4 +64,4 @@ pub use state::DisplayState;
 pub use tenants::{LimitValue, TenantRow, TenantsPage};
 pub use traced::{TraceFinding, TraceReport};
 pub use trial::{BlockDiagnostic, TrialOutput, TrialPage};
-pub use value::{DisplayStatement, DisplayValue};
+pub use value::{DebugTables, DisplayStatement, DisplayValue};

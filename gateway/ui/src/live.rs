@@ -25,9 +25,31 @@ pub struct LivePage {
     /// The IDs of all components that export targets.
     pub discoveries: Vec<String>,
     /// The selected component's targets, if it exports any.
-    pub targets: Option<Vec<Labels>>,
-    /// The search terms for the targets.
-    pub search: String,
+    pub targets: Option<MatchingTargets>,
+}
+
+/// The first targets that match all search terms. The server filters them, because the browser only
+/// has those that are shown.
+#[derive(Clone, Debug)]
+pub struct MatchingTargets {
+    shown: Vec<Labels>,
+    count: usize,
+    search: String,
+}
+
+impl MatchingTargets {
+    /// Searches `targets`, and keeps only those that the page shows.
+    pub fn new(targets: impl IntoIterator<Item = Labels>, search: &str) -> Self {
+        let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
+        let is_match = |target: &Labels| {
+            let labels = target.iter().flat_map(|(name, value)| [name.as_str(), "=", value.as_str(), " "]);
+            let text = labels.collect::<String>().to_lowercase();
+            terms.iter().all(|word| text.contains(word))
+        };
+        let mut matches = targets.into_iter().filter(is_match).fuse();
+        let shown: Vec<Labels> = matches.by_ref().take(TARGETS_MAX).collect();
+        Self { count: shown.len() + matches.count(), shown, search: search.to_owned() }
+    }
 }
 
 /// Maximum number of targets shown.
@@ -52,7 +74,7 @@ impl LivePage {
                 h1 { "Live: " a href=(frame.component(&self.component)) { (self.component) } }
             }
             @match (&self.targets, self.is_allowed, self.component.as_str()) {
-                (Some(targets), _, _) => (render_targets(targets, &self.search)),
+                (Some(targets), _, _) => (render_targets(targets)),
                 (None, false, _) => {
                     (render_disabled())
                     @if self.component.is_empty() { (render_choices(frame, "Targets", &self.discoveries)) }
@@ -78,27 +100,16 @@ fn render_choices(frame: &PageContext, title: &str, ids: &[String]) -> Markup {
     }
 }
 
-/// Renders the targets that match all search terms. The server filters them, because the browser
-/// only has those that are shown.
-fn render_targets(targets: &[Labels], search: &str) -> Markup {
-    let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
-    let is_match = |target: &&Labels| {
-        let labels = target
-            .iter()
-            .map(|(name, value)| format!("{name}={value} "));
-        let text = labels.collect::<String>().to_lowercase();
-        terms.iter().all(|word| text.contains(word))
-    };
-    let targets: Vec<&Labels> = targets.iter().filter(is_match).collect();
+fn render_targets(targets: &MatchingTargets) -> Markup {
     html! {
-        form.search.wide role="search" { input type="search" name="q" value=(search) data-filter="#targets" placeholder="Text or label=value" aria-label="Filter targets"; button { "Search" } }
+        form.search.wide role="search" { input type="search" name="q" value=(targets.search) data-filter="#targets" placeholder="Text or label=value" aria-label="Filter targets"; button { "Search" } }
         div #targets data-fresh="" {
             p.note {
-                (units::whole(targets.len() as u64)) @if targets.len() == 1 { " target" } @else { " targets" }
-                @if targets.len() > TARGETS_MAX { ", showing the first " (units::whole(TARGETS_MAX as u64)) }
+                (units::whole(targets.count as u64)) @if targets.count == 1 { " target" } @else { " targets" }
+                @if targets.count > TARGETS_MAX { ", showing the first " (units::whole(TARGETS_MAX as u64)) }
             }
-            @if targets.is_empty() { (nothing("No targets have been discovered yet.")) } @else {
-                div.scroll { table { tbody { @for target in targets.iter().take(TARGETS_MAX) { tr { td { (labels(target)) } } } } } }
+            @if targets.shown.is_empty() { (nothing("No targets have been discovered yet.")) } @else {
+                div.scroll { table { tbody { @for target in &targets.shown { tr { td { (labels(target)) } } } } } }
             }
         }
     }
@@ -139,9 +150,10 @@ mod tests {
 
     #[test]
     fn only_data_requires_live_debugging() {
+let targets = |search| MatchingTargets::new([vec![("app".into(), "<b>".into())]], search);
         let mut live = LivePage {
             component: "discovery.dns.a".into(),
-            targets: Some(vec![vec![("app".into(), "<b>".into())]]),
+            targets: Some(targets("")),
             ..LivePage::default()
         };
         let page = live.render(&frame());
@@ -149,7 +161,7 @@ mod tests {
             page.contains("app=&lt;b&gt;") && page.contains("1 target<"),
             "{page}"
         );
-        live.search = "app=c".into();
+        live.targets = Some(targets("app=c"));
         assert!(live.render(&frame()).contains("0 targets"));
         live.targets = None;
         assert!(live.render(&frame()).contains("livedebugging {"));

@@ -16,6 +16,8 @@ pub enum DisplayValue {
     Opaque(String),
     /// `[...]`
     Array(Vec<Self>),
+    /// The first items of an array, and the number of all its items.
+    Truncated(Vec<Self>, usize),
     /// `{...}`
     Object(Vec<(String, Self)>),
 }
@@ -39,7 +41,7 @@ pub enum DisplayStatement {
 /// Number of array items shown without expanding the list.
 const ITEMS_SHOWN: usize = 8;
 
-/// Maximum number of array items or table rows on a page. Browsers are slow with thousands, and
+/// Maximum number of table rows on a page. Browsers are slow with thousands, and
 /// pages refresh every few seconds. The rest are available through search and the API.
 const SHOWN_MAX: usize = 200;
 
@@ -81,17 +83,18 @@ fn render_value(value: &DisplayValue) -> Markup {
             DisplayValue::Plain(text) => span.plain { (text) },
             DisplayValue::Text(text) => (render_string(text)),
             DisplayValue::Opaque(text) => span.opaque { (truncate_text(text)) },
-            DisplayValue::Array(items) => {
+            DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => {
+                @let count = match value { DisplayValue::Truncated(_, count) => *count, _ => items.len() };
                 "["
-                @if is_long {
+                @if is_long || count > items.len() {
                     div.inner {
                         (render_lines(&items[..items.len().min(ITEMS_SHOWN)]))
                     }
                     @if items.len() > ITEMS_SHOWN {
                         details.inner {
-                            summary { (items.len() - ITEMS_SHOWN) " more" }
-                            (render_lines(&items[ITEMS_SHOWN..items.len().min(SHOWN_MAX)]))
-                            (truncation_note(items.len(), "items"))
+                            summary { (count - ITEMS_SHOWN) " more" }
+                            (render_lines(&items[ITEMS_SHOWN..]))
+                            (truncation_note(items.len(), count, "items"))
                         }
                     }
                 } @else {
@@ -146,10 +149,10 @@ fn truncate_text(text: &str) -> String {
 }
 
 /// Renders a note if a list was truncated.
-fn truncation_note(count: usize, what: &str) -> Markup {
+fn truncation_note(shown: usize, count: usize, what: &str) -> Markup {
     html! {
-        @if count > SHOWN_MAX {
-            p.note { "Showing the first " (SHOWN_MAX) " of " (units::whole(count as u64)) " " (what) ". The API returns all of them." }
+        @if count > shown {
+            p.note { "Showing the first " (shown) " of " (units::whole(count as u64)) " " (what) ". The API returns all of them." }
         }
     }
 }
@@ -163,7 +166,7 @@ fn inline_length(value: &DisplayValue) -> usize {
         DisplayValue::Plain(text) | DisplayValue::Text(text) | DisplayValue::Opaque(text) => {
             text.len()
         }
-        DisplayValue::Array(items) => items.iter().map(|item| inline_length(item) + 2).sum(),
+        DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => items.iter().map(|item| inline_length(item) + 2).sum(),
         DisplayValue::Object(fields) => {
             let field =
                 |(name, value): &(String, DisplayValue)| name.len() + inline_length(value) + 5;
@@ -188,31 +191,72 @@ fn quoted(text: &str) -> String {
     quoted
 }
 
-/// Renders debug information, with blocks of the same name as table rows. Large tables are filtered
-/// by the search terms.
-pub(crate) fn tables(body: &[DisplayStatement], search: &str) -> Markup {
-    let mut names: Vec<&str> = Vec::new();
-    let mut rest = Vec::new();
-    for statement in body {
-        match statement {
-            DisplayStatement::Block { name, body, .. } if is_flat(body) => {
-                if !names.contains(&name.as_str()) {
-                    names.push(name);
-                }
+/// The part of a component's debug information that its page shows.
+#[derive(Clone, Debug, Default)]
+pub struct DebugTables {
+    tables: Vec<DebugTable>,
+    /// The statements that are not table rows.
+    rest: Vec<DisplayStatement>,
+    search: String,
+    /// The number of statements before the search.
+    count: usize,
+}
+
+/// The blocks with one name that match the search.
+#[derive(Clone, Debug, Default)]
+struct DebugTable {
+    name: String,
+    /// The first rows with an error, and the first rows without.
+    rows: [Vec<Vec<DisplayStatement>>; 2],
+    count: usize,
+}
+
+impl DebugTables {
+    /// Groups blocks of the same name as table rows, and keeps the first that match `search`.
+    pub fn new(body: impl IntoIterator<Item = DisplayStatement>, search: &str) -> Self {
+        let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
+        let mut info = Self { search: search.to_owned(), ..Self::default() };
+        for statement in body {
+            info.count += 1;
+            match statement {
+                DisplayStatement::Block { name, body, .. } if is_flat(&body) => info.add_row(name, body, &terms),
+                other => info.rest.push(other),
             }
-            other => rest.push(other.clone()),
+        }
+        info
+    }
+
+    fn add_row(&mut self, name: String, row: Vec<DisplayStatement>, terms: &[String]) {
+        let index = self.tables.iter().position(|table| table.name == name);
+        let index = index.unwrap_or_else(|| {
+            self.tables.push(DebugTable { name, ..DebugTable::default() });
+            self.tables.len() - 1
+        });
+        if terms.is_empty() || matches_terms(&row, terms) {
+            let table = &mut self.tables[index];
+            table.count += 1;
+            let rows = &mut table.rows[usize::from(!row.iter().any(is_fault))];
+            if rows.len() < SHOWN_MAX {
+                rows.push(row);
+            }
         }
     }
-    let is_long = body.len() >= ROWS_SEARCHED && !names.is_empty();
-    html! {
-        @if is_long {
-            form.search role="search" {
-                input type="search" name="q" value=(search) placeholder="Search" aria-label="Search" data-filter=".info";
-                button { "Search" }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub(crate) fn render(&self) -> Markup {
+        html! {
+            @if self.count >= ROWS_SEARCHED && !self.tables.is_empty() {
+                form.search role="search" {
+                    input type="search" name="q" value=(self.search) placeholder="Search" aria-label="Search" data-filter=".info";
+                    button { "Search" }
+                }
             }
+            @for table in &self.tables { (render_table(table)) }
+            @if !self.rest.is_empty() { (code(&self.rest)) }
         }
-        @for name in names { (table(name, body, search)) }
-        @if !rest.is_empty() { (code(&rest)) }
     }
 }
 
@@ -238,7 +282,7 @@ fn matches_terms(row: &[DisplayStatement], terms: &[String]) -> bool {
             | DisplayValue::Opaque(found) => {
                 text.push_str(&found.to_lowercase());
             }
-            DisplayValue::Array(items) => items.iter().for_each(|item| add(item, text)),
+            DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => items.iter().for_each(|item| add(item, text)),
             DisplayValue::Object(fields) => {
                 for (name, value) in fields {
                     text.push_str(&format!(" {}=", name.to_lowercase()));
@@ -257,17 +301,8 @@ fn matches_terms(row: &[DisplayStatement], terms: &[String]) -> bool {
     terms.iter().all(|word| text.contains(word))
 }
 
-/// Renders the blocks with this name as a table.
-fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
-    let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
-    let rows = body.iter().filter_map(|statement| match statement {
-        DisplayStatement::Block { name, body, .. } if name == wanted && is_flat(body) => Some(body),
-        _ => None,
-    });
-    let rows = rows.filter(|row| matches_terms(row, &terms));
-    let mut rows: Vec<&Vec<DisplayStatement>> = rows.collect();
-    // Rows with errors come first.
-    rows.sort_by_key(|row| !row.iter().any(is_fault));
+fn render_table(table: &DebugTable) -> Markup {
+    let rows: Vec<&Vec<DisplayStatement>> = table.rows.iter().flatten().take(SHOWN_MAX).collect();
 
     let mut columns: Vec<&str> = Vec::new();
     for statement in rows.iter().copied().flatten() {
@@ -308,12 +343,12 @@ fn table(wanted: &str, body: &[DisplayStatement], search: &str) -> Markup {
     html! {
         div.scroll {
             table.info {
-                caption { (wanted.replace('_', " ")) " " small { "(" (rows.len()) ")" } }
+                caption { (table.name.replace('_', " ")) " " small { "(" (table.count) ")" } }
                 thead { tr { @for column in &columns { th { @if *column == "url" { "URL" } @else { (column.replace('_', " ")) } } } } }
-                tbody { @for row in rows.iter().take(SHOWN_MAX) { tr { @for column in &columns { (cell(row, column)) } } } }
+                tbody { @for row in &rows { tr { @for column in &columns { (cell(row, column)) } } } }
             }
         }
-        (truncation_note(rows.len(), "rows"))
+        (truncation_note(rows.len(), table.count, "rows"))
     }
 }
 
@@ -394,7 +429,7 @@ mod tests {
     fn large_values_are_truncated() {
         let text = DisplayValue::Text("é".repeat(1 << 20));
         let file = DisplayValue::Opaque("a".repeat(1 << 20));
-        let items = DisplayValue::Array(vec![DisplayValue::Text("a long target".into()); 10_000]);
+        let items = DisplayValue::Truncated(vec![DisplayValue::Text("a long target".into()); 200], 10_000);
         for value in [text, file, items] {
             let page = code(&[DisplayStatement::Attribute("a".into(), value)]).into_string();
             assert!(
@@ -414,16 +449,16 @@ mod tests {
                 DisplayValue::Text(health.into()),
             )],
         };
-        let page = tables(&[row("up"), row("down")], "").into_string();
+        let page = DebugTables::new([row("up"), row("down")], "").render().into_string();
         assert_eq!(page.matches("<tr>").count(), 3, "{page}");
         assert!(page.contains("class=\"mark bad\""), "{page}");
 
         let mut many = vec![row("up"); 10_000];
         many.push(row("down"));
-        let page = tables(&many, "").into_string();
+        let page = DebugTables::new(many.clone(), "").render().into_string();
         assert_eq!(page.matches("<tr>").count(), SHOWN_MAX + 1);
         assert!(page.contains("the first 200 of 10,001 rows"), "{page}");
-        let page = tables(&many, "Down").into_string();
+        let page = DebugTables::new(many, "Down").render().into_string();
         assert_eq!(page.matches("<tr>").count(), 2, "{page}");
         assert!(page.contains("name=\"q\" value=\"Down\""), "{page}");
     }

@@ -5,14 +5,13 @@ mod urls;
 
 use std::{borrow::Cow, collections::HashMap, ops::Range};
 
-use serde_json::{Map, Value as Json};
 use syntax::{Diagnostics, SourceFile, Span, Token, TokenKind, lex};
 
 pub(crate) use self::urls::stable_url;
 pub use self::urls::text;
 
 /// The placeholder, the same as for arguments of type secret.
-const HIDDEN: &str = "(secret)";
+pub const HIDDEN: &str = "(secret)";
 
 /// Substrings of names that indicate credentials. Names that end in `_file` are paths, and are
 /// exempt.
@@ -183,11 +182,12 @@ fn has_secret_key(file: &SourceFile, tokens: &[Token], index: usize) -> bool {
 }
 
 /// Whether an attribute or block of this name can hold HTTP headers or gRPC metadata.
-fn holds_headers(name: &str) -> bool {
+pub fn holds_headers(name: &str) -> bool {
     name.trim_end_matches('s').ends_with("header")
 }
 
-fn is_harmless_header(name: &str) -> bool {
+/// Whether the value of this header is known not to be a credential.
+pub fn is_harmless_header(name: &str) -> bool {
     let mut harmless = HARMLESS_HEADERS.iter();
     harmless.any(|harmless| harmless.eq_ignore_ascii_case(name))
 }
@@ -258,89 +258,26 @@ fn last_name(text: &str) -> &str {
     &text[text.trim_end_matches(is_part).len()..]
 }
 
-/// Hides credentials, recursively, in a value in the format of Alloy's web API.
-pub fn json(value: &mut Json) {
-    match value {
-        Json::String(string) => {
-            // Only documents are searched, because a message can mention a token without containing
-            // one. Some documents are shown quoted.
-            let is_document = string.contains('\n')
-                || string.contains("\\n")
-                || string.trim_start_matches([' ', '"']).starts_with('{');
-            if is_document {
-                for secret in secret_ranges(string, false, authenticates)
-                    .into_iter()
-                    .rev()
-                {
-                    string.replace_range(secret, HIDDEN);
-                }
-            }
-            if let Cow::Owned(redacted) = text(string) {
-                *string = redacted;
-            }
-        }
-        Json::Array(items) => {
-            // A header may be a block with a `key` and a `value`.
-            let is_key = |item: &Json| {
-                item["name"] == "key" && item["value"]["value"].as_str().is_some_and(authenticates)
-            };
-            if items.iter().any(is_key) {
-                let values = items.iter_mut().filter(|item| item["name"] == "value");
-                values
-                    .filter_map(|item| item.get_mut("value"))
-                    .for_each(hide_strings);
-            }
-            items.iter_mut().for_each(json);
-        }
-        Json::Object(fields) => {
-            let name = fields.get("name").or_else(|| fields.get("key"));
-            let is_secret = name.and_then(Json::as_str).is_some_and(authenticates);
-            let has_headers = name.and_then(Json::as_str).is_some_and(holds_headers);
-            let value = fields.get_mut("value").filter(|_| is_secret);
-            value.into_iter().for_each(hide_strings);
-            if has_headers {
-                hide_headers(fields);
-            }
-            fields.values_mut().for_each(json);
-        }
-        _ => {}
+/// Like [`text`], and also hides the values of credentials if the string is a document.
+pub fn document(string: &str) -> Cow<'_, str> {
+    // URLs and the values in documents both need one of these, and most labels have neither.
+    if !string.bytes().any(|byte| matches!(byte, b':' | b'=')) {
+        return Cow::Borrowed(string);
     }
-}
-
-/// Hides the header values in an attribute that is a map of headers, or in a block with a `key` and a `value`.
-fn hide_headers(fields: &mut Map<String, Json>) {
-    let is_harmless = |name: &Json| name.as_str().is_some_and(is_harmless_header);
-    let map = fields
-        .get_mut("value")
-        .filter(|map| map["type"] == "object");
-    if let Some(Json::Array(entries)) = map.and_then(|map| map.get_mut("value")) {
-        let entries = entries
-            .iter_mut()
-            .filter(|entry| !is_harmless(&entry["key"]));
-        entries
-            .filter_map(|entry| entry.get_mut("value"))
-            .for_each(hide_strings);
+    // Only documents are searched, because a message can mention a token without containing one.
+    // Some documents are shown quoted.
+    let is_document = string.contains('\n')
+        || string.contains("\\n")
+        || string.trim_start_matches([' ', '"']).starts_with('{');
+    if !is_document {
+        return text(string);
     }
 
-    let has_harmless_key =
-        |item: &Json| item["name"] == "key" && is_harmless(&item["value"]["value"]);
-    if let Some(Json::Array(body)) = fields.get_mut("body")
-        && !body.iter().any(has_harmless_key)
-    {
-        let values = body.iter_mut().filter(|item| item["name"] == "value");
-        values
-            .filter_map(|item| item.get_mut("value"))
-            .for_each(hide_strings);
+    let mut redacted = string.to_owned();
+    for secret in secret_ranges(string, false, authenticates).into_iter().rev() {
+        redacted.replace_range(secret, HIDDEN);
     }
-}
-
-/// Hides a string value, or all strings in a list.
-fn hide_strings(value: &mut Json) {
-    match value.get_mut("value") {
-        Some(Json::String(text)) if !text.is_empty() => HIDDEN.clone_into(text),
-        Some(Json::Array(items)) => items.iter_mut().for_each(hide_strings),
-        _ => {}
-    }
+    Cow::Owned(text(&redacted).into_owned())
 }
 
 /// Renders diagnostics with secrets hidden in their source excerpts. `secrets` returns the secret
@@ -372,8 +309,6 @@ pub fn authenticates(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -458,19 +393,8 @@ mod tests {
                 "\"a: {password: (secret)}\\nb: c\"",
             ),
         ] {
-            let mut value = json!([found]);
-            json(&mut value);
-            assert_eq!(value, json!([expected]));
+assert_eq!(document(found), expected);
         }
-    }
-
-    #[test]
-    fn credential_lists_are_hidden() {
-        let list =
-            |text: &str| json!({ "type": "array", "value": [{ "type": "string", "value": text }] });
-        let mut value = json!({ "key": "api_key", "value": list("x") });
-        json(&mut value);
-        assert_eq!(value["value"], list(HIDDEN));
     }
 
     #[test]
@@ -480,10 +404,6 @@ mod tests {
                 format!("header {{\nvalue = {value:?}\nkey = {key:?}\n}}\nb {{ value = \"y\" }}")
             };
             assert_eq!(source(&block("x"), &[]), block(redacted));
-            let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
-            let mut body = json!([attribute("key", key), attribute("value", "x")]);
-            json(&mut body);
-            assert_eq!(body[1], attribute("value", redacted));
         }
     }
 
@@ -500,19 +420,6 @@ mod tests {
     }
 
     #[test]
-    fn header_values_are_hidden_unless_harmless() {
-        let field = |key: &str, text: &str| json!({ "key": key, "value": { "type": "string", "value": text } });
-        let mut value = json!([{ "name": "headers", "type": "attr", "value": {
-            "type": "object",
-            "value": [field("X-Api-Key", "x"), field("Accept", "a"), field("uptrace-dsn", "x")],
-        } }]);
-        json(&mut value);
-        let fields = &value[0]["value"]["value"];
-        let texts = [0, 1, 2].map(|number| fields[number]["value"]["value"].as_str().unwrap());
-        assert_eq!(texts, [HIDDEN, "a", HIDDEN]);
-    }
-
-    #[test]
     fn unknown_headers_are_hidden_in_source() {
         for source_with in [
             "headers = { \"vendor-id\" = \"@\", \"X-Scope-OrgID\" = \"a\" }\nb = { c = \"d\" }",
@@ -521,21 +428,6 @@ mod tests {
             "header {\nkey = \"vendor-id\"\nvalue = \"@\"\n}\naction {\nkey = \"a\"\nvalue = \"b\"\n}",
         ] {
             assert_eq!(source(source_with, &[]), source_with.replace('@', HIDDEN));
-        }
-    }
-
-    #[test]
-    fn unknown_headers_are_hidden_in_blocks() {
-        let attribute = |name: &str, text: &str| json!({ "name": name, "value": { "type": "string", "value": text } });
-        for (block, key, redacted) in [
-            ("header", "vendor-id", HIDDEN),
-            ("header", "X-Scope-OrgID", "x"),
-            ("action", "vendor-id", "x"),
-        ] {
-            let body = [attribute("key", key), attribute("value", "x")];
-            let mut block = json!({ "name": block, "type": "block", "body": body });
-            json(&mut block);
-            assert_eq!(block["body"][1], attribute("value", redacted), "{key}");
         }
     }
 }

@@ -11,10 +11,10 @@ use ui::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
 
 use super::{
     PageRequest, StallReason, component_id, display_state, overview::destination_accounts,
-    states::display_kind, value::display_statements, with_remote,
+    states::display_kind, value::{debug_tables, display_statements}, with_remote,
 };
 use crate::{
-    admin::redact,
+    admin::{details, redact},
     app::App,
     batch::Signal,
     graph::{BlockSource, Health, HealthState, NodeView},
@@ -36,7 +36,7 @@ pub(super) async fn page(
 ) -> Response {
     let app = &request.app;
     let engine = app.graph_of(&id);
-    let Some(detail) = engine.detail(&id).await else {
+    let Some(detail) = details::redacted(engine, &id).await else {
         return request.missing("No component has this ID.");
     };
 
@@ -72,11 +72,10 @@ pub(super) async fn page(
             .iter()
             .map(|module| module.to_string())
             .collect(),
-        arguments: display_statements(detail.arguments),
+        arguments: display_statements(&detail.arguments),
         source: source_excerpt(engine.block(&id).await, &view.name),
-        exports: display_statements(detail.exports),
-        info: display_statements(detail.debug_info),
-        search: search.q,
+        exports: display_statements(&detail.exports),
+        info: debug_tables(detail.debug_info, &search.q),
         targets: view
             .states
             .all()

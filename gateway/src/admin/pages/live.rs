@@ -9,12 +9,14 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::Value as Json;
-use ui::LivePage;
+use syntax::FromValue;
+use ui::{Labels, LivePage, MatchingTargets};
 
 use super::{PageRequest, batch};
 use crate::{
-    admin::{live, redact},
+    admin::{details, live},
     app::App,
+    discovery::Target,
     graph::NodeView,
 };
 
@@ -33,7 +35,7 @@ pub(super) struct SearchQuery {
 
 pub(super) async fn selection_page(request: PageRequest) -> Response {
     let views = request.app.components().await;
-    render_page(&request, &views, None, String::new()).await
+    render_page(&request, &views, None, "").await
 }
 
 pub(super) async fn page(
@@ -43,7 +45,7 @@ pub(super) async fn page(
 ) -> Response {
     let views = request.app.components().await;
     match views.iter().find(|view| *view.id == *id) {
-        Some(view) => render_page(&request, &views, Some(view), search.q).await,
+        Some(view) => render_page(&request, &views, Some(view), &search.q).await,
         None => request.missing("No component has this ID."),
     }
 }
@@ -52,10 +54,10 @@ async fn render_page(
     request: &PageRequest,
     views: &[NodeView],
     watched: Option<&NodeView>,
-    search: String,
+    search: &str,
 ) -> Response {
     let targets = match watched {
-        Some(view) => current_targets(&request.app, view).await,
+        Some(view) => current_targets(&request.app, view, search).await,
         None => None,
     };
     let ids = |is_selected: &dyn Fn(&NodeView) -> bool| {
@@ -71,7 +73,6 @@ async fn render_page(
         components: ids(&|view| view.can_be_watched),
         discoveries: ids(&|view| targets_export(&view.name).is_some()),
         targets,
-        search,
     };
     request.respond(live.render(&request.frame))
 }
@@ -87,25 +88,16 @@ fn targets_export(name: &str) -> Option<&'static str> {
 }
 
 /// Returns a component's current targets, if it exports any.
-async fn current_targets(app: &App, view: &NodeView) -> Option<Vec<Vec<(String, String)>>> {
+async fn current_targets(app: &App, view: &NodeView, search: &str) -> Option<MatchingTargets> {
     let export = targets_export(&view.name)?;
-    let mut exports = app.graph_of(&view.id).detail(&view.id).await?.exports;
-    redact::json(&mut exports);
-    let offered = exports.as_array()?.iter();
-    let offered = offered.filter(|field| field["name"] == export);
-    let items = offered.filter_map(|field| field["value"]["value"].as_array());
-    let label = |field: &Json| {
-        let value = &field["value"]["value"];
-        let text = value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned);
-        (field["key"].as_str().unwrap_or_default().to_owned(), text)
+    let detail = details::redacted(app.graph_of(&view.id), &view.id).await?;
+    let targets = details::attribute(&detail.exports, export)
+        .and_then(|targets| Vec::<Target>::from_value(targets).ok())
+        .unwrap_or_default();
+    let labels = |target: &Target| -> Labels {
+        target.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     };
-    let target = |target: &Json| {
-        let fields = target["value"].as_array().into_iter().flatten();
-        fields.map(label).collect()
-    };
-    Some(items.flatten().map(target).collect())
+    Some(MatchingTargets::new(targets.iter().map(labels), search))
 }
 
 #[derive(Deserialize)]

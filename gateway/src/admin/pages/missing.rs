@@ -1,7 +1,7 @@
 //! The search page for missing data. It follows a target through discovery, relabeling and
 //! scraping, or looks up a trace.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{cmp::Reverse, collections::{BTreeMap, HashMap}};
 
 use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
@@ -13,7 +13,7 @@ use ui::{
     RelabelStep, ScrapedTarget,
 };
 
-use super::{PageRequest, display_state, missing_data, trace, value::display_statements};
+use super::{PageRequest, display_state, missing_data, trace, value::display_rules};
 use crate::{
     admin::{peer_queries::trace_id, redact},
     app::App,
@@ -24,6 +24,9 @@ use crate::{
 
 /// Maximum number of targets shown per section. A more specific query narrows the results.
 const SHOWN_MAX: usize = 20;
+
+/// Maximum number of targets collected per section. The last one shows that there are more.
+const COLLECTED_MAX: usize = SHOWN_MAX + 1;
 
 /// The component that relabels targets.
 const RELABEL: &str = "discovery.relabel";
@@ -49,21 +52,22 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
         nodes.extend(request.app.remote().values("targets").await);
         page.looked = nodes.len();
         terms.are_whole = nodes.iter().any(|node| has_matching_target(node, &terms));
-        let mut matchers = request.app.engine().values("path_targets").await;
-        matchers.extend(request.app.remote().values("path_targets").await);
-        for node in &nodes {
-            let patterns = matchers
-                .iter()
-                .find(|matcher| matcher.id == node.id)
-                .and_then(|matcher| matcher.argument.as_ref());
+for node in &nodes {
+let engine = request.app.graph_of(&node.id);
+let patterns = engine.argument(&node.id, &["path_targets"]).await;
             let has_states =
-                add_states(&mut page, node, node.argument.as_ref().or(patterns), &terms);
+                add_states(&mut page, node, node.argument.as_ref().or(patterns.as_ref()), &terms);
             match node.name.as_str() {
                 RELABEL => page.relabelled.extend(relabelled_targets(node, &terms)),
                 _ if node.argument.is_some() && has_states => {}
-                _ if node.argument.is_some() => page.scraped.extend(scraped_targets(node, &terms)),
+                _ if node.argument.is_some() => add_scraped_targets(&mut page, node, &terms),
                 _ => page.found.extend(discovered_targets(node, &terms)),
             }
+
+            // Problems come first.
+            page.relabelled.sort_by_key(|explanation| explanation.output.is_some());
+            page.relabelled.truncate(COLLECTED_MAX);
+            page.found.truncate(COLLECTED_MAX);
         }
 
         page.recent = missing_data::find_recent(&request.app, |label, name| {
@@ -73,11 +77,6 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
             page.recent = missing_data::recent_labels(&request.app, &query);
         }
 
-        // Problems come first.
-        page.scraped
-            .sort_by_key(|target| std::cmp::Reverse(target.state));
-        page.relabelled
-            .sort_by_key(|explanation| explanation.output.is_some());
         page.is_cut = [
             page.found.len(),
             page.relabelled.len(),
@@ -106,6 +105,13 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
     }
 
     request.respond(page.render(&request.frame))
+}
+
+/// Adds a target, and keeps only those with the worst states.
+fn add_scraped(page: &mut MissingDataPage, target: ScrapedTarget) {
+    page.scraped.push(target);
+    page.scraped.sort_by_key(|target| Reverse(target.state));
+    page.scraped.truncate(COLLECTED_MAX);
 }
 
 /// Adds the states that match the terms, by name or through one of `targets`. Returns whether there
@@ -172,7 +178,7 @@ fn add_states(
             continue;
         }
         let is_working = state.kind == StateKind::Working;
-        page.scraped.push(ScrapedTarget {
+        add_scraped(page, ScrapedTarget {
             component: node.id.to_string(),
             address: redact::text(&state.name).into_owned(),
             labels: by_name
@@ -209,17 +215,10 @@ impl SearchTerms {
     }
 
     fn are_in<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)>) -> bool {
-        let labels = labels.map(|(name, value)| format!("{name}={value}").to_lowercase());
-        let labels: Vec<String> = labels.collect();
-        let is_in = |label: &String, word: &String| {
-            if self.are_whole {
-                contains_whole(label, word)
-            } else {
-                label.contains(word)
-            }
-        };
-        let is_present = |word: &String| labels.iter().any(|label| is_in(label, word));
-        self.texts.iter().all(is_present)
+        // Terms have no whitespace, so none can match across two labels.
+        let labels = labels.flat_map(|(name, value)| [name, "=", value, " "]);
+        let text = labels.collect::<String>().to_lowercase();
+        self.texts.iter().all(|word| text.contains(word) && (!self.are_whole || contains_whole(&text, word)))
     }
 }
 
@@ -267,7 +266,7 @@ fn discovered_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<Discov
         component: node.id.to_string(),
         labels: redacted_labels(target.iter()),
     });
-    found.collect()
+    found.take(COLLECTED_MAX).collect()
 }
 
 /// Returns the matching targets with the effect of each relabeling rule.
@@ -278,20 +277,26 @@ fn relabelled_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<Relabe
         .and_then(|rules| RelabelRules::from_value(rules).ok())
         .unwrap_or_default();
     let mut scratch = RelabelScratch::default();
-    let explanations = decode_targets(node.argument.as_ref())
-        .into_iter()
-        .filter_map(|target| {
-            let (steps, output) = trace_rules(&rules, &target, &mut scratch);
-            let is_forwarded = output
-                .as_ref()
-                .is_some_and(|output| terms.are_in(output.iter()));
-            (is_forwarded || terms.are_in(target.iter())).then(|| RelabelExplanation {
-                component: node.id.to_string(),
-                labels: redacted_labels(target.iter()),
-                steps,
-                output: output.map(|output| redacted_labels(output.iter())),
-            })
-        });
+    let mut set = LabelSet::new();
+    let mut matching = Vec::new();
+    for target in decode_targets(node.argument.as_ref()) {
+        target.fill(&mut set);
+        let is_kept = rules.apply(&mut set, &mut scratch);
+        if terms.are_in(target.iter()) || is_kept && terms.are_in(set.iter()) {
+            matching.push((is_kept, target));
+        }
+    }
+
+    matching.sort_by_key(|(is_kept, _)| *is_kept);
+    let explanations = matching.iter().take(COLLECTED_MAX).map(|(_, target)| {
+        let (steps, output) = trace_rules(&rules, target, &mut scratch);
+        RelabelExplanation {
+            component: node.id.to_string(),
+            labels: redacted_labels(target.iter()),
+            steps,
+            output: output.map(|output| redacted_labels(output.iter())),
+        }
+    });
     explanations.collect()
 }
 
@@ -343,18 +348,8 @@ async fn attach_rule_text(app: &App, explanations: &mut [RelabelExplanation]) {
     let mut known: BTreeMap<String, Vec<ui::DisplayStatement>> = BTreeMap::new();
     for explanation in explanations {
         if !known.contains_key(&explanation.component) {
-            let mut detail = app.engine().detail(&explanation.component).await;
-            if detail.is_none() {
-                detail = app.remote().detail(&explanation.component).await;
-            }
-            let body = detail
-                .map(|detail| display_statements(detail.arguments))
-                .unwrap_or_default();
-            let is_rule = |statement: &ui::DisplayStatement| matches!(statement, ui::DisplayStatement::Block { name, .. } if name == "rule");
-            known.insert(
-                explanation.component.clone(),
-                body.into_iter().filter(is_rule).collect(),
-            );
+let rules = display_rules(app, &explanation.component).await;
+known.insert(explanation.component.clone(), rules);
         }
         let rules = &known[&explanation.component];
         for step in &mut explanation.steps {
@@ -363,15 +358,13 @@ async fn attach_rule_text(app: &App, explanations: &mut [RelabelExplanation]) {
     }
 }
 
-/// Returns the matching targets that a component consumes. Scrapers report a result per target;
+/// Adds the matching targets that a component consumes. Scrapers report a result per target;
 /// other components only have their health.
-fn scraped_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<ScrapedTarget> {
+fn add_scraped_targets(page: &mut MissingDataPage, node: &ComponentValues, terms: &SearchTerms) {
     let reported = node.info.iter().filter(|(name, _)| *name == "target");
-    let reported: Vec<ScrapedTarget> = reported
-        .filter_map(|(_, info)| scraped_target(node, info, terms))
-        .collect();
-    if !reported.is_empty() {
-        return reported;
+    let mut reported = reported.filter_map(|(_, info)| scraped_target(node, info, terms)).peekable();
+    if reported.peek().is_some() {
+        return reported.for_each(|target| add_scraped(page, target));
     }
 
     let is_scrape = node.name.ends_with(".scrape");
@@ -401,7 +394,7 @@ fn scraped_targets(node: &ComponentValues, terms: &SearchTerms) -> Vec<ScrapedTa
         },
         node: String::new(),
     });
-    unreported.collect()
+    unreported.take(COLLECTED_MAX).for_each(|target| add_scraped(page, target));
 }
 
 /// Returns the result of a target's last scrape, if the target matches.
@@ -414,16 +407,8 @@ fn scraped_target(
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),
     };
-    let labels = info
-        .get("labels")
-        .and_then(Value::as_object)
-        .unwrap_or_default();
-    let labels = BTreeMap::<String, String>::from_value(&Value::Object(labels)).ok()?;
-    let labels = || {
-        labels
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()))
-    };
+    let target = info.get("labels").map(Target::from_value).transpose().ok()?;
+    let labels = || target.iter().flat_map(Target::iter);
 
     let address = text("url");
     if !terms.are_in(labels().chain([("url", address.as_str())])) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ui::{DisplayStatement, DisplayValue, RecentData, RelabelExplanation, RelabelStep};
 
-use super::value::display_statements;
+use super::value::display_rules;
 use crate::{admin::redact, app::App, relabel::search, usage::UsageDimension};
 
 /// Returns the services and metrics that reached a destination and whose `label=name` pair passes
@@ -107,12 +107,8 @@ pub(super) async fn explain_drops(app: &App, query: &str) -> Vec<RelabelExplanat
             continue;
         }
 
-        let mut detail = app.engine().detail(&view.id).await;
-        if detail.is_none() {
-            detail = app.remote().detail(&view.id).await;
-        }
-        let body = detail.map(|detail| display_statements(detail.arguments));
-        if let Some(step) = dropping_rule(&body.unwrap_or_default(), &labels) {
+let rules = display_rules(app, &view.id).await;
+        if let Some(step) = dropping_rule(&rules, &labels) {
             let labels = labels
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));

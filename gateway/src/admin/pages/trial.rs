@@ -9,7 +9,7 @@ use axum::{
     response::Response,
 };
 use serde::Deserialize;
-use syntax::{SourceFile, Value, ast::Statement};
+use syntax::{SourceFile, Value, ast::Statement, status::statements_to_json};
 use tokio::{
     sync::broadcast::error::RecvError,
     time::{Instant, timeout_at},
@@ -20,7 +20,7 @@ use url::form_urlencoded;
 use super::{PageRequest, trial_files};
 use crate::{
     admin::{
-        redact,
+        details, redact,
         trial::{TrialRequest, TrialResult, run_trial},
     },
     app::App,
@@ -40,6 +40,9 @@ const HIDDEN: &str = "(secret)";
 
 /// Maximum nesting depth of values that are inlined into a block.
 const DEPTH_MAX: usize = 16;
+
+/// Maximum number of targets of a list that are inlined into a block.
+const TARGETS_MAX: usize = 200;
 
 #[derive(Deserialize)]
 pub(super) struct TrialParameters {
@@ -98,10 +101,13 @@ pub(super) async fn run(request: PageRequest, Path(id): Path<String>, form: Byte
         ..TrialPage::default()
     };
     let engine = request.app.graph_of(&id);
+    let (inlined_before, _) = inline_references(engine, &id, &before).await;
+    let (inlined_after, warnings) = inline_references(engine, &id, &after).await;
+    trial.faults.extend(warnings);
     let task = TrialRequest {
         component: view.local_id().to_owned(),
-        before: inline_references(engine, &id, &before).await,
-        after: inline_references(engine, &id, &after).await,
+        before: inlined_before,
+        after: inlined_after,
         input: if is_checked_only {
             Vec::new()
         } else {
@@ -256,11 +262,12 @@ fn check_single_block(text: &str, id: &str) -> Result<(), BlockDiagnostic> {
 }
 
 /// Replaces the references in a block with their values, and keeps line numbers. Unresolved
-/// references stay, and are reported as errors later.
-async fn inline_references(engine: &Engine, id: &str, block: &str) -> String {
+/// references stay, and are reported as errors later. Also returns a warning for each truncated list.
+async fn inline_references(engine: &Engine, id: &str, block: &str) -> (String, Vec<BlockDiagnostic>) {
     let source = SourceFile::new("block", block);
     let (file, _) = syntax::parse(&source);
     let mut written = block.to_owned();
+let mut warnings = Vec::new();
     for reference in syntax::references(&file.body).into_iter().rev() {
         let names: Vec<&str> = reference
             .parts
@@ -275,12 +282,19 @@ async fn inline_references(engine: &Engine, id: &str, block: &str) -> String {
             let field = fields.and_then(|fields| fields.get(name).cloned());
             value = field.unwrap_or(Value::Unknown);
         }
+        if details::truncate_targets(&mut value, TARGETS_MAX) > 0 {
+            warnings.push(BlockDiagnostic {
+                line: source.line_of(reference.span.start),
+                is_error: false,
+                message: format!("the trial uses only the first {TARGETS_MAX} targets of this list"),
+            });
+        }
         if let Some(text) = format_literal(&value, 0) {
             let span = reference.span.start as usize..reference.span.end as usize;
             written.replace_range(span, &text);
         }
     }
-    written
+    (written, warnings)
 }
 
 /// Formats a value as a literal with secrets hidden. Returns `None` if it has no literal form.
@@ -328,10 +342,10 @@ fn format_literal(value: &Value, depth: usize) -> Option<String> {
 /// Returns the environment variables that the blocks read. A variable only has its real value if
 /// the component's page already shows that value.
 async fn trial_environment(engine: &Engine, id: &str, blocks: &[&str]) -> BTreeMap<String, String> {
-    let mut arguments = engine.detail(id).await.map(|detail| detail.arguments);
-    if let Some(arguments) = &mut arguments {
-        redact::json(arguments);
-    }
+let arguments = engine.detail(id).await.map(|mut detail| {
+details::truncate_and_redact(&mut detail, TARGETS_MAX);
+statements_to_json(&detail.arguments)
+});
     let arguments = arguments.unwrap_or_default().to_string();
     let is_shown = |value: &String| {
         let written = serde_json::Value::from(value.as_str()).to_string();

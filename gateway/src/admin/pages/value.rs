@@ -1,72 +1,95 @@
-//! Converts arguments and exports from the format of Alloy's web API for display.
+//! Converts redacted arguments, exports and debug information for display.
 
-use serde_json::Value as Json;
-use ui::{DisplayStatement, DisplayValue};
+use syntax::{Value, status::EvaluatedStatement};
+use ui::{DebugTables, DisplayStatement, DisplayValue};
 
-use crate::admin::redact;
+use crate::{admin::details, app::App, discovery::Target};
 
-/// Converts a block body, with secrets hidden.
-pub(super) fn display_statements(mut body: Json) -> Vec<DisplayStatement> {
-    redact::json(&mut body);
-    body.as_array()
-        .into_iter()
-        .flatten()
-        .map(display_statement)
-        .collect()
+/// Maximum number of items of a list. Browsers are slow with thousands, and pages refresh every few
+/// seconds.
+const ITEMS_MAX: usize = 200;
+
+/// The same for a list in a table cell.
+const CELL_ITEMS_MAX: usize = 20;
+
+/// Converts a block body.
+pub(super) fn display_statements(body: &[EvaluatedStatement]) -> Vec<DisplayStatement> {
+    body.iter().map(|statement| display_statement(statement, ITEMS_MAX)).collect()
 }
 
-fn display_statement(json: &Json) -> DisplayStatement {
-    let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
-    if json["type"] == "block" {
-        let body = json["body"].as_array().into_iter().flatten();
-        return DisplayStatement::Block {
-            name: text("name"),
-            label: text("label"),
-            body: body.map(display_statement).collect(),
-        };
+/// Converts the debug information that matches a search.
+pub(super) fn debug_tables(blocks: Vec<EvaluatedStatement>, search: &str) -> DebugTables {
+    let rows = blocks.into_iter().map(|block| display_statement(&block, CELL_ITEMS_MAX));
+    DebugTables::new(rows, search)
+}
+
+/// Returns the `rule` blocks of a component.
+pub(super) async fn display_rules(app: &App, id: &str) -> Vec<DisplayStatement> {
+    let Some(mut detail) = app.graph_of(id).detail(id).await else {
+        return Vec::new();
+    };
+details::truncate_and_redact(&mut detail, 0);
+    let mut body = display_statements(&detail.arguments);
+    body.retain(|it| matches!(it, DisplayStatement::Block { name, .. } if name == "rule"));
+    body
+}
+
+fn display_statement(statement: &EvaluatedStatement, items_max: usize) -> DisplayStatement {
+    match statement {
+        EvaluatedStatement::Attribute(name, value) => DisplayStatement::Attribute(name.clone(), display_value(value, items_max)),
+        EvaluatedStatement::Block { name, label, body } => DisplayStatement::Block {
+            name: name.clone(),
+            label: label.clone().unwrap_or_default(),
+            body: body.iter().map(|statement| display_statement(statement, items_max)).collect(),
+        },
     }
-    DisplayStatement::Attribute(text("name"), display_value(&json["value"]))
 }
 
-fn display_value(json: &Json) -> DisplayValue {
-    let shown = &json["value"];
-    let items = || shown.as_array().into_iter().flatten();
-    match (json["type"].as_str().unwrap_or_default(), shown) {
-        ("string", Json::String(text)) => DisplayValue::Text(text.clone()),
-        ("array", _) => DisplayValue::Array(items().map(display_value).collect()),
-        ("object", _) => {
-            let field = |field: &Json| {
-                let name = field["key"].as_str().unwrap_or_default();
-                (name.to_owned(), display_value(&field["value"]))
-            };
-            DisplayValue::Object(items().map(field).collect())
+fn display_value(value: &Value, items_max: usize) -> DisplayValue {
+    if let Value::Capsule(capsule) = value
+        && let Some(target) = capsule.downcast_ref::<Target>()
+    {
+        let labels = target.iter().map(|(name, value)| (name.to_owned(), DisplayValue::Text(value.to_owned())));
+        return DisplayValue::Object(labels.collect());
+    }
+    if let Some(object) = value.as_object() {
+        let fields = object.iter().map(|(name, value)| (name.clone(), display_value(value, items_max)));
+        return DisplayValue::Object(fields.collect());
+    }
+
+    match value {
+        Value::String(text) => DisplayValue::Text(text.to_string()),
+        Value::Array(items) => {
+            let shown = items.iter().take(items_max).map(|item| display_value(item, items_max)).collect();
+            if items.len() > items_max { DisplayValue::Truncated(shown, items.len()) } else { DisplayValue::Array(shown) }
         }
-        ("capsule" | "function", Json::String(text)) => {
-            let kind = text
-                .strip_prefix("capsule(\"")
-                .and_then(|rest| rest.strip_suffix("\")"));
-            DisplayValue::Opaque(kind.map_or_else(|| text.clone(), |kind| format!("({kind})")))
-        }
-        // Show `15` instead of `15.0`.
-        ("number", _) => DisplayValue::Plain(shown.as_f64().unwrap_or_default().to_string()),
-        _ => DisplayValue::Plain(shown.to_string()),
+        Value::Number(number) => DisplayValue::Plain(number.to_f64().to_string()),
+        Value::Null | Value::Bool(_) => DisplayValue::Plain(value.to_string()),
+        _ => DisplayValue::Opaque(value.to_string()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn converts_the_api_format() {
-        let body = json!([
-            { "name": "limit", "type": "attr", "value": { "type": "number", "value": 15.0 } },
-            { "name": "auth", "type": "block", "label": "x", "body": [
-                { "name": "key", "type": "attr", "value": { "type": "capsule", "value": "(secret)" } },
-            ] },
-        ]);
+    fn long_lists_are_truncated() {
+        let list = Value::array(vec![Value::Null; 10_000]);
+        let shown = vec![DisplayValue::Plain("null".into()); 2];
+        assert_eq!(display_value(&list, 2), DisplayValue::Truncated(shown, 10_000));
+    }
+
+    #[test]
+    fn converts_attributes_and_blocks() {
+        let body = [
+            EvaluatedStatement::Attribute("limit".into(), 15.0.into()),
+            EvaluatedStatement::Block {
+                name: "auth".into(),
+                label: Some("x".into()),
+                body: vec![EvaluatedStatement::Attribute("key".into(), Value::Secret("k".into()))],
+            },
+        ];
         let key =
             DisplayStatement::Attribute("key".into(), DisplayValue::Opaque("(secret)".into()));
         let expected = [
@@ -77,6 +100,6 @@ mod tests {
                 body: vec![key],
             },
         ];
-        assert_eq!(display_statements(body), expected);
+        assert_eq!(display_statements(&body), expected);
     }
 }

@@ -131,7 +131,7 @@ impl TailerState {
             let status = statuses.get(&named.container)?;
             let mut shown = Object::default();
             shown.insert("labels", labels_to_value(named.container.labels.iter()));
-            shown.insert("discovery_labels", labels_to_value(named.target.iter()));
+            shown.insert("discovery_labels", Value::capsule(named.target.clone()));
             if let Some(error) = &status.error {
                 shown.insert("last_error", Value::from(&**error));
             }
@@ -144,7 +144,7 @@ impl TailerState {
 
 /// Converts labels to a configuration value.
 pub(super) fn labels_to_value<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
-    Value::object(labels.map(|(name, value)| (name.to_owned(), Value::from(value))))
+    Value::capsule(Target::new(labels))
 }
 
 impl PodLogSource {

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use engine::discovery::Target;
 use parking_lot::Mutex;
 use syntax::{Object, Value, format_duration};
 
@@ -95,8 +96,7 @@ pub fn format_time(at: Option<SystemTime>) -> String {
 }
 
 fn describe_target(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>) -> Object {
-    let labels = target.labels.iter();
-    let labels = labels.map(|(name, value)| (name.clone(), Value::from(&**value)));
+let labels = Target::new(target.labels.iter().map(|(name, value)| (&**name, &**value)));
     let health = match last {
         None => "unknown",
         Some(LastScrape { error: None, .. }) => "up",
@@ -106,7 +106,7 @@ fn describe_target(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>
     shown.insert("job", Value::from(job));
     shown.insert("url", Value::from(target.url.to_string()));
     shown.insert("health", Value::from(health));
-    shown.insert("labels", Value::object(labels));
+    shown.insert("labels", Value::capsule(labels));
     if let Some(error) = last.and_then(|last| last.error.as_deref()) {
         shown.insert("last_error", Value::from(error));
     }

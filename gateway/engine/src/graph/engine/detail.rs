@@ -1,7 +1,6 @@
 //! The details of one node for the API: arguments, exports and health.
 
-use serde_json::{Value as Json, json};
-use syntax::{Diagnostics, Evaluator, Value, status};
+use syntax::{Diagnostics, Evaluator, Value, status::{EvaluatedStatement, evaluate_body}};
 
 use super::{
     Engine, NodeView, Nodes, follow::expression_scope, secret_exports::exports_for_display,
@@ -11,17 +10,17 @@ use crate::{
     graph::{Health, node::GraphNode, plan::BlockKind},
 };
 
-/// The details of a node, in the format of Alloy's web API and without secrets.
+/// The details of a node, without declared secrets. Lists of targets are shared with the graph.
 #[derive(Clone, Debug)]
 pub struct NodeDetail {
     /// The summary shown in lists.
     pub view: NodeView,
     /// The evaluated arguments.
-    pub arguments: Json,
+    pub arguments: Vec<EvaluatedStatement>,
     /// The current exports.
-    pub exports: Json,
+    pub exports: Vec<EvaluatedStatement>,
     /// The component's debug information.
-    pub debug_info: Json,
+    pub debug_info: Vec<EvaluatedStatement>,
     /// The health history, newest first.
     pub healths: Vec<Health>,
 }
@@ -33,8 +32,14 @@ impl Engine {
     pub async fn detail(&self, id: &str) -> Option<NodeDetail> {
         let views = self.view().await;
         let view = views.into_iter().find(|view| *view.id == *id)?;
+        self.detail_of(view).await
+    }
+
+    /// Like [`Self::detail`], for a node that [`Self::view`] has listed.
+    #[boxed]
+    pub async fn detail_of(&self, view: NodeView) -> Option<NodeDetail> {
         let state = self.state.lock().await;
-        let node = state.nodes.get(id)?;
+        let node = state.nodes.get(&*view.id)?;
         let planned = &node.planned;
 
         let scope = expression_scope(&state.nodes, &planned.variables, &planned.references);
@@ -43,34 +48,32 @@ impl Engine {
         let arguments = match &planned.kind {
             BlockKind::Component(definition) | BlockKind::Import(definition) => {
                 let evaluator = Evaluator::new(&planned.source, &scope, library);
-                status::body_to_json(body, (definition.arguments)(), &evaluator)
+                evaluate_body(body, (definition.arguments)(), &evaluator)
             }
-            BlockKind::Foreach => status::object_to_json(&planned.listed(&scope, library)),
+            BlockKind::Foreach => EvaluatedStatement::attributes(&planned.listed(&scope, library)),
             _ => {
                 let mut ignored = Diagnostics::default();
                 let values = planned.attributes(body, &scope, library, &mut ignored);
-                status::object_to_json(&values)
+                EvaluatedStatement::attributes(&values)
             }
         };
 
+        let debug_info = node.work.iter().flat_map(|runtime| runtime.instance.debug_info());
         Some(NodeDetail {
             view,
             arguments,
             exports: visible_exports(&state.nodes, node),
-            debug_info: match &node.work {
-                Some(runtime) => status::blocks_to_json(&runtime.instance.debug_info()),
-                None => json!([]),
-            },
+debug_info: debug_info.map(|(name, fields)| EvaluatedStatement::block(name, &fields)).collect(),
             healths: node.health.changes(),
         })
     }
 }
 
 /// A node's exports. The value of a `foreach` or an import is internal and not shown.
-fn visible_exports(nodes: &Nodes, node: &GraphNode) -> Json {
+fn visible_exports(nodes: &Nodes, node: &GraphNode) -> Vec<EvaluatedStatement> {
     match (&node.planned.kind, &exports_for_display(nodes, node)) {
-        (BlockKind::Foreach | BlockKind::Import(_), _) => json!([]),
-        (_, Value::Object(exports)) => status::object_to_json(exports),
-        _ => json!([]),
+        (BlockKind::Foreach | BlockKind::Import(_), _) => Vec::new(),
+        (_, Value::Object(exports)) => EvaluatedStatement::attributes(exports),
+        _ => Vec::new(),
     }
 }

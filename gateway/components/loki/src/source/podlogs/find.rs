@@ -234,7 +234,7 @@ impl SelectedContainer {
             Err(why) => ("reconcile_error", Value::from(&**why)),
         };
         let members = [
-            ("discovered_labels", labels_to_value(self.discovered.iter())),
+            ("discovered_labels", Value::capsule(self.discovered.clone())),
             result,
         ];
         Value::object(members.map(|(name, value)| (name.to_owned(), value)))

@@ -1,0 +1,174 @@
+//! Hides likely secrets in evaluated values. Only values that contain one are copied, so the
+//! functions here return `None` for a value that needs no change.
+
+use std::{borrow::Cow, collections::HashMap};
+
+use syntax::{Object, OptionalSecret, Secret, Value, status::EvaluatedStatement};
+
+use super::attribute;
+use crate::{
+    admin::redact::{HIDDEN, authenticates, document, holds_headers, is_harmless_header},
+    discovery::Target,
+};
+
+/// Maximum number of names whose classification is cached.
+const NAMES_MAX: usize = 10_000;
+
+#[derive(Default)]
+pub(super) struct ValueRedactor {
+    /// Whether a name indicates a credential. Thousands of targets have the same label names.
+    credential_names: HashMap<String, bool>,
+}
+
+impl ValueRedactor {
+    /// Redacts the body of a block with the name `block`.
+    pub(super) fn redact_body(&mut self, block: &str, body: &mut [EvaluatedStatement]) {
+        // A header may be a block with a `key` and a `value`.
+        let key = match attribute(body, "key") {
+            Some(Value::String(key)) => key.to_string(),
+            key => key.map(Value::to_string).unwrap_or_default(),
+        };
+        let hides_value = self.is_credential(&key) || holds_headers(block) && !is_harmless_header(&key);
+
+        for statement in body {
+            match statement {
+                EvaluatedStatement::Block { name, body, .. } => self.redact_body(name, body),
+                EvaluatedStatement::Attribute(name, value) => {
+                    let is_secret = hides_value && name == "value";
+                    if let Some(redacted) = self.redact_value(name, value, is_secret) {
+                        *value = redacted;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Redacts the value of an attribute or field, or an item of such a value.
+    fn redact_value(&mut self, name: &str, value: &Value, is_secret: bool) -> Option<Value> {
+        let is_secret = is_secret || self.is_credential(name);
+        match value {
+            Value::String(text) => redact_string(text, is_secret).map(Value::from),
+            Value::OptionalSecret(text) if is_secret || text.is_secret => Some(Value::Secret(Secret::default())),
+            Value::OptionalSecret(text) => {
+                let redacted = redact_string(text.expose(), false)?;
+                Some(Value::OptionalSecret(OptionalSecret::plain(redacted)))
+            }
+            Value::Array(items) => {
+                let mut copy = None;
+                for (index, item) in items.iter().enumerate() {
+                    if let Some(redacted) = self.redact_value("", item, is_secret) {
+                        copy.get_or_insert_with(|| items.to_vec())[index] = redacted;
+                    }
+                }
+                copy.map(Value::array)
+            }
+            Value::Object(fields) => self.redact_object(fields, holds_headers(name)),
+            Value::Capsule(capsule) => match capsule.downcast_ref::<Target>() {
+                Some(target) if !holds_headers(name) => self.redact_target(target),
+                _ => self.redact_object(&capsule.to_object()?, holds_headers(name)),
+            },
+            _ => None,
+        }
+    }
+
+    fn redact_object(&mut self, fields: &Object, are_headers: bool) -> Option<Value> {
+        let mut is_changed = false;
+        let mut shown = Vec::with_capacity(fields.len());
+        for (name, value) in fields {
+            let redacted = self.redact_value(name, value, are_headers && !is_harmless_header(name));
+            let key = document(name);
+            is_changed |= redacted.is_some() || key != name.as_str();
+            shown.push((key, redacted.unwrap_or_else(|| value.clone())));
+        }
+        is_changed.then(|| Value::object(shown))
+    }
+
+    /// Like [`Self::redact_object`], but the result stays compact.
+    fn redact_target(&mut self, target: &Target) -> Option<Value> {
+        let mut is_changed = false;
+        let mut shown = Vec::with_capacity(target.len());
+        for (name, value) in target.iter() {
+            let redacted = redact_string(value, self.is_credential(name));
+            let key = document(name);
+            is_changed |= redacted.is_some() || key != name;
+            shown.push((key, redacted.map_or(Cow::Borrowed(value), Cow::Owned)));
+        }
+        is_changed.then(|| Value::capsule(Target::new(shown)))
+    }
+
+    fn is_credential(&mut self, name: &str) -> bool {
+        if let Some(is_credential) = self.credential_names.get(name) {
+            return *is_credential;
+        }
+        let is_credential = authenticates(name);
+        if self.credential_names.len() < NAMES_MAX {
+            self.credential_names.insert(name.to_owned(), is_credential);
+        }
+        is_credential
+    }
+}
+
+fn redact_string(text: &str, is_secret: bool) -> Option<String> {
+    if is_secret && !text.is_empty() {
+        return Some(HIDDEN.to_owned());
+    }
+    let redacted = document(text);
+    (redacted != text).then(|| redacted.into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks that redaction replaces exactly the string that `value` is given.
+    fn assert_hides(name: &str, value: impl Fn(&str) -> Value) {
+        let redacted = ValueRedactor::default().redact_value(name, &value("x"), false);
+        assert_eq!(redacted, Some(value(HIDDEN)));
+    }
+
+    #[test]
+    fn credential_lists_are_hidden() {
+        assert_hides("api_key", |text| Value::array([text.into(), "".into()]));
+    }
+
+    #[test]
+    fn header_values_are_hidden_unless_harmless() {
+        assert_hides("headers", |text| {
+            let headers = [("X-Api-Key", text), ("Accept", "a"), ("uptrace-dsn", text)];
+            Value::object(headers.map(|(name, value)| (name, value.into())))
+        });
+    }
+
+    #[test]
+    fn credentials_in_targets_are_hidden() {
+        assert_hides("targets", |text| {
+            let url = format!("http://me:{text}@host");
+            let labels = [("__param_token", text), ("job", "a"), ("url", url.as_str())];
+            Value::array([Value::capsule(Target::new(labels))])
+        });
+    }
+
+    #[test]
+    fn targets_without_credentials_are_not_copied() {
+        let targets = Value::array([Value::capsule(Target::new([("url", "http://host")]))]);
+        assert_eq!(ValueRedactor::default().redact_value("targets", &targets, false), None);
+    }
+
+    #[test]
+    fn values_of_blocks_are_hidden_by_their_key() {
+        for (name, key, expected) in [
+            ("header", "vendor-id", HIDDEN),
+            ("header", "X-Scope-OrgID", "x"),
+            ("action", "vendor-id", "x"),
+            ("action", "Authorization", HIDDEN),
+        ] {
+            let block = |value: &str| {
+                let fields = Value::object([("key", key.into()), ("value", value.into())]);
+                [EvaluatedStatement::block(name, &fields.as_object().unwrap())]
+            };
+            let mut body = block("x");
+            ValueRedactor::default().redact_body("", &mut body);
+            assert_eq!(body, block(expected));
+        }
+    }
+}
