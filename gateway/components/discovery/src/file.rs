@@ -143,6 +143,8 @@ pub struct FileDiscovery {
     errors: Counter,
     /// The ID of the owning component.
     id: Arc<str>,
+    /// The memory that a refresh of all files may use.
+    bytes_max: u64,
 }
 
 /// The `discovery.file` component.
@@ -163,7 +165,7 @@ impl graph::Component for Component {
             "Target files that could not be read",
         );
         Ok(Self {
-            search: Arc::new(FileDiscovery::new(arguments, ctx.id().clone(), errors)?),
+            search: Arc::new(FileDiscovery::new(arguments, ctx.id().clone(), errors, ctx.services().api_memory().request_max())?),
             finder: DiscoveryState::new(ctx),
         })
     }
@@ -198,6 +200,7 @@ impl FileDiscovery {
         arguments: Arguments,
         id: Arc<str>,
         errors: Counter,
+bytes_max: u64,
     ) -> Result<Self, ComponentError> {
         let patterns = arguments.files.iter().map(|file| PathPattern::new(file));
         let patterns: Result<Vec<PathPattern>, _> = patterns.collect();
@@ -207,6 +210,7 @@ impl FileDiscovery {
             errors,
             arguments,
             id,
+bytes_max,
         })
     }
 
@@ -262,10 +266,14 @@ impl FileDiscovery {
         // Without a complete listing, deleted files cannot be detected.
         let is_complete = problems.is_empty();
         let mut fresh = BTreeMap::new();
+let mut bytes_left = self.bytes_max;
         for path in &paths {
-            match read_targets(path) {
+            match read_targets(path, bytes_left) {
                 Ok(targets) => {
-                    fresh.insert(path.clone(), targets);
+                    let bytes: usize = targets.iter().map(Target::refresh_bytes).sum();
+bytes_left = bytes_left.saturating_sub(bytes as u64);
+// Other components share the previous targets, so equal ones would be a second copy.
+if self.found.lock().get(path) != Some(&targets) { fresh.insert(path.clone(), targets); }
                 }
                 Err(message) => problems.push(message),
             }
@@ -281,11 +289,13 @@ impl FileDiscovery {
 }
 
 /// Reads the targets in one file.
-fn read_targets(path: &Path) -> Result<Vec<Target>, String> {
+fn read_targets(path: &Path, bytes_max: u64) -> Result<Vec<Target>, String> {
     let failed = |why: String| format!("failed to read targets from {}: {why}", path.display());
     let file = std::fs::File::open(path).map_err(|error| failed(error.to_string()))?;
-    let mut text = Vec::new();
-    file.take(SOURCE_BYTES_MAX as u64 + 1)
+    let limit = bytes_max.min(SOURCE_BYTES_MAX as u64) + 1;
+    let size = file.metadata().map_or(0, |metadata| metadata.len());
+    let mut text = Vec::with_capacity(size.min(limit) as usize);
+    file.take(limit)
         .read_to_end(&mut text)
         .map_err(|error| failed(error.to_string()))?;
     if text.len() > SOURCE_BYTES_MAX {
@@ -300,9 +310,9 @@ fn read_targets(path: &Path) -> Result<Vec<Target>, String> {
         value: &absolute_path.to_string_lossy(),
     };
     let targets = if is_yaml(&path.to_string_lossy()) {
-        parse_yaml(&text, source)
+        parse_yaml(&text, source, bytes_max)
     } else {
-        parse_json(&text, source)
+        parse_json(&text, source, bytes_max)
     };
     targets.map_err(|error| failed(error.to_string()))
 }
@@ -356,21 +366,21 @@ mod tests {
     fn read_returns_targets_or_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("t.json");
-        assert!(read_targets(&path).unwrap_err().contains("t.json"));
+        assert!(read_targets(&path, u64::MAX).unwrap_err().contains("t.json"));
         std::fs::write(&path, r#"[{"targets": ["a:1"], "labels": {"x": "y"}}]"#).unwrap();
-        let targets = read_targets(&path).unwrap();
+        let targets = read_targets(&path, u64::MAX).unwrap();
         assert_eq!(targets.len(), 1);
         assert_eq!(targets[0].get("__meta_filepath"), path.to_str());
         std::fs::write(&path, "{").unwrap();
         assert!(
-            read_targets(&path)
+            read_targets(&path, u64::MAX)
                 .unwrap_err()
                 .contains("invalid list of target groups")
         );
         let path = directory.path().join("t.yml");
         std::fs::write(&path, "- targets: [a:1]\n").unwrap();
         assert_eq!(
-            read_targets(&path).unwrap()[0].get("__address__"),
+            read_targets(&path, u64::MAX).unwrap()[0].get("__address__"),
             Some("a:1")
         );
     }

@@ -9,7 +9,7 @@ use engine::{
 };
 use http::{HeaderMap, HeaderValue, Uri, header};
 use serde_json::Value;
-use support::blocks::http_client::HttpClient;
+use support::{blocks::http_client::HttpClient, json_size::parsed_size, response_memory};
 
 /// Where providers describe the cause in an error response.
 const ERROR_POINTERS: [&str; 9] = [
@@ -49,6 +49,10 @@ pub(super) fn parse_response(
     if !response.status().is_success() {
         let cause = error_cause(response.body()).unwrap_or_default();
         return Err(format!("{url} returned {}{cause}", response.status()).into());
+    }
+    let bytes_max = response_memory::bytes_max();
+    if parsed_size(response.body()) > bytes_max {
+        return Err(format!("parsing the response from {url} needs more than {bytes_max} bytes of memory; raise --memory.limit").into());
     }
     serde_json::from_str(&protos::lenient::repair_json(response.body()))
         .with_context(|| format!("invalid response from {url}"))

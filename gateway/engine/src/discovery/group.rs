@@ -1,14 +1,17 @@
 //! Parses target groups, as used by file and HTTP service discovery.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, fmt};
 
 use serde::{
     Deserialize, Deserializer,
-    de::{Error, MapAccess, Visitor},
+    de::{Error, MapAccess, SeqAccess, Visitor},
 };
 use syntax::{FromValue, Value, ValueError, stdlib::parse_yaml_texts};
 
 use super::{TARGETS_MAX, Target};
+
+/// The memory of a YAML document and its parsed values, as a multiple of its length.
+const YAML_EXPANSION: usize = 6;
 
 /// A label that records where a group came from.
 #[derive(Clone, Copy, Debug)]
@@ -44,13 +47,19 @@ impl std::error::Error for TargetGroupError {}
 ///
 /// # Errors
 ///
-/// If the list is invalid or has too many targets.
-pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError> {
+/// If the list is invalid, has too many targets or needs more than `bytes_max` of memory.
+pub fn parse_json(text: &[u8], source: SourceLabel<'_>, bytes_max: u64) -> Result<Vec<Target>, TargetGroupError> {
+    let mut list = TargetList::new(source, bytes_max);
+    list.charge(text.len())?;
+
     // Go tolerates invalid UTF-8.
     let text = decode_utf16(text).unwrap_or_else(|| String::from_utf8_lossy(text));
-    let groups: Option<Vec<Option<TargetGroup>>> = serde_json::from_str(strip_bom(&text))
+    let mut parser = serde_json::Deserializer::from_str(strip_bom(&text));
+    parser
+        .deserialize_any(&mut list)
+        .and_then(|()| parser.end())
         .map_err(|error| TargetGroupError(format!("invalid list of target groups: {error}")))?;
-    flatten_groups(groups.unwrap_or_default().into_iter().flatten(), source)
+    Ok(list.targets)
 }
 
 /// Parses a YAML list of target groups. Numbers and words such as `true` become label values
@@ -58,8 +67,8 @@ pub fn parse_json(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, T
 ///
 /// # Errors
 ///
-/// If the list is invalid or has too many targets.
-pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError> {
+/// If the list is invalid, has too many targets or needs more than `bytes_max` of memory.
+pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>, bytes_max: u64) -> Result<Vec<Target>, TargetGroupError> {
     let invalid =
         |cause: String| TargetGroupError(format!("invalid list of target groups: {cause}"));
     let text = match decode_utf16(text) {
@@ -69,11 +78,14 @@ pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>) -> Result<Vec<Target>, T
             .into(),
     };
 
-    let list = parse_yaml_texts(strip_bom(&text)).map_err(invalid)?;
-    let list = Vec::<Value>::from_value(&list).map_err(|error| invalid(error.to_string()))?;
-    let groups = list.iter().filter(|group| !matches!(group, Value::Null));
-    let groups: Result<Vec<TargetGroup>, _> = groups.map(TargetGroup::from_value).collect();
-    flatten_groups(groups.map_err(invalid)?.into_iter(), source)
+    let mut list = TargetList::new(source, bytes_max);
+    list.charge(YAML_EXPANSION * text.len())?;
+    let groups = parse_yaml_texts(strip_bom(&text)).map_err(invalid)?;
+    let groups = Vec::<Value>::from_value(&groups).map_err(|error| invalid(error.to_string()))?;
+    for group in groups.iter().filter(|group| !matches!(group, Value::Null)) {
+        list.add(TargetGroup::from_value(group).map_err(invalid)?)?;
+    }
+    Ok(list.targets)
 }
 
 /// The byte order mark that Windows tools write.
@@ -149,34 +161,66 @@ impl TargetGroup {
     }
 }
 
-fn flatten_groups(
-    groups: impl Iterator<Item = TargetGroup>,
-    source: SourceLabel<'_>,
-) -> Result<Vec<Target>, TargetGroupError> {
-    let mut targets = Vec::new();
-    let address_label: Arc<str> = "__address__".into();
-    let origin: (Arc<str>, Arc<str>) = (source.label.into(), source.value.into());
-    for group in groups {
-        // All targets of the group share these strings.
-        let labels: Vec<(Arc<str>, Arc<str>)> = group
-            .labels
-            .unwrap_or_default()
-            .into_iter()
-            .map(|(name, value)| (name.into(), value.unwrap_or_default().into()))
-            .collect();
+/// Collects targets one group at a time, because a parsed group is far larger than a target.
+struct TargetList<'a> {
+    source: SourceLabel<'a>,
+    targets: Vec<Target>,
+    bytes: u64,
+    bytes_max: u64,
+}
 
+impl<'a> TargetList<'a> {
+    fn new(source: SourceLabel<'a>, bytes_max: u64) -> Self {
+        Self { source, targets: Vec::new(), bytes: 0, bytes_max }
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), TargetGroupError> {
+        self.bytes += bytes as u64;
+        if self.bytes > self.bytes_max {
+            return Err(TargetGroupError(format!(
+                "the targets need more than {} bytes of memory; raise --memory.limit",
+                self.bytes_max
+            )));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, group: TargetGroup) -> Result<(), TargetGroupError> {
         let addresses = group.targets.unwrap_or_default();
-        if targets.len() + addresses.len() > TARGETS_MAX {
+        if self.targets.len() + addresses.len() > TARGETS_MAX {
             return Err(TargetGroupError(format!(
                 "found more than {TARGETS_MAX} targets; split them across several sources"
             )));
         }
-        for address in addresses.into_iter().flatten() {
-            let own_labels = [origin.clone(), (address_label.clone(), address.into())];
-            targets.push(Target::new(labels.iter().cloned().chain(own_labels)));
+        for address in addresses.iter().flatten() {
+            let labels = group.labels.iter().flatten();
+            let labels = labels.map(|(name, value)| (name.as_str(), value.as_deref().unwrap_or_default()));
+            let own_labels = [(self.source.label, self.source.value), ("__address__", address.as_str())];
+            let target = Target::new(labels.chain(own_labels));
+            self.charge(target.refresh_bytes())?;
+            self.targets.push(target);
         }
+        Ok(())
     }
-    Ok(targets)
+}
+
+impl<'de> Visitor<'de> for &mut TargetList<'_> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a sequence")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(self, mut groups: S) -> Result<(), S::Error> {
+        while let Some(group) = groups.next_element::<Option<TargetGroup>>()? {
+            self.add(group.unwrap_or_default()).map_err(S::Error::custom)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -193,12 +237,12 @@ mod tests {
         let text =
             br#"[{"targets": ["a:1", null, "b:2"], "labels": {"job": "x"}}, {"targets": []}, null,
                 {"targets": null, "labels": {"a": "b"}}, {"targets": ["c:3"], "labels": null}]"#;
-        let targets = parse_json(text, SOURCE).unwrap();
+        let targets = parse_json(text, SOURCE, u64::MAX).unwrap();
         let origin = (SOURCE.label, SOURCE.value);
         let with_job = |address| Target::new([("__address__", address), ("job", "x"), origin]);
         let bare = Target::new([("__address__", "c:3"), origin]);
         assert_eq!(targets, [with_job("a:1"), with_job("b:2"), bare]);
-        assert_eq!(parse_json(b"null", SOURCE).unwrap(), []);
+        assert_eq!(parse_json(b"null", SOURCE, u64::MAX).unwrap(), []);
     }
 
     #[test]
@@ -217,7 +261,7 @@ mod tests {
 -
 ";
 
-        let targets = parse_yaml(text.as_bytes(), SOURCE).unwrap();
+        let targets = parse_yaml(text.as_bytes(), SOURCE, u64::MAX).unwrap();
         let expected = ["a:1", "b:2", "c:3"].map(|address| {
             Target::new([
                 ("__address__", address),
@@ -231,7 +275,7 @@ mod tests {
         assert_eq!(targets, expected);
 
         for text in ["", "---\n", "# nothing\n", "[]"] {
-            assert_eq!(parse_yaml(text.as_bytes(), SOURCE).unwrap(), [], "{text}");
+            assert_eq!(parse_yaml(text.as_bytes(), SOURCE, u64::MAX).unwrap(), [], "{text}");
         }
 
         for (text, expected) in [
@@ -243,10 +287,10 @@ mod tests {
             ("- &a [*a]", "invalid list of target groups"),
             ("[", "invalid list of target groups"),
         ] {
-            let error = parse_yaml(text.as_bytes(), SOURCE).unwrap_err().to_string();
+            let error = parse_yaml(text.as_bytes(), SOURCE, u64::MAX).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
-        assert!(parse_yaml(b"- targets: [\xff]", SOURCE).is_err());
+        assert!(parse_yaml(b"- targets: [\xff]", SOURCE, u64::MAX).is_err());
     }
 
     #[test]
@@ -258,7 +302,7 @@ mod tests {
         ])];
         let yaml = "- targets: ['a:1']\r\n  labels:\r\n    town: K\u{f6}ln\r\n";
         let json = "[{\"Targets\": [\"a:1\"], \"Labels\": {\"town\": \"K\u{f6}ln\"}}]\r\n";
-        type Parse = fn(&[u8], SourceLabel<'_>) -> Result<Vec<Target>, TargetGroupError>;
+        type Parse = fn(&[u8], SourceLabel<'_>, u64) -> Result<Vec<Target>, TargetGroupError>;
         for (text, parse) in [(yaml, parse_yaml as Parse), (json, parse_json)] {
             let marked = format!("{BYTE_ORDER_MARK}{text}");
             let units = || marked.encode_utf16();
@@ -267,7 +311,7 @@ mod tests {
                 units().flat_map(u16::to_le_bytes).collect(),
                 units().flat_map(u16::to_be_bytes).collect(),
             ] {
-                assert_eq!(parse(&saved, SOURCE).unwrap(), expected, "{saved:?}");
+                assert_eq!(parse(&saved, SOURCE, u64::MAX).unwrap(), expected, "{saved:?}");
             }
         }
     }
@@ -283,12 +327,25 @@ mod tests {
             "<html>",
         ];
         for text in garbage {
-            let error = parse_json(text.as_bytes(), SOURCE).unwrap_err().to_string();
+            let error = parse_json(text.as_bytes(), SOURCE, u64::MAX).unwrap_err().to_string();
             assert!(error.contains("invalid list of target groups"), "{error}");
         }
         let many = vec!["\"a\""; TARGETS_MAX + 1].join(",");
-        let error = parse_json(format!("[{{\"targets\":[{many}]}}]").as_bytes(), SOURCE);
+        let error = parse_json(format!("[{{\"targets\":[{many}]}}]").as_bytes(), SOURCE, u64::MAX);
         let error = error.unwrap_err().to_string();
         assert!(error.contains("more than 100000 targets"), "{error}");
+    }
+
+    #[test]
+    fn copies_of_group_labels_count_towards_the_memory_limit() {
+        for parse in [parse_json, parse_yaml] {
+            let parse_group = |count| {
+                let group = serde_json::json!([{ "targets": vec!["a"; count], "labels": { "b": "c".repeat(10_000) } }]);
+                parse(group.to_string().as_bytes(), SOURCE, 1 << 20)
+            };
+            assert_eq!(parse_group(10).unwrap().len(), 10);
+            let error = parse_group(1000).unwrap_err().to_string();
+            assert!(error.contains("raise --memory.limit"), "{error}");
+        }
     }
 }

@@ -88,6 +88,11 @@ impl StringMap {
         Arc::as_ptr(&self.0).addr()
     }
 
+    /// The memory of the map, without the keys, which are usually shared.
+    pub(super) fn memory_size(&self) -> usize {
+        size_of::<InternedMap>() + self.0.values.all.len() + size_of_val(&*self.0.values.ends)
+    }
+
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.0.names.ends.len()

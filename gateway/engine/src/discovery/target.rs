@@ -46,6 +46,11 @@ impl Target {
         self.0.allocation_id()
     }
 
+    /// The memory of the target during a refresh, when its previous version also exists.
+    pub fn refresh_bytes(&self) -> usize {
+        2 * self.0.memory_size()
+    }
+
     /// The number of labels.
     pub fn len(&self) -> usize {
         self.0.len()
