@@ -6,8 +6,10 @@
 
 #![cfg(test)]
 
+mod diagnostics;
 mod harness;
 mod inputs;
+mod logs;
 mod pipelines;
 mod processors;
 mod pulling;
