@@ -31,12 +31,18 @@ impl EvaluatedStatement {
     /// Returns an attribute for each field of an object.
     pub fn attributes(object: &Object) -> Vec<Self> {
         let fields = object.iter();
-        fields.map(|(name, value)| Self::Attribute(name.clone(), value.clone())).collect()
+        fields
+            .map(|(name, value)| Self::Attribute(name.clone(), value.clone()))
+            .collect()
     }
 
     /// Returns a block without a label, with an attribute for each field of an object.
     pub fn block(name: &str, object: &Object) -> Self {
-        Self::Block { name: name.to_owned(), label: None, body: Self::attributes(object) }
+        Self::Block {
+            name: name.to_owned(),
+            label: None,
+            body: Self::attributes(object),
+        }
     }
 
     /// Converts the statement to a JSON object.
@@ -63,13 +69,20 @@ impl EvaluatedStatement {
 }
 
 /// Evaluates a body. Statements that fail to evaluate or are not in the schema are omitted.
-pub fn evaluate_body(body: &Body, schema: &Schema, evaluator: &Evaluator<'_>) -> Vec<EvaluatedStatement> {
+pub fn evaluate_body(
+    body: &Body,
+    schema: &Schema,
+    evaluator: &Evaluator<'_>,
+) -> Vec<EvaluatedStatement> {
     let statement = |statement: &Statement| match statement {
         Statement::Attribute(attribute) => {
             let name = attribute.name.text.as_str();
             let field = schema.field(name)?;
             let value = evaluator.evaluate(&attribute.value).ok()?;
-            Some(EvaluatedStatement::Attribute(name.to_owned(), (field.shown)(&value)))
+            Some(EvaluatedStatement::Attribute(
+                name.to_owned(),
+                (field.shown)(&value),
+            ))
         }
         Statement::Block(block) => {
             let name = block.name.dotted();
@@ -109,12 +122,12 @@ fn json_object<const N: usize>(entries: [(&str, Json); N]) -> Json {
 
 /// Converts exports, or any object, to a JSON array of attributes.
 pub fn object_to_json(object: &Object) -> Json {
-statements_to_json(&EvaluatedStatement::attributes(object))
+    statements_to_json(&EvaluatedStatement::attributes(object))
 }
 
 /// Converts named, attribute-only blocks to a JSON array.
 pub fn blocks_to_json(blocks: &[(&str, Object)]) -> Json {
-let block = |(name, object): &(&str, Object)| EvaluatedStatement::block(name, object).to_json();
+    let block = |(name, object): &(&str, Object)| EvaluatedStatement::block(name, object).to_json();
     Json::Array(blocks.iter().map(block).collect())
 }
 

@@ -1,6 +1,10 @@
 //! Components as JSON, in the format of Alloy's web API.
 
-use std::{convert::Infallible, io::{self, Write}, sync::Arc};
+use std::{
+    convert::Infallible,
+    io::{self, Write},
+    sync::Arc,
+};
 
 use axum::{
     body::Body,
@@ -10,7 +14,10 @@ use axum::{
 };
 use serde::Serialize;
 
-use super::{details::{self, ComponentJson}, redact};
+use super::{
+    details::{self, ComponentJson},
+    redact,
+};
 use crate::{
     app::{App, REMOTE},
     graph::{NodeDetail, NodeKind, NodeView},
@@ -78,14 +85,20 @@ impl From<NodeView> for Component {
             original: "",
             live_debugging_enabled: view.can_be_watched,
             created_module_ids: view.modules,
-omitted_items: None,
+            omitted_items: None,
         }
     }
 }
 
 fn encode_detail(detail: NodeDetail, omitted: usize) -> ComponentJson {
-    let summary = Component { omitted_items: (omitted > 0).then_some(omitted), ..Component::from(detail.view) };
-    ComponentJson::new(&summary, [detail.arguments, detail.exports, detail.debug_info])
+    let summary = Component {
+        omitted_items: (omitted > 0).then_some(omitted),
+        ..Component::from(detail.view)
+    };
+    ComponentJson::new(
+        &summary,
+        [detail.arguments, detail.exports, detail.debug_info],
+    )
 }
 
 /// Lists the components that are not in a module.
@@ -131,10 +144,12 @@ pub(super) async fn write_all(app: &App, output: &mut (impl Write + Send)) -> io
     let mut separator = "\n";
     for engine in [app.engine(), app.remote()] {
         let views = engine.view().await;
-let count = (BUNDLE_TARGETS / views.len().max(1)).max(BUNDLE_TARGETS_MIN);
-for view in views {
-let Some(mut detail) = engine.detail_of(view).await else { continue; };
-let omitted = details::truncate_and_redact(&mut detail, count);
+        let count = (BUNDLE_TARGETS / views.len().max(1)).max(BUNDLE_TARGETS_MIN);
+        for view in views {
+            let Some(mut detail) = engine.detail_of(view).await else {
+                continue;
+            };
+            let omitted = details::truncate_and_redact(&mut detail, count);
             output.write_all(separator.as_bytes())?;
             separator = ",\n";
             encode_detail(detail, omitted).try_for_each(|chunk| output.write_all(&chunk))?;

@@ -24,14 +24,16 @@ pub(super) async fn redacted(engine: &Engine, id: &str) -> Option<NodeDetail> {
 pub(super) fn truncate_and_redact(detail: &mut NodeDetail, count: usize) -> usize {
     let mut omitted = detail.debug_info.len().saturating_sub(count);
     if omitted > 0 {
-        detail.debug_info.sort_by_cached_key(|block| !reports_error(block));
+        detail
+            .debug_info
+            .sort_by_cached_key(|block| !reports_error(block));
         detail.debug_info.truncate(count);
     }
     for body in bodies(detail) {
         omitted += truncate_body(body, count);
     }
-redact(detail);
-omitted
+    redact(detail);
+    omitted
 }
 
 /// Keeps the first `count` items of a list of targets or objects, and returns the number of others.
@@ -70,7 +72,11 @@ fn redact(detail: &mut NodeDetail) {
 }
 
 fn bodies(detail: &mut NodeDetail) -> [&mut Vec<EvaluatedStatement>; 3] {
-    [&mut detail.arguments, &mut detail.exports, &mut detail.debug_info]
+    [
+        &mut detail.arguments,
+        &mut detail.exports,
+        &mut detail.debug_info,
+    ]
 }
 
 /// Returns the value of an attribute of a body.
@@ -88,7 +94,11 @@ mod tests {
     #[test]
     fn only_lists_of_targets_are_truncated() {
         let target = Value::object([("job", Value::from("a"))]);
-        for (item, count, kept) in [(target.clone(), 2, 2), (target, 5, 5), (Value::from("a"), 2, 5)] {
+        for (item, count, kept) in [
+            (target.clone(), 2, 2),
+            (target, 5, 5),
+            (Value::from("a"), 2, 5),
+        ] {
             let mut list = Value::array(vec![item.clone(); 5]);
             assert_eq!(truncate_targets(&mut list, count), 5 - kept);
             assert_eq!(list, Value::array(vec![item; kept]));

@@ -163,7 +163,9 @@ mod tests {
     fn archive_contains_all_files() {
         let files = [("a.txt", "first".repeat(100)), ("b.json", "{}".to_owned())];
         let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
-for (name, text) in &files { add_file(&mut writer, name, text).unwrap(); }
+        for (name, text) in &files {
+            add_file(&mut writer, name, text).unwrap();
+        }
         let mut archive = zip::ZipArchive::new(writer.finish().unwrap()).unwrap();
         for (name, expected) in files {
             let mut text = String::new();

@@ -271,11 +271,11 @@ fn running_components_expose_no_secrets() {
                 let exposed = match node.load(&example).await {
                     Ok(_) => format!(
                         "{:?} {}",
-node.engine.detail(&example.id).await.map(|detail| {
-let bodies = [detail.arguments, detail.exports, detail.debug_info];
-let json = syntax::status::statements_to_json(&bodies.concat());
-(detail.view, detail.healths, json)
-}),
+                        node.engine.detail(&example.id).await.map(|detail| {
+                            let bodies = [detail.arguments, detail.exports, detail.debug_info];
+                            let json = syntax::status::statements_to_json(&bodies.concat());
+                            (detail.view, detail.healths, json)
+                        }),
                         node.metrics()
                     ),
                     Err(error) => error,

@@ -14,22 +14,33 @@ use crate::{
 fn write_files(directory: &Path, prefix: &str, files: u64, lines: usize, width: usize) -> usize {
     for id in 0..files {
         let line = format!("{prefix}{id} {}\n", "x".repeat(width));
-        fs::write(directory.join(format!("{prefix}{id}x.log")), line.repeat(lines)).unwrap();
+        fs::write(
+            directory.join(format!("{prefix}{id}x.log")),
+            line.repeat(lines),
+        )
+        .unwrap();
     }
     files as usize * lines
 }
 
 fn file_arguments(directory: &Path, pattern: &str) -> String {
     let path = directory.join(pattern);
-    format!("targets = [{{__path__ = {path:?}}}]\nfile_match {{\nenabled = true\nsync_period = \"100ms\"\n}}\n")
+    format!(
+        "targets = [{{__path__ = {path:?}}}]\nfile_match {{\nenabled = true\nsync_period = \"100ms\"\n}}\n"
+    )
 }
 
 /// Waits for as long as the number of delivered lines grows.
 async fn assert_delivered(gateway: &Gateway, expected: usize) {
     let count = async || -> usize {
         let (_, page) = gateway.get("/metrics").await.unwrap();
-        let series = page.lines().filter(|line| line.contains(".out") && line.contains("\"delivered\""));
-        series.filter_map(|line| line.rsplit_once(' ')?.1.parse().ok()).max().unwrap_or(0)
+        let series = page
+            .lines()
+            .filter(|line| line.contains(".out") && line.contains("\"delivered\""));
+        series
+            .filter_map(|line| line.rsplit_once(' ')?.1.parse().ok())
+            .max()
+            .unwrap_or(0)
     };
     let mut delivered = 0;
     while delivered < expected && wait_until(async || count().await > delivered).await {
@@ -63,7 +74,8 @@ async fn archives() {
         let archive = gzip(format!("{id:<2000}\n").repeat(200).as_bytes());
         fs::write(files.path().join(format!("{id}x.gz")), archive).unwrap();
     }
-    let arguments = file_arguments(files.path(), "*") + "decompression {\nenabled = true\nformat = \"gz\"\n}";
+    let arguments =
+        file_arguments(files.path(), "*") + "decompression {\nenabled = true\nformat = \"gz\"\n}";
     assert_read_within_bound(&forwarding("loki.source.file", &arguments, LOKI), 40 * 200).await;
 }
 
@@ -73,16 +85,24 @@ async fn blocked_pipeline_does_not_stop_another() {
     // Twice as many files as can reserve a large read.
     let blocked = budget_mib() / 4;
     write_files(files.path(), "blocked", blocked, 300, 1000);
-    let source = |pattern, next| forwarding("loki.source.file", &file_arguments(files.path(), pattern), next);
+    let source = |pattern, next| {
+        forwarding(
+            "loki.source.file",
+            &file_arguments(files.path(), pattern),
+            next,
+        )
+    };
     let stages = "stage.limit {\nrate = 0.001\nburst = 1\n}\nstage.drop { expression = \"x\" }";
-    let pipeline = source("blocked*", "loki.process.test.receiver").replace("\"test\"", "\"blocked\"")
+    let pipeline = source("blocked*", "loki.process.test.receiver")
+        .replace("\"test\"", "\"blocked\"")
         + &forwarding("loki.process", stages, LOKI)
         + &source("{usual,long}*", LOKI);
     let directory = tempfile::tempdir().unwrap();
     let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
     gateway.until("/metrics", "blocked0x.log").await.unwrap();
 
-    let lines = write_files(files.path(), "usual", 3, 300, 1000) + write_files(files.path(), "long", 3, 2, 500_000);
+    let lines = write_files(files.path(), "usual", 3, 300, 1000)
+        + write_files(files.path(), "long", 3, 2, 500_000);
     assert_delivered(&gateway, lines).await;
 }
 
@@ -96,6 +116,10 @@ mod nightly {
         let lines = write_files(files.path(), "usual", 300, 2000, 300);
         let pattern = files.path().join("*");
         let arguments = format!("include = [{pattern:?}]\nstart_at = \"beginning\"");
-        assert_read_within_bound(&to_otlp("otelcol.receiver.filelog", &arguments, "logs"), lines).await;
+        assert_read_within_bound(
+            &to_otlp("otelcol.receiver.filelog", &arguments, "logs"),
+            lines,
+        )
+        .await;
     }
 }

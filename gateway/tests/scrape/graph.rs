@@ -171,7 +171,10 @@ impl TestGraph {
     /// A component's health message and debug information.
     pub(crate) async fn detail(&self, id: &str) -> (String, serde_json::Value) {
         let detail = self.engine.detail(id).await.unwrap();
-        (detail.view.health.message, syntax::status::statements_to_json(&detail.debug_info))
+        (
+            detail.view.health.message,
+            syntax::status::statements_to_json(&detail.debug_info),
+        )
     }
 
     /// Stops everything.

@@ -42,13 +42,19 @@ impl MatchingTargets {
     pub fn new(targets: impl IntoIterator<Item = Labels>, search: &str) -> Self {
         let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
         let is_match = |target: &Labels| {
-            let labels = target.iter().flat_map(|(name, value)| [name.as_str(), "=", value.as_str(), " "]);
+            let labels = target
+                .iter()
+                .flat_map(|(name, value)| [name.as_str(), "=", value.as_str(), " "]);
             let text = labels.collect::<String>().to_lowercase();
             terms.iter().all(|word| text.contains(word))
         };
         let mut matches = targets.into_iter().filter(is_match).fuse();
         let shown: Vec<Labels> = matches.by_ref().take(TARGETS_MAX).collect();
-        Self { count: shown.len() + matches.count(), shown, search: search.to_owned() }
+        Self {
+            count: shown.len() + matches.count(),
+            shown,
+            search: search.to_owned(),
+        }
     }
 }
 
@@ -150,7 +156,7 @@ mod tests {
 
     #[test]
     fn only_data_requires_live_debugging() {
-let targets = |search| MatchingTargets::new([vec![("app".into(), "<b>".into())]], search);
+        let targets = |search| MatchingTargets::new([vec![("app".into(), "<b>".into())]], search);
         let mut live = LivePage {
             component: "discovery.dns.a".into(),
             targets: Some(targets("")),

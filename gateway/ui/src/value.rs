@@ -166,7 +166,9 @@ fn inline_length(value: &DisplayValue) -> usize {
         DisplayValue::Plain(text) | DisplayValue::Text(text) | DisplayValue::Opaque(text) => {
             text.len()
         }
-        DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => items.iter().map(|item| inline_length(item) + 2).sum(),
+        DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => {
+            items.iter().map(|item| inline_length(item) + 2).sum()
+        }
         DisplayValue::Object(fields) => {
             let field =
                 |(name, value): &(String, DisplayValue)| name.len() + inline_length(value) + 5;
@@ -215,11 +217,16 @@ impl DebugTables {
     /// Groups blocks of the same name as table rows, and keeps the first that match `search`.
     pub fn new(body: impl IntoIterator<Item = DisplayStatement>, search: &str) -> Self {
         let terms: Vec<String> = search.split_whitespace().map(str::to_lowercase).collect();
-        let mut info = Self { search: search.to_owned(), ..Self::default() };
+        let mut info = Self {
+            search: search.to_owned(),
+            ..Self::default()
+        };
         for statement in body {
             info.count += 1;
             match statement {
-                DisplayStatement::Block { name, body, .. } if is_flat(&body) => info.add_row(name, body, &terms),
+                DisplayStatement::Block { name, body, .. } if is_flat(&body) => {
+                    info.add_row(name, body, &terms)
+                }
                 other => info.rest.push(other),
             }
         }
@@ -229,7 +236,10 @@ impl DebugTables {
     fn add_row(&mut self, name: String, row: Vec<DisplayStatement>, terms: &[String]) {
         let index = self.tables.iter().position(|table| table.name == name);
         let index = index.unwrap_or_else(|| {
-            self.tables.push(DebugTable { name, ..DebugTable::default() });
+            self.tables.push(DebugTable {
+                name,
+                ..DebugTable::default()
+            });
             self.tables.len() - 1
         });
         if terms.is_empty() || matches_terms(&row, terms) {
@@ -282,7 +292,9 @@ fn matches_terms(row: &[DisplayStatement], terms: &[String]) -> bool {
             | DisplayValue::Opaque(found) => {
                 text.push_str(&found.to_lowercase());
             }
-            DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => items.iter().for_each(|item| add(item, text)),
+            DisplayValue::Array(items) | DisplayValue::Truncated(items, _) => {
+                items.iter().for_each(|item| add(item, text))
+            }
             DisplayValue::Object(fields) => {
                 for (name, value) in fields {
                     text.push_str(&format!(" {}=", name.to_lowercase()));
@@ -429,7 +441,10 @@ mod tests {
     fn large_values_are_truncated() {
         let text = DisplayValue::Text("é".repeat(1 << 20));
         let file = DisplayValue::Opaque("a".repeat(1 << 20));
-        let items = DisplayValue::Truncated(vec![DisplayValue::Text("a long target".into()); 200], 10_000);
+        let items = DisplayValue::Truncated(
+            vec![DisplayValue::Text("a long target".into()); 200],
+            10_000,
+        );
         for value in [text, file, items] {
             let page = code(&[DisplayStatement::Attribute("a".into(), value)]).into_string();
             assert!(
@@ -449,7 +464,9 @@ mod tests {
                 DisplayValue::Text(health.into()),
             )],
         };
-        let page = DebugTables::new([row("up"), row("down")], "").render().into_string();
+        let page = DebugTables::new([row("up"), row("down")], "")
+            .render()
+            .into_string();
         assert_eq!(page.matches("<tr>").count(), 3, "{page}");
         assert!(page.contains("class=\"mark bad\""), "{page}");
 

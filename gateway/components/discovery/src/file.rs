@@ -165,7 +165,12 @@ impl graph::Component for Component {
             "Target files that could not be read",
         );
         Ok(Self {
-            search: Arc::new(FileDiscovery::new(arguments, ctx.id().clone(), errors, ctx.services().api_memory().request_max())?),
+            search: Arc::new(FileDiscovery::new(
+                arguments,
+                ctx.id().clone(),
+                errors,
+                ctx.services().api_memory().request_max(),
+            )?),
             finder: DiscoveryState::new(ctx),
         })
     }
@@ -200,7 +205,7 @@ impl FileDiscovery {
         arguments: Arguments,
         id: Arc<str>,
         errors: Counter,
-bytes_max: u64,
+        bytes_max: u64,
     ) -> Result<Self, ComponentError> {
         let patterns = arguments.files.iter().map(|file| PathPattern::new(file));
         let patterns: Result<Vec<PathPattern>, _> = patterns.collect();
@@ -210,7 +215,7 @@ bytes_max: u64,
             errors,
             arguments,
             id,
-bytes_max,
+            bytes_max,
         })
     }
 
@@ -266,14 +271,16 @@ bytes_max,
         // Without a complete listing, deleted files cannot be detected.
         let is_complete = problems.is_empty();
         let mut fresh = BTreeMap::new();
-let mut bytes_left = self.bytes_max;
+        let mut bytes_left = self.bytes_max;
         for path in &paths {
             match read_targets(path, bytes_left) {
                 Ok(targets) => {
                     let bytes: usize = targets.iter().map(Target::refresh_bytes).sum();
-bytes_left = bytes_left.saturating_sub(bytes as u64);
-// Other components share the previous targets, so equal ones would be a second copy.
-if self.found.lock().get(path) != Some(&targets) { fresh.insert(path.clone(), targets); }
+                    bytes_left = bytes_left.saturating_sub(bytes as u64);
+                    // Other components share the previous targets, so equal ones would be a second copy.
+                    if self.found.lock().get(path) != Some(&targets) {
+                        fresh.insert(path.clone(), targets);
+                    }
                 }
                 Err(message) => problems.push(message),
             }
@@ -366,7 +373,11 @@ mod tests {
     fn read_returns_targets_or_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("t.json");
-        assert!(read_targets(&path, u64::MAX).unwrap_err().contains("t.json"));
+        assert!(
+            read_targets(&path, u64::MAX)
+                .unwrap_err()
+                .contains("t.json")
+        );
         std::fs::write(&path, r#"[{"targets": ["a:1"], "labels": {"x": "y"}}]"#).unwrap();
         let targets = read_targets(&path, u64::MAX).unwrap();
         assert_eq!(targets.len(), 1);

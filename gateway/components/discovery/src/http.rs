@@ -17,7 +17,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-response_memory,
+    response_memory,
 };
 
 use super::source::{PollingDiscovery, TargetSource};
@@ -156,8 +156,10 @@ impl TargetSource for HttpDiscovery {
             label: "__meta_url",
             value: &label,
         };
-        Ok(parse_json(response.body(), source, response_memory::bytes_max())
-            .map_err(|error| format!("invalid response from {url}: {error}"))?)
+        Ok(
+            parse_json(response.body(), source, response_memory::bytes_max())
+                .map_err(|error| format!("invalid response from {url}: {error}"))?,
+        )
     }
 }
 

@@ -173,7 +173,10 @@ async fn send_request(
     let request = Request::get(path)
         .header(HOST, host)
         .body(Empty::<Bytes>::new())?;
-    let (mut sender, connection) = http1::Builder::new().max_buf_size(READ_BUFFER_BYTES).handshake(TokioIo::new(stream)).await?;
+    let (mut sender, connection) = http1::Builder::new()
+        .max_buf_size(READ_BUFFER_BYTES)
+        .handshake(TokioIo::new(stream))
+        .await?;
     // The task ends when the response is complete or dropped.
     engine::task::spawn(connection);
     let response = sender.send_request(request).await?;

@@ -105,7 +105,7 @@ impl ApiServerConfig {
                     Some((server, arguments)) => {
                         Self::server(&server, &arguments).map_err(|error| failed(error.into()))?
                     }
-None => return load_plugin_service(path).await.map_err(failed),
+                    None => return load_plugin_service(path).await.map_err(failed),
                 }
             }
             Self::Pod => {
@@ -125,8 +125,10 @@ None => return load_plugin_service(path).await.map_err(failed),
         let Self::Server(server, mut client, arguments) = server else {
             return Err(AccessError::NoUrl);
         };
-if is_for_logs { client = HttpClient::for_log_streams(&arguments)?; }
-Ok(BoxCloneService::new(KubeTransport { server, client }))
+        if is_for_logs {
+            client = HttpClient::for_log_streams(&arguments)?;
+        }
+        Ok(BoxCloneService::new(KubeTransport { server, client }))
     }
 }
 

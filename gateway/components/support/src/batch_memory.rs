@@ -23,7 +23,11 @@ impl BatchMemory {
         // Forwarding copies the batch.
         let needed = 2 * bytes as u64;
         let missing = needed.saturating_sub(SMALL_BATCH_BYTES + self.0.bytes());
-        missing == 0 || self.0.grow(missing.next_multiple_of(SMALL_BATCH_BYTES)).is_ok()
+        missing == 0
+            || self
+                .0
+                .grow(missing.next_multiple_of(SMALL_BATCH_BYTES))
+                .is_ok()
     }
 
     /// Releases the memory of a batch that has been forwarded or discarded.

@@ -129,7 +129,7 @@ impl TailContext {
             pauses,
             turns: Semaphore::new(TURNS),
             reads: Semaphore::new(READS),
-unreserved_readers: Semaphore::new(UNRESERVED_READERS),
+            unreserved_readers: Semaphore::new(UNRESERVED_READERS),
             ctx,
         }
     }

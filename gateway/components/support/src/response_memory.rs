@@ -24,7 +24,9 @@ pub fn scope<F: Future>(budget: MemoryBudget, operation: F) -> impl Future<Outpu
 
 /// The most memory that the current operation could get if it were alone.
 pub fn bytes_max() -> u64 {
-    OPERATION.try_with(|memory| memory.budget.request_max()).unwrap_or(u64::MAX)
+    OPERATION
+        .try_with(|memory| memory.budget.request_max())
+        .unwrap_or(u64::MAX)
 }
 
 /// Charges the items of a page until the operation ends, for listings that collect all pages.

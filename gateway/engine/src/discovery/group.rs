@@ -48,7 +48,11 @@ impl std::error::Error for TargetGroupError {}
 /// # Errors
 ///
 /// If the list is invalid, has too many targets or needs more than `bytes_max` of memory.
-pub fn parse_json(text: &[u8], source: SourceLabel<'_>, bytes_max: u64) -> Result<Vec<Target>, TargetGroupError> {
+pub fn parse_json(
+    text: &[u8],
+    source: SourceLabel<'_>,
+    bytes_max: u64,
+) -> Result<Vec<Target>, TargetGroupError> {
     let mut list = TargetList::new(source, bytes_max);
     list.charge(text.len())?;
 
@@ -68,7 +72,11 @@ pub fn parse_json(text: &[u8], source: SourceLabel<'_>, bytes_max: u64) -> Resul
 /// # Errors
 ///
 /// If the list is invalid, has too many targets or needs more than `bytes_max` of memory.
-pub fn parse_yaml(text: &[u8], source: SourceLabel<'_>, bytes_max: u64) -> Result<Vec<Target>, TargetGroupError> {
+pub fn parse_yaml(
+    text: &[u8],
+    source: SourceLabel<'_>,
+    bytes_max: u64,
+) -> Result<Vec<Target>, TargetGroupError> {
     let invalid =
         |cause: String| TargetGroupError(format!("invalid list of target groups: {cause}"));
     let text = match decode_utf16(text) {
@@ -171,7 +179,12 @@ struct TargetList<'a> {
 
 impl<'a> TargetList<'a> {
     fn new(source: SourceLabel<'a>, bytes_max: u64) -> Self {
-        Self { source, targets: Vec::new(), bytes: 0, bytes_max }
+        Self {
+            source,
+            targets: Vec::new(),
+            bytes: 0,
+            bytes_max,
+        }
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), TargetGroupError> {
@@ -194,8 +207,12 @@ impl<'a> TargetList<'a> {
         }
         for address in addresses.iter().flatten() {
             let labels = group.labels.iter().flatten();
-            let labels = labels.map(|(name, value)| (name.as_str(), value.as_deref().unwrap_or_default()));
-            let own_labels = [(self.source.label, self.source.value), ("__address__", address.as_str())];
+            let labels =
+                labels.map(|(name, value)| (name.as_str(), value.as_deref().unwrap_or_default()));
+            let own_labels = [
+                (self.source.label, self.source.value),
+                ("__address__", address.as_str()),
+            ];
             let target = Target::new(labels.chain(own_labels));
             self.charge(target.refresh_bytes())?;
             self.targets.push(target);
@@ -217,7 +234,8 @@ impl<'de> Visitor<'de> for &mut TargetList<'_> {
 
     fn visit_seq<S: SeqAccess<'de>>(self, mut groups: S) -> Result<(), S::Error> {
         while let Some(group) = groups.next_element::<Option<TargetGroup>>()? {
-            self.add(group.unwrap_or_default()).map_err(S::Error::custom)?;
+            self.add(group.unwrap_or_default())
+                .map_err(S::Error::custom)?;
         }
         Ok(())
     }
@@ -275,7 +293,11 @@ mod tests {
         assert_eq!(targets, expected);
 
         for text in ["", "---\n", "# nothing\n", "[]"] {
-            assert_eq!(parse_yaml(text.as_bytes(), SOURCE, u64::MAX).unwrap(), [], "{text}");
+            assert_eq!(
+                parse_yaml(text.as_bytes(), SOURCE, u64::MAX).unwrap(),
+                [],
+                "{text}"
+            );
         }
 
         for (text, expected) in [
@@ -287,7 +309,9 @@ mod tests {
             ("- &a [*a]", "invalid list of target groups"),
             ("[", "invalid list of target groups"),
         ] {
-            let error = parse_yaml(text.as_bytes(), SOURCE, u64::MAX).unwrap_err().to_string();
+            let error = parse_yaml(text.as_bytes(), SOURCE, u64::MAX)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
         assert!(parse_yaml(b"- targets: [\xff]", SOURCE, u64::MAX).is_err());
@@ -311,7 +335,11 @@ mod tests {
                 units().flat_map(u16::to_le_bytes).collect(),
                 units().flat_map(u16::to_be_bytes).collect(),
             ] {
-                assert_eq!(parse(&saved, SOURCE, u64::MAX).unwrap(), expected, "{saved:?}");
+                assert_eq!(
+                    parse(&saved, SOURCE, u64::MAX).unwrap(),
+                    expected,
+                    "{saved:?}"
+                );
             }
         }
     }
@@ -327,11 +355,17 @@ mod tests {
             "<html>",
         ];
         for text in garbage {
-            let error = parse_json(text.as_bytes(), SOURCE, u64::MAX).unwrap_err().to_string();
+            let error = parse_json(text.as_bytes(), SOURCE, u64::MAX)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains("invalid list of target groups"), "{error}");
         }
         let many = vec!["\"a\""; TARGETS_MAX + 1].join(",");
-        let error = parse_json(format!("[{{\"targets\":[{many}]}}]").as_bytes(), SOURCE, u64::MAX);
+        let error = parse_json(
+            format!("[{{\"targets\":[{many}]}}]").as_bytes(),
+            SOURCE,
+            u64::MAX,
+        );
         let error = error.unwrap_err().to_string();
         assert!(error.contains("more than 100000 targets"), "{error}");
     }

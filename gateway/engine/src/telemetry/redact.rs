@@ -274,7 +274,10 @@ pub fn document(string: &str) -> Cow<'_, str> {
     }
 
     let mut redacted = string.to_owned();
-    for secret in secret_ranges(string, false, authenticates).into_iter().rev() {
+    for secret in secret_ranges(string, false, authenticates)
+        .into_iter()
+        .rev()
+    {
         redacted.replace_range(secret, HIDDEN);
     }
     Cow::Owned(text(&redacted).into_owned())
@@ -393,7 +396,7 @@ mod tests {
                 "\"a: {password: (secret)}\\nb: c\"",
             ),
         ] {
-assert_eq!(document(found), expected);
+            assert_eq!(document(found), expected);
         }
     }
 

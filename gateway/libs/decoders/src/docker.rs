@@ -408,7 +408,10 @@ mod tests {
     fn idle_decoder_keeps_only_the_incomplete_line() {
         let mut decoder = LogDecoder::new(true);
         decoder.push(format!("2026-01-01T00:00:00Z {}\n2026", "x".repeat(1 << 20)).as_bytes());
-        assert_eq!(std::iter::from_fn(|| decoder.next_line().unwrap()).count(), 1);
+        assert_eq!(
+            std::iter::from_fn(|| decoder.next_line().unwrap()).count(),
+            1
+        );
         assert_eq!(decoder.buffer, b"2026");
         assert!(decoder.buffer.capacity() < 100);
     }

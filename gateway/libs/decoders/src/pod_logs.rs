@@ -52,7 +52,7 @@ impl LineDecoder {
                 None => {
                     self.searched = self.buffer.len();
                     if self.searched - self.start <= LINE_BYTES_MAX {
-self.compact();
+                        self.compact();
                         return None;
                     }
                     (self.searched, self.searched)

@@ -135,7 +135,10 @@ impl EntrySplitter {
     /// Frees the memory of returned entries if possible, and returns the bytes that remain.
     pub fn shrink(&mut self) -> usize {
         if self.consumed == self.text.len() && self.ends.is_empty() {
-*self = Self { is_truncated: self.is_truncated, ..Self::default() };
+            *self = Self {
+                is_truncated: self.is_truncated,
+                ..Self::default()
+            };
         }
         self.text.shrink_to(4 * self.text.len());
         self.text.len()

@@ -358,7 +358,7 @@ impl<D: FileSystem> Tailer<D> {
                 Ok(ReadProgress::End) if part.may_be_late(now) => Vec::new(),
                 Ok(ReadProgress::End) => part.rest(),
                 Ok(ReadProgress::Deferred) => Vec::new(),
-Ok(ReadProgress::CutOff) | Err(_) => continue,
+                Ok(ReadProgress::CutOff) | Err(_) => continue,
             };
 
             if !lines.is_empty() && part.stat.links > 0 {
@@ -403,7 +403,7 @@ Ok(ReadProgress::CutOff) | Err(_) => continue,
                 Ok(ReadProgress::Lines(lines)) => (lines, false),
                 Ok(ReadProgress::CutOff) => (self.restart(now), true),
                 Ok(ReadProgress::End) => self.advance(now),
-Ok(ReadProgress::Deferred) => break,
+                Ok(ReadProgress::Deferred) => break,
                 Err(error) => {
                     // Report the error unless reopening may fix it.
                     if !self.reopen(&error) {

@@ -343,11 +343,17 @@ impl<D: FileSystem> LogFile<D> {
 
     /// Whether reading more needs a decompressor or extends a long line.
     pub(crate) fn needs_large_read(&self) -> bool {
-        !self.is_done() && (self.text.is_compressed() || self.lines.waiting() > SMALL_LINE_BYTES_MAX)
+        !self.is_done()
+            && (self.text.is_compressed() || self.lines.waiting() > SMALL_LINE_BYTES_MAX)
     }
 
     /// Reads the next lines.
-    pub(crate) fn read(&mut self, disk: &Arc<D>, size: ReadSize, now: u64) -> io::Result<ReadProgress> {
+    pub(crate) fn read(
+        &mut self,
+        disk: &Arc<D>,
+        size: ReadSize,
+        now: u64,
+    ) -> io::Result<ReadProgress> {
         self.update_stat(disk.stat_open(self.text.file())?, now);
         let is_compressed = self.text.is_compressed();
         if self.is_done() || is_compressed && !self.is_quiet(now) {
@@ -370,7 +376,7 @@ impl<D: FileSystem> LogFile<D> {
                 tail
             };
             let more = if is_compressed {
-size.bytes() as u64
+                size.bytes() as u64
             } else {
                 self.stat.size.saturating_sub(end).min(size.bytes() as u64)
             };
@@ -400,8 +406,8 @@ size.bytes() as u64
             let found = std::iter::from_fn(|| self.lines.next());
             let found: Vec<SplitLine> = found.collect();
             if !found.is_empty() {
-// The file may now wait for its pipeline.
-self.lines.shrink();
+                // The file may now wait for its pipeline.
+                self.lines.shrink();
                 return Ok(ReadProgress::Lines(self.finish_lines(found)));
             }
         }

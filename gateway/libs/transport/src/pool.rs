@@ -191,8 +191,14 @@ pub(super) struct ReadAhead {
 }
 
 impl ReadAhead {
-    pub(super) const DEFAULT: Self = Self { http1: HEADER_BYTES_MAX, http2: STREAM_WINDOW_BYTES };
-    pub(super) const SMALL: Self = Self { http1: 16 << 10, http2: 64 << 10 };
+    pub(super) const DEFAULT: Self = Self {
+        http1: HEADER_BYTES_MAX,
+        http2: STREAM_WINDOW_BYTES,
+    };
+    pub(super) const SMALL: Self = Self {
+        http1: 16 << 10,
+        http2: 64 << 10,
+    };
 }
 
 impl ConnectionPool {

@@ -1,7 +1,10 @@
 //! Encodes a component in the format of [`syntax::status`], a chunk at a time.
 
 use serde::Serialize;
-use syntax::{Value, status::{EvaluatedStatement, value_to_json}};
+use syntax::{
+    Value,
+    status::{EvaluatedStatement, value_to_json},
+};
 
 use crate::discovery::Target;
 
@@ -36,7 +39,10 @@ impl ComponentJson {
         summary: &impl Serialize,
         [arguments, exports, debug_info]: [Vec<EvaluatedStatement>; 3],
     ) -> Self {
-        let mut json = Self { chunk: Vec::new(), remaining: Vec::new() };
+        let mut json = Self {
+            chunk: Vec::new(),
+            remaining: Vec::new(),
+        };
         json.write("", summary, "");
         // Reopen the object.
         json.chunk.pop();
@@ -120,14 +126,21 @@ impl ComponentJson {
                 self.open_collection("array", items);
             }
             Value::Object(fields) => {
-                let fields: Vec<_> = fields.iter().map(|(key, value)| JsonPart::Field(key.clone(), value.clone())).collect();
+                let fields: Vec<_> = fields
+                    .iter()
+                    .map(|(key, value)| JsonPart::Field(key.clone(), value.clone()))
+                    .collect();
                 self.open_collection("object", fields.into_iter());
             }
             value => self.write("", &value_to_json(&value), ""),
         }
     }
 
-    fn open_collection(&mut self, kind: &str, items: impl Iterator<Item = JsonPart> + Send + 'static) {
+    fn open_collection(
+        &mut self,
+        kind: &str,
+        items: impl Iterator<Item = JsonPart> + Send + 'static,
+    ) {
         self.write(r#"{"type":"#, kind, r#","value":["#);
         self.continue_with([JsonPart::Items(Box::new(items)), JsonPart::Literal("]}")]);
     }

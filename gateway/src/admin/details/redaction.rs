@@ -28,7 +28,8 @@ impl ValueRedactor {
             Some(Value::String(key)) => key.to_string(),
             key => key.map(Value::to_string).unwrap_or_default(),
         };
-        let hides_value = self.is_credential(&key) || holds_headers(block) && !is_harmless_header(&key);
+        let hides_value =
+            self.is_credential(&key) || holds_headers(block) && !is_harmless_header(&key);
 
         for statement in body {
             match statement {
@@ -48,7 +49,9 @@ impl ValueRedactor {
         let is_secret = is_secret || self.is_credential(name);
         match value {
             Value::String(text) => redact_string(text, is_secret).map(Value::from),
-            Value::OptionalSecret(text) if is_secret || text.is_secret => Some(Value::Secret(Secret::default())),
+            Value::OptionalSecret(text) if is_secret || text.is_secret => {
+                Some(Value::Secret(Secret::default()))
+            }
             Value::OptionalSecret(text) => {
                 let redacted = redact_string(text.expose(), false)?;
                 Some(Value::OptionalSecret(OptionalSecret::plain(redacted)))
@@ -151,7 +154,10 @@ mod tests {
     #[test]
     fn targets_without_credentials_are_not_copied() {
         let targets = Value::array([Value::capsule(Target::new([("url", "http://host")]))]);
-        assert_eq!(ValueRedactor::default().redact_value("targets", &targets, false), None);
+        assert_eq!(
+            ValueRedactor::default().redact_value("targets", &targets, false),
+            None
+        );
     }
 
     #[test]
@@ -164,7 +170,10 @@ mod tests {
         ] {
             let block = |value: &str| {
                 let fields = Value::object([("key", key.into()), ("value", value.into())]);
-                [EvaluatedStatement::block(name, &fields.as_object().unwrap())]
+                [EvaluatedStatement::block(
+                    name,
+                    &fields.as_object().unwrap(),
+                )]
             };
             let mut body = block("x");
             ValueRedactor::default().redact_body("", &mut body);

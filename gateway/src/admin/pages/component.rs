@@ -10,8 +10,11 @@ use serde::Deserialize;
 use ui::{ComponentDetails, HealthChange, RelatedComponent, SourceExcerpt};
 
 use super::{
-    PageRequest, StallReason, component_id, display_state, overview::destination_accounts,
-    states::display_kind, value::{debug_tables, display_statements}, with_remote,
+    PageRequest, StallReason, component_id, display_state,
+    overview::destination_accounts,
+    states::display_kind,
+    value::{debug_tables, display_statements},
+    with_remote,
 };
 use crate::{
     admin::{details, redact},

@@ -95,7 +95,10 @@ async fn current_targets(app: &App, view: &NodeView, search: &str) -> Option<Mat
         .and_then(|targets| Vec::<Target>::from_value(targets).ok())
         .unwrap_or_default();
     let labels = |target: &Target| -> Labels {
-        target.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        target
+            .iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect()
     };
     Some(MatchingTargets::new(targets.iter().map(labels), search))
 }

@@ -1,7 +1,10 @@
 //! The search page for missing data. It follows a target through discovery, relabeling and
 //! scraping, or looks up a trace.
 
-use std::{cmp::Reverse, collections::{BTreeMap, HashMap}};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, HashMap},
+};
 
 use axum::{extract::Query, response::Response};
 use protos::prometheus::LabelSet;
@@ -52,11 +55,15 @@ pub(super) async fn page(request: PageRequest, Query(search): Query<SearchQuery>
         nodes.extend(request.app.remote().values("targets").await);
         page.looked = nodes.len();
         terms.are_whole = nodes.iter().any(|node| has_matching_target(node, &terms));
-for node in &nodes {
-let engine = request.app.graph_of(&node.id);
-let patterns = engine.argument(&node.id, &["path_targets"]).await;
-            let has_states =
-                add_states(&mut page, node, node.argument.as_ref().or(patterns.as_ref()), &terms);
+        for node in &nodes {
+            let engine = request.app.graph_of(&node.id);
+            let patterns = engine.argument(&node.id, &["path_targets"]).await;
+            let has_states = add_states(
+                &mut page,
+                node,
+                node.argument.as_ref().or(patterns.as_ref()),
+                &terms,
+            );
             match node.name.as_str() {
                 RELABEL => page.relabelled.extend(relabelled_targets(node, &terms)),
                 _ if node.argument.is_some() && has_states => {}
@@ -65,7 +72,8 @@ let patterns = engine.argument(&node.id, &["path_targets"]).await;
             }
 
             // Problems come first.
-            page.relabelled.sort_by_key(|explanation| explanation.output.is_some());
+            page.relabelled
+                .sort_by_key(|explanation| explanation.output.is_some());
             page.relabelled.truncate(COLLECTED_MAX);
             page.found.truncate(COLLECTED_MAX);
         }
@@ -178,22 +186,25 @@ fn add_states(
             continue;
         }
         let is_working = state.kind == StateKind::Working;
-        add_scraped(page, ScrapedTarget {
-            component: node.id.to_string(),
-            address: redact::text(&state.name).into_owned(),
-            labels: by_name
-                .get(&*state.name)
-                .map(|target| redacted_labels(target.iter()))
-                .unwrap_or_default(),
-            state: if is_working {
-                DisplayState::Good
-            } else {
-                DisplayState::Bad
+        add_scraped(
+            page,
+            ScrapedTarget {
+                component: node.id.to_string(),
+                address: redact::text(&state.name).into_owned(),
+                labels: by_name
+                    .get(&*state.name)
+                    .map(|target| redacted_labels(target.iter()))
+                    .unwrap_or_default(),
+                state: if is_working {
+                    DisplayState::Good
+                } else {
+                    DisplayState::Bad
+                },
+                last: String::new(),
+                error: if is_working { String::new() } else { message },
+                node: String::new(),
             },
-            last: String::new(),
-            error: if is_working { String::new() } else { message },
-            node: String::new(),
-        });
+        );
     }
     !states.is_empty()
 }
@@ -218,7 +229,9 @@ impl SearchTerms {
         // Terms have no whitespace, so none can match across two labels.
         let labels = labels.flat_map(|(name, value)| [name, "=", value, " "]);
         let text = labels.collect::<String>().to_lowercase();
-        self.texts.iter().all(|word| text.contains(word) && (!self.are_whole || contains_whole(&text, word)))
+        self.texts
+            .iter()
+            .all(|word| text.contains(word) && (!self.are_whole || contains_whole(&text, word)))
     }
 }
 
@@ -348,8 +361,8 @@ async fn attach_rule_text(app: &App, explanations: &mut [RelabelExplanation]) {
     let mut known: BTreeMap<String, Vec<ui::DisplayStatement>> = BTreeMap::new();
     for explanation in explanations {
         if !known.contains_key(&explanation.component) {
-let rules = display_rules(app, &explanation.component).await;
-known.insert(explanation.component.clone(), rules);
+            let rules = display_rules(app, &explanation.component).await;
+            known.insert(explanation.component.clone(), rules);
         }
         let rules = &known[&explanation.component];
         for step in &mut explanation.steps {
@@ -362,7 +375,9 @@ known.insert(explanation.component.clone(), rules);
 /// other components only have their health.
 fn add_scraped_targets(page: &mut MissingDataPage, node: &ComponentValues, terms: &SearchTerms) {
     let reported = node.info.iter().filter(|(name, _)| *name == "target");
-    let mut reported = reported.filter_map(|(_, info)| scraped_target(node, info, terms)).peekable();
+    let mut reported = reported
+        .filter_map(|(_, info)| scraped_target(node, info, terms))
+        .peekable();
     if reported.peek().is_some() {
         return reported.for_each(|target| add_scraped(page, target));
     }
@@ -394,7 +409,9 @@ fn add_scraped_targets(page: &mut MissingDataPage, node: &ComponentValues, terms
         },
         node: String::new(),
     });
-    unreported.take(COLLECTED_MAX).for_each(|target| add_scraped(page, target));
+    unreported
+        .take(COLLECTED_MAX)
+        .for_each(|target| add_scraped(page, target));
 }
 
 /// Returns the result of a target's last scrape, if the target matches.
@@ -407,7 +424,11 @@ fn scraped_target(
         Some(Value::String(text)) => text.to_string(),
         _ => String::new(),
     };
-    let target = info.get("labels").map(Target::from_value).transpose().ok()?;
+    let target = info
+        .get("labels")
+        .map(Target::from_value)
+        .transpose()
+        .ok()?;
     let labels = || target.iter().flat_map(Target::iter);
 
     let address = text("url");

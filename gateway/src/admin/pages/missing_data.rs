@@ -107,7 +107,7 @@ pub(super) async fn explain_drops(app: &App, query: &str) -> Vec<RelabelExplanat
             continue;
         }
 
-let rules = display_rules(app, &view.id).await;
+        let rules = display_rules(app, &view.id).await;
         if let Some(step) = dropping_rule(&rules, &labels) {
             let labels = labels
                 .iter()

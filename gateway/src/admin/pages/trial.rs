@@ -263,11 +263,15 @@ fn check_single_block(text: &str, id: &str) -> Result<(), BlockDiagnostic> {
 
 /// Replaces the references in a block with their values, and keeps line numbers. Unresolved
 /// references stay, and are reported as errors later. Also returns a warning for each truncated list.
-async fn inline_references(engine: &Engine, id: &str, block: &str) -> (String, Vec<BlockDiagnostic>) {
+async fn inline_references(
+    engine: &Engine,
+    id: &str,
+    block: &str,
+) -> (String, Vec<BlockDiagnostic>) {
     let source = SourceFile::new("block", block);
     let (file, _) = syntax::parse(&source);
     let mut written = block.to_owned();
-let mut warnings = Vec::new();
+    let mut warnings = Vec::new();
     for reference in syntax::references(&file.body).into_iter().rev() {
         let names: Vec<&str> = reference
             .parts
@@ -286,7 +290,9 @@ let mut warnings = Vec::new();
             warnings.push(BlockDiagnostic {
                 line: source.line_of(reference.span.start),
                 is_error: false,
-                message: format!("the trial uses only the first {TARGETS_MAX} targets of this list"),
+                message: format!(
+                    "the trial uses only the first {TARGETS_MAX} targets of this list"
+                ),
             });
         }
         if let Some(text) = format_literal(&value, 0) {
@@ -342,10 +348,10 @@ fn format_literal(value: &Value, depth: usize) -> Option<String> {
 /// Returns the environment variables that the blocks read. A variable only has its real value if
 /// the component's page already shows that value.
 async fn trial_environment(engine: &Engine, id: &str, blocks: &[&str]) -> BTreeMap<String, String> {
-let arguments = engine.detail(id).await.map(|mut detail| {
-details::truncate_and_redact(&mut detail, TARGETS_MAX);
-statements_to_json(&detail.arguments)
-});
+    let arguments = engine.detail(id).await.map(|mut detail| {
+        details::truncate_and_redact(&mut detail, TARGETS_MAX);
+        statements_to_json(&detail.arguments)
+    });
     let arguments = arguments.unwrap_or_default().to_string();
     let is_shown = |value: &String| {
         let written = serde_json::Value::from(value.as_str()).to_string();

@@ -69,7 +69,9 @@ impl<const N: usize> PendingEntries<N> {
     pub(super) async fn forward_full(&mut self) -> usize {
         if self.lines.len() >= BATCH_LINES
             || self.bytes >= BATCH_BYTES
-            || !self.memory.admits(self.bytes + size_of_val(&self.lines[..]))
+            || !self
+                .memory
+                .admits(self.bytes + size_of_val(&self.lines[..]))
         {
             self.flush().await
         } else {

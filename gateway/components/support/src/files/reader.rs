@@ -124,7 +124,11 @@ impl<L: LineForwarder> TailedFile<L> {
                     permit = work.unreserved_readers.acquire().await.ok();
                 }
 
-                let size = if reservation.is_some() || permit.is_some() { ReadSize::Large } else { ReadSize::Small };
+                let size = if reservation.is_some() || permit.is_some() {
+                    ReadSize::Large
+                } else {
+                    ReadSize::Small
+                };
                 let lines = self.read(work, size).await;
                 if lines.is_empty() && size == ReadSize::Small && self.needs_large_read() {
                     continue;
@@ -133,8 +137,10 @@ impl<L: LineForwarder> TailedFile<L> {
             }
             let count = self.lines.lines_max().unwrap_or(LINES_AT_ONCE);
             let lines: Vec<_> = if self.unprocessed.len() <= count {
-std::mem::take(&mut self.unprocessed).collect()
-} else { self.unprocessed.by_ref().take(count).collect() };
+                std::mem::take(&mut self.unprocessed).collect()
+            } else {
+                self.unprocessed.by_ref().take(count).collect()
+            };
             if lines.is_empty() {
                 return;
             }

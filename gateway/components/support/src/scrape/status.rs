@@ -96,7 +96,12 @@ pub fn format_time(at: Option<SystemTime>) -> String {
 }
 
 fn describe_target(target: &ResolvedTarget, job: &str, last: Option<&LastScrape>) -> Object {
-let labels = Target::new(target.labels.iter().map(|(name, value)| (&**name, &**value)));
+    let labels = Target::new(
+        target
+            .labels
+            .iter()
+            .map(|(name, value)| (&**name, &**value)),
+    );
     let health = match last {
         None => "unknown",
         Some(LastScrape { error: None, .. }) => "up",

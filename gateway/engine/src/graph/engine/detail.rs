@@ -1,6 +1,9 @@
 //! The details of one node for the API: arguments, exports and health.
 
-use syntax::{Diagnostics, Evaluator, Value, status::{EvaluatedStatement, evaluate_body}};
+use syntax::{
+    Diagnostics, Evaluator, Value,
+    status::{EvaluatedStatement, evaluate_body},
+};
 
 use super::{
     Engine, NodeView, Nodes, follow::expression_scope, secret_exports::exports_for_display,
@@ -58,12 +61,17 @@ impl Engine {
             }
         };
 
-        let debug_info = node.work.iter().flat_map(|runtime| runtime.instance.debug_info());
+        let debug_info = node
+            .work
+            .iter()
+            .flat_map(|runtime| runtime.instance.debug_info());
         Some(NodeDetail {
             view,
             arguments,
             exports: visible_exports(&state.nodes, node),
-debug_info: debug_info.map(|(name, fields)| EvaluatedStatement::block(name, &fields)).collect(),
+            debug_info: debug_info
+                .map(|(name, fields)| EvaluatedStatement::block(name, &fields))
+                .collect(),
             healths: node.health.changes(),
         })
     }

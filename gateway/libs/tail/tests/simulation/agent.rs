@@ -8,7 +8,9 @@ use std::{
 
 use encoding_rs::UTF_8;
 use rand::{Rng, rngs::StdRng};
-use tail::{FileRegistry, ReadPosition, ReadSize, TailNotice, TailOptions, TailStart, TailedLine, Tailer};
+use tail::{
+    FileRegistry, ReadPosition, ReadSize, TailNotice, TailOptions, TailStart, TailedLine, Tailer,
+};
 
 use super::disk::MemoryFileSystem;
 

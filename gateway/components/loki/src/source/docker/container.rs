@@ -211,8 +211,8 @@ impl<'w> ContainerTailer<'w> {
         let mut output = LogDecoder::new(has_terminal);
         while let Some(bytes) = self.next(&mut body).await? {
             output.push(&bytes);
-// Lets the connection reuse its buffer while the lines are forwarded.
-drop(bytes);
+            // Lets the connection reuse its buffer while the lines are forwarded.
+            drop(bytes);
             loop {
                 let line = output.next_line();
                 let line = line

@@ -166,7 +166,12 @@ async fn follow_discovery(list: DiscoveryConfig, sink: DiscoverySink) {
             return;
         }
         DiscoveryConfig::Files(arguments) => {
-            let search = file::FileDiscovery::new(arguments, "".into(), Counter::default(), sink.memory.request_max());
+            let search = file::FileDiscovery::new(
+                arguments,
+                "".into(),
+                Counter::default(),
+                sink.memory.request_max(),
+            );
             match search.map(Arc::new) {
                 Ok(search) => match search.follow(&sink).await {},
                 Err(error) => error.to_string(),

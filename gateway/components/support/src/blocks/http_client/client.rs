@@ -91,7 +91,10 @@ impl HttpClient {
     /// # Errors
     /// See [`HttpClient::new`].
     pub fn for_log_streams(arguments: &HttpClientArguments) -> Result<Self, HttpClientError> {
-        Self::with_client(arguments, PooledClient::for_log_streams(Self::settings(arguments)?))
+        Self::with_client(
+            arguments,
+            PooledClient::for_log_streams(Self::settings(arguments)?),
+        )
     }
 
     fn settings(arguments: &HttpClientArguments) -> Result<ClientSettings, HttpClientError> {
@@ -102,7 +105,10 @@ impl HttpClient {
         )
     }
 
-    fn with_client(arguments: &HttpClientArguments, client: PooledClient) -> Result<Self, HttpClientError> {
+    fn with_client(
+        arguments: &HttpClientArguments,
+        client: PooledClient,
+    ) -> Result<Self, HttpClientError> {
         let shared = HttpClientInner {
             client,
             scheme: AuthorizationSource::new(arguments)?,

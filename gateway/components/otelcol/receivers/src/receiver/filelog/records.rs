@@ -102,7 +102,7 @@ impl PendingRecords {
             record: 0,
             bytes: 0,
             charge: files.output.buffer_charge(),
-memory: files.output.batch_memory(),
+            memory: files.output.batch_memory(),
             news: Instant::now(),
         }
     }
@@ -385,7 +385,8 @@ impl LineForwarder for PendingRecords {
         let is_full = self.encoder.records() + self.state.done() >= BATCH_RECORDS
             || self.bytes.max(self.encoder.bytes()) >= BATCH_BYTES
             || self.state.done_bytes() >= DECODED_BYTES_MAX
-|| !self.charge.resize(held_bytes) || !self.memory.admits(held_bytes);
+            || !self.charge.resize(held_bytes)
+            || !self.memory.admits(held_bytes);
         if is_full {
             self.offer().await;
             self.memory.release();
