@@ -54,6 +54,7 @@ struct ServicesInner {
     requires_request_ids: OnceLock<()>,
     memory: MemoryBudget,
     api_memory: MemoryBudget,
+    scrape_connections: OnceLock<Arc<tokio::sync::Semaphore>>,
     queue_memory: QueueMemory,
     source_memory: MemoryBudget,
     state_budget: StateBudget,
@@ -105,6 +106,7 @@ impl Services {
             state_budget,
             source_memory: MemoryBudget::new(memory.limit() / 4),
             tenants,
+            scrape_connections: OnceLock::new(),
             wal: OnceLock::new(),
             cluster: OnceLock::new(),
             storage: OnceLock::new(),
@@ -241,6 +243,17 @@ impl Services {
     /// The listening sockets, which stay open across reloads.
     pub fn listeners(&self) -> &ListenerRegistry {
         &self.shared.listeners
+    }
+
+    /// One permit for each connection that may stay open between scrapes. Together they take at most
+    /// an eighth of the memory limit.
+    pub fn scrape_connections(&self) -> Arc<tokio::sync::Semaphore> {
+        /// The HTTP and TLS buffers of a connection that has received a large response.
+        const CONNECTION_BYTES: u64 = 96 << 10;
+        let (half_limit, _) = self.state_budget().queue_capacity();
+        let permits = (half_limit / 4 / CONNECTION_BYTES).min(1 << 20) as usize;
+        let create = || Arc::new(tokio::sync::Semaphore::new(permits));
+        self.shared.scrape_connections.get_or_init(create).clone()
     }
 
     /// The TLS and authentication settings of the admin server.

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use tokio::time::timeout;
+use tokio::{sync::Semaphore, time::timeout};
 
 use super::{
     cookies::CookieJar,
@@ -83,6 +83,12 @@ impl PooledClient {
             dialer,
             jar: settings.cookies.then(Arc::default),
         }
+    }
+
+    /// Keeps a connection open after its first response only if it gets one of `permits`. Only the
+    /// first call has an effect.
+    pub fn limit_kept_connections(&self, permits: Arc<Semaphore>) {
+        self.pool.limit_kept_connections(permits);
     }
 
     /// Sends a request and reads the response, all within `limit`.

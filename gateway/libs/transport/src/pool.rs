@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use tokio::{
     net::lookup_host,
-    sync::{Notify, oneshot},
+    sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
     time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -93,6 +93,8 @@ struct PoolState {
     http2: http2::Builder<TokioExecutor>,
     idle_per_host: usize,
     idle_timeout: Option<Duration>,
+    /// Limits the connections that this and other pools keep.
+    keep_permits: OnceLock<Arc<Semaphore>>,
     hosts: Mutex<HashMap<HostOrigin, Arc<PooledHost>>>,
     sweeper: OnceLock<AbortOnDropHandle<()>>,
 }
@@ -162,6 +164,7 @@ struct ConnectionState {
     failures: FailureCounter,
     /// The server's limit on concurrent streams.
     streams_max: AtomicUsize,
+    keep_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A response body. It counts as a request in flight until it is dropped.
@@ -228,10 +231,15 @@ impl ConnectionPool {
                 http2,
                 idle_per_host: settings.idle_per_host,
                 idle_timeout: settings.idle_timeout,
+                keep_permits: OnceLock::new(),
                 hosts: Mutex::default(),
                 sweeper: OnceLock::new(),
             }),
         }
+    }
+
+    pub(super) fn limit_kept_connections(&self, permits: Arc<Semaphore>) {
+        self.shared.keep_permits.get_or_init(|| permits);
     }
 
     /// Sends a request and returns the response.
@@ -351,7 +359,7 @@ impl ConnectionPool {
                 state.record_status(response.status());
                 let shared = self.shared.clone();
                 let host = host.clone();
-                if shared.idle_per_host > 0 && !state.failures.are_too_many() {
+                if shared.may_keep(&state) && !state.failures.are_too_many() {
                     // The connection is available again once the body has been read.
                     tokio::spawn(async move {
                         if connection.sender.ready().await.is_ok() {
@@ -406,6 +414,11 @@ impl ConnectionPool {
 }
 
 impl PoolState {
+    /// Whether a connection may stay open for later requests.
+    fn may_keep(&self, state: &ConnectionState) -> bool {
+        self.idle_per_host > 0 && (state.keep_permit.is_some() || self.keep_permits.get().is_none())
+    }
+
     /// Opens a connection. An HTTP/2 connection is added to the pool immediately.
     async fn open(
         self: &Arc<Self>,
@@ -426,7 +439,7 @@ impl PoolState {
                 connections.failure = None;
                 connections.is_exclusive = matches!(connection, CheckedOutConnection::Exclusive(_));
                 if let CheckedOutConnection::Multiplexed(connection) = connection
-                    && self.idle_per_host > 0
+                    && self.may_keep(&connection.state)
                 {
                     let used = Instant::now();
                     connections.shared.push(IdleConnection {
@@ -455,6 +468,10 @@ impl PoolState {
             has_responded: AtomicBool::new(false),
             failures: FailureCounter::default(),
             streams_max: AtomicUsize::new(STREAMS_UNKNOWN),
+            keep_permit: self
+                .keep_permits
+                .get()
+                .and_then(|permits| permits.clone().try_acquire_owned().ok()),
         });
         let failed = |error| NoResponseError::Handshake {
             authority: origin.1.to_string(),
@@ -530,7 +547,7 @@ impl PoolState {
     /// Returns an idle connection to the pool.
     fn check_in(self: &Arc<Self>, host: &PooledHost, connection: ExclusiveConnection) {
         let mut connections = host.connections.lock();
-        if connections.idle.len() >= self.idle_per_host {
+        if connections.idle.len() >= self.idle_per_host || !self.may_keep(&connection.state) {
             return;
         }
         connections.idle.push(IdleConnection {

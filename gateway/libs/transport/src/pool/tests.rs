@@ -295,3 +295,23 @@ async fn unusual_response_headers_are_accepted() {
         assert_eq!(status.unwrap(), StatusCode::OK, "{headers}");
     }
 }
+
+#[tokio::test]
+async fn only_connections_with_a_permit_are_kept() {
+    let permits = Arc::new(Semaphore::new(1));
+    let pools = [(); 2].map(|()| pool(dial::DialSettings::default()));
+    for (pool, expected) in pools.iter().zip([[200, 200], [200, 201]]) {
+        pool.limit_kept_connections(permits.clone());
+        let address = listen(|mut stream, number| async move {
+            while read(&mut stream).await {
+                write_response(&mut stream, 200 + number as u16).await;
+            }
+        })
+        .await;
+        for expected in expected {
+            let status =
+                send_request(pool, request(Method::GET, &format!("http://{address}/"))).await;
+            assert_eq!(status.unwrap().as_u16(), expected);
+        }
+    }
+}

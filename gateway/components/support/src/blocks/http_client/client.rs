@@ -11,7 +11,7 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header, uri,
 };
 use http_body_util::{BodyExt, Full};
-use tokio::time::timeout;
+use tokio::{sync::Semaphore, time::timeout};
 use url::Url;
 
 use super::{
@@ -119,6 +119,11 @@ impl HttpClient {
         Ok(Self {
             shared: Arc::new(shared),
         })
+    }
+
+    /// See [`PooledClient::limit_kept_connections`].
+    pub fn limit_kept_connections(&self, permits: Arc<Semaphore>) {
+        self.shared.client.limit_kept_connections(permits);
     }
 
     /// Checks that credentials are available, so that callers can distinguish missing credentials
