@@ -34,10 +34,15 @@ pub fn bytes_max() -> u64 {
 /// # Errors
 /// Fails if they do not fit in the budget.
 pub fn retain(items: &[Value]) -> Result<(), BudgetExhausted> {
-    let charge = |memory: &OperationMemory| {
-        let mut retained = memory.retained.lock();
-        retained.grow(items.iter().map(value_size).sum::<usize>() as u64)
-    };
+    retain_bytes(items.iter().map(value_size).sum())
+}
+
+/// Charges `bytes` until the operation ends.
+///
+/// # Errors
+/// Fails if they do not fit in the budget.
+pub fn retain_bytes(bytes: usize) -> Result<(), BudgetExhausted> {
+    let charge = |memory: &OperationMemory| memory.retained.lock().grow(bytes as u64);
     OPERATION.try_with(charge).unwrap_or(Ok(()))
 }
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::graph::{ComponentError, ErrorContext};
 use http::{HeaderMap, StatusCode, Uri};
-use support::blocks::http_client::{HttpClient, HttpClientArguments};
+use support::{
+    blocks::http_client::{HttpClient, HttpClientArguments},
+    response_memory,
+};
 
 /// Maximum size of a response. The pod list of a full node takes a few MiB.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
-
-/// Maximum estimated size of a parsed response.
-const TREE_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EndpointError {
@@ -19,17 +19,16 @@ pub(crate) enum EndpointError {
     Status(String, StatusCode),
     #[error("invalid endpoint: expected host:port")]
     NotHostAndPort,
-    #[error("parsing it needs more than {TREE_BYTES_MAX} bytes of memory")]
-    TooManyValues,
+    #[error("parsing it needs more memory than is available ({0} bytes): raise --memory.limit")]
+    TooManyValues(usize),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
 
-/// Parses a response, unless its values would take too much memory.
+/// Parses a response, and charges its values until the scrape ends.
 pub(crate) fn parse_json(body: &[u8]) -> Result<serde_json::Value, EndpointError> {
-    if protos::json_tree_size(body) > TREE_BYTES_MAX {
-        return Err(EndpointError::TooManyValues);
-    }
+    let bytes = protos::json_tree_size(body);
+    response_memory::retain_bytes(bytes).map_err(|_| EndpointError::TooManyValues(bytes))?;
     Ok(serde_json::from_slice(body)?)
 }
 

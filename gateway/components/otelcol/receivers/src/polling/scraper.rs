@@ -13,7 +13,7 @@ use protos::{
     Signal,
     otlp::{ExportMetricsServiceRequest, Message},
 };
-use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog};
+use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, response_memory};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -237,7 +237,9 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
         loop {
             ticks.tick().await;
             let mut scrape = Scrape::new(self.catalog.clone(), limit);
-            let result = timeout(limit, self.scraper.scrape(&mut state, &mut scrape).boxed()).await;
+            let memory = self.ctx.services().api_memory().clone();
+            let work = self.scraper.scrape(&mut state, &mut scrape).boxed();
+            let result = timeout(limit, response_memory::scope(memory, work)).await;
             let result = result.unwrap_or_else(|_| Err(ScrapeError::Timeout(limit).into()));
             for (key, value) in &self.pod_attributes {
                 for resource in &mut scrape.resources {

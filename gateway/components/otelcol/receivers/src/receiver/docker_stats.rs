@@ -199,7 +199,9 @@ impl DockerScraper {
         let mut body = Box::pin(response.into_body());
         let mut json = Vec::<u8>::new();
         while let Some(frame) = body.frame().await {
-            json.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            let data = frame?.into_data().unwrap_or_default();
+            support::response_memory::retain_bytes(data.len())?;
+            json.extend_from_slice(&data);
             if json.len() > RESPONSE_BYTES_MAX {
                 return Err(DockerApiError::TooLarge.into());
             }
