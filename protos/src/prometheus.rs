@@ -56,7 +56,7 @@ pub use native::{coarser, count_buckets, from_classic, schema_of, without_observ
 pub use split::{UpTo, select, series_hashes, split_points, up_to, without_metadata};
 pub use translate::{Translator, families_of};
 pub use view::{ExemplarView, HistogramView, SampleView, SeriesView, metadata, series};
-pub use write::{Metadata, Parts, SeriesWriter};
+pub use write::{Metadata, Parts, SeriesParts, SeriesWriter};
 
 pub use crate::deprecated::prometheus::*;
 

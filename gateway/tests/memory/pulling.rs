@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::Uri;
 use test_support::wait_until;
 use tokio::net::TcpListener;
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     harness::{budget_mib, peak_mib, start_gateway},
@@ -68,6 +69,12 @@ async fn assert_pull_bounded(pipeline: &str, body: Vec<u8>, outcome: &str) {
     assert!(has_ended && is_bounded(), "{:.4000}", gateway.log());
 }
 
+/// A label value that the series cache cannot compress.
+fn incompressible() -> String {
+    let bytes = (0..3200_u32).flat_map(|id| xxh3_128(&id.to_le_bytes()).to_le_bytes());
+    STANDARD.encode(bytes.collect::<Vec<u8>>())
+}
+
 #[tokio::test]
 async fn prometheus_scrape() {
     let arguments = r#"targets = [
@@ -78,7 +85,7 @@ async fn prometheus_scrape() {
     scrape_timeout  = "2s""#;
     let pipeline = forwarding(
         "prometheus.scrape",
-        &arguments.replace("LONG", &long()),
+        &arguments.replace("LONG", &incompressible()),
         PROMETHEUS,
     );
     let lines: Vec<_> = (0..COPIES).map(|id| format!("m{id} 1\n")).collect();
@@ -120,7 +127,7 @@ mod nightly {
         let arguments =
             format!("targets = [{targets}]\nscrape_interval = \"2s\"\nscrape_timeout = \"2s\"");
         let pipeline = forwarding("prometheus.scrape", &arguments, PROMETHEUS);
-        let value = long();
+        let value = incompressible();
         let lines: Vec<_> = (0..16 * budget_mib())
             .map(|id| format!("m{id}{{a=\"{value}\"}} 1\n"))
             .collect();

@@ -136,6 +136,11 @@ impl TestGraph {
     /// Runs a configuration.
     pub(crate) async fn run(text: &str) -> Self {
         let services = Services::new(MemoryBudget::new(64 << 20), LogHandle::start());
+        Self::run_with(text, services).await
+    }
+
+    /// Runs a configuration with these services.
+    pub(crate) async fn run_with(text: &str, services: Services) -> Self {
         let graph = Self {
             engine: Arc::new(Engine::new(TABLE, STABLE, services)),
         };

@@ -5,6 +5,7 @@
 mod conversions;
 mod exporters;
 mod graph;
+mod memory;
 mod operator;
 mod servers;
 mod stories;

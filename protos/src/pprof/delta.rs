@@ -51,6 +51,14 @@ impl Delta {
         Self { counted, last }
     }
 
+    /// The approximate memory of the previous profile's values, in bytes.
+    pub fn memory_size(&self) -> usize {
+        self.last.as_ref().map_or(0, |last| {
+            last.stacks.capacity() * size_of::<(u128, Vec<i64>)>()
+                + last.stacks.len() * size_of_val(&last.sums[..])
+        })
+    }
+
     /// Estimates the memory in bytes needed to process a profile.
     pub fn weigh(profile: &[u8]) -> u64 {
         let entries = Fields::new(profile).map(|field| match field.number {

@@ -161,8 +161,22 @@ impl Parser {
     /// Same as [`next`](Self::next).
     #[inline]
     pub fn next_expecting(&mut self, expected: &[u8]) -> Result<Option<Entry<'_>>, ParseError> {
+        self.next_matching(expected.len(), |raw| raw == expected)
+    }
+
+    /// Like [`next_expecting`](Self::next_expecting), for a caller that does not store the expected
+    /// series. `is_expected` must return whether the first `length` bytes of a line are that series.
+    ///
+    /// # Errors
+    /// Same as [`next`](Self::next).
+    #[inline]
+    pub fn next_matching(
+        &mut self,
+        length: usize,
+        is_expected: impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<Entry<'_>>, ParseError> {
         match &mut self.form {
-            FormatParser::Lines(text) => text.next(expected),
+            FormatParser::Lines(text) => text.next(length, is_expected),
             FormatParser::Protobuf(protobuf) => protobuf.next(),
         }
     }
@@ -170,7 +184,11 @@ impl Parser {
 
 impl TextParser {
     #[inline]
-    fn next(&mut self, expected: &[u8]) -> Result<Option<Entry<'_>>, ParseError> {
+    fn next(
+        &mut self,
+        length: usize,
+        is_expected: impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<Entry<'_>>, ParseError> {
         let (range, content) = loop {
             let Some(range) = self.lines.next_line()? else {
                 return self.end();
@@ -182,9 +200,11 @@ impl TextParser {
             }
 
             let bytes = self.lines.bytes(&range);
+            let may_match = length > 0 && matches!(bytes.get(length), Some(b' ' | b'\t'));
+            let series_end = (may_match && is_expected(&bytes[..length])).then_some(length);
             let line = match self.dialect {
-                TextDialect::Text => line::parse_text(bytes, expected),
-                TextDialect::OpenMetrics => line::open_metrics(bytes, expected),
+                TextDialect::Text => line::parse_text(bytes, series_end),
+                TextDialect::OpenMetrics => line::open_metrics(bytes, series_end),
             };
             match line {
                 Ok(ParsedLine::Nothing) => self.lines.consume(&range),

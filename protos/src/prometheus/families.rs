@@ -46,6 +46,11 @@ impl Families {
         self.families.is_empty()
     }
 
+    /// The approximate memory in use, in bytes.
+    pub fn memory_size(&self) -> usize {
+        self.bytes + self.families.capacity() * size_of::<(Box<str>, Family)>()
+    }
+
     /// Iterates over names and metadata in arbitrary order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Family)> {
         self.families.iter().map(|(name, family)| (&**name, family))

@@ -1,6 +1,7 @@
 //! Code shared by the components that scrape targets periodically.
 
 mod catch_up;
+pub mod memory;
 pub mod output;
 pub mod schedule;
 pub mod status;

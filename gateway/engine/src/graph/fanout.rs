@@ -1,10 +1,13 @@
 //! Sends a batch to several consumers concurrently. Either all accept it or none does.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use futures::future::join_all;
 
-use super::{ComponentContext, ComponentPort, upstream::OutputOrigin};
+use super::{
+    ComponentContext, ComponentPort,
+    upstream::{OutputOrigin, live_links, push_link},
+};
 use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites};
 
 /// The consumers of an output.
@@ -45,8 +48,26 @@ impl Fanout {
         for port in self.ports.iter() {
             port.upstream.add_output(&origin);
         }
+        push_link(&ctx.port.downstream, Arc::downgrade(&self.ports));
         self.origin = Some(origin);
         self
+    }
+
+    /// Whether data from this output can reach a component whose ID satisfies `is_wanted`.
+    pub fn reaches(&self, is_wanted: fn(&str) -> bool) -> bool {
+        let mut visited = HashSet::new();
+        let mut pending = vec![self.ports.clone()];
+        while let Some(ports) = pending.pop() {
+            for port in ports.iter() {
+                if is_wanted(port.id()) {
+                    return true;
+                }
+                if visited.insert(Arc::as_ptr(port)) {
+                    pending.extend(live_links(&port.downstream));
+                }
+            }
+        }
+        false
     }
 
     /// Whether there are no consumers.

@@ -7,12 +7,13 @@ use std::{
     any::Any,
     fmt,
     sync::{
-        Arc, OnceLock,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family},
@@ -54,6 +55,8 @@ pub struct ComponentPort {
     /// Has one reference per uncommitted batch, plus one.
     in_flight: Arc<()>,
     pub(super) upstream: UpstreamLinks,
+    /// The consumers of each output, for as long as the output exists.
+    pub(super) downstream: Mutex<Vec<Weak<[Arc<Self>]>>>,
     states: StateList,
 }
 
@@ -83,6 +86,7 @@ impl ComponentPort {
             reload_state: OnceLock::new(),
             in_flight: Arc::default(),
             upstream: UpstreamLinks::default(),
+            downstream: Mutex::default(),
             states: states.clone(),
         }
     }

@@ -37,7 +37,7 @@ impl UpstreamLinks {
     }
 }
 
-fn push_link<T>(links: &Mutex<Vec<Weak<T>>>, link: Weak<T>) {
+pub(super) fn push_link<T: ?Sized>(links: &Mutex<Vec<Weak<T>>>, link: Weak<T>) {
     let mut links = links.lock();
     // Pruning only before the list grows keeps the cost per link constant.
     if links.len() == links.capacity() {
@@ -46,7 +46,7 @@ fn push_link<T>(links: &Mutex<Vec<Weak<T>>>, link: Weak<T>) {
     links.push(link);
 }
 
-fn live_links<T>(links: &Mutex<Vec<Weak<T>>>) -> Vec<Arc<T>> {
+pub(super) fn live_links<T: ?Sized>(links: &Mutex<Vec<Weak<T>>>) -> Vec<Arc<T>> {
     links.lock().iter().filter_map(Weak::upgrade).collect()
 }
 

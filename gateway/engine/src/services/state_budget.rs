@@ -44,6 +44,15 @@ const OTHERS_MULTIPLE_MAX: f64 = 32.0;
 /// This fraction (1/n) of the process's limit is left for its code and for kernel buffers.
 const RESERVED_DIVISOR: u64 = 16;
 
+/// An exact charge may hold this multiple of the memory that is still free, so that the largest one
+/// stops first.
+const EXACT_SHARE_OF_FREE: usize = 4;
+
+/// Exact charges up to this size can always use a fraction (1/n) of the limit between them, so that
+/// other work cannot keep small scrape targets from starting.
+const SMALL_BYTES: usize = 1 << 20;
+const SMALL_DIVISOR: usize = 32;
+
 /// A blocked input opens again when the tenant's state can grow by this fraction (1/n).
 const REOPEN_DIVISOR: usize = 16;
 
@@ -67,6 +76,9 @@ struct StateUsage {
     /// The memory limit of the process, if `limit` is derived from it.
     process_limit: Option<u64>,
     used: usize,
+    /// The part of `used` in exact charges, and the part of that in small ones.
+    exact: usize,
+    exact_small: usize,
     tenants: HashMap<Tenant, usize>,
     /// The components whose queued data has taken a tenant over its share.
     blocked_inputs: HashMap<Tenant, HashSet<Arc<str>>>,
@@ -78,7 +90,8 @@ struct StateUsage {
 struct StateReservation {
     budget: StateBudget,
     component: Arc<str>,
-    tenant: Tenant,
+    /// `None` for an exact charge.
+    tenant: Option<Tenant>,
     bytes: usize,
 }
 
@@ -99,7 +112,8 @@ impl StateBudget {
 
     /// The sum of all estimates, in bytes.
     pub fn estimated_bytes(&self) -> u64 {
-        self.usage().used as u64
+        let usage = self.usage();
+        (usage.used - usage.exact) as u64
     }
 
     /// The memory that queues may use, and the flag that determines it.
@@ -112,10 +126,9 @@ impl StateBudget {
         )
     }
 
-    /// Whether the operator has set the size of the budget.
-    pub fn is_fixed(&self) -> bool {
-        let usage = self.usage();
-        usage.limit.is_some() && usage.process_limit.is_none()
+    /// The flag that determines the budget, for error messages.
+    pub fn flag(&self) -> &'static str {
+        self.usage().flag()
     }
 
     /// Handles a batch whose series exceed its tenant's share. A batch without a client proceeds, so
@@ -175,7 +188,7 @@ impl StateBudget {
             Box::new(StateReservation {
                 budget: self.clone(),
                 component: component.clone(),
-                tenant: tenant.clone(),
+                tenant: Some(tenant.clone()),
                 bytes: 0,
             })
         });
@@ -185,6 +198,21 @@ impl StateBudget {
     pub fn charge(&self, component: &Arc<str>, tenant: &Tenant) -> StateCharge {
         let mut charge = StateCharge::default();
         self.attach(&mut charge, component, tenant);
+        charge
+    }
+
+    /// Returns an empty charge for state that belongs to no tenant and is never copied as a whole.
+    /// Its size is its resident memory, so it may use more of the free memory than an estimate.
+    pub fn exact_charge(&self, component: &Arc<str>) -> StateCharge {
+        let mut charge = StateCharge::default();
+        charge.attach(|| {
+            Box::new(StateReservation {
+                budget: self.clone(),
+                component: component.clone(),
+                tenant: None,
+                bytes: 0,
+            })
+        });
         charge
     }
 
@@ -222,13 +250,37 @@ impl StateUsage {
         if self.process_limit.is_none() {
             return solve(SHARE_OF_FREE, 1.0, 0.0);
         }
-        let others = OTHERS_WEIGHT * (self.used as f64 - held);
+        let others = OTHERS_WEIGHT * ((self.used - self.exact) as f64 - held);
         let if_small = solve(SHARE_OF_MEASURED_FREE, 1.0 + OTHERS_MULTIPLE_MAX, 0.0);
         solve(SHARE_OF_MEASURED_FREE, 1.0, others).max(if_small)
     }
 
-    fn replace(&mut self, tenant: &Tenant, old: usize, new: usize) {
+    /// The bytes that an exact charge of `held` bytes may add.
+    fn available_exact(&self, held: usize) -> usize {
+        let limit = self.limit.unwrap_or(usize::MAX);
+        let free = limit.saturating_sub(self.used);
+        // Many charges together must not take all of a fixed budget from the tenants.
+        let (size, weight) = match self.process_limit {
+            Some(process_limit) => (process_limit as usize, held),
+            None => (limit, self.exact),
+        };
+        let share = free
+            .saturating_mul(EXACT_SHARE_OF_FREE)
+            .saturating_sub(weight);
+        let guaranteed = (size / SMALL_DIVISOR)
+            .max(2 * SMALL_BYTES)
+            .saturating_sub(self.exact_small);
+        (share / (EXACT_SHARE_OF_FREE + 1)).max(guaranteed.min(SMALL_BYTES.saturating_sub(held)))
+    }
+
+    fn replace(&mut self, tenant: Option<&Tenant>, old: usize, new: usize) {
         self.used = self.used - old + new;
+        let Some(tenant) = tenant else {
+            let if_small = |bytes: usize| if bytes <= SMALL_BYTES { bytes } else { 0 };
+            self.exact = self.exact - old + new;
+            self.exact_small = self.exact_small - if_small(old) + if_small(new);
+            return;
+        };
         let held = self.tenants.remove(tenant).unwrap_or_default() - old + new;
         if held > 0 {
             self.tenants.insert(tenant.clone(), held);
@@ -241,9 +293,13 @@ impl StateUsage {
 impl StateMeter for StateReservation {
     fn reserve(&mut self, needed: usize, wanted: usize) -> Option<usize> {
         let mut usage = self.budget.usage();
-        let bytes = wanted.min(self.bytes + usage.available(&self.tenant));
+        let available = match &self.tenant {
+            Some(tenant) => usage.available(tenant),
+            None => usage.available_exact(self.bytes),
+        };
+        let bytes = wanted.min(self.bytes + available);
         if bytes >= needed {
-            usage.replace(&self.tenant, self.bytes, bytes);
+            usage.replace(self.tenant.as_ref(), self.bytes, bytes);
             self.bytes = bytes;
             return Some(bytes);
         }
@@ -255,8 +311,9 @@ impl StateMeter for StateReservation {
             usage.last_warning = Some(Instant::now());
             let flag = usage.flag();
             drop(usage);
+            let tenant = self.tenant.clone().unwrap_or_default();
             tracing::warn!(
-                component = %self.component, tenant = %self.tenant, bytes = self.bytes,
+                component = %self.component, %tenant, bytes = self.bytes,
                 "no memory is available for more series or buffered data: reduce the cardinality, \
                  or raise {flag}"
             );
@@ -265,7 +322,9 @@ impl StateMeter for StateReservation {
     }
 
     fn set(&mut self, bytes: usize) {
-        self.budget.usage().replace(&self.tenant, self.bytes, bytes);
+        self.budget
+            .usage()
+            .replace(self.tenant.as_ref(), self.bytes, bytes);
         self.bytes = bytes;
     }
 }
@@ -319,7 +378,7 @@ mod tests {
         budget.follow_process(600, 1600);
         assert!(!first.grow(100));
         assert!(quiet.grow(100));
-        assert!(!budget.is_fixed());
+        assert_eq!(budget.flag(), "--memory.limit");
     }
 
     #[test]

@@ -55,12 +55,12 @@ pub(super) struct ExemplarRange {
     pub(super) timestamp: Option<i64>,
 }
 
-/// Parses a line of format 0.0.4 without its newline. A leading `expected` series is not parsed
-/// again.
+/// Parses a line of format 0.0.4 without its newline. `series_end` is set if the line starts with
+/// a known series, which is not parsed again.
 #[inline]
-pub(super) fn parse_text(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
+pub(super) fn parse_text(line: &[u8], series_end: Option<usize>) -> Result<ParsedLine, LineError> {
     const DIALECT: TextDialect = TextDialect::Text;
-    let (start, end) = match match_expected(line, expected) {
+    let (start, end) = match series_end {
         Some(end) if line.get(skip_whitespace(line, end, DIALECT)) != Some(&b'{') => (0, end),
         _ => {
             let start = skip_whitespace(line, 0, DIALECT);
@@ -99,8 +99,11 @@ pub(super) fn parse_text(line: &[u8], expected: &[u8]) -> Result<ParsedLine, Lin
 
 /// Parses an OpenMetrics line without its newline.
 #[inline]
-pub(super) fn open_metrics(line: &[u8], expected: &[u8]) -> Result<ParsedLine, LineError> {
-    let end = match match_expected(line, expected) {
+pub(super) fn open_metrics(
+    line: &[u8],
+    series_end: Option<usize>,
+) -> Result<ParsedLine, LineError> {
+    let end = match series_end {
         Some(end) => end,
         None => match line.first() {
             None => return Err(LineError::new(0, Problem::BlankLine)),
@@ -161,14 +164,7 @@ fn read_exemplar(line: &[u8], start: usize) -> Result<(ExemplarRange, usize), Li
     Ok((exemplar, at))
 }
 
-/// Returns the end of the series if the line starts with `expected` followed by whitespace.
-#[inline(always)]
-fn match_expected(line: &[u8], expected: &[u8]) -> Option<usize> {
-    let rest = line.strip_prefix(expected)?;
-    let is_end = matches!(rest.first(), Some(b' ' | b'\t'));
-    (is_end && !expected.is_empty()).then_some(expected.len())
-}
-
+#[inline]
 fn bytes_from(line: &[u8], at: usize) -> &[u8] {
     line.get(at..).unwrap_or_default()
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{
     batch::{
-        Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, MemoryReservation,
-        Payload, ProfileContent, PyroscopePayload, offload,
+        Batch, BatchContext, Codec, LabeledProfile, Labels, MemoryBudget, Payload, ProfileContent,
+        PyroscopePayload, Refusal, offload,
     },
     graph::{ComponentContext, ComponentError, ErrorContext, Fanout},
 };
@@ -18,12 +18,13 @@ use support::{
     blocks::http_client::HttpClient,
     component_metrics::{counter, gauge},
     scrape::{
+        memory::{RETRY_DELAY, TargetMemory},
         output::ScrapeOutput,
         schedule::{self, Scraper},
         target::ResolvedTarget,
     },
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::kinds::{Counted, cumulative_types};
@@ -34,6 +35,9 @@ use crate::{
 
 /// Maximum response size. Profiles of large Go processes are a few megabytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// How long each step of a scrape waits if memory is short.
+const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 /// Instrumentation scope labels, as set by Pyroscope's own collectors.
 const SCOPE: [(&str, &str); 2] = [
@@ -65,10 +69,19 @@ pub(super) struct TargetState {
     delta: Option<Delta>,
     /// The profile to forward.
     profile: Option<Bytes>,
+    memory: TargetMemory,
+}
+
+impl TargetState {
+    fn memory_size(&self) -> usize {
+        self.delta.as_ref().map_or(0, Delta::memory_size)
+            + self.profile.as_ref().map_or(0, Bytes::len)
+    }
 }
 
 impl ProfileScrapeJob {
     pub(super) fn new(client: HttpClient, fanout: Fanout, ctx: &ComponentContext) -> Self {
+        client.limit_kept_connections(ctx.services().scrape_connections());
         Self {
             client,
             memory: ctx.services().memory().clone(),
@@ -95,12 +108,13 @@ impl ProfileScrapeJob {
     async fn fetch(
         &self,
         target: &ResolvedTarget,
-        reservation: &mut MemoryReservation,
+        state: &mut TargetState,
     ) -> Result<Bytes, ComponentError> {
         let response = self.client.get(&target.url, &HeaderMap::new()).await?;
         if !response.status().is_success() {
             return Err(format!("server returned HTTP status {}", response.status()).into());
         }
+        let deadline = Instant::now() + MEMORY_WAIT;
         let mut body = response.into_body();
         let mut profile = Vec::<u8>::new();
         while let Some(frame) = body.frame().await {
@@ -112,11 +126,46 @@ impl ProfileScrapeJob {
                 );
             }
             // The buffer is copied when it grows.
-            reservation.grow(2 * data.len() as u64)?;
+            let bytes = state.memory_size() + 2 * (profile.len() + data.len());
+            state.memory.grow_to(bytes, deadline).await?;
             profile.extend_from_slice(&data);
         }
-        reservation.shrink_to(profile.len() as u64);
         Ok(profile.into())
+    }
+
+    /// Validates a profile, and returns the profile to forward.
+    async fn process(
+        &self,
+        profile: Bytes,
+        state: &mut TargetState,
+    ) -> Result<Option<Bytes>, ComponentError> {
+        let deadline = Instant::now() + MEMORY_WAIT;
+        let length = profile.len();
+        loop {
+            let budget = self.memory.clone();
+            let profile = profile.clone();
+            let mut delta = state.delta.take().or_else(|| state.counted.map(Delta::new));
+            let work = move || {
+                let processed =
+                    pprof::validate_profile(&profile, &budget).and_then(|plain| match &mut delta {
+                        Some(delta) => compute_delta(&plain.bytes, delta, &budget),
+                        None => Ok(Some(profile)),
+                    });
+                (processed, delta)
+            };
+
+            let worked = offload(length, work).await;
+            let (processed, delta) =
+                worked.map_err(|error| format!("failed to process the profile: {error}"))?;
+            state.delta = delta;
+            match processed {
+                Ok(profile) => return Ok(profile),
+                Err(refusal) if refusal.is_retryable() && Instant::now() < deadline => {
+                    sleep(RETRY_DELAY).await;
+                }
+                Err(refusal) => return Err(refusal.to_string().into()),
+            }
+        }
     }
 }
 
@@ -125,11 +174,11 @@ fn compute_delta(
     profile: &[u8],
     delta: &mut Delta,
     budget: &MemoryBudget,
-) -> Result<Option<Bytes>, String> {
+) -> Result<Option<Bytes>, Refusal> {
     let held = budget.reserve(Delta::weigh(profile));
-    let _held = held.map_err(|exhausted| exhausted.to_string())?;
+    let _held = held.map_err(|exhausted| Refusal::out_of_memory(exhausted.to_string()))?;
     let difference = delta.since_last(profile);
-    let difference = difference.map_err(|malformed| malformed.to_string())?;
+    let difference = difference.map_err(|malformed| Refusal::malformed(malformed.to_string()))?;
     Ok(difference.map(|difference| Codec::Gzip.compress(&difference)))
 }
 
@@ -154,12 +203,16 @@ impl Scraper for ProfileScrapeJob {
             labels.set(DELTA, "false");
         }
         let previous = previous.filter(|previous| previous.counted == counted);
-        let delta = previous.and_then(|previous| previous.delta);
+        let (delta, memory) = match previous {
+            Some(previous) => (previous.delta, previous.memory),
+            None => (None, TargetMemory::new(&self.ctx)),
+        };
         let state = TargetState {
             labels,
             counted,
             delta,
             profile: None,
+            memory,
         };
         (state, None)
     }
@@ -171,30 +224,21 @@ impl Scraper for ProfileScrapeJob {
         _time: i64,
     ) -> Result<(), ComponentError> {
         state.profile = None;
-        let mut reservation = self.memory.empty_reservation(None);
-        let fetched = timeout(target.timeout, self.fetch(target, &mut reservation)).await;
+        let fetched = timeout(target.timeout, self.fetch(target, state)).await;
         let profile =
             fetched.map_err(|_| format!("scrape timed out after {:?}", target.timeout))??;
 
-        let budget = self.memory.clone();
-        let counted = state.counted;
-        let length = profile.len();
-        let mut delta = state.delta.take().or_else(|| counted.map(Delta::new));
-        let work = move || {
-            let processed = pprof::validate_profile(&profile, &budget)
-                .map_err(|refusal| refusal.to_string())
-                .and_then(|plain| match &mut delta {
-                    Some(delta) => compute_delta(&plain.bytes, delta, &budget),
-                    None => Ok(Some(profile)),
-                });
-            (processed, delta)
-        };
-
-        let worked = offload(length, work).await;
-        let (processed, delta) =
-            worked.map_err(|error| format!("failed to process the profile: {error}"))?;
-        state.delta = delta;
-        state.profile = processed?;
+        state.profile = self.process(profile, state).await?;
+        let bytes = state.memory_size();
+        if let Err(error) = state
+            .memory
+            .grow_to(bytes, Instant::now() + MEMORY_WAIT)
+            .await
+        {
+            state.delta = None;
+            state.profile = None;
+            return Err(error.into());
+        }
         Ok(())
     }
 
@@ -204,7 +248,10 @@ impl Scraper for ProfileScrapeJob {
         state: &mut TargetState,
         stop: &CancellationToken,
     ) -> u64 {
-        let Some(bytes) = state.profile.take() else {
+        let profile = state.profile.take();
+        let remaining = state.memory_size();
+        let Some(bytes) = profile else {
+            state.memory.end_scrape(remaining);
             return 0;
         };
 
@@ -231,6 +278,7 @@ impl Scraper for ProfileScrapeJob {
                 tracing::error!(%component, %url, "dropping a profile because no downstream component accepted it: {refusal}");
             }
         }
+        state.memory.end_scrape(remaining);
         length
     }
 

@@ -3,15 +3,24 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, MemoryBudget, Refusal},
+    batch::{Batch, MemoryBudget, MemoryReservation, Refusal, RefusalKind},
     graph::{ComponentContext, Fanout},
     ingest::Intake,
 };
-use tokio::time::Instant;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 /// Delay before retrying a rejected batch.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Delay before another attempt to reserve memory. It is short, because clients compete for it.
+const MEMORY_DELAY: Duration = Duration::from_millis(20);
+
+/// The batches of one output use at most this fraction (1/n) of the request budget.
+const BUDGET_DIVISOR: u64 = 4;
 
 /// Forwards scraped data with retries, since no client can resend it.
 #[derive(Debug)]
@@ -19,16 +28,28 @@ pub struct ScrapeOutput {
     intake: Intake,
     fanout: Fanout,
     memory: MemoryBudget,
+    /// One permit per KiB. Many targets forward at the same moment, and wait here in order.
+    in_flight: Semaphore,
+    in_flight_max: u32,
 }
 
 impl ScrapeOutput {
     /// Creates the outlet of a component.
     pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
+        let memory = ctx.services().memory().clone();
+        let in_flight_max = kibibytes(memory.limit() / BUDGET_DIVISOR);
         Self {
             intake: Intake::new(ctx).without_backpressure(),
             fanout,
-            memory: ctx.services().memory().clone(),
+            memory,
+            in_flight: Semaphore::new(in_flight_max as usize),
+            in_flight_max,
         }
+    }
+
+    /// The downstream components.
+    pub fn fanout(&self) -> &Fanout {
+        &self.fanout
     }
 
     /// Forwards a batch of size `bytes`, retrying for up to `retry_timeout` or until `stop` is
@@ -44,8 +65,32 @@ impl ScrapeOutput {
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
         let deadline = Instant::now() + retry_timeout;
+        self.forward_with(|| batch.clone(), bytes, deadline, stop)
+            .await
+    }
+
+    /// Like [`ScrapeOutput::forward`], but builds the batch for each attempt, once its memory is
+    /// reserved. A batch that waits therefore takes no memory.
+    ///
+    /// # Errors
+    /// Returns the last rejection.
+    pub async fn forward_with(
+        &self,
+        mut build: impl FnMut() -> Batch + Send,
+        bytes: u64,
+        deadline: Instant,
+        stop: &CancellationToken,
+    ) -> Result<(), Refusal> {
         loop {
-            let Err(refusal) = self.offer(batch, bytes).await else {
+            let attempt = async {
+                let permits = kibibytes(bytes).min(self.in_flight_max);
+                let _permits = self.in_flight.acquire_many(permits).await;
+                let reservation = self.reserve(bytes, deadline, stop).await?;
+                let mut batch = build();
+                batch.context.reservation = Some(Arc::new(reservation));
+                self.intake.submit(&self.fanout, batch).await
+            };
+            let Err(refusal) = attempt.await else {
                 return Ok(());
             };
             let is_late = stop.is_cancelled() || Instant::now() + PAUSE_MAX > deadline;
@@ -55,23 +100,36 @@ impl ScrapeOutput {
             }
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = tokio::time::sleep(PAUSE_MAX) => {}
+                () = sleep(PAUSE_MAX) => {}
             }
         }
     }
 
-    async fn offer(&self, batch: &Batch, bytes: u64) -> Result<(), Refusal> {
-        let reservation = self
-            .memory
-            .reserve(bytes)
-            .map_err(|exhausted| Refusal::out_of_memory(exhausted.to_string()))?;
-        let batch = Batch {
-            context: BatchContext {
-                reservation: Some(Arc::new(reservation)),
-                ..batch.context.clone()
-            },
-            payload: batch.payload.clone(),
-        };
-        self.intake.submit(&self.fanout, batch).await.map(drop)
+    async fn reserve(
+        &self,
+        bytes: u64,
+        deadline: Instant,
+        stop: &CancellationToken,
+    ) -> Result<MemoryReservation, Refusal> {
+        if bytes > self.memory.request_max() {
+            let message = format!("a batch of {bytes} bytes is too large for --memory.budget");
+            return Err(Refusal {
+                kind: RefusalKind::TooLarge,
+                ..Refusal::out_of_memory(message)
+            });
+        }
+        loop {
+            match self.memory.reserve(bytes) {
+                Ok(reservation) => return Ok(reservation),
+                Err(exhausted) if stop.is_cancelled() || Instant::now() >= deadline => {
+                    return Err(Refusal::out_of_memory(exhausted.to_string()));
+                }
+                Err(_) => sleep(MEMORY_DELAY).await,
+            }
+        }
     }
+}
+
+fn kibibytes(bytes: u64) -> u32 {
+    u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX)
 }

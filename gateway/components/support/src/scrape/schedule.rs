@@ -499,7 +499,8 @@ impl<W: Scraper> ScrapeLoop<W> {
             let time = align_timestamp(clock::milliseconds(), base, interval);
             let at = SystemTime::now();
             let started = Instant::now();
-            let work = self.work.scrape(&self.target, &mut memory, time);
+            // The large futures are boxed, so that they take no memory between scrapes.
+            let work = Box::pin(self.work.scrape(&self.target, &mut memory, time));
             let result = tokio::select! {
                 biased;
                 () = stop.cancelled() => return memory,
@@ -532,7 +533,7 @@ impl<W: Scraper> ScrapeLoop<W> {
                     () = sleep(end_of_slice()) => {}
                 }
             }
-            let bytes = self.work.forward(&self.target, &mut memory, stop).await;
+            let bytes = Box::pin(self.work.forward(&self.target, &mut memory, stop)).await;
             self.load_meter.add(bytes);
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::collect::EncodedExemplar;
+use super::collect::{EncodedExemplar, table_size};
 use protos::prometheus::from_classic;
 
 /// The role of a series in a classic histogram.
@@ -80,6 +80,13 @@ impl PendingHistogram {
 }
 
 impl ClassicHistograms {
+    pub(super) fn memory_size(&self) -> usize {
+        let current = self.current.as_ref().map_or(0, |current| {
+            size_of_val(&current.upto[..]) + size_of_val(&current.exemplars[..])
+        });
+        table_size(&self.parts) + 2 * current
+    }
+
     /// Returns the cached classification of a series.
     pub(super) fn part(&self, slot: u32) -> Option<Option<(u32, HistogramRole)>> {
         self.parts.get(&slot).copied()

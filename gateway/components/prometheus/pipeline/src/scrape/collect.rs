@@ -5,13 +5,17 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use engine::relabel::{RelabelRules, RelabelScratch};
-use protos::StateCharge;
+use bytes::Bytes;
+use engine::{
+    batch::PrometheusPayload,
+    relabel::{RelabelRules, RelabelScratch},
+};
 use protos::prometheus::{
-    LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesWriter, Written,
-    exposition::{Entry, Exemplar, Sample, Series},
+    LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesIndex, SeriesWriter,
+    exposition::{Entry, Exemplar, Parser, Sample, Series},
     to_otlp::Origin,
 };
+use support::scrape::memory::TargetMemory;
 use xxhash_rust::xxh64::xxh64;
 
 use super::{
@@ -20,8 +24,8 @@ use super::{
     classic::ClassicHistograms,
     families::{MetadataInterner, TargetMetadata},
     limits::{ExceededLimit, ScrapeError, ScrapeLimits},
-    memory::FREE_GROWTH_BYTES,
-    staleness_handoff::ActiveSeries,
+    samples::{BatchPosition, ScrapeSamples},
+    staleness_handoff::{self, ActiveSeries},
     starts::{PendingSample, StartTimestamps},
 };
 
@@ -29,8 +33,23 @@ use super::{
 /// per bucket.
 const WAITING_MAX: usize = 10_000;
 
-/// The output buffer is reserved 1/8 larger than in the previous scrape.
-const GROWTH: usize = 8;
+/// A failed scrape may leave this much more in the cache than the last successful one.
+const FAILED_GROWTH_BYTES: usize = 8 << 10;
+
+/// Capacity for the series that takes a batch over its maximum size.
+const BATCH_OVERSHOOT_BYTES: usize = 16 << 10;
+
+/// The report series. The last three are those of `extra_metrics`.
+const REPORT_NAMES: [&str; 8] = [
+    "up",
+    "scrape_duration_seconds",
+    "scrape_samples_scraped",
+    "scrape_samples_post_metric_relabeling",
+    "scrape_series_added",
+    "scrape_timeout_seconds",
+    "scrape_sample_limit",
+    "scrape_body_size_bytes",
+];
 
 /// Settings for processing the series of a target.
 #[derive(Clone, Debug)]
@@ -65,13 +84,14 @@ pub(super) struct CollectorSettings {
 pub struct ScrapeCollector {
     settings: CollectorSettings,
     cache: SeriesCache,
-    writer: SeriesWriter,
-    /// Output size of the previous scrape, used to size the next buffer.
-    written_bytes: usize,
-    /// The memory that the last successful scrape used.
-    good_memory_size: usize,
-    /// The cache and, during a scrape, the output.
-    pub(super) charge: StateCharge,
+    samples: ScrapeSamples,
+    /// The size of the cache after the last successful scrape.
+    good_cache_size: usize,
+    pub(super) memory: TargetMemory,
+    /// Whether the current scrape has succeeded.
+    is_up: bool,
+    /// The size of the current scrape's batches, once they have been forwarded or dropped.
+    pub(super) forwarded_bytes: Option<u64>,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -86,8 +106,8 @@ pub struct ScrapeCollector {
     relabelling: RelabelScratch,
     /// Timestamp and hash of each series' last exemplar. Targets repeat exemplars in every scrape.
     exemplars: HashMap<u32, (i64, u64)>,
-    /// Encoded labels of the report series, by metric name.
-    reports: HashMap<&'static str, Vec<u8>>,
+    /// How many of [`REPORT_NAMES`] have been written.
+    reported: usize,
     known: TargetMetadata,
     /// Target labels and metadata attached to batches. Rebuilt when either changes.
     origin: Option<Arc<Origin>>,
@@ -97,9 +117,6 @@ pub struct ScrapeCollector {
     /// Cache index of the most recent native histogram.
     native: Option<u32>,
     starts: StartTimestamps,
-    /// Series handed off by the target's previous owner, kept until the next scrape shows which
-    /// still exist.
-    inherited: Vec<ActiveSeries>,
 }
 
 /// Statistics of one scrape.
@@ -143,11 +160,12 @@ impl ScrapeCollector {
     pub(super) fn new(settings: CollectorSettings) -> Self {
         Self {
             settings,
-            cache: SeriesCache::default(),
-            writer: SeriesWriter::new(),
-            written_bytes: 0,
-            good_memory_size: 0,
-            charge: StateCharge::default(),
+            cache: SeriesCache::new(),
+            samples: ScrapeSamples::default(),
+            good_cache_size: 0,
+            memory: TargetMemory::default(),
+            is_up: false,
+            forwarded_bytes: None,
             scrape: 0,
             good: 0,
             time: 0,
@@ -157,29 +175,45 @@ impl ScrapeCollector {
             scratch: Vec::new(),
             relabelling: RelabelScratch::default(),
             exemplars: HashMap::new(),
-            reports: HashMap::new(),
+            reported: 0,
             known: TargetMetadata::default(),
             origin: None,
             classic: ClassicHistograms::default(),
             converts_gauge_histograms: false,
             native: None,
             starts: StartTimestamps::default(),
-            inherited: Vec::new(),
         }
     }
 
     /// Takes over the active series from the target's previous owner.
     pub(super) fn inherit(&mut self, series: Vec<ActiveSeries>) {
-        self.inherited.extend(series);
+        if series.is_empty() {
+            return;
+        }
+        for series in series {
+            let slot = self.cache.insert(&[], &series.labels);
+            self.cache[slot].live = true;
+            self.cache[slot].histogram = series.histogram;
+        }
+        self.cache.shrink();
     }
 
-    /// Returns the active series, for the target's next owner.
-    pub(super) fn hand_off(&mut self) -> Vec<ActiveSeries> {
-        self.cache.wake();
-        // Deduplicate inherited series against those scraped here.
-        let mut left = self.cache.revive(std::mem::take(&mut self.inherited));
-        left.extend(self.cache.live());
-        left
+    /// Returns the active series for the target's next owner, or none if there are too many.
+    pub(super) fn hand_off(&self) -> Vec<ActiveSeries> {
+        let slots = self.cache.find_ended(None);
+        let bytes: usize = slots
+            .iter()
+            .map(|slot| self.cache[*slot].labels_len as usize)
+            .sum();
+        if bytes > staleness_handoff::BYTES_MAX {
+            return Vec::new();
+        }
+        let mut labels = self.cache.label_reader();
+        let series = slots.into_iter().map(|slot| ActiveSeries {
+            labels: Bytes::copy_from_slice(labels.read(slot)),
+            histogram: self.cache[slot].histogram,
+        });
+        series.collect()
     }
 
     /// Whether `settings` produce the same series labels as the current ones.
@@ -197,17 +231,14 @@ impl ScrapeCollector {
     }
 
     /// Continues with new settings.
-    pub(super) fn resume(mut self, settings: CollectorSettings) -> Self {
+    pub(super) fn resume(&mut self, settings: CollectorSettings) {
         if !settings.limits.bound_labels_as(&self.settings.limits) {
-            // Cached labels must be validated again, but their series still need staleness markers.
-            let mut collector = Self::new(settings);
-            collector.inherit(self.hand_off());
-            collector.last_scraped = self.last_scraped;
-            return collector;
+            self.cache.invalidate();
         }
         self.settings = settings;
+        // Without an origin, the metadata would be charged as new.
         self.origin = None;
-        self
+        self.origin();
     }
 
     /// The target's labels and metric metadata.
@@ -232,9 +263,9 @@ impl ScrapeCollector {
         self.classic.end();
         self.native = None;
         self.starts.waiting.clear();
-        self.writer.take();
-        self.writer
-            .reserve(self.written_bytes + self.written_bytes / GROWTH);
+        self.is_up = false;
+        self.forwarded_bytes = None;
+        self.samples.reset(&mut self.cache, time);
     }
 
     /// Counts response bytes, and returns the total so far.
@@ -243,16 +274,19 @@ impl ScrapeCollector {
         self.counts.bytes
     }
 
-    /// The series that is likely to come next.
-    pub(super) fn expected(&self) -> &[u8] {
-        self.cache.expected()
-    }
-
-    /// Processes one parsed entry of the response.
+    /// Processes the parser's next entry. Returns `false` if it has none.
     ///
     /// # Errors
-    /// Fails if a limit is exceeded or a series has duplicate label names.
-    pub(super) fn add_entry(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
+    /// Fails if the response is invalid or exceeds a limit.
+    pub(super) fn add_next(&mut self, parser: &mut Parser) -> Result<bool, ScrapeError> {
+        match parser.next_matching(self.cache.expected_len(), |raw| self.cache.is_expected(raw)) {
+            Ok(Some(entry)) => self.add_entry(&entry).map(|()| true),
+            Ok(None) => Ok(false),
+            Err(error) => Err(error.to_string().into()),
+        }
+    }
+
+    fn add_entry(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
         match entry {
             Entry::Sample(sample) => self.sample(sample),
             Entry::Histogram(histogram) => self.histogram(histogram),
@@ -331,13 +365,11 @@ impl ScrapeCollector {
         start: Option<i64>,
         exemplar: Option<&EncodedExemplar>,
     ) {
-        let zero = self.zero(slot, start, time);
-        let entry = *self.cache.entry(slot);
-        let labels = self.cache.labels(&entry);
-        if zero.is_none() && exemplar.is_none() {
-            return self.writer.sample(labels, value, time, start);
+        if time == self.time && start.is_none() && exemplar.is_none() {
+            return self.samples.add_value(&mut self.cache, slot, value);
         }
-        let mut parts = self.writer.begin(labels);
+        let zero = self.zero(slot, start, time);
+        let mut parts = self.samples.add_parts(&mut self.cache, slot);
         if let Some(zero) = zero {
             parts = parts.sample(0.0, zero, None);
         }
@@ -368,7 +400,7 @@ impl ScrapeCollector {
 
     /// Returns the timestamp to write a sample with, or `None` to drop it.
     fn admit(&mut self, slot: u32, timestamp: Option<i64>) -> Result<Option<i64>, ScrapeError> {
-        let entry = self.cache.entry(slot);
+        let entry = &mut self.cache[slot];
         if entry.is_dropped() {
             entry.seen = self.scrape;
             // A dropped series needs no staleness marker.
@@ -379,7 +411,6 @@ impl ScrapeCollector {
         self.counts.relabelled += 1;
         let timestamp = timestamp.filter(|_| self.settings.honor_timestamps);
         let time = timestamp.unwrap_or(self.time);
-        let entry = self.cache.entry(slot);
         let is_again = entry.seen == self.scrape && !entry.stamped && timestamp.is_none();
         if is_again {
             self.counts.duplicate += 1;
@@ -416,7 +447,9 @@ impl ScrapeCollector {
     fn add(&mut self, series: Series<'_>) -> Result<u32, ScrapeError> {
         self.read_labels(series)?;
         self.encode_labels()?;
-        Ok(self.cache.insert(series.raw(), &self.scratch)?)
+        let slot = self.cache.insert(series.raw(), &self.scratch);
+        self.cache.follow(slot);
+        Ok(slot)
     }
 
     /// Parses the labels of a series into `self.set`.
@@ -490,161 +523,165 @@ impl ScrapeCollector {
     pub(super) fn succeed(&mut self) -> Result<ScrapeCounts, ScrapeError> {
         self.end_classic()?;
         self.release(None);
-        let scrape = self.scrape;
-        self.end(|seen| seen != scrape);
-        for entry in self.cache.entries() {
-            if entry.seen == scrape {
-                entry.live = !entry.stamped;
-            }
-        }
-        if self.counts.scraped > 0 {
-            self.good = scrape;
-        }
-        if let Some(moved) = self.cache.forget(scrape) {
-            // Forgetting exemplars at worst sends one twice.
-            self.exemplars.clear();
-            self.classic.relocate(&moved);
-            self.starts.relocate(&moved);
-        }
-        if self.settings.honor_metadata {
-            self.known.write(&mut self.writer);
-        }
-        self.good_memory_size = self.memory_size();
+        self.is_up = true;
+        self.mark_stale();
         Ok(self.counts)
     }
 
     /// Finishes a failed scrape: discards its samples and marks all series stale.
     pub(super) fn fail(&mut self) -> ScrapeCounts {
-        self.writer.take();
-        self.end(|_| true);
-        // Only a successful scrape compacts the cache, so failing ones would grow it indefinitely.
-        if self.memory_size() > self.good_memory_size + FREE_GROWTH_BYTES / 2 {
-            self.cache = SeriesCache::default();
+        self.is_up = false;
+        self.samples.reset(&mut self.cache, self.time);
+        self.mark_stale();
+        self.counts
+    }
+
+    /// Adds staleness markers, which are the last samples of a scrape.
+    fn mark_stale(&mut self) {
+        self.cache.shrink();
+        for slot in self.cache.find_ended(self.is_up.then_some(self.scrape)) {
+            if self.cache[slot].histogram {
+                let parts = self.samples.add_parts(&mut self.cache, slot);
+                parts.histogram(&STALE_HISTOGRAM, self.time, None).finish();
+            } else {
+                self.samples
+                    .add_value(&mut self.cache, slot, f64::from_bits(STALE_NAN));
+            }
+        }
+        self.samples.sort();
+    }
+
+    /// Adds the report series, such as `up`.
+    pub(super) fn report(&mut self, report: &ScrapeReport, counts: &ScrapeCounts) {
+        let mut values = vec![
+            f64::from(u8::from(report.is_up)),
+            report.seconds,
+            counts.scraped as f64,
+            counts.relabelled as f64,
+            counts.added as f64,
+        ];
+        if let Some(extra) = &report.extra {
+            values.extend([
+                extra.timeout_seconds,
+                extra.sample_limit as f64,
+                extra.body_bytes,
+            ]);
+        }
+        self.add_reports(&values);
+    }
+
+    /// Marks all series stale because the target was removed.
+    pub(super) fn leave(&mut self, time: i64) {
+        self.begin(time);
+        self.mark_stale();
+        let markers = REPORT_NAMES.map(|_| f64::from_bits(STALE_NAN));
+        self.add_reports(&markers[..self.reported]);
+    }
+
+    fn add_reports(&mut self, values: &[f64]) {
+        self.reported = self.reported.max(values.len());
+        self.set.clear();
+        for (label, value) in self.settings.target.iter() {
+            self.set.push(label, value);
+        }
+        for (name, value) in REPORT_NAMES.into_iter().zip(values) {
+            self.set.set(NAME, name);
+            self.scratch.clear();
+            // Target labels have no duplicates, so this cannot fail.
+            let _ = self.set.encode(&mut self.scratch);
+            self.samples.add_report(self.scratch.clone(), *value);
+        }
+    }
+
+    pub(super) fn samples(&self) -> &ScrapeSamples {
+        &self.samples
+    }
+
+    /// The memory of the cached series and the scrape so far.
+    pub(super) fn memory_size(&self) -> usize {
+        // Unchanged metadata is shared with other targets.
+        let metadata = self.origin.as_ref().map_or(self.known.memory_size(), |_| 0);
+        self.cache.memory_size()
+            + self.samples.memory_size()
+            + self.classic.memory_size()
+            + self.starts.memory_size()
+            + table_size(&self.exemplars)
+            + metadata
+    }
+
+    fn forwarded_metadata(&self) -> Option<&TargetMetadata> {
+        (self.is_up && self.settings.honor_metadata).then_some(&self.known)
+    }
+
+    /// The memory that [`Self::build_batch`] needs.
+    pub(super) fn batch_size(&self, bytes_max: usize) -> usize {
+        let series = bytes_max.saturating_add(BATCH_OVERSHOOT_BYTES);
+        let metadata = self
+            .forwarded_metadata()
+            .map_or(0, TargetMetadata::memory_size);
+        series.min(self.samples.encoded_size()) + metadata
+    }
+
+    /// Encodes about `bytes_max` bytes of series from `start`. Also returns the start of the next
+    /// batch, if there is one.
+    pub(super) fn build_batch(
+        &self,
+        start: BatchPosition,
+        bytes_max: usize,
+    ) -> (PrometheusPayload, Option<BatchPosition>) {
+        let mut writer = SeriesWriter::new();
+        writer.reserve(self.batch_size(bytes_max));
+        let mut index = SeriesIndex::default();
+        let next = self
+            .samples
+            .write_batch(&self.cache, start, bytes_max, &mut writer, &mut index);
+        // Remote write 2.0 needs the metadata in the same batch as the series.
+        if let Some(metadata) = self.forwarded_metadata() {
+            metadata.write(&mut writer);
+        }
+        let (body, written) = writer.take();
+        index.summary.written.metadata = written.metadata;
+        (PrometheusPayload::indexed(body.into(), index), next)
+    }
+
+    /// Records which series are active, and frees the samples. This is the last call of a scrape.
+    pub(super) fn finish(&mut self) {
+        self.samples.reset(&mut self.cache, self.time);
+        for entry in self.cache.entries_mut() {
+            entry.live = self.is_up && entry.seen == self.scrape && !entry.stamped;
+        }
+
+        if self.is_up {
+            if self.counts.scraped > 0 {
+                self.good = self.scrape;
+            }
+            if let Some(moved) = self.cache.compact(self.scrape) {
+                // Forgetting exemplars at worst sends one twice.
+                self.exemplars = HashMap::new();
+                self.classic.relocate(&moved);
+                self.starts.relocate(&moved);
+            }
+            self.good_cache_size = self.cache.memory_size();
+        } else if self.cache.memory_size() > self.good_cache_size + FAILED_GROWTH_BYTES {
+            // Only a successful scrape compacts the cache, so failing ones would grow it indefinitely.
+            self.cache = SeriesCache::new();
+            self.good_cache_size = 0;
             self.exemplars = HashMap::new();
             self.classic = ClassicHistograms::default();
             self.starts = StartTimestamps::default();
         }
-        self.counts
-    }
 
-    /// Merges inherited series into the cache, and marks those that were never scraped here as
-    /// stale.
-    fn settle_inheritance(&mut self) {
-        let inherited = std::mem::take(&mut self.inherited);
-        if inherited.is_empty() {
-            return;
-        }
-        for series in self.cache.revive(inherited) {
-            write_end(
-                &mut self.writer,
-                &series.labels,
-                series.histogram,
-                self.time,
-            );
-        }
-    }
-
-    /// Writes staleness markers for the active series that `is_gone` selects by their last scrape
-    /// number.
-    fn end(&mut self, is_gone: impl Fn(u32) -> bool) {
-        self.settle_inheritance();
-        let mut ended = Vec::new();
-        for entry in self.cache.entries() {
-            if entry.live && is_gone(entry.seen) {
-                entry.live = false;
-                ended.push(*entry);
-            }
-        }
-        for entry in ended {
-            let labels = self.cache.labels(&entry);
-            write_end(&mut self.writer, labels, entry.histogram, self.time);
-        }
-    }
-
-    /// Writes the report series, such as `up`.
-    pub(super) fn report(&mut self, report: &ScrapeReport, counts: &ScrapeCounts) {
-        let mut series = vec![
-            ("up", f64::from(u8::from(report.is_up))),
-            ("scrape_duration_seconds", report.seconds),
-            ("scrape_samples_scraped", counts.scraped as f64),
-            (
-                "scrape_samples_post_metric_relabeling",
-                counts.relabelled as f64,
-            ),
-            ("scrape_series_added", counts.added as f64),
-        ];
-        if let Some(extra) = &report.extra {
-            series.push(("scrape_timeout_seconds", extra.timeout_seconds));
-            series.push(("scrape_sample_limit", extra.sample_limit as f64));
-            series.push(("scrape_body_size_bytes", extra.body_bytes));
-        }
-        for (name, value) in series {
-            self.write_report(name, value);
-        }
-    }
-
-    /// Marks all series stale because the target was removed.
-    pub(super) fn leave(&mut self, time: i64) -> (Vec<u8>, Written) {
-        self.begin(time);
-        self.end(|_| true);
-        let mut names: Vec<&'static str> = self.reports.keys().copied().collect();
-        names.sort_unstable();
-        for name in names {
-            self.write_report(name, f64::from_bits(STALE_NAN));
-        }
-        self.writer.take()
-    }
-
-    /// Size of the output so far, in bytes.
-    pub(super) fn written_bytes(&self) -> usize {
-        self.writer.len()
-    }
-
-    /// The memory of the cached series and the output so far.
-    pub(super) fn memory_size(&self) -> usize {
-        self.cache.memory_size() + self.writer.len()
-    }
-
-    pub(super) fn good_memory_size(&self) -> usize {
-        self.good_memory_size
-    }
-
-    /// Takes the output as a remote write request. This is the last call of a scrape.
-    pub(super) fn written(&mut self) -> (Vec<u8>, Written) {
-        self.cache.rest();
-        self.charge.set(self.cache.resting_size());
-        self.written_bytes = self.writer.len();
-        self.writer.take()
-    }
-
-    fn write_report(&mut self, name: &'static str, value: f64) {
-        if !self.reports.contains_key(name) {
-            self.set.clear();
-            for (label, value) in self.settings.target.iter() {
-                self.set.push(label, value);
-            }
-            self.set.set(NAME, name);
-            let mut labels = Vec::new();
-            // Target labels have no duplicates, so this cannot fail.
-            let _ = self.set.encode(&mut labels);
-            self.reports.insert(name, labels);
-        }
-        if let Some(labels) = self.reports.get(name) {
-            self.writer.sample(labels, value, self.time, None);
-        }
+        self.set = LabelSet::new();
+        self.scratch = Vec::new();
+        self.relabelling = RelabelScratch::default();
+        let bytes = self.memory_size();
+        self.memory.end_scrape(bytes);
     }
 }
 
-/// Writes a staleness marker.
-fn write_end(writer: &mut SeriesWriter, labels: &[u8], is_histogram: bool, time: i64) {
-    if !is_histogram {
-        writer.sample(labels, f64::from_bits(STALE_NAN), time, None)
-    } else {
-        writer
-            .begin(labels)
-            .histogram(&STALE_HISTOGRAM, time, None)
-            .finish()
-    }
+/// The memory of a table by slot, with the copy that it needs to grow.
+pub(super) fn table_size<V>(table: &HashMap<u32, V>) -> usize {
+    2 * table.capacity() * size_of::<(u32, V)>()
 }
 
 /// An exemplar with encoded labels.

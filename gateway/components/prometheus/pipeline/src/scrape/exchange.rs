@@ -2,34 +2,27 @@
 
 use std::io::Write;
 
-use bytes::Bytes;
-use engine::{
-    batch::MemoryBudget,
-    telemetry::{MetricsEndpoints, TIMEOUT_HEADER},
-};
+use engine::telemetry::{MetricsEndpoints, TIMEOUT_HEADER};
 use flate2::write::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use protos::prometheus::exposition::{Format, Options, Parser};
 use support::{blocks::http_client::HttpClient, scrape::target::ResolvedTarget};
+use tokio::{task::coop::consume_budget, time::Instant};
 
 use super::{
     collect::ScrapeCollector,
     limits::{ExceededLimit, ScrapeError},
-    memory::{ScrapeMemory, charge_state},
     protocol::{ScrapeProtocol, is_gzip, response_format},
     target::{SCRAPE_CLASSIC, SCRAPE_NATIVE, read_override},
 };
 
-/// Compressed bytes to inflate at a time before checking limits. They expand at most 1000-fold.
-const INFLATE_BYTES: usize = 4096;
+/// The most input that the parser gets at a time, because it copies its input.
+const PIECE_BYTES: usize = 16 << 10;
 
-/// Chunk size for parsing an in-process exporter's output, because the parser copies its input.
-const PIECE_BYTES: usize = 64 << 10;
-
-/// Hard limit on the output of one scrape. Without it, an endless response would use memory until
-/// the timeout.
-const WRITTEN_BYTES_MAX: usize = 512 << 20;
+/// Hard limit on the output of one scrape. Without it, a short response that repeats long labels
+/// could fill the WAL.
+const WRITTEN_BYTES_MAX: usize = 640 << 20;
 
 /// The number of entries between two checks of the scrape's memory.
 const ENTRIES_PER_CHECK: usize = 64;
@@ -38,7 +31,6 @@ const ENTRIES_PER_CHECK: usize = 64;
 #[derive(Debug)]
 pub(super) struct ScrapeClient {
     pub(super) client: HttpClient,
-    pub(super) budget: MemoryBudget,
     pub(super) metrics_endpoints: MetricsEndpoints,
     pub(super) headers: HeaderMap,
     pub(super) fallback: ScrapeProtocol,
@@ -57,6 +49,8 @@ impl ScrapeClient {
         target: &ResolvedTarget,
         collector: &mut ScrapeCollector,
     ) -> Result<(), ScrapeError> {
+        // The other half of the timeout is left for the response.
+        let memory_deadline = Instant::now() + target.timeout / 2;
         let mut headers = self.headers.clone();
         // Lets multi-target exporters time out before the scrape does.
         let seconds = target.timeout.as_secs_f64().to_string();
@@ -64,7 +58,9 @@ impl ScrapeClient {
             headers.insert(TIMEOUT_HEADER, value);
         }
         if target.is_in_process() {
-            return self.scrape_in_process(target, &headers, collector).await;
+            return self
+                .scrape_in_process(target, &headers, memory_deadline, collector)
+                .await;
         }
 
         let response = self.client.get(&target.url, &headers).await;
@@ -83,7 +79,7 @@ impl ScrapeClient {
         let mut reader = ResponseReader {
             parser: self.create_parser(format, target, collector),
             bytes_max: self.body_bytes_max,
-            memory: ScrapeMemory::new(&self.budget, collector.good_memory_size()),
+            memory_deadline,
         };
         let is_gzip = is_gzip(text(header::CONTENT_ENCODING))?;
         let mut inflater = is_gzip.then(|| MultiGzDecoder::new(Vec::new()));
@@ -94,18 +90,20 @@ impl ScrapeClient {
                 frame.map_err(|error| format!("failed to read the response body: {error}"))?;
             if let Ok(data) = frame.into_data() {
                 match &mut inflater {
-                    None => reader.parse_chunk(&data, collector)?,
-                    Some(inflater) => inflate_chunk(inflater, &data, &mut reader, collector)?,
+                    None => reader.parse_chunk(&data, collector).await?,
+                    Some(inflater) => {
+                        inflate_chunk(inflater, &data, &mut reader, collector).await?
+                    }
                 }
             }
         }
 
         if let Some(mut inflater) = inflater {
             inflater.try_finish().map_err(gzip_error)?;
-            reader.parse_chunk(inflater.get_ref(), collector)?;
+            reader.parse_chunk(inflater.get_ref(), collector).await?;
         }
         reader.parser.finish();
-        reader.drain(collector)
+        reader.drain(collector).await
     }
 }
 
@@ -132,6 +130,7 @@ impl ScrapeClient {
         &self,
         target: &ResolvedTarget,
         headers: &HeaderMap,
+        memory_deadline: Instant,
         collector: &mut ScrapeCollector,
     ) -> Result<(), ScrapeError> {
         let shown = self.metrics_endpoints.scrape(&target.url, headers);
@@ -146,13 +145,11 @@ impl ScrapeClient {
                 collector,
             ),
             bytes_max: self.body_bytes_max,
-            memory: ScrapeMemory::new(&self.budget, collector.good_memory_size()),
+            memory_deadline,
         };
-        for piece in exhibit.body.chunks(PIECE_BYTES) {
-            reader.parse_chunk(piece, collector)?;
-        }
+        reader.parse_chunk(&exhibit.body, collector).await?;
         reader.parser.finish();
-        reader.drain(collector)
+        reader.drain(collector).await
     }
 }
 
@@ -160,16 +157,19 @@ fn gzip_error(error: std::io::Error) -> ScrapeError {
     format!("invalid gzip in the response: {error}").into()
 }
 
-fn inflate_chunk(
+async fn inflate_chunk(
     inflater: &mut MultiGzDecoder<Vec<u8>>,
-    data: &Bytes,
+    mut data: &[u8],
     reader: &mut ResponseReader,
     collector: &mut ScrapeCollector,
 ) -> Result<(), ScrapeError> {
-    for piece in data.chunks(INFLATE_BYTES) {
-        inflater.write_all(piece).map_err(gzip_error)?;
-        inflater.flush().map_err(gzip_error)?;
-        reader.parse_chunk(inflater.get_ref(), collector)?;
+    while !data.is_empty() {
+        // One write inflates at most the decoder's buffer of 32 KiB.
+        match inflater.write(data).map_err(gzip_error)? {
+            0 => return Err(gzip_error(std::io::ErrorKind::WriteZero.into())),
+            consumed => data = &data[consumed..],
+        }
+        reader.parse_chunk(inflater.get_ref(), collector).await?;
         inflater.get_mut().clear();
     }
     Ok(())
@@ -178,12 +178,13 @@ fn inflate_chunk(
 /// Parses a response incrementally.
 struct ResponseReader {
     parser: Parser,
-    memory: ScrapeMemory,
+    /// Until when the scrape waits if memory is short.
+    memory_deadline: Instant,
     bytes_max: u64,
 }
 
 impl ResponseReader {
-    fn parse_chunk(
+    async fn parse_chunk(
         &mut self,
         plain: &[u8],
         collector: &mut ScrapeCollector,
@@ -196,31 +197,45 @@ impl ResponseReader {
                 format!("response is larger than body_size_limit = {limit}"),
             ));
         }
-        if collector.written_bytes() > WRITTEN_BYTES_MAX {
-            return Err(ScrapeError::over(
-                ExceededLimit::Body,
-                format!(
-                    "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
-                     body_size_limit"
-                ),
-            ));
+        for piece in plain.chunks(PIECE_BYTES) {
+            self.parser.feed(piece);
+            self.drain(collector).await?;
         }
-        self.memory.add_response_bytes(plain.len());
-        self.parser.feed(plain);
-        self.drain(collector)
+        Ok(())
     }
 
-    fn drain(&mut self, collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
+    async fn drain(&mut self, collector: &mut ScrapeCollector) -> Result<(), ScrapeError> {
         loop {
-            self.memory.cover(collector.memory_size())?;
-            charge_state(collector)?;
-            for _ in 0..ENTRIES_PER_CHECK {
-                let next = self.parser.next_expecting(collector.expected());
-                let Some(entry) = next.map_err(|error| error.to_string())? else {
-                    return Ok(());
-                };
-                collector.add_entry(&entry)?;
+            let has_more = self.parse_entries(collector)?;
+            if collector.samples().encoded_size() > WRITTEN_BYTES_MAX {
+                return Err(ScrapeError::over(
+                    ExceededLimit::Body,
+                    format!(
+                        "scraped series exceed {WRITTEN_BYTES_MAX} bytes: set sample_limit or \
+                         body_size_limit"
+                    ),
+                ));
+            }
+            let bytes = collector.memory_size();
+            collector
+                .memory
+                .grow_to(bytes, self.memory_deadline)
+                .await?;
+            // A large response must not keep other tasks from running.
+            consume_budget().await;
+            if !has_more {
+                return Ok(());
             }
         }
+    }
+
+    /// Processes a few entries, and returns whether the parser may have more.
+    fn parse_entries(&mut self, collector: &mut ScrapeCollector) -> Result<bool, ScrapeError> {
+        for _ in 0..ENTRIES_PER_CHECK {
+            if !collector.add_next(&mut self.parser)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }

@@ -49,6 +49,11 @@ pub(super) struct TargetMetadata {
 }
 
 impl TargetMetadata {
+    /// The memory of all metadata, which is also an upper bound on its encoded size.
+    pub(super) fn memory_size(&self) -> usize {
+        self.all.memory_size()
+    }
+
     /// Interns and returns all metadata.
     pub(super) fn share(&mut self, interner: &MetadataInterner) -> Arc<Families> {
         self.all = interner.intern(&self.all);

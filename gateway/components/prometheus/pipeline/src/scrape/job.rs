@@ -3,18 +3,19 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, BatchRouting, Origin, Payload, PrometheusPayload, Tenant},
+    batch::{Batch, BatchContext, BatchRouting, Payload, Refusal, RefusalCause, RefusalKind},
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
 };
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, header};
-use protos::prometheus::{Written, exposition::Options};
+use protos::prometheus::exposition::Options;
 use support::{
     blocks::http_client::HttpClient,
     clock,
     scrape::{
+        memory::TargetMemory,
         output::ScrapeOutput,
         schedule::{self, Plan, Scraper},
         status::TargetStatuses,
@@ -30,12 +31,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeReport},
+    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeCounts, ScrapeReport},
     exchange::ScrapeClient,
     failures::FailureLog,
     limits::{ExceededLimit, ScrapeError},
     metrics::ScrapeMetrics,
-    protocol, staleness_handoff,
+    protocol,
+    samples::BatchPosition,
+    staleness_handoff,
     target::{CONVERT_CLASSIC, SCRAPE_CLASSIC, read_override},
 };
 use crate::fanout;
@@ -43,8 +46,15 @@ use crate::fanout;
 /// How long to retry forwarding the staleness markers of removed targets.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A batch has at most this size, and this fraction (1/n) of the request budget.
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+const BATCH_BUDGET_DIVISOR: u64 = 16;
+
+/// A batch and its conversion to OTLP need at most this multiple of its size.
+const CONVERSION_GROWTH: u64 = 8;
+
 /// Per-target collectors, which survive a reload of the component.
-pub(crate) type Pool = schedule::ScrapePool<ScrapeCollector>;
+pub(crate) type Pool = schedule::ScrapePool<Box<ScrapeCollector>>;
 
 /// State that survives a reload of the component.
 #[derive(Debug, Default)]
@@ -87,6 +97,19 @@ pub struct JobContext {
     is_over: bool,
 }
 
+/// The part of a scrape that downstream components did not accept.
+struct UnsentSamples {
+    items: u64,
+    refusal: Refusal,
+}
+
+impl UnsentSamples {
+    fn lacks_memory(&self) -> bool {
+        self.refusal.kind == RefusalKind::TooLarge
+            || self.refusal.cause == Some(RefusalCause::Memory)
+    }
+}
+
 impl JobContext {
     /// Creates a job. `rules` relabel the scraped series.
     pub fn new(
@@ -106,10 +129,11 @@ impl JobContext {
         };
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(encoding));
 
+        client.limit_kept_connections(ctx.services().scrape_connections());
+
         Self {
             exchange: ScrapeClient {
                 client,
-                budget: ctx.services().memory().clone(),
                 metrics_endpoints: ctx.services().metrics_endpoints().clone(),
                 headers,
                 fallback: arguments.scrape_fallback_protocol,
@@ -162,46 +186,132 @@ impl JobContext {
         }
     }
 
-    /// Forwards a request, retrying for up to `max_wait`. Returns its size in bytes.
+    fn routing(&self, target: &ResolvedTarget) -> BatchRouting {
+        if self.is_sharded && !target.is_host_local() {
+            BatchRouting::Key(target.key(self.ctx.id()))
+        } else {
+            BatchRouting::Untracked
+        }
+    }
+
+    /// Whether the series are converted to OTLP. That needs a scrape in one batch, to join the
+    /// series of each histogram and to apply `target_info`.
+    fn is_converted(&self) -> bool {
+        self.output.fanout().reaches(|id| {
+            let name = id.rsplit('/').next().unwrap_or_default();
+            name.starts_with("otelcol.")
+        })
+    }
+
+    /// Whether the memory limit is certain to allow the conversion of the whole scrape.
+    fn conversion_fits(&self, collector: &ScrapeCollector) -> bool {
+        let bytes = collector.samples().encoded_size() as u64;
+        bytes * CONVERSION_GROWTH <= self.ctx.services().memory().request_max()
+    }
+
+    /// Forwards a scrape, retrying for up to `max_wait`.
     async fn deliver(
         &self,
-        (body, written): (Vec<u8>, Written),
-        origin: Arc<Origin>,
+        collector: &mut ScrapeCollector,
         routing: BatchRouting,
         max_wait: Duration,
         stop: &CancellationToken,
-    ) -> u64 {
-        let items = written.items();
-        let bytes = body.len() as u64;
-        if items == 0 {
-            return 0;
+    ) {
+        let budget = self.ctx.services().memory().limit();
+        let mut bytes_max = (budget / BATCH_BUDGET_DIVISOR).clamp(1, BATCH_BYTES_MAX) as usize;
+        let is_large = collector.samples().encoded_size() > bytes_max;
+        if is_large && self.conversion_fits(collector) && self.is_converted() {
+            bytes_max = usize::MAX;
         }
+        let result = self
+            .forward_batches(collector, bytes_max, routing, max_wait, stop)
+            .await;
+        self.finish(collector, result);
+    }
 
-        let cluster = self.ctx.services().cluster();
-        let takeover = self.is_sharded.then(|| cluster.last_takeover());
-        let batch = Batch {
-            context: BatchContext {
-                origin: Some(origin),
-                takeover: takeover.unwrap_or_default(),
-                routing,
-                owned_since: match routing {
-                    BatchRouting::Key(key) => cluster.owned_since(key),
-                    _ => 0,
-                },
-                ..BatchContext::default()
-            },
-            payload: Payload::Prometheus(PrometheusPayload::new(body.into(), written)),
-        };
-
-        match self.output.forward(&batch, bytes, max_wait, stop).await {
-            Ok(()) => drop(self.metrics.forwarded.inc_by(items)),
-            Err(refusal) => {
-                let id = self.ctx.id();
-                self.metrics.lost.inc_by(items);
-                tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
+    /// Forwards a scrape that may be too large to convert. Only the attempt shows that, because
+    /// components before the conversion can drop most series.
+    async fn deliver_whole(
+        &self,
+        target: &ResolvedTarget,
+        collector: &mut ScrapeCollector,
+    ) -> Result<(), ScrapeError> {
+        // The scheduler drops this future when the component stops.
+        let stop = CancellationToken::new();
+        let routing = self.routing(target);
+        match self
+            .forward_batches(collector, usize::MAX, routing, target.interval, &stop)
+            .await
+        {
+            Err(unsent) if unsent.lacks_memory() => Err(ScrapeError::over(
+                ExceededLimit::Body,
+                format!(
+                    "{} samples are too many to convert to OTLP: raise --memory.limit or \
+                     --memory.budget ({})",
+                    unsent.items, unsent.refusal
+                ),
+            )),
+            result => {
+                self.finish(collector, result);
+                Ok(())
             }
         }
-        bytes
+    }
+
+    /// Forwards one batch at a time, and stops at the first one that is refused permanently or for
+    /// longer than `max_wait`.
+    async fn forward_batches(
+        &self,
+        collector: &mut ScrapeCollector,
+        bytes_max: usize,
+        routing: BatchRouting,
+        max_wait: Duration,
+        stop: &CancellationToken,
+    ) -> Result<(), UnsentSamples> {
+        let cluster = self.ctx.services().cluster();
+        let takeover = self.is_sharded.then(|| cluster.last_takeover());
+        let context = BatchContext {
+            origin: Some(collector.origin()),
+            takeover: takeover.unwrap_or_default(),
+            routing,
+            owned_since: match routing {
+                BatchRouting::Key(key) => cluster.owned_since(key),
+                _ => 0,
+            },
+            ..BatchContext::default()
+        };
+
+        let deadline = Instant::now() + max_wait;
+        let bytes = collector.batch_size(bytes_max) as u64;
+        let mut items = collector.samples().items();
+        let mut position = (items > 0).then(BatchPosition::default);
+        while let Some(start) = position {
+            let mut batch_items = 0;
+            let build = || {
+                let (payload, next) = collector.build_batch(start, bytes_max);
+                position = next;
+                batch_items = payload.items();
+                Batch {
+                    context: context.clone(),
+                    payload: Payload::Prometheus(payload),
+                }
+            };
+            let result = self.output.forward_with(build, bytes, deadline, stop).await;
+            result.map_err(|refusal| UnsentSamples { items, refusal })?;
+            self.metrics.forwarded.inc_by(batch_items);
+            items -= batch_items;
+        }
+        Ok(())
+    }
+
+    fn finish(&self, collector: &mut ScrapeCollector, result: Result<(), UnsentSamples>) {
+        if let Err(UnsentSamples { items, refusal }) = result {
+            let id = self.ctx.id();
+            self.metrics.lost.inc_by(items);
+            tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
+        }
+        collector.forwarded_bytes = Some(collector.samples().encoded_size() as u64);
+        collector.finish();
     }
 
     async fn scrape(
@@ -211,12 +321,6 @@ impl JobContext {
         time: i64,
     ) -> Result<(), ScrapeError> {
         let started = Instant::now();
-        // The operator chose the targets, so only a budget that the operator set may fail a scrape.
-        if self.ctx.services().state_budget().is_fixed() {
-            self.ctx
-                .limit_state(&mut collector.charge, &Tenant::default());
-        }
-
         collector.begin(time);
         let exchange = async {
             if self.is_over {
@@ -230,12 +334,17 @@ impl JobContext {
             Ok(result) => result,
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
-        let result = result.and_then(|()| collector.succeed());
+        let mut result = result.and_then(|()| collector.succeed());
+        let mut counts = self.report(target, collector, &result, started);
+        if result.is_ok()
+            && !self.conversion_fits(collector)
+            && self.is_converted()
+            && let Err(error) = Box::pin(self.deliver_whole(target, collector)).await
+        {
+            result = Err(error);
+            counts = self.report(target, collector, &result, started);
+        }
 
-        let counts = match &result {
-            Ok(counts) => *counts,
-            Err(_) => collector.fail(),
-        };
         self.metrics.count(&counts, result.as_ref().err());
         if result.is_ok() && counts.scraped == 0 {
             self.ctx.states().bad_input(
@@ -243,11 +352,25 @@ impl JobContext {
                 format_args!("{} returned no samples; check metrics_path", target.url),
             );
         }
+        result.map(drop)
+    }
 
+    /// Discards the samples of a failed scrape, and adds the report series.
+    fn report(
+        &self,
+        target: &ResolvedTarget,
+        collector: &mut ScrapeCollector,
+        result: &Result<ScrapeCounts, ScrapeError>,
+        started: Instant,
+    ) -> ScrapeCounts {
+        let counts = match result {
+            Ok(counts) => *counts,
+            Err(_) => collector.fail(),
+        };
         let extra = ExtraMetrics {
-            timeout_seconds: limit.as_secs_f64(),
+            timeout_seconds: target.timeout.as_secs_f64(),
             sample_limit: self.settings.limits.samples,
-            body_bytes: match &result {
+            body_bytes: match result {
                 Err(failure) if failure.exceeded == Some(ExceededLimit::Body) => -1.0,
                 _ => counts.bytes as f64,
             },
@@ -258,18 +381,19 @@ impl JobContext {
             extra: self.extra.then_some(extra),
         };
         collector.report(&report, &counts);
-        result.map(drop)
+        counts
     }
 }
 
 impl Scraper for JobContext {
-    type Memory = ScrapeCollector;
+    // Boxed, because the future of a scrape loop has space for several copies.
+    type Memory = Box<ScrapeCollector>;
 
     fn begin(
         &self,
         target: &ResolvedTarget,
-        left: Option<ScrapeCollector>,
-    ) -> (ScrapeCollector, Option<ScrapeCollector>) {
+        left: Option<Self::Memory>,
+    ) -> (Self::Memory, Option<Self::Memory>) {
         let settings = CollectorSettings {
             target: target.labels.clone(),
             discovered: target.discovered.clone(),
@@ -279,15 +403,22 @@ impl Scraper for JobContext {
             ..self.settings.clone()
         };
         match left {
-            Some(collector) if collector.writes_as(&settings) => (collector.resume(settings), None),
-            other => (ScrapeCollector::new(settings), other),
+            Some(mut collector) if collector.writes_as(&settings) => {
+                collector.resume(settings);
+                (collector, None)
+            }
+            other => {
+                let mut collector = Box::new(ScrapeCollector::new(settings));
+                collector.memory = TargetMemory::new(&self.ctx);
+                (collector, other)
+            }
         }
     }
 
     async fn scrape(
         &self,
         target: &ResolvedTarget,
-        collector: &mut ScrapeCollector,
+        collector: &mut Self::Memory,
         time: i64,
     ) -> Result<(), ComponentError> {
         let result = self.scrape(target, collector, time).await;
@@ -300,31 +431,27 @@ impl Scraper for JobContext {
     async fn forward(
         &self,
         target: &ResolvedTarget,
-        collector: &mut ScrapeCollector,
+        collector: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> u64 {
-        let written = collector.written();
-        let origin = collector.origin();
-        let routing = if self.is_sharded && !target.is_host_local() {
-            BatchRouting::Key(target.key(self.ctx.id()))
-        } else {
-            BatchRouting::Untracked
-        };
-        self.deliver(written, origin, routing, target.interval, stop)
-            .await
+        if collector.forwarded_bytes.is_none() {
+            self.deliver(collector, self.routing(target), target.interval, stop)
+                .await;
+        }
+        collector.forwarded_bytes.unwrap_or_default()
     }
 
-    async fn inherit(&self, target: u64, collector: &mut ScrapeCollector) {
+    async fn inherit(&self, target: u64, collector: &mut Self::Memory) {
         let handoff = staleness_handoff::receive_handoff(&self.handoffs, target).await;
         collector.inherit(handoff.series);
         collector.last_scraped = collector.last_scraped.max(handoff.last_scraped);
     }
 
-    fn needs_catch_up(&self, collector: &ScrapeCollector, due: i64) -> bool {
+    fn needs_catch_up(&self, collector: &Self::Memory, due: i64) -> bool {
         collector.last_scraped < due
     }
 
-    async fn hand_off(&self, target: u64, mut collector: ScrapeCollector) -> Option<PeerRequest> {
+    async fn hand_off(&self, target: u64, collector: Self::Memory) -> Option<PeerRequest> {
         let handoff = staleness_handoff::TargetHandoff {
             series: collector.hand_off(),
             last_scraped: collector.last_scraped,
@@ -333,11 +460,10 @@ impl Scraper for JobContext {
     }
 
     /// Marks all series of removed targets stale.
-    async fn end(&self, gone: Vec<ScrapeCollector>, stop: &CancellationToken) {
+    async fn end(&self, gone: Vec<Self::Memory>, stop: &CancellationToken) {
         for mut collector in gone {
-            let ends = collector.leave(clock::milliseconds());
-            let origin = collector.origin();
-            self.deliver(ends, origin, BatchRouting::Untracked, LEAVE_TIMEOUT, stop)
+            collector.leave(clock::milliseconds());
+            self.deliver(&mut collector, BatchRouting::Untracked, LEAVE_TIMEOUT, stop)
                 .await;
         }
     }

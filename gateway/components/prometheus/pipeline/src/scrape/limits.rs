@@ -1,8 +1,9 @@
 //! Validates scraped series against the configured limits.
 
 use protos::prometheus::{LabelSet, NAME, coarser, count_buckets, schema_of};
+use support::scrape::memory::TargetMemoryError;
 
-use super::{cache::CacheFullError, protocol::HeaderError};
+use super::protocol::HeaderError;
 
 /// Maximum length of a name or value in an error message.
 const SHOWN_BYTES: usize = 50;
@@ -46,9 +47,9 @@ impl ScrapeError {
     }
 }
 
-impl From<CacheFullError> for ScrapeError {
-    fn from(error: CacheFullError) -> Self {
-        error.to_string().into()
+impl From<TargetMemoryError> for ScrapeError {
+    fn from(error: TargetMemoryError) -> Self {
+        Self::over(ExceededLimit::Body, error.to_string())
     }
 }
 

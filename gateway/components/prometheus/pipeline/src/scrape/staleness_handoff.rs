@@ -16,7 +16,7 @@ use protos::Signal;
 use support::sharding::{Handoffs, peer_request};
 
 /// Maximum total label size of a handoff, about 100,000 series. More series are not handed off.
-const BYTES_MAX: usize = 16 << 20;
+pub(super) const BYTES_MAX: usize = 16 << 20;
 
 /// A series that needs a staleness marker when it disappears.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -39,21 +39,17 @@ pub(super) struct TargetHandoff {
     pub(super) last_scraped: i64,
 }
 
-/// Encodes a handoff with the target's hash, and omits the series if there are too many. Returns
-/// `None` if it is empty.
+/// Encodes a handoff with the target's hash. Returns `None` if it is empty.
 pub(super) async fn encode_handoff(
     component: &str,
     target: u64,
-    mut handoff: TargetHandoff,
+    handoff: TargetHandoff,
 ) -> Option<PeerRequest> {
     let bytes = handoff
         .series
         .iter()
         .map(|series| series.labels.len())
         .sum();
-    if bytes > BYTES_MAX {
-        handoff.series.clear();
-    }
     if handoff == TargetHandoff::default() {
         return None;
     }
@@ -115,13 +111,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn oversized_handoff_keeps_the_time_of_the_last_scrape() {
+    async fn handoff_without_series_keeps_the_time_of_the_last_scrape() {
         let handoffs = Arc::new(Handoffs::default());
-        let oversized = TargetHandoff {
-            series: sample_series(17, BYTES_MAX / 16),
+        let handoff = TargetHandoff {
+            series: Vec::new(),
             last_scraped: 9,
         };
-        let request = encode_handoff("c", 1, oversized).await.unwrap();
+        let request = encode_handoff("c", 1, handoff).await.unwrap();
         HandoffInbox(handoffs.clone())
             .handle(request, None)
             .await
@@ -133,17 +129,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn empty_oversized_and_corrupt_handoffs_are_skipped() {
-        let oversized = TargetHandoff {
-            series: sample_series(17, BYTES_MAX / 16),
-            last_scraped: 0,
-        };
+    async fn empty_and_corrupt_handoffs_are_skipped() {
         assert!(
             encode_handoff("c", 1, TargetHandoff::default())
                 .await
                 .is_none()
         );
-        assert!(encode_handoff("c", 1, oversized).await.is_none());
         let handoffs = Arc::new(Handoffs::default());
         let nonsense = peer_request("c", Signal::Metrics, 1, b"nonsense");
         HandoffInbox(handoffs.clone())

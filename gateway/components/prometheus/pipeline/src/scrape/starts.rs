@@ -20,6 +20,10 @@ pub(super) struct PendingSample {
 }
 
 impl StartTimestamps {
+    pub(super) fn memory_size(&self) -> usize {
+        super::collect::table_size(&self.known)
+    }
+
     /// Whether to insert a zero at `start` before a sample at `time`, all in Unix milliseconds.
     /// That is the case if the series was reset, or started after `watched`, the start of this
     /// component. For an earlier start, a previous scraper has already written the zero, and a

@@ -46,9 +46,8 @@ impl ScrapeCollector {
         exemplars.sort_by_key(|exemplar| exemplar.time);
         exemplars.retain(|exemplar| self.is_new(slot, exemplar));
         let zero = self.zero(slot, start, time);
-        self.cache.entry(slot).histogram = true;
-        let entry = *self.cache.entry(slot);
-        let mut parts = self.writer.begin(self.cache.labels(&entry));
+        self.cache[slot].histogram = true;
+        let mut parts = self.samples.add_parts(&mut self.cache, slot);
         if let Some(zero) = zero {
             let empty = protos::prometheus::without_observations(encoded);
             parts = parts.histogram(&empty, zero, None);
@@ -89,7 +88,7 @@ impl ScrapeCollector {
             .and_then(|exemplar| self.encode(exemplar, time));
         let keeps = self.settings.keeps_classic;
         if !keeps {
-            let entry = self.cache.entry(slot);
+            let entry = &mut self.cache[slot];
             entry.seen = self.scrape;
             // Only the converted histogram gets a staleness marker.
             entry.stamped = true;
@@ -121,18 +120,15 @@ impl ScrapeCollector {
         key.extend_from_slice(&self.scratch);
         let slot = match self.cache.look_up(&key) {
             Some(slot) => slot,
-            None => self.cache.insert_aside(&key, &self.scratch)?,
+            None => self.cache.insert(&key, &self.scratch),
         };
         Ok(Some((slot, part)))
     }
 
     /// Whether the target has just exposed the same histogram in native form.
-    fn is_native(&mut self, slot: u32) -> bool {
-        let Some(native) = self.native else {
-            return false;
-        };
-        let [native, gathered] = [native, slot].map(|slot| *self.cache.entry(slot));
-        self.cache.labels(&native) == self.cache.labels(&gathered)
+    fn is_native(&self, slot: u32) -> bool {
+        self.native
+            .is_some_and(|native| self.cache[native].labels_hash == self.cache[slot].labels_hash)
     }
 
     /// Writes the histogram that is being converted.

@@ -6,6 +6,7 @@ use protos::{
         exposition::{Format, Options, Parser},
         is_stale,
         messages::{self, Count, client, v1::WriteRequest},
+        series,
     },
 };
 
@@ -64,19 +65,40 @@ fn collect_response(
     }
     parser.finish();
     let result: Result<(), ScrapeError> = (|| {
-        loop {
-            let entry = parser.next_expecting(collector.expected());
-            let Some(entry) = entry.map_err(|error| error.to_string())? else {
-                return Ok(());
-            };
-            collector.add_entry(&entry)?;
-        }
+        while collector.add_next(&mut parser)? {}
+        Ok(())
     })();
     let (result, counts) = match result.and_then(|()| collector.succeed()) {
         Ok(counts) => (Ok(()), counts),
         Err(failure) => (Err(failure.message), collector.fail()),
     };
-    (result, counts, format_series(&collector.written().0))
+    (result, counts, format_series(&take_output(collector)))
+}
+
+/// Finishes a scrape and returns its output. Also checks that smaller batches have the same series,
+/// and that each batch has a correct index.
+fn take_output(collector: &mut ScrapeCollector) -> Vec<u8> {
+    let (whole, next) = collector.build_batch(BatchPosition::default(), usize::MAX);
+    assert!(next.is_none());
+    assert_eq!(whole.items(), collector.samples().items());
+    assert!(whole.body().len() <= collector.batch_size(usize::MAX));
+
+    let mut expected = series(whole.body());
+    let mut position = Some(BatchPosition::default());
+    while let Some(start) = position {
+        let (batch, next) = collector.build_batch(start, whole.body().len() / 7 + 1);
+        for series in series(batch.body()) {
+            assert_eq!(series.bytes(), expected.next().unwrap().bytes());
+        }
+        let unindexed = PrometheusPayload::new(batch.body().clone(), batch.written());
+        assert_eq!(batch.index(), unindexed.index());
+        assert_eq!(batch.written().metadata, whole.written().metadata);
+        position = next;
+    }
+    assert!(expected.next().is_none());
+
+    collector.finish();
+    whole.body().to_vec()
 }
 
 fn format_series(body: &[u8]) -> Vec<String> {
@@ -173,7 +195,7 @@ fn relabeling_skips_report_series() {
     assert_eq!(ended, ["a,from=test stale@3000"]);
     collector.begin(4000);
     collector.report(&ScrapeReport::default(), &ScrapeCounts::default());
-    let reported = format_series(&collector.written().0);
+    let reported = format_series(&take_output(&mut collector));
     assert_eq!(reported.last().unwrap(), "up 0@4000");
 }
 
@@ -288,7 +310,7 @@ fn honor_labels_resolves_conflicts() {
         let entry = parser.next().unwrap().unwrap();
         collector.add_entry(&entry).unwrap();
         collector.succeed().unwrap();
-        let request = WriteRequest::decode(&collector.written().0[..]).unwrap();
+        let request = WriteRequest::decode(&take_output(&mut collector)[..]).unwrap();
         let labels = request.timeseries[0].labels.iter();
         labels
             .map(|label| format!("{}={}", label.name, label.value))
@@ -333,7 +355,7 @@ fn lowered_limit_applies_to_cached_series() {
         .unwrap();
     let mut lower = default_settings();
     lower.limits.labels = 3;
-    let mut collector = collector.resume(lower);
+    collector.resume(lower);
     let (result, _, lines) = scrape_text(&mut collector, 2000, "a{b=\"c\"} 2\n");
     assert!(result.unwrap_err().contains("label_limit is 3"));
     assert_eq!(lines, ["a,b=c stale@2000"]);
@@ -371,7 +393,7 @@ fn report_series_go_stale_with_the_target() {
 
     collector.report(&report, &counts);
     assert_eq!(
-        format_series(&collector.written().0),
+        format_series(&take_output(&mut collector)),
         [
             "scrape_body_size_bytes 4@1000",
             "scrape_duration_seconds 0.25@1000",
@@ -384,7 +406,8 @@ fn report_series_go_stale_with_the_target() {
         ]
     );
 
-    let ends = format_series(&collector.leave(2000).0);
+    collector.leave(2000);
+    let ends = format_series(&take_output(&mut collector));
     assert_eq!(ends.len(), 9);
     assert!(
         ends.iter().all(|line| line.ends_with(" stale@2000")),
@@ -487,7 +510,7 @@ fn native_histogram_takes_precedence_over_conversion() {
         }
         let succeeded = collector.succeed();
         succeeded.map_err(|failure| failure.message)?;
-        Ok::<_, String>(format_series(&collector.written().0))
+        Ok::<_, String>(format_series(&take_output(&mut collector)))
     };
     let both = CollectorSettings {
         to_native: true,
@@ -564,7 +587,7 @@ fn metadata_is_always_tracked_and_optionally_forwarded() {
         }
         collector.succeed().unwrap();
 
-        let request = WriteRequest::decode(&collector.written().0[..]).unwrap();
+        let request = WriteRequest::decode(&take_output(&mut collector)[..]).unwrap();
         let origin = collector.origin();
         let family = origin.families.get("a").unwrap();
         assert_eq!(
@@ -619,8 +642,7 @@ fn failing_scrapes_do_not_accumulate_series() {
     for time in 1..=40 {
         let text = format!("m{time}{{a=\"{value}\"}} 1\ninvalid\n");
         assert!(scrape_text(&mut collector, time, &text).0.is_err());
-        collector.cache.wake();
-        assert!(collector.memory_size() < FREE_GROWTH_BYTES);
+        assert!(collector.memory_size() <= FAILED_GROWTH_BYTES);
     }
     assert_eq!(scrape_text(&mut collector, 41, "m 1\n").0, Ok(()));
 }
@@ -639,4 +661,85 @@ fn converted_histograms_keep_their_start_timestamp() {
         lines[0].contains("@4000") && lines[0].contains("@9000"),
         "{lines:?}"
     );
+}
+
+#[test]
+fn series_continues_when_only_its_text_changes() {
+    let mut collector = ScrapeCollector::new(default_settings());
+    let _ = scrape_text(&mut collector, 1000, "m{a=\"1\",b=\"2\"} 1\n");
+    let (_, _, lines) = scrape_text(&mut collector, 2000, "m{b=\"2\",a=\"1\"} 2\n");
+    assert_eq!(lines, ["m,a=1,b=2 2@2000"]);
+    let (_, _, lines) = scrape_text(&mut collector, 3000, "");
+    assert_eq!(lines, ["m,a=1,b=2 stale@3000"]);
+}
+
+#[test]
+fn samples_of_a_series_keep_their_order() {
+    let mut collector = ScrapeCollector::new(default_settings());
+    collector.begin(2000);
+    let mut parser = Parser::new(Format::Text, Options::default());
+    parser.feed(b"a 1 1000\nb 4 1000\na 2\nb 5\na 3 3000\n");
+    while collector.add_next(&mut parser).unwrap() {}
+    collector.succeed().unwrap();
+
+    let body = take_output(&mut collector);
+    let samples = series(&body).flat_map(|series| series.samples());
+    let values: Vec<f64> = samples.map(|sample| sample.value).collect();
+    assert_eq!(values, [1.0, 2.0, 3.0, 4.0, 5.0]);
+}
+
+#[test]
+fn scrape_that_is_not_forwarded_leaves_no_samples_or_active_series() {
+    let mut collector = ScrapeCollector::new(default_settings());
+    let _ = scrape_text(&mut collector, 1000, "a 1\n");
+    collector.begin(2000);
+    let mut parser = Parser::new(Format::Text, Options::default());
+    parser.feed(b"b 1\nc 1 5\n");
+    while collector.add_next(&mut parser).unwrap() {}
+    collector.succeed().unwrap();
+
+    let (_, _, lines) = scrape_text(&mut collector, 3000, "d 1\n");
+    assert_eq!(lines, ["a stale@3000", "d 1@3000"]);
+}
+
+#[test]
+fn changing_series_are_forwarded_exactly_and_take_little_memory() {
+    const SERIES: usize = 701;
+    let mut collector = ScrapeCollector::new(default_settings());
+    let name = "kube_pod_container_status_last_terminated_reason";
+    let mut previous = 0..0;
+    for (time, first) in (1_i64..).zip([0, 0, 30, 300, 2000, 1900, 0]) {
+        let current = first..first + SERIES;
+        // SERIES is prime, so each scrape has all series in another order.
+        let ids = (0..SERIES).map(|step| first + step * time as usize % SERIES);
+        let text: Vec<_> = ids
+            .map(|id| format!("{name}{{pod=\"{id}\"}} {id}\n"))
+            .collect();
+
+        let samples = current
+            .clone()
+            .map(|id| format!("{name},pod={id} {id}@{time}"));
+        let gone = previous.filter(|id| !current.contains(id));
+        let markers = gone.map(|id| format!("{name},pod={id} stale@{time}"));
+        let mut expected: Vec<_> = samples.chain(markers).collect();
+        expected.sort();
+
+        assert_eq!(
+            scrape_text(&mut collector, time, &text.concat()).2,
+            expected
+        );
+        assert!(collector.memory_size() < 100 * SERIES);
+        previous = current;
+    }
+}
+
+#[test]
+fn too_many_series_are_not_handed_off() {
+    let mut collector = ScrapeCollector::new(default_settings());
+    let series = (0..17).map(|id| ActiveSeries {
+        labels: vec![id; staleness_handoff::BYTES_MAX / 16].into(),
+        histogram: false,
+    });
+    collector.inherit(series.collect());
+    assert!(collector.hand_off().is_empty());
 }
