@@ -9,12 +9,12 @@ fn create_services(budget: u64) -> Services {
     Services::new(MemoryBudget::new(budget), LogHandle::start())
 }
 
-fn histogram(buckets: usize) -> String {
-    let lines: Vec<_> = (1..buckets)
-        .map(|le| format!("h_bucket{{le=\"{le}\"}} 1\n"))
-        .collect();
-    let lines = lines.concat();
-    format!("# TYPE h histogram\n{lines}h_bucket{{le=\"+Inf\"}} 1\nh_count 1\nh_sum 1\n")
+/// Histograms with one bucket each. Their counts follow all the buckets.
+fn histograms(count: usize) -> String {
+    let buckets = (0..count).map(|id| format!("h_bucket{{id=\"{id}\",le=\"1\"}} 1\n"));
+    let counts = (0..count).map(|id| format!("h_count{{id=\"{id}\"}} 1\n"));
+    let lines: Vec<_> = buckets.chain(counts).collect();
+    format!("# TYPE h histogram\n{}", lines.concat())
 }
 
 /// Allows time to parse thousands of series on a busy host.
@@ -35,7 +35,7 @@ async fn count_buckets(label: &str) -> usize {
     let time = find_success().unwrap().timestamp;
     given(label, "h_bucket")
         .iter()
-        .filter(|bucket| bucket.timestamp == time)
+        .filter(|bucket| bucket.timestamp == time && bucket.labels["le"] != "+Inf")
         .count()
 }
 
@@ -45,20 +45,20 @@ async fn wait_for_error(graph: &TestGraph, label: &str, error: &str) {
 
 #[tokio::test]
 async fn scrape_larger_than_the_request_budget_arrives_once() {
-    let (target, _) = MockTarget::changing(&histogram(2000)).await;
+    let (target, _) = MockTarget::changing(&histograms(1000)).await;
     let text = slow_config("batched", &[target.target("")]).replace("{ }", "{ refusals = 1 }");
     let services = create_services(128 << 10);
     let graph = TestGraph::run_with(&text, services.clone()).await;
 
-    assert_eq!(count_buckets("batched").await, 2000);
+    assert_eq!(count_buckets("batched").await, 1000);
     graph.stop().await;
     assert_eq!(services.memory().used(), 0);
 }
 
 #[tokio::test]
 async fn target_that_does_not_fit_fails_alone() {
-    let (large, _) = MockTarget::changing(&histogram(20_000)).await;
-    let (small, _) = MockTarget::changing(&histogram(3)).await;
+    let (large, _) = MockTarget::changing(&histograms(10_000)).await;
+    let (small, _) = MockTarget::changing(&histograms(3)).await;
     let text = [
         slow_config("unfit", &[large.target("")]),
         slow_config("neighbour", &[small.target("")]),
@@ -74,8 +74,8 @@ async fn target_that_does_not_fit_fails_alone() {
 }
 
 #[tokio::test]
-async fn scrape_is_converted_to_otlp_whole_or_fails() {
-    let (target, body) = MockTarget::changing(&histogram(1300)).await;
+async fn scrape_too_large_to_convert_at_once_keeps_its_histograms() {
+    let (target, _) = MockTarget::changing(&histograms(1300)).await;
     let text = slow_config("converted", &[target.target("")])
         .replace("test.sink.converted", "prometheus.relabel.between")
         + r#"
@@ -90,10 +90,6 @@ async fn scrape_is_converted_to_otlp_whole_or_fails() {
         otelcol.exporter.prometheus "back" {
             forward_to = [test.sink.converted.receiver]
         }"#;
-    let graph = TestGraph::run_with(&text, create_services(2 << 20)).await;
+    let _graph = TestGraph::run_with(&text, create_services(1 << 20)).await;
     assert_eq!(count_buckets("converted").await, 1300);
-
-    *body.lock() = Some(histogram(6000));
-    wait_for_error(&graph, "converted", "convert to OTLP: raise --memory.limit").await;
-    eventually(async || last("converted", "up") == Some(Some(0.0))).await;
 }

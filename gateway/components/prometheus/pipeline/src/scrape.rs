@@ -17,6 +17,7 @@
 //! }
 //! ```
 
+mod batches;
 mod cache;
 mod classic;
 mod collect;

@@ -208,20 +208,17 @@ impl SeriesCache {
         self.has_looked_up = true;
         if self.index.len() < self.blocks.series {
             let mut index = HashTable::<u32>::with_capacity(self.blocks.series);
-            for (slot, entry) in self.entries_from(0) {
+            for (slot, entry) in self.entries() {
                 index.insert_unique(entry.raw_hash, slot, |slot| self[*slot].raw_hash);
             }
             self.index = index;
         }
     }
 
-    /// The entries from slot `start` on, in the order of their slots.
-    pub(super) fn entries_from(&self, start: u32) -> impl Iterator<Item = (u32, &CacheEntry)> {
+    /// All entries with their slots, in ascending order.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (u32, &CacheEntry)> {
         let blocks = self.blocks.blocks.iter().enumerate();
-        blocks
-            .skip(start as usize / BLOCK_SERIES)
-            .flat_map(|(number, block)| (first_slot(number)..).zip(&block.entries))
-            .skip_while(move |(slot, _)| *slot < start)
+        blocks.flat_map(|(number, block)| (first_slot(number)..).zip(&block.entries))
     }
 
     pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = &mut CacheEntry> {
@@ -246,7 +243,7 @@ impl SeriesCache {
         let hash_of = |slot: &u32| self.hash(&self[*slot].labels_hash.to_le_bytes());
 
         let mut ended = HashTable::<u32>::new();
-        for (slot, entry) in self.entries_from(0) {
+        for (slot, entry) in self.entries() {
             if entry.live && !is_present(entry) {
                 let is_same = |other: &u32| self[*other].labels_hash == entry.labels_hash;
                 ended
@@ -258,7 +255,7 @@ impl SeriesCache {
             return Vec::new();
         }
 
-        for (slot, entry) in self.entries_from(0).filter(|(_, entry)| is_present(entry)) {
+        for (slot, entry) in self.entries().filter(|(_, entry)| is_present(entry)) {
             let is_same = |other: &u32| self[*other].labels_hash == entry.labels_hash;
             if let Ok(continued) = ended.find_entry(hash_of(&slot), is_same) {
                 continued.remove();
@@ -273,10 +270,7 @@ impl SeriesCache {
     /// for each old slot (`u32::MAX` if removed), or `None` if nothing moved.
     pub(super) fn compact(&mut self, scrape: u32) -> Option<Vec<u32>> {
         let is_kept = |entry: &CacheEntry| entry.seen == scrape;
-        let gone = self
-            .entries_from(0)
-            .filter(|(_, entry)| !is_kept(entry))
-            .count();
+        let gone = self.entries().filter(|(_, entry)| !is_kept(entry)).count();
         if gone < GONE_MIN || gone * 4 < self.blocks.series {
             return None;
         }

@@ -11,7 +11,7 @@ use engine::{
     relabel::{RelabelRules, RelabelScratch},
 };
 use protos::prometheus::{
-    LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesIndex, SeriesWriter,
+    LabelSet, MetricKind, NAME, STALE_HISTOGRAM, STALE_NAN, SeriesWriter,
     exposition::{Entry, Exemplar, Parser, Sample, Series},
     to_otlp::Origin,
 };
@@ -20,11 +20,12 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{
     super::AHEAD_MILLISECONDS,
+    batches::{self, BatchPlan},
     cache::{NEVER, SeriesCache},
     classic::ClassicHistograms,
     families::{MetadataInterner, TargetMetadata},
     limits::{ExceededLimit, ScrapeError, ScrapeLimits},
-    samples::{BatchPosition, ScrapeSamples},
+    samples::ScrapeSamples,
     staleness_handoff::{self, ActiveSeries},
     starts::{PendingSample, StartTimestamps},
 };
@@ -35,9 +36,6 @@ const WAITING_MAX: usize = 10_000;
 
 /// A failed scrape may leave this much more in the cache than the last successful one.
 const FAILED_GROWTH_BYTES: usize = 8 << 10;
-
-/// Capacity for the series that takes a batch over its maximum size.
-const BATCH_OVERSHOOT_BYTES: usize = 16 << 10;
 
 /// The report series. The last three are those of `extra_metrics`.
 const REPORT_NAMES: [&str; 8] = [
@@ -90,8 +88,6 @@ pub struct ScrapeCollector {
     pub(super) memory: TargetMemory,
     /// Whether the current scrape has succeeded.
     is_up: bool,
-    /// The size of the current scrape's batches, once they have been forwarded or dropped.
-    pub(super) forwarded_bytes: Option<u64>,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -165,7 +161,6 @@ impl ScrapeCollector {
             good_cache_size: 0,
             memory: TargetMemory::default(),
             is_up: false,
-            forwarded_bytes: None,
             scrape: 0,
             good: 0,
             time: 0,
@@ -264,7 +259,6 @@ impl ScrapeCollector {
         self.native = None;
         self.starts.waiting.clear();
         self.is_up = false;
-        self.forwarded_bytes = None;
         self.samples.reset(&mut self.cache, time);
     }
 
@@ -613,35 +607,34 @@ impl ScrapeCollector {
         (self.is_up && self.settings.honor_metadata).then_some(&self.known)
     }
 
-    /// The memory that [`Self::build_batch`] needs.
-    pub(super) fn batch_size(&self, bytes_max: usize) -> usize {
-        let series = bytes_max.saturating_add(BATCH_OVERSHOOT_BYTES);
+    /// Divides the scrape into batches with about `bytes_max` bytes of series.
+    pub(super) fn plan_batches(&self, bytes_max: usize, is_converted: bool) -> Vec<BatchPlan> {
+        let series = self.samples.sizes(&self.cache);
+        let mut plans = if is_converted {
+            batches::split_for_otlp(series, self.cache.label_reader(), bytes_max)
+        } else {
+            batches::split(series, bytes_max)
+        };
+        self.samples.plan_reports(&mut plans);
         let metadata = self
             .forwarded_metadata()
             .map_or(0, TargetMetadata::memory_size);
-        series.min(self.samples.encoded_size()) + metadata
+        plans.iter_mut().for_each(|plan| plan.bytes += metadata);
+        plans
     }
 
-    /// Encodes about `bytes_max` bytes of series from `start`. Also returns the start of the next
-    /// batch, if there is one.
-    pub(super) fn build_batch(
-        &self,
-        start: BatchPosition,
-        bytes_max: usize,
-    ) -> (PrometheusPayload, Option<BatchPosition>) {
+    /// Encodes one batch.
+    pub(super) fn build_batch(&self, plan: &BatchPlan) -> PrometheusPayload {
         let mut writer = SeriesWriter::new();
-        writer.reserve(self.batch_size(bytes_max));
-        let mut index = SeriesIndex::default();
-        let next = self
-            .samples
-            .write_batch(&self.cache, start, bytes_max, &mut writer, &mut index);
+        writer.reserve(plan.bytes);
+        let mut index = self.samples.write_batch(&self.cache, plan, &mut writer);
         // Remote write 2.0 needs the metadata in the same batch as the series.
         if let Some(metadata) = self.forwarded_metadata() {
             metadata.write(&mut writer);
         }
         let (body, written) = writer.take();
         index.summary.written.metadata = written.metadata;
-        (PrometheusPayload::indexed(body.into(), index), next)
+        PrometheusPayload::indexed(body.into(), index)
     }
 
     /// Records which series are active, and frees the samples. This is the last call of a scrape.

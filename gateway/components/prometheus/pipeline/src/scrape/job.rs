@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, BatchRouting, Payload, Refusal, RefusalCause, RefusalKind},
+    batch::{Batch, BatchContext, BatchRouting, Payload},
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
@@ -31,14 +31,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeCounts, ScrapeReport},
+    batches::BatchPlan,
+    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeReport},
     exchange::ScrapeClient,
     failures::FailureLog,
     limits::{ExceededLimit, ScrapeError},
     metrics::ScrapeMetrics,
-    protocol,
-    samples::BatchPosition,
-    staleness_handoff,
+    protocol, staleness_handoff,
     target::{CONVERT_CLASSIC, SCRAPE_CLASSIC, read_override},
 };
 use crate::fanout;
@@ -50,8 +49,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 const BATCH_BUDGET_DIVISOR: u64 = 16;
 
-/// A batch and its conversion to OTLP need at most this multiple of its size.
-const CONVERSION_GROWTH: u64 = 8;
+/// A batch and its conversion to OTLP need about this multiple of its size.
+const CONVERSION_GROWTH: u64 = 6;
 
 /// Per-target collectors, which survive a reload of the component.
 pub(crate) type Pool = schedule::ScrapePool<Box<ScrapeCollector>>;
@@ -95,19 +94,6 @@ pub struct JobContext {
     handoffs: Arc<Handoffs>,
     /// Whether the target limit is exceeded, in which case no target is scraped.
     is_over: bool,
-}
-
-/// The part of a scrape that downstream components did not accept.
-struct UnsentSamples {
-    items: u64,
-    refusal: Refusal,
-}
-
-impl UnsentSamples {
-    fn lacks_memory(&self) -> bool {
-        self.refusal.kind == RefusalKind::TooLarge
-            || self.refusal.cause == Some(RefusalCause::Memory)
-    }
 }
 
 impl JobContext {
@@ -186,88 +172,32 @@ impl JobContext {
         }
     }
 
-    fn routing(&self, target: &ResolvedTarget) -> BatchRouting {
-        if self.is_sharded && !target.is_host_local() {
-            BatchRouting::Key(target.key(self.ctx.id()))
+    fn plan_batches(&self, collector: &ScrapeCollector) -> Vec<BatchPlan> {
+        let is_otlp = |id: &str| id.rsplit('/').next().unwrap_or(id).starts_with("otelcol.");
+        let budget = self.ctx.services().memory().limit();
+        let bytes = collector.samples().encoded_size() as u64;
+        let bytes_max = (budget / BATCH_BUDGET_DIVISOR).min(BATCH_BYTES_MAX);
+        if bytes <= bytes_max || !self.output.fanout().reaches(is_otlp) {
+            return collector.plan_batches(bytes_max as usize, false);
+        }
+
+        // Some OTLP processors combine the points of a batch, so the scrape stays whole if it can.
+        if bytes * CONVERSION_GROWTH <= budget {
+            collector.plan_batches(usize::MAX, false)
         } else {
-            BatchRouting::Untracked
+            collector.plan_batches(bytes_max as usize, true)
         }
     }
 
-    /// Whether the series are converted to OTLP. That needs a scrape in one batch, to join the
-    /// series of each histogram and to apply `target_info`.
-    fn is_converted(&self) -> bool {
-        self.output.fanout().reaches(|id| {
-            let name = id.rsplit('/').next().unwrap_or_default();
-            name.starts_with("otelcol.")
-        })
-    }
-
-    /// Whether the memory limit is certain to allow the conversion of the whole scrape.
-    fn conversion_fits(&self, collector: &ScrapeCollector) -> bool {
-        let bytes = collector.samples().encoded_size() as u64;
-        bytes * CONVERSION_GROWTH <= self.ctx.services().memory().request_max()
-    }
-
-    /// Forwards a scrape, retrying for up to `max_wait`.
+    /// Forwards a scrape one batch at a time, retrying for up to `max_wait`. Returns its size in
+    /// bytes.
     async fn deliver(
         &self,
         collector: &mut ScrapeCollector,
         routing: BatchRouting,
         max_wait: Duration,
         stop: &CancellationToken,
-    ) {
-        let budget = self.ctx.services().memory().limit();
-        let mut bytes_max = (budget / BATCH_BUDGET_DIVISOR).clamp(1, BATCH_BYTES_MAX) as usize;
-        let is_large = collector.samples().encoded_size() > bytes_max;
-        if is_large && self.conversion_fits(collector) && self.is_converted() {
-            bytes_max = usize::MAX;
-        }
-        let result = self
-            .forward_batches(collector, bytes_max, routing, max_wait, stop)
-            .await;
-        self.finish(collector, result);
-    }
-
-    /// Forwards a scrape that may be too large to convert. Only the attempt shows that, because
-    /// components before the conversion can drop most series.
-    async fn deliver_whole(
-        &self,
-        target: &ResolvedTarget,
-        collector: &mut ScrapeCollector,
-    ) -> Result<(), ScrapeError> {
-        // The scheduler drops this future when the component stops.
-        let stop = CancellationToken::new();
-        let routing = self.routing(target);
-        match self
-            .forward_batches(collector, usize::MAX, routing, target.interval, &stop)
-            .await
-        {
-            Err(unsent) if unsent.lacks_memory() => Err(ScrapeError::over(
-                ExceededLimit::Body,
-                format!(
-                    "{} samples are too many to convert to OTLP: raise --memory.limit or \
-                     --memory.budget ({})",
-                    unsent.items, unsent.refusal
-                ),
-            )),
-            result => {
-                self.finish(collector, result);
-                Ok(())
-            }
-        }
-    }
-
-    /// Forwards one batch at a time, and stops at the first one that is refused permanently or for
-    /// longer than `max_wait`.
-    async fn forward_batches(
-        &self,
-        collector: &mut ScrapeCollector,
-        bytes_max: usize,
-        routing: BatchRouting,
-        max_wait: Duration,
-        stop: &CancellationToken,
-    ) -> Result<(), UnsentSamples> {
+    ) -> u64 {
         let cluster = self.ctx.services().cluster();
         let takeover = self.is_sharded.then(|| cluster.last_takeover());
         let context = BatchContext {
@@ -282,36 +212,36 @@ impl JobContext {
         };
 
         let deadline = Instant::now() + max_wait;
-        let bytes = collector.batch_size(bytes_max) as u64;
         let mut items = collector.samples().items();
-        let mut position = (items > 0).then(BatchPosition::default);
-        while let Some(start) = position {
+        for plan in self.plan_batches(collector) {
             let mut batch_items = 0;
             let build = || {
-                let (payload, next) = collector.build_batch(start, bytes_max);
-                position = next;
+                let payload = collector.build_batch(&plan);
                 batch_items = payload.items();
                 Batch {
                     context: context.clone(),
                     payload: Payload::Prometheus(payload),
                 }
             };
-            let result = self.output.forward_with(build, bytes, deadline, stop).await;
-            result.map_err(|refusal| UnsentSamples { items, refusal })?;
+            let result = self
+                .output
+                .forward_with(build, plan.bytes as u64, deadline, stop)
+                .await;
+            if let Err(refusal) = result {
+                let id = self.ctx.id();
+                let items = items.max(batch_items);
+                self.metrics.lost.inc_by(items);
+                tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
+                break;
+            }
             self.metrics.forwarded.inc_by(batch_items);
-            items -= batch_items;
+            // Info series can be in several batches.
+            items = items.saturating_sub(batch_items);
         }
-        Ok(())
-    }
 
-    fn finish(&self, collector: &mut ScrapeCollector, result: Result<(), UnsentSamples>) {
-        if let Err(UnsentSamples { items, refusal }) = result {
-            let id = self.ctx.id();
-            self.metrics.lost.inc_by(items);
-            tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
-        }
-        collector.forwarded_bytes = Some(collector.samples().encoded_size() as u64);
+        let bytes = collector.samples().encoded_size();
         collector.finish();
+        bytes as u64
     }
 
     async fn scrape(
@@ -334,17 +264,12 @@ impl JobContext {
             Ok(result) => result,
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
-        let mut result = result.and_then(|()| collector.succeed());
-        let mut counts = self.report(target, collector, &result, started);
-        if result.is_ok()
-            && !self.conversion_fits(collector)
-            && self.is_converted()
-            && let Err(error) = Box::pin(self.deliver_whole(target, collector)).await
-        {
-            result = Err(error);
-            counts = self.report(target, collector, &result, started);
-        }
+        let result = result.and_then(|()| collector.succeed());
 
+        let counts = match &result {
+            Ok(counts) => *counts,
+            Err(_) => collector.fail(),
+        };
         self.metrics.count(&counts, result.as_ref().err());
         if result.is_ok() && counts.scraped == 0 {
             self.ctx.states().bad_input(
@@ -352,25 +277,11 @@ impl JobContext {
                 format_args!("{} returned no samples; check metrics_path", target.url),
             );
         }
-        result.map(drop)
-    }
 
-    /// Discards the samples of a failed scrape, and adds the report series.
-    fn report(
-        &self,
-        target: &ResolvedTarget,
-        collector: &mut ScrapeCollector,
-        result: &Result<ScrapeCounts, ScrapeError>,
-        started: Instant,
-    ) -> ScrapeCounts {
-        let counts = match result {
-            Ok(counts) => *counts,
-            Err(_) => collector.fail(),
-        };
         let extra = ExtraMetrics {
-            timeout_seconds: target.timeout.as_secs_f64(),
+            timeout_seconds: limit.as_secs_f64(),
             sample_limit: self.settings.limits.samples,
-            body_bytes: match result {
+            body_bytes: match &result {
                 Err(failure) if failure.exceeded == Some(ExceededLimit::Body) => -1.0,
                 _ => counts.bytes as f64,
             },
@@ -381,7 +292,7 @@ impl JobContext {
             extra: self.extra.then_some(extra),
         };
         collector.report(&report, &counts);
-        counts
+        result.map(drop)
     }
 }
 
@@ -434,11 +345,13 @@ impl Scraper for JobContext {
         collector: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> u64 {
-        if collector.forwarded_bytes.is_none() {
-            self.deliver(collector, self.routing(target), target.interval, stop)
-                .await;
-        }
-        collector.forwarded_bytes.unwrap_or_default()
+        let routing = if self.is_sharded && !target.is_host_local() {
+            BatchRouting::Key(target.key(self.ctx.id()))
+        } else {
+            BatchRouting::Untracked
+        };
+        self.deliver(collector, routing, target.interval, stop)
+            .await
     }
 
     async fn inherit(&self, target: u64, collector: &mut Self::Memory) {

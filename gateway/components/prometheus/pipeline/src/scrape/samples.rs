@@ -3,9 +3,11 @@
 //! A scrape fails as a whole, so nothing is forwarded before its end. To keep that cheap, samples
 //! are held without their labels, and a plain value is stored in its series' cache entry.
 
-use protos::prometheus::{Labels, Parts, SeriesIndex, SeriesParts, SeriesWriter, series};
+use protos::prometheus::{
+    Labels, Parts, SeriesIndex, SeriesParts, SeriesView, SeriesWriter, series,
+};
 
-use super::cache::SeriesCache;
+use super::{batches::BatchPlan, cache::SeriesCache};
 
 /// The most that a series with one plain sample takes in a batch, without its labels.
 const SAMPLE_BYTES: usize = 28;
@@ -25,14 +27,6 @@ pub(super) struct ScrapeSamples {
     reports: Vec<(Vec<u8>, f64)>,
     /// The size of all batches, without `encoded`.
     bytes: usize,
-}
-
-/// The start of a batch.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct BatchPosition {
-    slot: u32,
-    /// The number of `offsets` that earlier batches have used.
-    offsets: usize,
 }
 
 impl ScrapeSamples {
@@ -110,42 +104,73 @@ impl ScrapeSamples {
         self.offsets.sort_unstable();
     }
 
-    /// Writes series from `start` until `writer` has `bytes_max` bytes. Returns the start of the
-    /// next batch, if there is one.
+    /// The encoded samples of a slot, which precede its value.
+    fn encoded_parts(&self, slot: u32) -> impl Iterator<Item = SeriesView<'_>> {
+        let first = self.offsets.partition_point(|(other, _)| *other < slot);
+        self.offsets[first..]
+            .iter()
+            .take_while(move |(other, _)| *other == slot)
+            .filter_map(|(_, offset)| series(&self.encoded.bytes()[*offset as usize..]).next())
+    }
+
+    /// The slots that have samples, each with an upper bound on its encoded size.
+    pub(super) fn sizes(&self, cache: &SeriesCache) -> impl Iterator<Item = (u32, usize)> {
+        cache.entries().filter_map(move |(slot, entry)| {
+            let series_bytes = entry.labels_len as usize + SAMPLE_BYTES;
+            let mut bytes = if entry.has_value { series_bytes } else { 0 };
+            for parts in self.encoded_parts(slot) {
+                bytes += series_bytes + parts.bytes().len();
+            }
+            (bytes > 0).then_some((slot, bytes))
+        })
+    }
+
+    /// Adds the report series to the last batch.
+    pub(super) fn plan_reports(&self, plans: &mut Vec<BatchPlan>) {
+        if self.reports.is_empty() {
+            return;
+        }
+        let mut last = plans.pop().unwrap_or_default();
+        last.has_reports = true;
+        for (labels, _) in &self.reports {
+            last.bytes += labels.len() + SAMPLE_BYTES;
+        }
+        plans.push(last);
+    }
+
+    /// Writes the series of a batch, and returns their index.
     pub(super) fn write_batch(
         &self,
         cache: &SeriesCache,
-        start: BatchPosition,
-        bytes_max: usize,
+        plan: &BatchPlan,
         writer: &mut SeriesWriter,
-        index: &mut SeriesIndex,
-    ) -> Option<BatchPosition> {
-        let mut labels = cache.label_reader();
-        let mut offsets = start.offsets;
-        for (slot, entry) in cache.entries_from(start.slot) {
-            while let Some((_, offset)) = self.offsets.get(offsets).filter(|next| next.0 == slot) {
-                if writer.len() >= bytes_max {
-                    return Some(BatchPosition { slot, offsets });
-                }
-                if let Some(parts) = series(&self.encoded.bytes()[*offset as usize..]).next() {
-                    writer.copy(labels.read(slot), parts, Parts::ALL);
-                    index.add_series(entry.labels_hash, parts);
-                }
-                offsets += 1;
+    ) -> SeriesIndex {
+        let reports = if plan.has_reports {
+            &self.reports[..]
+        } else {
+            &[]
+        };
+        let mut index = SeriesIndex::default();
+        index.hashes.reserve_exact(plan.slots.len() + reports.len());
+
+        let mut reader = cache.label_reader();
+        for &slot in &plan.slots {
+            let entry = &cache[slot];
+            let labels = reader.read(slot);
+            for parts in self.encoded_parts(slot) {
+                writer.copy(labels, parts, Parts::ALL);
+                index.add_series(entry.labels_hash, parts);
             }
             if entry.has_value {
-                if writer.len() >= bytes_max {
-                    return Some(BatchPosition { slot, offsets });
-                }
-                writer.sample(labels.read(slot), entry.value, self.time, None);
+                writer.sample(labels, entry.value, self.time, None);
                 index.add_sample(entry.labels_hash, self.time, false);
             }
         }
 
-        for (labels, value) in &self.reports {
+        for (labels, value) in reports {
             writer.sample(labels, *value, self.time, None);
             index.add_sample(SeriesIndex::hash_of(Labels::new(labels)), self.time, false);
         }
-        None
+        index
     }
 }

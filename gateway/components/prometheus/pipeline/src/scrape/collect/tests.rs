@@ -78,22 +78,23 @@ fn collect_response(
 /// Finishes a scrape and returns its output. Also checks that smaller batches have the same series,
 /// and that each batch has a correct index.
 fn take_output(collector: &mut ScrapeCollector) -> Vec<u8> {
-    let (whole, next) = collector.build_batch(BatchPosition::default(), usize::MAX);
-    assert!(next.is_none());
+    let plan = collector
+        .plan_batches(usize::MAX, false)
+        .pop()
+        .unwrap_or_default();
+    let whole = collector.build_batch(&plan);
     assert_eq!(whole.items(), collector.samples().items());
-    assert!(whole.body().len() <= collector.batch_size(usize::MAX));
 
     let mut expected = series(whole.body());
-    let mut position = Some(BatchPosition::default());
-    while let Some(start) = position {
-        let (batch, next) = collector.build_batch(start, whole.body().len() / 7 + 1);
+    for plan in collector.plan_batches(whole.body().len() / 7, false) {
+        let batch = collector.build_batch(&plan);
+        assert!(batch.body().len() <= plan.bytes);
         for series in series(batch.body()) {
             assert_eq!(series.bytes(), expected.next().unwrap().bytes());
         }
         let unindexed = PrometheusPayload::new(batch.body().clone(), batch.written());
         assert_eq!(batch.index(), unindexed.index());
         assert_eq!(batch.written().metadata, whole.written().metadata);
-        position = next;
     }
     assert!(expected.next().is_none());
 
@@ -742,4 +743,32 @@ fn too_many_series_are_not_handed_off() {
     });
     collector.inherit(series.collect());
     assert!(collector.hand_off().is_empty());
+}
+
+#[test]
+fn batches_for_otlp_have_whole_points_and_the_info_series() {
+    let mut collector = ScrapeCollector::new(default_settings());
+    collector.begin(1);
+    let mut parser = Parser::new(Format::Text, Options::default());
+    parser.feed(
+        b"h_bucket{a=\"1\",le=\"+Inf\"} 1\nh_count{a=\"2\"} 2\ns{quantile=\"0.5\"} 3\ng 4\n\
+          target_info 5\ns_sum 6\nh_created{a=\"1\"} 7\n",
+    );
+    while collector.add_next(&mut parser).unwrap() {}
+    collector.succeed().unwrap();
+
+    let plans = collector.plan_batches(1, true);
+    let batches: Vec<_> = plans
+        .iter()
+        .map(|plan| format_series(collector.build_batch(plan).body()).join("; "))
+        .collect();
+    assert_eq!(
+        batches,
+        [
+            "h_bucket,a=1,le=+Inf 1@1; h_created,a=1 7@1; target_info 5@1",
+            "h_count,a=2 2@1; target_info 5@1",
+            "s,quantile=0.5 3@1; s_sum 6@1; target_info 5@1",
+            "g 4@1; target_info 5@1",
+        ]
+    );
 }
