@@ -42,6 +42,12 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Whether the conversion reads this `__meta_*` label.
+    pub fn needs_meta_label(name: &str) -> bool {
+        name.starts_with("__meta_kubernetes_pod_controller_")
+            || KUBERNETES.iter().any(|(label, _)| *label == name)
+    }
+
     /// The value of a label, or empty if it is absent.
     pub fn label(&self, name: &str) -> &str {
         let at = self

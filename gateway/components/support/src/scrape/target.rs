@@ -51,7 +51,8 @@ pub struct ResolvedTarget {
     pub timeout: Duration,
     /// Sorted labels, excluding those that start with `__`.
     pub labels: Arc<[(String, String)]>,
-    /// All labels, sorted, including defaults from the arguments.
+    /// The sorted labels that the scraper reads, including internal ones and defaults from the
+    /// arguments.
     pub discovered: Arc<[(String, String)]>,
 }
 

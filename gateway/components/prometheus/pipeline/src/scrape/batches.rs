@@ -28,10 +28,10 @@ impl BatchPlan {
         self.bytes += bytes;
     }
 
-fn append(&mut self, other: &Self) {
-self.slots.extend(&other.slots);
-self.bytes += other.bytes;
-}
+    fn append(&mut self, other: &Self) {
+        self.slots.extend(&other.slots);
+        self.bytes += other.bytes;
+    }
 }
 
 /// Returns the number of the last batch, after starting a new one if it is full.

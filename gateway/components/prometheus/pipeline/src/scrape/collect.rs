@@ -54,7 +54,7 @@ const REPORT_NAMES: [&str; 8] = [
 pub(super) struct CollectorSettings {
     /// Target labels added to each series.
     pub(super) target: Arc<[(String, String)]>,
-    /// All labels of the target, including those that start with `__`, sorted.
+    /// The sorted labels from which a conversion to OTLP derives the resource.
     pub(super) discovered: Arc<[(String, String)]>,
     pub(super) honor_labels: bool,
     /// Relabel rules for scraped series. They do not apply to the report series.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use engine::{discovery::Target, graph::ComponentError};
+use engine::{batch::Origin, discovery::Target, graph::ComponentError};
 use support::{
     duration,
     scrape::target::{
@@ -90,8 +90,17 @@ pub fn resolve_one(
     let query = build_query(arguments.params.clone(), target);
     let url = build_url(scheme, address, &format!("{path}{query}"))?;
 
-    let mut discovered: BTreeMap<&str, &str> = target.iter().collect();
-    discovered.extend(labels.iter());
+    // Discovery labels would take most of the memory of a small target.
+    let is_needed = |name: &str| {
+        name.starts_with("__") && (!name.starts_with("__meta_") || Origin::needs_meta_label(name))
+    };
+    let mut discovered: BTreeMap<&str, &str> =
+        target.iter().filter(|(name, _)| is_needed(name)).collect();
+    discovered.extend(
+        labels
+            .iter()
+            .filter(|(name, _)| matches!(**name, "job" | "instance")),
+    );
     discovered.insert("__scheme__", scheme);
     discovered.insert("__metrics_path__", path);
     Ok(ResolvedTarget {
