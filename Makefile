@@ -190,6 +190,11 @@ ifndef BASELINE
 endif
 	PATH="$(TOOLS)/$@/bin:$$PATH" python3 -B loadtest/collector/compare.py $(CORTEN) --loadtest $(LOADTEST) $(BASELINE:%=--baseline %) $(ARGS)
 
+bench-hop: build
+	python3 -m venv $(TOOLS)/$@
+	$(TOOLS)/$@/bin/pip install --quiet -r loadtest/collector/requirements.txt
+	$(TOOLS)/$@/bin/python -B loadtest/collector/hop.py $(CORTEN) $(BASELINE) $(ARGS)
+
 chart: tools kubernetes-tools
 	HELM=$(KUBERNETES)/bin/helm $(CARGO) test $(WORKSPACE) --test chart
 

@@ -27,17 +27,17 @@ POD_PLACEHOLDER = "shop-00-0000000000"
 INSTANCE_PLACEHOLDER = "192.0.2.000:8080"
 
 
-def build_message_classes() -> Any:
-    file = FileDescriptorProto(name="remote.proto")
-    for name, fields in SCHEMA.items():
+def build_message_classes(file_name: str, schema: dict[str, list[str]]) -> Any:
+    file = FileDescriptorProto(name=file_name)
+    for name, fields in schema.items():
         message = file.message_type.add(name=name)
         for number, (label, kind, field) in enumerate(map(str.split, fields), 1):
-            types = {"type": "TYPE_MESSAGE", "type_name": f".{kind}"} if kind in SCHEMA else {"type": f"TYPE_{kind.upper()}"}
+            types = {"type": "TYPE_MESSAGE", "type_name": f".{kind}"} if kind in schema else {"type": f"TYPE_{kind.upper()}"}
             message.field.add(name=field, number=number, label=f"LABEL_{label.upper()}", **types)
     return GetMessages([file])
 
 
-MESSAGES = build_message_classes()
+MESSAGES = build_message_classes("remote.proto", SCHEMA)
 
 
 def generate_template(series: int) -> Any:
