@@ -69,8 +69,10 @@ pub(crate) struct WalIndex {
     pub(crate) visible: u64,
     /// Queues whose progress has not been written yet.
     pub(crate) dirty: BTreeSet<u32>,
-    /// Whether any queue has had an age limit since the WAL was opened.
-    pub(crate) has_age_limits: bool,
+    /// The queues that may have a [backlog](crate::Wal::backlogs).
+    pub(crate) backlogged: BTreeSet<u32>,
+    /// The queues that have been made expendable.
+    pub(crate) expendable: BTreeSet<u32>,
     pub(crate) counters: PersistentCounters,
     /// The memory used by all tails.
     pub(crate) tails_bytes: usize,
@@ -89,6 +91,7 @@ impl WalIndex {
     pub(crate) fn add_queue(&mut self, id: u32, state: QueueState) {
         self.names.insert(state.name.clone(), id);
         self.queues.insert(id, Box::new(state));
+        self.backlogged.insert(id);
     }
 
     pub(crate) fn queue(&self, id: u32) -> Option<&QueueState> {
@@ -105,7 +108,6 @@ impl WalIndex {
         self.next_ids.queue += 1;
         let mut state = QueueState::new(name, self.visible);
         state.set_limits(limits);
-        self.has_age_limits |= limits.age.is_some();
         self.add_queue(id, state);
         id
     }
@@ -153,6 +155,7 @@ impl WalIndex {
         let mut state = *self.queues.remove(&id)?;
         self.names.remove(&state.name);
         self.dirty.remove(&id);
+        self.expendable.remove(&id);
         self.tails_bytes -= state.tail.turn_off();
         if !state.has_reader {
             state.wake.notify_one();
@@ -189,6 +192,22 @@ impl WalIndex {
             }
         }
         pending - queue.window.above()
+    }
+
+    /// Removes the queues without a backlog from `backlogged`.
+    pub(crate) fn prune_backlogged(&mut self) {
+        let mut ids = std::mem::take(&mut self.backlogged);
+        ids.retain(|id| self.queue(*id).is_some_and(|queue| self.has_backlog(queue)));
+        self.backlogged = ids;
+    }
+
+    /// The queues that have a backlog.
+    pub(crate) fn backlogs(&self) -> impl Iterator<Item = (u32, &QueueState)> {
+        self.backlogged.iter().filter_map(|id| Some((*id, self.queue(*id)?))).filter(|(_, queue)| self.has_backlog(queue))
+    }
+
+    fn has_backlog(&self, queue: &QueueState) -> bool {
+        !queue.holds_state && self.pending(queue).records > 0
     }
 
     /// The queue that shares this queue's budget.
@@ -477,5 +496,6 @@ impl WalIndex {
         self.next_ids = self.next_ids.max(loaded.next_ids);
         self.visible = self.next_ids.sequence;
         self.dirty = self.queues.keys().copied().collect();
+        self.backlogged.clone_from(&self.dirty);
     }
 }

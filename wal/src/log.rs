@@ -201,7 +201,6 @@ impl Wal {
         };
 
         let mut index = shared.index();
-        index.has_age_limits |= limits.age.is_some();
         let Some(queue) = index.queues.get_mut(&id) else {
             return Err(no_queue(name));
         };
@@ -283,6 +282,29 @@ impl Wal {
         chunks.flatten()
     }
 
+    /// The number of queues.
+    pub fn queue_count(&self) -> usize {
+        self.inner.shared.index().queues.len()
+    }
+
+    /// The statistics of the queues with pending records, except those that
+    /// [store state](Queue::mark_as_state). Other queues do not add to its cost.
+    pub fn backlogs(&self) -> Vec<QueueStats> {
+        let index = self.inner.shared.index();
+        index.backlogs().map(|(_, queue)| stats::collect_queue_stats(&index, queue)).collect()
+    }
+
+    /// Returns `None` while a queue that is not expendable has a backlog. Otherwise returns a number
+    /// that grows with each new record and each created or removed queue, so that a periodic task
+    /// can skip counts that have not changed.
+    pub fn idle_revision(&self) -> Option<u64> {
+        let index = self.inner.shared.index();
+        let created = u64::from(index.next_ids.queue);
+        let removed = created.saturating_sub(index.queues.len() as u64);
+        let is_idle = index.backlogs().all(|(_, queue)| queue.expendable_in.is_some());
+        is_idle.then_some(index.visible + created + removed)
+    }
+
     /// Removes a queue and reclaims its space. Its pending items count as dropped. The final
     /// statistics are returned and not retained.
     pub fn remove_queue(&self, name: &str) -> Result<QueueStats, Error> {
@@ -318,6 +340,23 @@ impl Wal {
         let cell = shared.index().counters.open(name);
         let shared = shared.clone();
         Ok(PersistentCounter { cell, shared })
+    }
+
+    /// Removes a counter unless it has a handle, and adds its value to `total` in the same write.
+    /// Returns whether it was removed.
+    pub fn remove_counter(&self, name: &str, total: Option<&PersistentCounter>) -> bool {
+        let shared = &self.inner.shared;
+        let mut index = shared.index();
+        let Some(count) = index.counters.remove(name) else {
+            return false;
+        };
+        if let Some(total) = total {
+            total.cell.add(count);
+        }
+        drop(index);
+
+        shared.schedule_counter_write();
+        true
     }
 
     /// All persistent counters.

@@ -10,6 +10,7 @@ mod fair_share;
 mod faults;
 mod file_faults;
 mod formats;
+mod idle;
 mod kill;
 mod memory;
 mod model;

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Marks a counter whose on-disk value is unknown.
-const UNKNOWN: u64 = u64::MAX;
+use crate::format::frame::AtomicWriteBatch;
+use crate::format::metadata::{MetadataKey, encode_counter};
 
 /// The number of consecutive counters that share a dirty flag. Every group looks for changed
 /// counters, and there are several for each tenant.
@@ -26,12 +26,25 @@ pub(crate) struct CounterCell {
     dirty: Arc<AtomicBool>,
 }
 
-/// All counters, each with the number that is its metadata key.
+/// The metadata entry of a counter.
+#[derive(Debug)]
+struct CounterSlot {
+    number: u32,
+    /// `None` after the counter has been removed. The slot stays, so that a failed deletion is
+    /// repeated like a failed write.
+    cell: Option<Arc<CounterCell>>,
+    /// The on-disk value, unless it is unknown. An absent entry counts as 0.
+    written: Option<u64>,
+}
+
+/// All counters.
 #[derive(Debug, Default)]
 pub(crate) struct PersistentCounters {
-    cells: Vec<(u32, Arc<CounterCell>, u64)>,
+    slots: Vec<CounterSlot>,
     by_name: BTreeMap<Box<str>, usize>,
-    /// For each block of `cells`, whether a counter in it may differ from its on-disk value.
+    /// The slots without a counter.
+    vacant: Vec<usize>,
+    /// For each block of `slots`, whether a counter in it may differ from its on-disk value.
     dirty: Vec<Arc<AtomicBool>>,
 }
 
@@ -60,67 +73,99 @@ impl CounterCell {
 impl PersistentCounters {
     /// Returns the counter with this name, creating it at 0 if necessary.
     pub(crate) fn open(&mut self, name: &str) -> Arc<CounterCell> {
-        let number = self.cells.last().map_or(0, |(number, ..)| number + 1);
-        self.insert(number, name, 0)
+        if let Some(index) = self.by_name.get(name)
+            && let Some(cell) = &self.slots[*index].cell
+        {
+            return cell.clone();
+        }
+
+        let number = self.slots.last().map_or(0, |slot| slot.number + 1);
+        let index = self.vacant.pop().unwrap_or_else(|| self.add_slot(number, 0));
+        self.fill_slot(index, name, 0)
     }
 
     /// Restores a counter from disk.
     pub(crate) fn restore(&mut self, number: u32, name: &str, count: u64) {
-        self.insert(number, name, count);
+        if !self.by_name.contains_key(name) {
+            let index = self.add_slot(number, count);
+            self.fill_slot(index, name, count);
+        }
+    }
+
+    /// Removes a counter that has no handle, and returns its value.
+    pub(crate) fn remove(&mut self, name: &str) -> Option<u64> {
+        let index = *self.by_name.get(name)?;
+        let slot = &mut self.slots[index];
+        let cell = slot.cell.take_if(|cell| Arc::get_mut(cell).is_some())?;
+        slot.written = None;
+        cell.mark_dirty();
+
+        self.by_name.remove(name);
+        self.vacant.push(index);
+        Some(cell.get())
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.by_name.len()
     }
 
     pub(crate) fn cells(&self) -> impl Iterator<Item = &Arc<CounterCell>> {
-        self.cells.iter().map(|(_, cell, _)| cell)
+        self.slots.iter().filter_map(|slot| slot.cell.as_ref())
     }
 
     /// The number, name and value of every counter.
     pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &str, u64)> {
-        let cells = self.cells.iter();
-        cells.map(|(number, cell, _)| (*number, &*cell.name, cell.get()))
+        self.slots.iter().filter_map(|slot| {
+            let cell = slot.cell.as_ref()?;
+            Some((slot.number, &*cell.name, cell.get()))
+        })
     }
 
-    /// The number, name and value of each counter that changed since the last call.
-    pub(crate) fn changed(&mut self) -> Vec<(u32, &str, u64)> {
-        let mut changed = Vec::new();
+    /// Adds the counters that were changed or removed since the last call.
+    pub(crate) fn encode_changes(&mut self, changes: &mut AtomicWriteBatch) {
         // The flag is cleared first, so a concurrent change is either read now or sets it again.
-        let blocks = self.cells.chunks_mut(BLOCK).zip(&self.dirty);
+        let blocks = self.slots.chunks_mut(BLOCK).zip(&self.dirty);
         let blocks = blocks.filter(|(_, dirty)| {
             dirty.load(Ordering::Relaxed) && dirty.swap(false, Ordering::AcqRel)
         });
-        for (number, cell, written) in blocks.flat_map(|(block, _)| block) {
-            let count = cell.get();
-            if count != *written {
-                *written = count;
-                changed.push((*number, &*cell.name, count));
+        for slot in blocks.flat_map(|(block, _)| block) {
+            let count = slot.cell.as_deref().map_or(0, CounterCell::get);
+            if slot.written.replace(count) == Some(count) {
+                continue;
+            }
+            let key = MetadataKey::Counter(slot.number);
+            match &slot.cell {
+                Some(cell) => changes.metadata.push((key, encode_counter(&cell.name, count))),
+                None => changes.deleted_keys.push(key),
             }
         }
-        changed
     }
 
     /// Marks all on-disk values as unknown, so that they are written again.
     pub(crate) fn mark_all_dirty(&mut self) {
-        for (_, cell, written) in &mut self.cells {
-            *written = UNKNOWN;
-            cell.mark_dirty();
+        for slot in &mut self.slots {
+            slot.written = None;
+        }
+        for dirty in &self.dirty {
+            dirty.swap(true, Ordering::AcqRel);
         }
     }
 
-    fn insert(&mut self, number: u32, name: &str, count: u64) -> Arc<CounterCell> {
-        if let Some(index) = self.by_name.get(name) {
-            return self.cells[*index].1.clone();
-        }
+    fn add_slot(&mut self, number: u32, written: u64) -> usize {
+        let index = self.slots.len();
+        self.dirty.resize_with(index / BLOCK + 1, Arc::default);
+        self.slots.push(CounterSlot { number, cell: None, written: Some(written) });
+        index
+    }
 
-        let block = self.cells.len() / BLOCK;
-        self.dirty.resize_with(block + 1, Arc::default);
+    fn fill_slot(&mut self, index: usize, name: &str, count: u64) -> Arc<CounterCell> {
         let cell = Arc::new(CounterCell {
             name: name.into(),
             count: AtomicU64::new(count),
-            dirty: self.dirty[block].clone(),
+            dirty: self.dirty[index / BLOCK].clone(),
         });
-
-        self.by_name.insert(name.into(), self.cells.len());
-        self.cells.push((number, cell.clone(), count));
-        cell
+        self.by_name.insert(name.into(), index);
+        self.slots[index].cell.insert(cell).clone()
     }
 }
 
@@ -128,19 +173,38 @@ impl PersistentCounters {
 mod tests {
     use super::*;
 
+    fn take_changes(counters: &mut PersistentCounters) -> AtomicWriteBatch {
+        let mut changes = AtomicWriteBatch::default();
+        counters.encode_changes(&mut changes);
+        changes
+    }
+
     #[test]
     fn each_change_is_reported_once_in_every_block() {
         let mut counters = PersistentCounters::default();
         let names = (0..=2 * BLOCK).map(|number| number.to_string());
         let cells: Vec<_> = names.map(|name| counters.open(&name)).collect();
         for (number, cell) in (0..).zip(&cells) {
-            assert!(counters.changed().is_empty());
+            let entry = |count| (MetadataKey::Counter(number), encode_counter(&cell.name, count));
+            assert!(take_changes(&mut counters).metadata.is_empty());
             cell.add(5);
-            assert_eq!(counters.changed(), [(number, &*cell.name, 5)]);
+            assert_eq!(take_changes(&mut counters).metadata, [entry(5)]);
             cell.roll_back(2);
-            assert_eq!(counters.changed(), [(number, &*cell.name, 3)]);
+            assert_eq!(take_changes(&mut counters).metadata, [entry(3)]);
         }
         counters.mark_all_dirty();
-        assert_eq!(counters.changed().len(), cells.len());
+        assert_eq!(take_changes(&mut counters).metadata.len(), cells.len());
+    }
+
+    #[test]
+    fn deletion_is_repeated_after_a_failed_write() {
+        let mut counters = PersistentCounters::default();
+        counters.restore(7, "a", 1);
+        assert_eq!(counters.remove("a"), Some(1));
+        for _ in 0..2 {
+            assert_eq!(take_changes(&mut counters).deleted_keys, [MetadataKey::Counter(7)]);
+            assert!(take_changes(&mut counters).deleted_keys.is_empty());
+            counters.mark_all_dirty();
+        }
     }
 }

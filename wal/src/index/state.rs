@@ -27,6 +27,8 @@ pub(crate) struct QueueState {
     pub(crate) weight: u32,
     /// Whether its records are evicted first when space runs out.
     pub(crate) is_orphaned: bool,
+    /// Whether its records are stored state, which does not wait for delivery.
+    pub(crate) holds_state: bool,
     /// The queue with which it shares its budget.
     pub(crate) sibling: Option<u32>,
     /// Whether it was opened since the WAL was opened.
@@ -72,6 +74,7 @@ impl QueueState {
             expendable_in: None,
             weight: 1,
             is_orphaned: false,
+            holds_state: false,
             sibling: None,
             opened: false,
             has_reader: false,

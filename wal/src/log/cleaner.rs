@@ -80,6 +80,7 @@ fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
             tracing::debug!(%error, "failed to fsync the WAL's read watermark");
         }
 
+        shared.index().prune_backlogged();
         expire_old_records(&shared);
         back_up_metadata(&shared, &mut backup);
         if let Err(error) = reclaim_disk_space(&shared) {
@@ -157,20 +158,16 @@ fn back_up_metadata(shared: &SharedState, backup: &mut MetadataBackup) {
 fn expire_old_records(shared: &SharedState) {
     let now_ms = to_millis(SystemTime::now());
     let index = shared.index();
-    if !index.has_age_limits {
-        return;
-    }
-
     let mut jobs = Vec::new();
-    for (id, queue) in &index.queues {
+    for (id, queue) in index.backlogs() {
         let Some(age) = queue.limits().age else {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
         let has_expired =
-            index.pending(queue).records > 0 && queue.unread_ms.is_some_and(|ms| ms < before_ms);
+            queue.unread_ms.is_some_and(|ms| ms < before_ms);
         if queue.limits().policy == Policy::DropOldest && has_expired {
-            jobs.push(WriterJob::Expire { id: *id, before_ms });
+            jobs.push(WriterJob::Expire { id, before_ms });
         }
     }
     drop(index);

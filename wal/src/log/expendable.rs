@@ -9,11 +9,8 @@ use crate::index::state::QueueState;
 impl WalIndex {
     /// The expendable queues of one pool, or of all.
     fn expendable_queues(&self, pool: Option<&Pool>) -> impl Iterator<Item = (&u32, &QueueState)> {
-        let queues = self.queues.iter().map(|(id, queue)| (id, &**queue));
-        queues.filter(move |(_, queue)| {
-            let queue_pool = queue.expendable_in.as_ref();
-            queue_pool.is_some() && (pool.is_none() || pool == queue_pool)
-        })
+        let queues = self.expendable.iter().filter_map(|id| Some((id, self.queue(*id)?)));
+        queues.filter(move |(_, queue)| pool.is_none() || pool == queue.expendable_in.as_ref())
     }
 
     /// The bytes that the expendable queues of one pool, or of all, hold.

@@ -361,6 +361,7 @@ impl WalIndex {
             if was_empty {
                 // Its first record sets it. Other records of the group may have any age.
                 queue.unread_ms = None;
+                self.backlogged.insert(*id);
             }
         }
 

@@ -127,8 +127,18 @@ impl Queue {
     /// Its oldest records are dropped, with the reason `budget_log`, when the pool needs the space or
     /// the WAL is nearly full. The expendable queue that holds the most for its weight drops first.
     pub fn make_expendable(&self, pool: Pool) {
-        if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
+        let mut index = self.shared.index();
+        if let Some(queue) = index.queues.get_mut(&self.id) {
             queue.expendable_in = Some(pool);
+            index.expendable.insert(self.id);
+        }
+    }
+
+    /// Declares that the queue stores state, until the WAL is closed. Its records are then not a
+    /// [backlog](crate::Wal::backlogs), and do not expire in the background.
+    pub fn mark_as_state(&self) {
+        if let Some(queue) = self.shared.index().queues.get_mut(&self.id) {
+            queue.holds_state = true;
         }
     }
 
@@ -274,7 +284,6 @@ impl Queue {
             .get_mut(&self.id)
             .ok_or_else(|| self.gone())?
             .set_limits(limits);
-        index.has_age_limits |= limits.age.is_some();
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::error::{CommitError, Error};
 use crate::format::frame::AtomicWriteBatch;
-use crate::format::metadata::{MetadataKey, encode_counter};
+use crate::format::metadata::MetadataKey;
 use crate::format::record::{StoredRecord, to_millis};
 use crate::index::dedup::{self, Committed, Deduplicator};
 use crate::index::trim::Trimmer;
@@ -408,11 +408,7 @@ impl WalWriter {
         let no_additions = BTreeMap::new();
         let added = group.map_or(&no_additions, |group| &group.added);
         index.encode_progress(&changed_queues, added, &mut changes.metadata);
-        for (number, name, count) in index.counters.changed() {
-            changes
-                .metadata
-                .push((MetadataKey::Counter(number), encode_counter(name, count)));
-        }
+        index.counters.encode_changes(&mut changes);
 
         changes.trims = self.trimmer.take_due_trims(&index);
         changes.keys_below = self.deduplicator.take_trim_point();
@@ -449,7 +445,7 @@ impl WalWriter {
                 .index()
                 .encode_final_progress(&mut changes.metadata);
         }
-        let is_empty = changes.metadata.is_empty() && changes.trims.is_empty();
+        let is_empty = changes.metadata.is_empty() && changes.deleted_keys.is_empty() && changes.trims.is_empty();
         if is_empty && changes.keys_below.is_none() && !sync {
             return;
         }

@@ -106,7 +106,7 @@ impl MetadataBackup {
         let shape = [
             index.queues.len(),
             index.streams.len(),
-            index.counters.cells().count(),
+            index.counters.count(),
             index.next_ids.queue as usize,
             index.next_ids.stream as usize,
         ];
