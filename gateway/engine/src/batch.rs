@@ -22,6 +22,7 @@ mod queue_key;
 pub(crate) mod shared_log;
 mod signal;
 mod tenant;
+mod tenant_labels;
 mod weights;
 mod working_memory;
 
@@ -44,6 +45,7 @@ pub use queue_key::{
 };
 pub use signal::{Signal, UnknownSignal};
 pub use tenant::{InvalidTenant, RequestMetadata, Tenant, TenantSource, USERNAME_KEY};
+pub(crate) use tenant_labels::TenantLabels;
 pub use weights::TenantWeights;
 pub use working_memory::WorkingMemory;
 

@@ -58,7 +58,7 @@ pub use partitioning::{first_sample_time, partition_record};
 pub use payload_format::{PayloadFamily, PayloadFormat};
 pub use record::{RecordError, describe};
 pub use sender::QueueSender;
-pub(crate) use sender::{CROWDED_QUEUES, QUEUES_MAX, RESCAN_INTERVAL};
+pub(crate) use sender::{NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL};
 pub use settings::{CatchUp, DeliverySettings, QueueBudget, QueueSettings, QueueSize, RetryPolicy};
 pub use uplink::{Uplink, UplinkEncoding, UplinkPermit, UplinkResponse, UplinkSettings};
 pub use verdict::{DeliveryVerdict, ItemOutcomes, RejectedItems, Rejection, RetryCause};

@@ -14,8 +14,8 @@ mod parked;
 mod pause;
 mod rates;
 mod recent;
+mod relabel;
 mod retryable_failure;
-mod tenant_labels;
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, btree_map::Entry},
@@ -42,11 +42,11 @@ pub use self::{
 };
 use self::{
     history::LedgerHistory, pause::PauseStore, rates::DeliveryRates,
-    retryable_failure::RetryableFailures, tenant_labels::TenantLabels,
+    retryable_failure::RetryableFailures, relabel::{RELEASED, SeriesOffsets},
 };
 use crate::{
     batch::{
-        QueueKey, Signal, Tenant, dead_letters_of,
+        QueueKey, Signal, Tenant, TenantLabels, dead_letters_of,
         shared_log::{SharedLogSlot, UnreadData},
     },
     boxed,
@@ -59,6 +59,9 @@ pub const DEAD_LETTERED: &str = "dead_lettered:";
 /// The drop reason under which a queue counts items that became part of an aggregate. It is exposed
 /// as an outcome of its own.
 pub const AGGREGATED: &str = "aggregated";
+
+/// The most tenants that get their own label value.
+pub(crate) const TENANTS_LABELLED: usize = 1000;
 
 /// The outcome of items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -100,7 +103,9 @@ struct LedgerState {
     counters: RwLock<HashMap<LedgerKey, wal::PersistentCounter>>,
     /// The queues that are being removed, until their counts are in the persistent counters.
     retiring: Mutex<HashMap<String, wal::QueueStats>>,
-    tenants: TenantLabels,
+    tenants: TenantLabels<TENANTS_LABELLED>,
+    label_changes: tokio::sync::watch::Sender<()>,
+    offsets: Mutex<SeriesOffsets>,
     wal: OnceLock<wal::Wal>,
     /// The growth of each queue, and of the whole WAL under the key `None`.
     forecast: FillForecast<Option<QueueLabels>>,
@@ -217,7 +222,7 @@ impl Ledger {
         tenant: &Tenant,
         outcome: ItemOutcome,
     ) -> Option<wal::PersistentCounter> {
-        let tenant = self.tenant_label(tenant);
+        let tenant = self.shared.tenants.record(tenant, 1);
         let key = LedgerKey {
             component: component.clone(),
             signal: signal.into(),
@@ -243,11 +248,7 @@ impl Ledger {
         else {
             return false;
         };
-        let prefix = format!(
-            "{component}/{}/{}",
-            key.signal,
-            self.tenant_label(&key.tenant)
-        );
+        let component = component.to_owned();
         let shared = self.shared.clone();
         let wal = wal.clone();
         let name = name.to_owned();
@@ -259,6 +260,7 @@ impl Ledger {
             let mut retiring = shared.retiring();
             retiring.remove(&name);
             let stats = removed.ok()??;
+            let prefix = format!("{component}/{}/{}", key.signal, shared.tenants.label_for(&key.tenant));
             for (outcome, reason, items) in outcome_counts(&stats).filter(|(.., items)| *items > 0)
             {
                 if let Ok(counter) = wal.open_counter(&format!("{prefix}/{outcome}/{reason}")) {
@@ -277,10 +279,11 @@ impl Ledger {
         matches!(wal::spawn_blocking(retire).await, Ok(Some(())))
     }
 
-    /// The value of the `tenant` label in any metric: the tenant's name for the first 1,000 tenants,
-    /// and `(other)` for the rest.
-    pub fn tenant_label(&self, tenant: &Tenant) -> Tenant {
-        self.shared.tenants.label_for(tenant)
+    /// See [`wal::Wal::idle_revision`]. It is `None` with a shared log, whose backlog can change at
+    /// any time.
+    pub fn idle_revision(&self) -> Option<u64> {
+        let revision = self.shared.wal.get()?.idle_revision();
+        revision.filter(|_| self.shared.shared_log.get().is_none())
     }
 }
 
@@ -443,7 +446,7 @@ impl Collector for Ledger {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let retiring = self.shared.retiring();
         let (queues, times_to_full) = self.shared.queue_series(&retiring);
-        let rows = self.shared.rows(&queues);
+        let rows = self.shared.series_rows(&queues);
         drop(retiring);
 
         let mut items = encoder.encode_descriptor(
@@ -453,9 +456,10 @@ impl Collector for Ledger {
             None,
             MetricType::Counter,
         )?;
-        for (labels, count) in &rows {
+        for (labels, count) in rows.iter().filter(|(labels, _)| labels.tenant != RELEASED) {
             ConstCounter::new(*count).encode(items.encode_family(labels)?)?;
         }
+        relabel::encode_released(&rows, &mut encoder)?;
         let free_bytes = self.shared.wal.get().and_then(|wal| wal.room().1);
         destination_totals::encode(&rows, &queues, free_bytes, &mut encoder)?;
 
@@ -630,10 +634,7 @@ impl LedgerState {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        tenant_labels::{OTHER, TENANTS_MAX},
-        *,
-    };
+    use super::*;
 
     fn open_ledger(directory: &tempfile::TempDir) -> Ledger {
         let ledger = Ledger::default();
@@ -646,15 +647,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let ledger = open_ledger(&directory);
         let component = Arc::from("otelcol.receiver.otlp.x");
-        for number in 0..TENANTS_MAX + 5 {
+        for number in 0..TENANTS_LABELLED + 5 {
             let tenant = Tenant::new(&format!("t{number}")).unwrap();
             ledger.count(&component, Signal::Logs, &tenant, ItemOutcome::Accepted, 2);
         }
         let rows = ledger.shared.rows(&BTreeMap::new());
-        assert_eq!(rows.len(), TENANTS_MAX + 1);
+        assert_eq!(rows.len(), TENANTS_LABELLED + 1);
         let other = rows
             .iter()
-            .find(|(labels, _)| labels.tenant == OTHER)
+            .find(|(labels, _)| labels.tenant == Tenant::OVERFLOW_NAME)
             .unwrap();
         assert_eq!(*other.1, 10);
     }

@@ -1,12 +1,14 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
+mod outage_log;
 mod queue_memory;
 mod queue_registry;
 mod readiness;
 mod remote_graph;
 mod shutdown;
 mod state_budget;
+mod tenant_lifetime;
 mod tolerance;
 
 use std::{
@@ -14,10 +16,13 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use tokio::sync::{Semaphore, SemaphorePermit};
+
 pub use self::tolerance::{OutageTolerance, outage_tolerance};
 pub use crate::batch::shared_log::{
     BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
 };
+pub use outage_log::OutageLog;
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
@@ -38,6 +43,9 @@ use crate::{
 
 /// The largest response that discovery accepts must fit, even if the budget for requests is small.
 const API_MEMORY_MIN: u64 = 64 << 20;
+
+/// The WAL creates one queue at a time, so more threads would only wait.
+const CONCURRENT_OPENS: usize = 4;
 
 /// Handles to the process-wide services. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -64,6 +72,8 @@ struct ServicesInner {
     ledger: Ledger,
     tenants: TenantRegistry,
     queues: QueueLockRegistry,
+    open_permits: Semaphore,
+    outage_log: OutageLog,
     readiness: ReadinessProbe,
     shared_log: Arc<SharedLogSlot>,
     shutdown: ShutdownState,
@@ -119,6 +129,8 @@ impl Services {
             shared_log: ledger.shared_log(),
             ledger,
             queues: QueueLockRegistry::default(),
+            open_permits: Semaphore::new(CONCURRENT_OPENS),
+            outage_log: OutageLog::default(),
             readiness: ReadinessProbe::default(),
             shutdown: ShutdownState::default(),
             live_debugging: LiveDebugging::default(),
@@ -279,6 +291,17 @@ impl Services {
     /// The running destinations and the locks of their queues.
     pub fn queues(&self) -> &QueueLockRegistry {
         &self.shared.queues
+    }
+
+    /// Hold the result while a blocking thread opens a tenant's stored state. Otherwise, tenants that
+    /// start together get one thread each.
+    pub async fn acquire_open_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.shared.open_permits.acquire().await.ok()
+    }
+
+    /// Limits the messages that every tenant's queue would log during an outage.
+    pub fn outage_log(&self) -> &OutageLog {
+        &self.shared.outage_log
     }
 
     /// The readiness of the process.

@@ -24,6 +24,7 @@ pub mod state_file;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod usage_file;
 mod usage_handoff;
 
 pub use guard::TenantGuard;

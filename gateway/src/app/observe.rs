@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -58,7 +59,7 @@ impl App {
         }
     }
 
-    async fn observe_once(&self) -> Vec<LedgerAccount> {
+    async fn observe_once(&self) -> Arc<[LedgerAccount]> {
         let views = self.components().await;
         let ledger = self.services.ledger();
         let handing_on = views.iter().filter(|view| view.forwards_data);

@@ -25,7 +25,7 @@ impl App {
 
         let wal = self.services.wal();
         let mut orphans: BTreeMap<String, u64> = BTreeMap::new();
-        for stats in wal.iter_queues().filter(|stats| stats.records > 0) {
+        for stats in wal.backlogs() {
             let Some((destination, _)) = QueueKey::parse(&stats.name) else {
                 continue;
             };

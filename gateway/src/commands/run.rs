@@ -286,7 +286,7 @@ async fn start_background_tasks(
     engine::task::spawn(restart_on_panic(
         "tenant maintenance",
         (app.clone(), storage.to_owned()),
-        |(app, directory)| async move { app.services().tenants().maintain(&directory).await },
+        |(app, directory)| async move { app.services().maintain_tenants(&directory).await },
     ));
     if app.services().cluster().is_clustered() {
         engine::task::spawn(restart_on_panic(

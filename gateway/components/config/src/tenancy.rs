@@ -89,6 +89,10 @@ pub struct Arguments {
     /// Whether limits are enforced or only counted. Logins are enforced in both modes.
     #[attr(default = LimitMode::Enforce)]
     mode: LimitMode,
+    /// How long a tenant must send nothing before its empty queues, workers and metric labels are
+    /// released. Its usage is kept.
+    #[attr(default = "1h")]
+    idle_timeout: Duration,
     /// How long a series or stream stays active after its last item.
     #[attr(default = "20m")]
     series_idle_timeout: Duration,
@@ -147,6 +151,9 @@ impl Arguments {
         Tenant::new(&self.default_tenant).map_err(|error| {
             ArgumentError::new("default_tenant", format!("is invalid: {error}"))
         })?;
+        if self.idle_timeout < Duration::from_secs(10) {
+            return Err(ArgumentError::new("idle_timeout", "must be at least 10s"));
+        }
         if self.series_idle_timeout < Duration::from_secs(1) {
             return Err(ArgumentError::new(
                 "series_idle_timeout",
@@ -220,6 +227,7 @@ impl graph::Component for Component {
             only_observes: arguments.mode == LimitMode::Observe,
             counts_series: arguments.count_series,
             series_idle_timeout: arguments.series_idle_timeout,
+            idle_timeout: Some(arguments.idle_timeout),
         };
 
         Ok(Self {

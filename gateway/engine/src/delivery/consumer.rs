@@ -173,17 +173,25 @@ impl QueueConsumer {
                 .is_far_ahead(self.slot.location, &self.queue)
     }
 
+    fn may_log(&self, event: &'static str) -> bool {
+        self.ctx.services().outage_log().admits(event, self.queue.name())
+    }
+
     /// Logs a read error and returns the delay before the next read.
     fn report_read_error(&self, error: ReadError) -> Duration {
         let component = self.ctx.id();
         match error {
             ReadError::Wal(error) => {
-                tracing::error!(%component, "cannot read the queue: {error}");
+                if self.may_log("read_error") {
+tracing::error!(%component, "cannot read the queue: {error}");
+    }
                 READ_RETRY
             }
             ReadError::NewerVersion(reason) => {
                 let reason = format!("{reason}; run the version that wrote it");
-                tracing::error!(%component, "delivery is blocked: {reason}");
+                if self.may_log("blocked") {
+tracing::error!(%component, "delivery is blocked: {reason}");
+    }
                 self.blocked_queues
                     .begin(&self.ctx, self.queue.name(), reason);
                 NEWER_VERSION_RETRY
@@ -213,13 +221,15 @@ impl QueueConsumer {
         let key = &self.sender.key;
         let queued_items = self.queue.stats().ok().map(|stats| stats.items);
         let tenant = Some(key.tenant.as_str()).filter(|tenant| !tenant.is_empty());
-        tracing::warn!(
-            component = %self.ctx.id(), signal = %key.signal, tenant, queued_items,
-            parked = is_parked.then_some(true),
-            retry_in = %format!("{backoff:.1?}"),
-            failing_for = %format!("{}s", failing_for.as_secs()),
-            "data not delivered, will retry: {message}"
-        );
+        if self.may_log("retry") {
+tracing::warn!(
+                component = %self.ctx.id(), signal = %key.signal, tenant, queued_items,
+                parked = is_parked.then_some(true),
+                retry_in = %format!("{backoff:.1?}"),
+                failing_for = %format!("{}s", failing_for.as_secs()),
+                "data not delivered, will retry: {message}"
+            );
+    }
 
         let reported = ledger::RetryableFailure {
             message: message.clone(),
@@ -331,7 +341,9 @@ impl QueueConsumer {
     /// Resets the backoff and the component's health after the backend processed a request.
     fn report_success(&self, state: &mut RetryState) {
         if let Some(outage) = state.succeeded() {
-            tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
+            if self.may_log("recovery") {
+tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
+    }
             self.slot.pair.parked.record_recovery(self.slot.location);
             self.ctx
                 .services()
@@ -363,7 +375,9 @@ impl QueueConsumer {
             };
             let component = self.ctx.id();
             let items = progress.pending_items();
-            tracing::error!(%component, items, reason, "data dropped");
+            if self.may_log("drop") {
+tracing::error!(%component, items, reason, "data dropped");
+    }
             progress.drop_pending(reason);
             self.write_dead_letters(&request, &mut progress).await;
             self.acknowledge(&request, &progress);
@@ -419,7 +433,9 @@ impl QueueConsumer {
                     humantime::format_duration(STALL_TIMEOUT),
                     cause.unwrap_or_default()
                 );
-                tracing::error!(component = %self.ctx.id(), "{reason}");
+                if self.may_log("stall") {
+tracing::error!(component = %self.ctx.id(), "{reason}");
+    }
                 self.blocked_queues.begin(&self.ctx, key, reason);
             }
         }

@@ -31,7 +31,7 @@ use super::{
 use crate::{
     batch::{QueueKey, QueueLocation},
     cluster::{ClockPosition, ClusterNode, OrderStamp, QueueHead, QueueScopes, unix_milliseconds},
-    services::Services,
+    services::{OutageLog, Services},
 };
 
 /// The shortest and the longest interval at which a waiting queue checks the others.
@@ -56,6 +56,7 @@ pub(super) struct PairOrder {
 /// Decides when the records of one ordered queue may be sent.
 pub(crate) struct RecordOrder {
     cluster: ClusterNode,
+    outage_log: OutageLog,
     /// `None` if the queue is not ordered across nodes.
     scopes: Option<QueueScopes>,
     /// The scopes of the other names that peers may have for the queue.
@@ -97,6 +98,7 @@ impl RecordOrder {
 
         (!slot.location.is_parked()).then(|| Self {
             cluster: cluster.clone(),
+            outage_log: services.outage_log().clone(),
             scopes,
             aliases: aliases.collect(),
             block_scope: scopes.map_or(0, |_| {
@@ -151,7 +153,7 @@ impl RecordOrder {
             if !self.has_recent_outage() && self.stalls().try_overtake(queue, self.timeout) {
                 return;
             }
-            if started.elapsed() >= LOG_AFTER && !std::mem::replace(&mut is_logged, true) {
+            if started.elapsed() >= LOG_AFTER && !std::mem::replace(&mut is_logged, true) && self.outage_log.admits("order", queue) {
                 tracing::info!(
                     queue,
                     "waiting for another node or queue to deliver older data"

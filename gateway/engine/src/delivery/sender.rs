@@ -16,7 +16,7 @@ use tokio::{sync::Semaphore, time::sleep};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
 
-pub(crate) use self::supervisor::CROWDED_QUEUES;
+pub(crate) use self::supervisor::NEARLY_FULL_QUEUES;
 use self::supervisor::ConsumerSupervisor;
 pub(super) use self::supervisor::OpenedQueues;
 use super::{
@@ -55,7 +55,8 @@ pub(crate) const QUEUES_MAX: usize = 40_000;
 /// creates only one at a time.
 const CONCURRENT_OPENS: usize = 4;
 
-/// How often a component looks for queues that another instance of it has opened.
+/// The longest time until a component's first sweep, which finds the queues that its previous
+/// instance has opened. It is also the interval while there are too many queues.
 pub(crate) const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The backoff between checks of a destination that is not ready.
@@ -480,6 +481,7 @@ impl QueueSender {
         if key.signal == Signal::Metrics {
             self.ctx.services().cluster().stamp(&mut record);
         }
+        self.ctx.services().ledger().labels().record(&key.tenant, record.items);
         if self.is_crowded(&key) {
             let message = format!(
                 "{} has reached its limit of {QUEUES_MAX} queues (one per tenant and signal); retry when idle ones have been removed",

@@ -8,9 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use futures::TryFutureExt;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, RwLock},
+    sync::Notify,
     task::{JoinError, JoinSet},
     time::{Instant, sleep_until},
 };
@@ -23,7 +23,7 @@ use crate::{
     },
     boxed,
     delivery::{
-        CROWDED_QUEUES, DeadLetter, DeadLetters, QUEUES_MAX, RESCAN_INTERVAL, record_of,
+        DeadLetter, DeadLetters, NEARLY_FULL_QUEUES, QUEUES_MAX, RESCAN_INTERVAL, record_of,
         record_of_frame,
     },
     graph::{ComponentContext, ComponentError},
@@ -31,9 +31,19 @@ use crate::{
     services::QueueCharge,
 };
 
-/// How long a queue must be unused before it is removed. This is much longer than for a destination,
-/// because the worker stops too, and with it any series that it keeps sending.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// A component is crowded if more workers than this keep exporting series, or if new tenants are about
+/// to be refused. It then removes unused queues early, even if their series have not expired.
+const CROWDED_EXPORTERS: usize = 3000;
+const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_mins(15);
+
+/// A worker may keep the WAL's capacity divided by this number unacknowledged.
+const UNACKED_WAL_DIVISOR: u64 = 8;
+
+/// How long the WAL's capacity is cached. Measuring it visits the data of all tenants.
+const CAPACITY_CACHE_TIME: Duration = Duration::from_secs(10);
+
+/// Precedes a queue's name in the name of its progress counter.
+const PROGRESS_PREFIX: &str = "counted:";
 
 /// A stateful component's pending input. As a [`Consumer`] it accepts OTLP, which is durable once
 /// the source has committed it.
@@ -41,12 +51,14 @@ pub struct InputBacklog {
     ctx: ComponentContext,
     queues: Mutex<HashMap<QueueKey, wal::Queue>>,
     charges: Mutex<HashMap<QueueKey, QueueCharge>>,
+    /// The queues that may need a worker.
+    unstarted: Mutex<Vec<QueueKey>>,
     /// Notified when a queue is opened.
     opened: Notify,
-    /// Held for reading while a queue is created, because it looks like an unused one until then.
-    opening: RwLock<()>,
-    /// Above this many queues, idle ones are removed.
-    pub(crate) crowded_queues: usize,
+    /// See [`InputBacklog::set_exporting`].
+    exporting: Mutex<HashSet<QueueKey>>,
+    /// The WAL's capacity, and when it was measured.
+    capacity: Mutex<Option<(u64, Instant)>>,
 }
 
 struct RunningWorker {
@@ -68,13 +80,13 @@ impl RunningWorker {
         }
     }
 
-    fn stop_if_idle(&mut self) {
+    fn stop_if_idle(&mut self, timeout: Duration) {
         let Ok(stats) = self.queue.stats() else {
             return;
         };
         if stats.records > 0 || stats.accepted != self.last_use.0 {
             self.last_use = (stats.accepted, Instant::now());
-        } else if self.last_use.1.elapsed() >= IDLE_TIMEOUT {
+        } else if self.last_use.1.elapsed() >= timeout {
             self.is_idle = true;
             self.stop.cancel();
         }
@@ -90,14 +102,15 @@ impl InputBacklog {
             queues: Mutex::default(),
             charges: Mutex::default(),
             opened: Notify::new(),
-            opening: RwLock::new(()),
-            crowded_queues: CROWDED_QUEUES,
+            unstarted: Mutex::default(),
+            exporting: Mutex::default(),
+            capacity: Mutex::default(),
         }
     }
 
     /// Starts a worker for each existing and future queue. Returns after `stop` is cancelled and
     /// all workers have ended. A worker must end when its own token is cancelled, which also happens
-    /// if there are many queues and its queue is idle.
+    /// when its tenant is idle.
     ///
     /// # Errors
     /// If a queue cannot be opened or a worker fails. The backlog can then be run again.
@@ -115,20 +128,24 @@ impl InputBacklog {
             .queues()
             .register_backlog(self.ctx.id().clone());
         self.open_leftovers().await?;
+        self.remove_unused_counters();
+        let open: Vec<_> = self.queues.lock().keys().cloned().collect();
+        self.unstarted.lock().extend(open);
 
         let mut running: HashMap<QueueKey, RunningWorker> = HashMap::new();
         let mut workers = JoinSet::new();
-        let mut next_round = Instant::now() + RESCAN_INTERVAL;
+        let mut next_round = Instant::now() + self.ctx.services().sweep_interval().min(RESCAN_INTERVAL);
         let worker_error =
             |error: JoinError| ComponentError::from(error).context("a worker failed");
 
         loop {
-            for (key, queue) in self.queues.lock().iter() {
-                if !running.contains_key(key) {
+            let unstarted = std::mem::take(&mut *self.unstarted.lock());
+            for key in unstarted {
+                let queue = self.queues.lock().get(&key).cloned();
+                if let Some(queue) = queue.filter(|_| !running.contains_key(&key)) {
                     let worker = RunningWorker::new(queue.clone(), stop.child_token());
-                    let work = work(key.clone(), queue.clone(), worker.stop.clone());
+                    let work = work(key.clone(), queue, worker.stop.clone());
                     running.insert(key.clone(), worker);
-                    let key = key.clone();
                     workers.spawn(work.map_ok(|()| key));
                 }
             }
@@ -144,15 +161,14 @@ impl InputBacklog {
                     let key = ended.map_err(worker_error)??;
                     if running.get(&key).is_some_and(|worker| worker.is_idle) {
                         running.remove(&key);
-                        self.retire(&key).await;
+                        if !self.retire(&key).await {
+                            self.unstarted.lock().push(key);
+                        }
                     }
                 }
                 () = sleep_until(next_round) => {
-                    next_round = Instant::now() + RESCAN_INTERVAL;
-                    let is_scarce = self.ctx.services().queue_memory().is_scarce(self.ctx.id());
-                    if is_scarce || running.len() > self.crowded_queues {
-                        running.values_mut().for_each(RunningWorker::stop_if_idle);
-                    }
+                    next_round = Instant::now() + self.ctx.services().sweep_interval();
+                    self.stop_idle_workers(&mut running);
                     // The instance that this one replaced may have opened a queue while it stopped.
                     self.open_leftovers().await?;
                 }
@@ -167,54 +183,129 @@ impl InputBacklog {
         Ok(())
     }
 
-    /// Removes a queue that has no worker. If data has arrived in the meantime, the queue stays and
-    /// gets a new worker.
-    async fn retire(&self, key: &QueueKey) {
-        let name = key.queue_name(self.ctx.id(), QueueLocation::First);
-        if self.ctx.services().ledger().retire_queue(&name).await {
-            self.lock_charges().remove(key);
-            self.queues.lock().remove(key);
+    /// Records whether a worker keeps exporting series without new input. Its tenant is then not idle.
+    pub fn set_exporting(&self, key: &QueueKey, is_exporting: bool) {
+        let mut exporting = self.exporting.lock();
+        if is_exporting {
+            exporting.insert(key.clone());
+        } else {
+            exporting.remove(key);
         }
     }
 
-    /// Opens the queues of earlier runs. If there are many, the empty ones are removed instead, so that
-    /// tenants that are gone do not count against the limit.
+    /// Opens a counter for a worker's position, which is removed with its queue.
+    ///
+    /// # Errors
+    /// If the queue's name is too long.
+    pub fn open_progress(&self, queue: &wal::Queue) -> Result<wal::PersistentCounter, wal::Error> {
+        self.ctx.services().wal().open_counter(&format!("{PROGRESS_PREFIX}{}", queue.name()))
+    }
+
+    /// The most processed input that a worker should leave unacknowledged, in bytes.
+    pub fn unacked_bytes_max(&self) -> u64 {
+        let mut cached = self.capacity.lock();
+        cached.take_if(|(_, measured)| measured.elapsed() >= CAPACITY_CACHE_TIME);
+        let (capacity, _) = cached.get_or_insert_with(|| {
+            let (pending, free) = self.ctx.services().wal().room();
+            (free.map_or(u64::MAX, |free| pending + free), Instant::now())
+        });
+        *capacity / UNACKED_WAL_DIVISOR
+    }
+
+    fn stop_idle_workers(&self, running: &mut HashMap<QueueKey, RunningWorker>) {
+        let services = self.ctx.services();
+        let exporting = self.exporting.lock().clone();
+        let is_crowded = exporting.len() > CROWDED_EXPORTERS
+            || running.len() > NEARLY_FULL_QUEUES
+            || services.queue_memory().is_scarce(self.ctx.id());
+        let timeout = services.tenants().idle_timeout();
+
+        for (key, worker) in running.iter_mut().filter(|(key, _)| !key.tenant.is_none()) {
+            worker.stop_if_idle(match (is_crowded, exporting.contains(key)) {
+                (true, true) => CROWDED_IDLE_TIMEOUT,
+                (true, false) => CROWDED_IDLE_TIMEOUT.min(timeout),
+                (false, true) => Duration::MAX,
+                (false, false) => timeout,
+            });
+        }
+    }
+
+    /// Removes a queue that has no worker, with its journal and counters. Returns false if data or
+    /// state has arrived in the meantime.
+    #[boxed]
+    async fn retire(&self, key: &QueueKey) -> bool {
+        let services = self.ctx.services();
+        let journal = services.wal().find_queue(&key.journal_name(self.ctx.id()));
+        let Ok(journal) = journal.as_ref().map(wal::Queue::reader).transpose() else {
+            return false;
+        };
+        let name = key.queue_name(self.ctx.id(), QueueLocation::First);
+        if !services.ledger().retire_queue(&name).await {
+            return false;
+        }
+
+        self.charges.lock().remove(key);
+        self.queues.lock().remove(key);
+        self.set_exporting(key, false);
+        services.wal().remove_counter(&format!("{PROGRESS_PREFIX}{name}"), None);
+        if let Some(journal) = journal {
+            self.remove_journal(journal).await;
+        }
+        true
+    }
+
+    /// Opens the queues of earlier runs, and removes the journals that have no queue.
     #[boxed]
     async fn open_leftovers(&self) -> Result<(), wal::Error> {
-        let queues = self.ctx.services().wal().queues();
-        let own = queues.iter().filter_map(|stats| {
-            let (component, key) = QueueKey::parse(&stats.name)?;
-            (component == &**self.ctx.id()).then_some((key, stats))
-        });
-        let own: Vec<_> = own.collect();
-        let tenants: HashSet<_> = own.iter().map(|(key, _)| key.tenant.as_str()).collect();
-        self.remove_journals(&queues, &tenants).await;
-        let is_crowded = own.len() > self.crowded_queues;
-        for (key, stats) in own {
-            if is_crowded && !stats.opened && stats.records == 0 {
-                let _opening = self.opening.write().await;
-                let is_open = self.queues.lock().contains_key(&key);
-                if !is_open {
-                    self.ctx.services().ledger().retire_queue(&stats.name).await;
-                }
-            } else {
+        let id = &**self.ctx.id();
+        let wal = self.ctx.services().wal();
+        let names = wal.queue_names(|name| name.contains(id));
+
+        let mut tenants = HashSet::new();
+        for name in &names {
+            if let Some((component, key)) = QueueKey::parse(name)
+                && component == id
+            {
                 self.queue(&key).await?;
+                tenants.insert(key.tenant.to_string());
+            }
+        }
+        for name in &names {
+            if QueueKey::journal_tenant(name, id).is_some_and(|tenant| !tenants.contains(tenant))
+                && let Some(journal) = wal.find_queue(name).and_then(|queue| queue.reader().ok())
+            {
+                self.remove_journal(journal).await;
             }
         }
         Ok(())
     }
 
-    /// Removes the journals of all tenants except `in_use`. A journal never becomes empty by itself,
-    /// because it caches decisions.
-    async fn remove_journals(&self, queues: &[wal::QueueStats], in_use: &HashSet<&str>) {
-        for stats in queues {
-            let tenant = QueueKey::journal_tenant(&stats.name, self.ctx.id());
-            if tenant.is_some_and(|tenant| !in_use.contains(tenant)) {
-                let wal = self.ctx.services().wal().clone();
-                let name = stats.name.clone();
-                // The next rescan retries after a failure.
-                let _ = wal::spawn_blocking(move || wal.remove_queue(&name)).await;
-            }
+    /// Holding the only reader ensures that the component is not using the journal. After a failure,
+    /// the next sweep retries.
+    async fn remove_journal(&self, journal: wal::Reader) {
+        let wal = self.ctx.services().wal().clone();
+        let remove = move || {
+            let name = journal.queue().name();
+            wal.remove_queue(name).map(|_| wal.remove_counter(name, None))
+        };
+        let _ = wal::spawn_blocking(remove).await;
+    }
+
+    /// Removes the counters whose queue or journal was removed just before a crash.
+    fn remove_unused_counters(&self) {
+        let id = &**self.ctx.id();
+        let wal = self.ctx.services().wal();
+        let is_unused = |counter: &str| {
+            let queue = match counter.strip_prefix(PROGRESS_PREFIX) {
+                Some(queue) => QueueKey::parse(queue).filter(|(owner, _)| *owner == id).and(Some(queue)),
+                None => QueueKey::journal_tenant(counter, id).and(Some(counter)),
+            };
+            queue.is_some_and(|queue| wal.find_queue(queue).is_none())
+        };
+
+        let names = wal.counters().into_iter().map(|counter| counter.name().to_owned());
+        for name in names.filter(|name| is_unused(name)) {
+            wal.remove_counter(&name, None);
         }
     }
 
@@ -223,7 +314,7 @@ impl InputBacklog {
         if let Some(queue) = self.queues.lock().get(key) {
             return Ok(queue.clone());
         }
-        let _opening = self.opening.read().await;
+        let _permit = self.ctx.services().acquire_open_permit().await;
         let wal = self.ctx.services().wal().clone();
         let name = key.queue_name(self.ctx.id(), QueueLocation::First);
         // Creating a queue blocks on an fsync.
@@ -237,9 +328,10 @@ impl InputBacklog {
         services.tenants().attach_queue(&key.tenant, &queue);
         let charge = services.queue_memory().charge_queue(self.ctx.id());
         charge.set_active(true);
-        self.lock_charges().insert(key.clone(), charge);
+        self.charges.lock().insert(key.clone(), charge);
 
         self.queues.lock().insert(key.clone(), queue.clone());
+        self.unstarted.lock().push(key.clone());
         self.opened.notify_one();
         Ok(queue)
     }
@@ -319,6 +411,7 @@ impl InputBacklog {
             signal,
             tenant: tenant.clone(),
         };
+        self.ctx.services().ledger().labels().record(tenant, record.items);
         let is_crowded = {
             let queues = self.queues.lock();
             queues.len() >= QUEUES_MAX && !queues.contains_key(&key)
@@ -387,10 +480,6 @@ impl InputBacklog {
         queue
             .or_else(find)
             .is_some_and(|queue| queue.pending_records() > 0)
-    }
-
-    fn lock_charges(&self) -> MutexGuard<'_, HashMap<QueueKey, QueueCharge>> {
-        self.charges.lock()
     }
 }
 

@@ -7,8 +7,8 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{Ledger, LedgerLabels, QueueLabels, forecast, recent::is_loss_at_destination};
-use crate::batch::{Tenant, component_of, exporter_type, shared_log::UnreadData};
+use super::{Ledger, LedgerLabels, QueueLabels, RELEASED, forecast, recent::is_loss_at_destination};
+use crate::batch::{component_of, exporter_type};
 
 /// The stored size of an item that is assumed while the queues are empty.
 const ITEM_BYTES: f64 = 100.0;
@@ -115,19 +115,14 @@ impl Ledger {
     /// has an entry.
     pub fn overflowed_items(&self) -> BTreeMap<(String, String), u64> {
         let retiring = self.shared.retiring();
-        let queues = self
-            .shared
-            .queues(&retiring, UnreadData::add_to_pending, |_, _| ());
-        let rows = self.shared.rows(&queues);
+        let (queues, _) = self.shared.queue_series(&retiring);
+        let mut rows = self.shared.series_rows(&queues);
         drop(retiring);
+        rows.retain(|labels, _| labels.tenant != RELEASED);
 
         let mut totals: BTreeMap<_, u64> = BTreeMap::new();
         for (labels, items) in rows {
-            let tenant = match Tenant::new(&labels.tenant) {
-                Ok(tenant) => self.tenant_label(&tenant).to_string(),
-                Err(_) => labels.tenant,
-            };
-            let total = totals.entry((labels.component, tenant)).or_default();
+            let total = totals.entry((labels.component, labels.tenant)).or_default();
             let reason = labels.reason.as_str();
             if labels.outcome == "dropped"
                 && (NOT_ENQUEUED.contains(&reason) || reason.starts_with("budget_"))

@@ -1,6 +1,6 @@
 //! The ledger's totals over the last hour, sampled at a fixed interval for rate charts.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
@@ -38,22 +38,34 @@ pub struct HistorySample {
     pub written: u64,
 }
 
-/// The samples, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct LedgerHistory(Mutex<VecDeque<HistorySample>>);
+pub(super) struct LedgerHistory {
+    /// Oldest first.
+    samples: Mutex<VecDeque<HistorySample>>,
+    idle: Mutex<Option<IdleAccounts>>,
+}
+
+/// The last accounts of a node without queued data. Computing them visits every tenant's queues.
+#[derive(Debug)]
+struct IdleAccounts {
+    /// The WAL's revision, and the sum of the persistent counters.
+    revision: (u64, u64),
+    accounts: Arc<[LedgerAccount]>,
+}
 
 impl Ledger {
     /// Takes a sample; call it every [`INTERVAL`]. A component for which `forwards_data` is true
-    /// forwards its data, so it is not a destination even if it has a queue. Returns the accounts.
-    pub fn record(&self, is_forwarder: impl Fn(&str) -> bool) -> Vec<LedgerAccount> {
-        let accounts = self.accounts();
+    /// forwards its data, so it is not a destination even if it has a queue. Returns the accounts,
+    /// whose rates may be outdated.
+    pub fn record(&self, is_forwarder: impl Fn(&str) -> bool) -> Arc<[LedgerAccount]> {
+        let accounts = self.sample_accounts();
         self.sample_rates(&accounts);
         self.update_incidents(&accounts, &is_forwarder);
         let row = HistorySample {
             signals: sum_by_signal(&accounts, is_forwarder),
             written: self.shared.wal.get().map_or(0, wal::Wal::written_bytes),
         };
-        let rows = &self.shared.history.0;
+        let rows = &self.shared.history.samples;
         let mut rows = rows.lock();
         if rows.len() == ROWS_MAX {
             rows.pop_front();
@@ -62,9 +74,20 @@ impl Ledger {
         accounts
     }
 
+    fn sample_accounts(&self) -> Arc<[LedgerAccount]> {
+        let counted: u64 = self.shared.counters.read().values().map(wal::PersistentCounter::get).sum();
+        let revision = self.idle_revision().map(|queues| (queues, counted));
+
+        let mut idle = self.shared.history.idle.lock();
+        let unchanged = idle.take().filter(|idle| Some(idle.revision) == revision);
+        let accounts = unchanged.map_or_else(|| self.accounts().into(), |idle| idle.accounts);
+        *idle = revision.map(|revision| IdleAccounts { revision, accounts: Arc::clone(&accounts) });
+        accounts
+    }
+
     /// The samples of the last hour, oldest first.
     pub fn history(&self) -> Vec<HistorySample> {
-        let rows = &self.shared.history.0;
+        let rows = &self.shared.history.samples;
         let rows = rows.lock();
         rows.iter().copied().collect()
     }
@@ -96,8 +119,6 @@ fn sum_by_signal(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::{batch::Tenant, ledger::ItemOutcome};
 

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Ledger, LedgerAccount};
+use super::{Ledger, LedgerAccount, RELEASED};
 use crate::batch::exporter_type;
 
 const LOSS_WINDOW: Duration = Duration::from_secs(3600);
@@ -183,7 +183,7 @@ impl Ledger {
                 .refused
                 .iter()
                 .chain(mistakes)
-                .filter(|(_, items)| **items > 0)
+                .filter(|(_, items)| **items > 0 && account.tenant != RELEASED)
             {
                 *refusals
                     .entry(incident(&account.tenant, reason))
@@ -192,6 +192,7 @@ impl Ledger {
         }
 
         let mut log = self.shared.incidents.lock();
+        log.refusals.0.retain(|incident, _| refusals.contains_key(incident));
         let is_baseline = log.baseline.is_none();
         let (started, had_losses) = *log
             .baseline

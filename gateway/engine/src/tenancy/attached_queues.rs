@@ -15,13 +15,6 @@ impl AttachedQueues {
     pub(super) fn list(&self, tenant: &Tenant) -> Vec<wal::Queue> {
         self.0.lock().get(tenant).cloned().unwrap_or_default()
     }
-
-    pub(super) fn evict_removed(&self) {
-        self.0.lock().retain(|_, queues| {
-            queues.retain(|queue| !queue.is_removed());
-            !queues.is_empty()
-        });
-    }
 }
 
 impl TenantRegistry {
@@ -34,6 +27,14 @@ impl TenantRegistry {
         queues.retain(|attached| attached.name() != queue.name());
         queues.reserve_exact(1);
         queues.push(queue.clone());
+    }
+
+    /// Drops the handles of queues that no longer exist.
+    pub(crate) fn detach_removed_queues(&self) {
+        self.0.queues.0.lock().retain(|_, queues| {
+            queues.retain(|queue| !queue.is_removed());
+            !queues.is_empty()
+        });
     }
 
     /// Applies the weights of the current policy.

@@ -84,15 +84,17 @@ impl Collector for TenantRegistry {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let states = self.states();
         let mut tenants: BTreeMap<&str, TenantUsage> = BTreeMap::new();
+        let mut other = self.0.unlabelled.lock().clone();
         for (tenant, state) in &states {
-            let mut state = state.lock();
-            let name = if state.has_metric_label {
-                tenant.as_str()
-            } else {
-                OTHER
-            };
-            tenants.entry(name).or_default().merge(&state.snapshot());
+            if self.labels().has_label(tenant) {
+                tenants.insert(tenant.as_str(), state.lock().snapshot());
+            } else if let Some(limiter) = &state.lock().limiter {
+                other.active_series += limiter.series.count();
+                other.active_streams += limiter.streams.count();
+            }
         }
+        tenants.insert(OTHER, other);
+
         for metric in METRICS {
             let mut family =
                 encoder.encode_descriptor(metric.name, metric.help, None, metric.kind)?;

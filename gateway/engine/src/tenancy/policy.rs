@@ -32,6 +32,8 @@ pub struct TenantPolicy {
     pub counts_series: bool,
     /// How long a series or stream stays active after its last item.
     pub series_idle_timeout: Duration,
+    /// Replaces the default time without data after which a tenant is released.
+    pub idle_timeout: Option<Duration>,
 }
 
 impl TenantPolicy {

@@ -6,6 +6,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use arc_swap::ArcSwapOption;
@@ -17,7 +18,7 @@ use super::{
     attached_queues::AttachedQueues, limiter::TenantLimiter, rate::RequestCost,
     series::SeriesCapacity, series_keys, usage::increase_count, usage_handoff::InheritedUsage,
 };
-use crate::batch::{Batch, Refusal, Signal, Tenant, TenantWeights};
+use crate::batch::{Batch, Refusal, Signal, Tenant, TenantLabels, TenantWeights};
 
 /// The tenants whose usage is kept by name. Clients can choose tenant names, so the smallest ones
 /// beyond this number are added to [`OTHER`].
@@ -27,7 +28,10 @@ pub(super) const TENANTS_KEPT: usize = 20_000;
 const TENANTS_MAX: usize = 2 * TENANTS_KEPT;
 
 /// The tenants that get their own label value in metrics.
-const TENANTS_LABELLED: usize = 250;
+pub(crate) const TENANTS_LABELLED: usize = 250;
+
+/// The default time without data after which a tenant is released.
+const IDLE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The name under which all further tenants are counted.
 pub(super) const OTHER: &str = Tenant::OVERFLOW_NAME;
@@ -43,6 +47,10 @@ pub(super) struct RegistryState {
     pub(super) queues: AttachedQueues,
     pub(super) inherited: Mutex<InheritedUsage>,
     pub(super) tenants: RwLock<HashMap<Tenant, Arc<Mutex<TenantState>>>>,
+    labels: TenantLabels<TENANTS_LABELLED>,
+    /// The usage that tenants have had in this run while they had no label. The sum of their totals
+    /// would jump whenever a label moves.
+    pub(super) unlabelled: Mutex<TenantUsage>,
     series_capacity: Arc<SeriesCapacity>,
     started: Instant,
     /// Whether usage has changed since it was saved.
@@ -58,7 +66,8 @@ pub(super) struct TenantState {
     pub(super) limiter: Option<Box<TenantLimiter>>,
     /// The time of the last request under a policy, in seconds since the process started.
     pub(super) last_seen: u64,
-    pub(super) has_metric_label: bool,
+    /// Whether `usage` has changed since the usage of all tenants was saved.
+    pub(super) is_changed: bool,
 }
 
 /// A batch's charge against the rate limits of its tenant.
@@ -96,6 +105,8 @@ impl TenantRegistry {
             queues: AttachedQueues::default(),
             inherited: Mutex::default(),
             tenants: RwLock::default(),
+            labels: TenantLabels::default(),
+            unlabelled: Mutex::default(),
             series_capacity: SeriesCapacity::new(memory_budget),
             started: Instant::now(),
             is_dirty: AtomicBool::new(false),
@@ -139,6 +150,17 @@ impl TenantRegistry {
     /// Whether the configuration has a `tenancy` block.
     pub fn has_policy(&self) -> bool {
         self.0.policy.load().is_some()
+    }
+
+    /// How long a tenant's queues, workers and labels stay after its last data.
+    pub fn idle_timeout(&self) -> Duration {
+        let policy = self.0.policy.load();
+        policy.as_deref().and_then(|policy| policy.idle_timeout).unwrap_or(IDLE_TIMEOUT)
+    }
+
+    /// The label values of the usage metrics.
+    pub(crate) fn labels(&self) -> &TenantLabels<TENANTS_LABELLED> {
+        &self.0.labels
     }
 
     /// The tenant's weight under the current policy.
@@ -254,12 +276,12 @@ impl TenantRegistry {
 
     /// Counts data that is durable.
     pub fn count_accepted(&self, tenant: &Tenant, signal: Signal, accepted: SignalUsage) {
-        self.count(tenant, |usage| usage.accept(signal, accepted));
+        self.count(tenant, accepted.bytes, |usage| usage.accept(signal, accepted));
     }
 
     /// Counts refused items.
     pub fn count_refused(&self, tenant: &Tenant, reason: &str, items: u64) {
-        self.count(tenant, |usage| {
+        self.count(tenant, items, |usage| {
             increase_count(&mut usage.refused, reason, items)
         });
     }
@@ -283,7 +305,7 @@ impl TenantRegistry {
         refusal: Refusal,
         items: u64,
     ) -> Result<(), Refusal> {
-        self.count(tenant, |usage| {
+        self.count(tenant, items, |usage| {
             increase_count(&mut usage.over_limit, refusal.reason, items);
         });
         if policy.only_observes {
@@ -310,15 +332,31 @@ impl TenantRegistry {
         action: impl FnOnce(&mut TenantLimiter) -> T,
     ) -> T {
         let mut state = state.lock();
-        state.last_seen = self.now();
+        let now = self.now();
+        if state.limiter.is_none() || state.last_seen != now {
+            // A tenant that a processor assigns has active series, but no usage.
+            self.0.labels.record(tenant, 1);
+        }
+        state.last_seen = now;
         let new = || Box::new(TenantLimiter::new(tenant, &self.0.series_capacity));
         let limiter = state.limiter.get_or_insert_with(new);
         limiter.configure(tenant, policy);
         action(limiter)
     }
 
-    pub(super) fn count(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantUsage)) {
-        change(&mut self.state(tenant).lock().usage);
+    /// Counts new usage. `volume` ranks the tenant for a label.
+    fn count(&self, tenant: &Tenant, volume: u64, change: impl Fn(&mut TenantUsage)) {
+        if self.0.labels.record(tenant, volume.max(1)).as_str() == OTHER {
+            change(&mut self.0.unlabelled.lock());
+        }
+        self.update_usage(tenant, change);
+    }
+
+    pub(super) fn update_usage(&self, tenant: &Tenant, change: impl FnOnce(&mut TenantUsage)) {
+        let state = self.state(tenant);
+        let mut state = state.lock();
+        change(&mut state.usage);
+        state.is_changed = true;
         self.0.is_dirty.store(true, Ordering::Relaxed);
     }
 
@@ -342,17 +380,12 @@ impl TenantRegistry {
             return state.clone();
         }
         let mut tenants = tenants.write();
-        let new = TenantState {
-            has_metric_label: tenants.len() < TENANTS_LABELLED,
-            ..TenantState::default()
-        };
         let name = if tenants.len() < TENANTS_MAX {
             tenant.clone()
         } else {
             Tenant::overflow()
         };
-        let entry = tenants.entry(name);
-        entry.or_insert_with(|| Arc::new(Mutex::new(new))).clone()
+        tenants.entry(name).or_default().clone()
     }
 }
 

@@ -218,6 +218,59 @@ fn flood_of_names_keeps_large_tenants_totals_and_bounded_metrics() {
     );
 }
 
+fn accept_logs(node: &TenantRegistry, tenant: &str, items: u64) {
+    node.count_accepted(&Tenant::sanitize(tenant), Signal::Logs, SignalUsage { bytes: items, items });
+}
+
+#[test]
+fn late_busy_tenant_gets_a_label_and_the_shared_series_does_not_jump() {
+    let node = TenantRegistry::new(0);
+    for number in 0..300 {
+        accept_logs(&node, &number.to_string(), 1);
+    }
+    accept_logs(&node, "busy", 1000);
+    node.labels().reassign(&[].into());
+    accept_logs(&node, "busy", 1000);
+
+    let metrics = MetricsRegistry::default();
+    metrics.collect(Box::new(node));
+    let text = metrics.encode().unwrap();
+    assert_eq!(text.matches("{tenant=").count(), 2 * 251);
+    for (tenant, items) in [("busy", 2000), ("(other)", 1050)] {
+        let series = format!("items_total{{tenant=\"{tenant}\",signal=\"logs\"}} {items}\n");
+        assert!(text.contains(&series), "{series}");
+    }
+}
+
+#[tokio::test]
+async fn usage_of_silent_tenants_is_not_written_again() {
+    let storage = tempfile::tempdir().unwrap();
+    let read = |name: &str| std::fs::read(storage.path().join(name)).unwrap_or_default();
+    let restore = || {
+        let restarted = TenantRegistry::new(0);
+        restarted.restore_usage(storage.path());
+        restarted.usage()
+    };
+    let node = TenantRegistry::new(0);
+    for number in 0..300 {
+        accept_logs(&node, &number.to_string(), 1);
+    }
+    node.maintain(storage.path());
+    let complete = read("tenant-usage.json");
+
+    for tenant in ["7", "new"] {
+        accept_logs(&node, tenant, 5);
+        node.maintain(storage.path());
+    }
+    assert_eq!(read("tenant-usage.json"), complete);
+    assert!(read("tenant-usage-recent.json").len() < complete.len() / 100);
+    assert_eq!(restore(), node.usage());
+
+    node.save_usage(storage.path()).await;
+    assert!(read("tenant-usage-recent.json").is_empty());
+    assert_eq!(restore(), node.usage());
+}
+
 #[test]
 fn corrupt_usage_file_is_preserved() {
     let storage = tempfile::tempdir().unwrap();

@@ -57,6 +57,8 @@ pub(crate) struct AdaptiveConcurrency {
     state: Mutex<ConcurrencyState>,
     /// Exposes the window, summed with other limits that have the same labels.
     gauge: Gauge,
+    /// Whether `gauge` is registered.
+    pub(crate) has_metric: bool,
 }
 
 #[derive(Debug)]
@@ -104,7 +106,9 @@ impl AdaptiveConcurrency {
     ) -> Self {
         let (family, labels) = Self::metric(metrics, component, key);
         let gauge = family.get_or_create(&labels).clone();
-        Self::new(ceiling, gauge)
+        let mut limit = Self::new(ceiling, gauge);
+        limit.has_metric = true;
+        limit
     }
 
     /// Creates the limit of a tenant that has no series of its own.
@@ -149,6 +153,7 @@ impl AdaptiveConcurrency {
             ceiling,
             state: Mutex::new(state),
             gauge,
+            has_metric: false,
         };
         limit.update_gauge(&mut limit.state.lock());
         limit

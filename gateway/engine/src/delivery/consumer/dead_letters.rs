@@ -51,11 +51,13 @@ impl QueueConsumer {
         for ((reason, is_partly_stored), (items, message)) in by_reason {
             let signal = &self.sender.key.signal;
             let tenant = &self.sender.key.tenant;
-            tracing::error!(
-                %component, %signal, %tenant, items, reason,
-                partly_stored = is_partly_stored.then_some(true),
-                "permanent error from the backend: {message}"
-            );
+            if self.may_log("dead_letter") {
+tracing::error!(
+                    %component, %signal, %tenant, items, reason,
+                    partly_stored = is_partly_stored.then_some(true),
+                    "permanent error from the backend: {message}"
+                );
+    }
             self.ctx.states().bad_input(
                 reason,
                 format_args!("the backend rejected {signal} permanently: {message}"),

@@ -132,10 +132,12 @@ impl QueueConsumer {
                 self.slot.pair.parked.record_accepted();
             }
             let key = &self.sender.key;
-            tracing::warn!(
-                component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
-                "parked data that keeps failing, so that other data can pass it: {}", cause.message
-            );
+            if self.may_log("parking") {
+tracing::warn!(
+                    component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
+                    "parked data that keeps failing, so that other data can pass it: {}", cause.message
+                );
+    }
         }
         Ok(())
     }

@@ -37,17 +37,8 @@ use crate::{
 /// How long a consumer waits after a panic. The record that caused it is still at the cursor.
 const PANIC_BACKOFF: Duration = Duration::from_secs(30);
 
-/// How long a tenant's queue stays after its last data.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-
-/// Above this many queues, idle ones are removed after [`CROWDED_IDLE_TIMEOUT`].
-pub(crate) const CROWDED_QUEUES: usize = 3000;
-
-/// Several export intervals of an SDK, so that a quiet tenant's queue is not created for each request.
-const CROWDED_IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-
 /// Above this many queues, new tenants are about to be refused, and idle queues go sooner.
-const NEARLY_FULL_QUEUES: usize = QUEUES_MAX / 4 * 3;
+pub(crate) const NEARLY_FULL_QUEUES: usize = QUEUES_MAX / 4 * 3;
 const NEARLY_FULL_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of consumers that keep running while their queues are empty. Each takes about 20 KiB.
@@ -160,7 +151,7 @@ impl<'a> ConsumerSupervisor<'a> {
     pub(super) async fn run(mut self, rescan: &Notify) -> Result<(), wal::Error> {
         let sender = self.sender;
         let stop = self.stop.clone();
-        let mut next_round = Instant::now() + RESCAN_INTERVAL;
+        let mut next_round = Instant::now() + self.sweep_interval().min(RESCAN_INTERVAL);
         let mut removable = Vec::new();
 
         let mut all: Vec<PairKey> = sender.queues.lock().keys().cloned().collect();
@@ -197,7 +188,7 @@ impl<'a> ConsumerSupervisor<'a> {
                     let round = removable.split_off(removable.len().saturating_sub(REMOVALS_PER_ROUND));
                     let has_leftovers = self.remove_idle_queues(round).await;
                     if removable.is_empty() && removed < REMOVALS_PER_ROUND {
-                        next_round = Instant::now() + RESCAN_INTERVAL;
+                        next_round = Instant::now() + self.sweep_interval();
                     }
                     // The instance that this one replaced may have opened a queue while it stopped.
                     if has_leftovers || removable.is_empty() {
@@ -323,12 +314,8 @@ impl<'a> ConsumerSupervisor<'a> {
 
     /// Drops the concurrency limit of a signal and tenant, unless a consumer uses it.
     fn release_limit(&mut self, key: &QueueKey) {
-        if self.limits.get(key).map(Arc::strong_count) == Some(1) {
-            self.limits.remove(key);
-            let services = self.sender.ctx.services();
-            if services.ledger().tenant_label(&key.tenant) == key.tenant {
-                AdaptiveConcurrency::remove_metric(services.metrics(), &self.sender.name(), key);
-            }
+        if self.limits.get(key).map(Arc::strong_count) == Some(1) && self.limits.remove(key).is_some_and(|limit| limit.has_metric) {
+            AdaptiveConcurrency::remove_metric(self.sender.ctx.services().metrics(), &self.sender.name(), key);
         }
     }
 
@@ -356,17 +343,22 @@ impl<'a> ConsumerSupervisor<'a> {
         removed
     }
 
+    fn is_nearly_full(&self) -> bool {
+        let memory = self.sender.ctx.services().queue_memory();
+        memory.is_scarce(&self.sender.name()) || self.running.len() > NEARLY_FULL_QUEUES
+    }
+
+    fn sweep_interval(&self) -> Duration {
+        let interval = self.sender.ctx.services().sweep_interval();
+        if self.is_nearly_full() { interval.min(RESCAN_INTERVAL) } else { interval }
+    }
+
     /// The empty queues of tenants that have sent nothing for a while.
     fn idle_queues(&mut self) -> Vec<PairKey> {
-        let memory = self.sender.ctx.services().queue_memory();
-        let is_scarce = memory.is_scarce(&self.sender.name());
-        let timeout = if is_scarce || self.running.len() > NEARLY_FULL_QUEUES {
-            NEARLY_FULL_IDLE_TIMEOUT
-        } else if self.running.len() > CROWDED_QUEUES {
-            CROWDED_IDLE_TIMEOUT
-        } else {
-            IDLE_TIMEOUT
-        };
+        let mut timeout = self.sender.ctx.services().tenants().idle_timeout();
+        if self.is_nearly_full() {
+            timeout = timeout.min(NEARLY_FULL_IDLE_TIMEOUT);
+        }
 
         let now = Instant::now();
         let mut idle = Vec::new();

@@ -67,17 +67,17 @@ fn suspended_queues_deliver_new_data_and_are_removed_when_idle() {
 }
 
 #[test]
-fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
+fn backlog_releases_idle_tenants_and_keeps_pending_data_and_exported_series() {
     clock::run(async {
         let rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
         clock::wait_for(rig.services.wal());
-        let mut backlog = InputBacklog::new(rig.ctx.clone());
-        backlog.crowded_queues = 1;
+        let backlog = InputBacklog::new(rig.ctx.clone());
+        let wal = rig.services.wal();
 
         let work = |key: QueueKey, queue: wal::Queue, stop: CancellationToken| async move {
             let mut reader = queue.reader().unwrap();
             while let Some(entry) = stop.run_until_cancelled(reader.next()).await {
-                if key.tenant.as_str() == "idle" {
+                if key.tenant.as_str() != "pending" {
                     queue.ack(entry.unwrap().position, wal::Outcome::Delivered);
                 }
             }
@@ -85,7 +85,7 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
         };
 
         let clients = async {
-            for tenant in ["pending", "idle", "idle"] {
+            for (tenant, remaining) in [("pending", 1), ("idle", 1), ("idle", 1), ("exporting", 2)] {
                 let context = BatchContext {
                     tenant: Tenant::new(tenant).unwrap(),
                     ..BatchContext::default()
@@ -96,28 +96,22 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
                     .submit(&backlog, Batch { context, payload })
                     .await
                     .unwrap();
-                let journal = format!("journal/otelcol.exporter.otlp.x:{tenant}");
-                rig.services
-                    .wal()
-                    .queue(&journal, wal::QueueLimits::default())
-                    .unwrap();
+                let key = QueueKey { signal: Signal::Logs.into(), tenant: Tenant::sanitize(tenant) };
+                backlog.set_exporting(&key, tenant == "exporting");
+                let journal = key.journal_name(rig.ctx.id());
+                wal.queue(&journal, wal::QueueLimits::default()).unwrap();
+                wal.open_counter(&journal).unwrap();
+                let queue = wal.find_queue(&format!("otelcol.exporter.otlp.x/logs/{tenant}")).unwrap();
+                backlog.open_progress(&queue).unwrap();
 
-                tokio::time::sleep(Duration::from_secs(20 * 60)).await;
-                let mut names: Vec<_> = rig
-                    .services
-                    .wal()
-                    .queues()
-                    .into_iter()
-                    .map(|queue| queue.name)
-                    .collect();
-                names.sort();
-                assert_eq!(
-                    names,
-                    [
-                        "journal/otelcol.exporter.otlp.x:pending",
-                        "otelcol.exporter.otlp.x/logs/pending"
-                    ]
-                );
+                tokio::time::sleep(Duration::from_mins(55)).await;
+                assert!(!queue.is_removed());
+                tokio::time::sleep(Duration::from_mins(10)).await;
+                assert_eq!(queue.is_removed(), tenant == "idle");
+                assert_eq!(wal.queue_count(), 2 * remaining);
+                let mut counters = wal.counters();
+                counters.retain(|counter| counter.name().contains(':'));
+                assert_eq!(counters.len(), 2 * remaining);
             }
             rig.stop.cancel();
         };
@@ -125,5 +119,31 @@ fn crowded_backlog_removes_idle_queues_and_keeps_pending_data() {
         tokio::join!(backlog.run(rig.stop.clone(), work), clients)
             .0
             .unwrap();
+    });
+}
+
+#[test]
+fn idle_tenant_loses_its_series_and_keeps_its_usage() {
+    clock::run(async {
+        let mut rig = DeliveryFixture::new(&ScriptedBackend::with_verdicts([]), settings());
+        clock::wait_for(rig.services.wal());
+        rig.run();
+        let services = rig.services.clone();
+        let storage = tempfile::tempdir().unwrap();
+
+        for items in 1..=2 {
+            rig.submit("a", logs([items]), 1).await.unwrap();
+            rig.drained("a").await;
+            for (minutes, has_series) in [(55, true), (10, false)] {
+                let maintenance = services.maintain_tenants(storage.path());
+                tokio::time::timeout(Duration::from_secs(60 * minutes + 5), maintenance).await.unwrap_err();
+                let metrics = services.metrics().encode().unwrap();
+                assert_eq!(metrics.contains("tenant=\"a\""), has_series, "{metrics}");
+            }
+        }
+        assert_eq!(services.tenants().usage()["a"].logs.items, 2);
+        let accounts = services.ledger().accounts();
+        assert_eq!(accounts.iter().map(|account| account.delivered).sum::<u64>(), 2);
+        rig.end().await;
     });
 }

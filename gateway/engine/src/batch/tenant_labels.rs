@@ -1,0 +1,166 @@
+//! Bounds the values of the `tenant` label, because clients choose tenant names. The busiest tenants
+//! get their own value, and idle ones release it.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{
+        LazyLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::RwLock;
+use tokio::time::Instant;
+
+use super::Tenant;
+
+/// The number of tenants without a label whose volume is kept from one round to the next.
+const CANDIDATES_MAX: usize = 20_000;
+
+/// The weight of earlier rounds. With a round every ten seconds, the half-life is about ten minutes.
+const DECAY: f64 = 0.99;
+
+/// A tenant needs this many times the volume of another to take its label, so that similar tenants
+/// do not swap labels.
+const TAKEOVER_FACTOR: f64 = 3.0;
+
+/// Decides which tenants have their own label value. At most `MAX` do.
+#[derive(Debug, Default)]
+pub(crate) struct TenantLabels<const MAX: usize>(RwLock<HashMap<Tenant, TenantActivity>>);
+
+#[derive(Debug)]
+struct TenantActivity {
+    has_label: bool,
+    /// The volume of the current round.
+    recent: AtomicU64,
+    /// The decayed volume of earlier rounds.
+    volume: f64,
+    last_active: Instant,
+}
+
+impl<const MAX: usize> TenantLabels<MAX> {
+    /// The tenant's label value. An unknown tenant gets its own if one is free.
+    pub(crate) fn label_for(&self, tenant: &Tenant) -> Tenant {
+        self.record(tenant, 0)
+    }
+
+    /// Adds to the tenant's volume, and returns its label value.
+    pub(crate) fn record(&self, tenant: &Tenant, volume: u64) -> Tenant {
+        static OTHER: LazyLock<Tenant> = LazyLock::new(Tenant::overflow);
+        if matches!(tenant.as_str(), "" | Tenant::OVERFLOW_NAME) || self.track(tenant, volume) {
+            tenant.clone()
+        } else {
+            OTHER.clone()
+        }
+    }
+
+    /// Whether the tenant has its own label value now.
+    pub(crate) fn has_label(&self, tenant: &Tenant) -> bool {
+        tenant.is_none() || self.0.read().get(tenant).is_some_and(|activity| activity.has_label)
+    }
+
+    /// Ends a round: evicts the `idle` tenants, and gives the labels to the busiest others. Returns
+    /// the tenants that have gained or lost one.
+    pub(crate) fn reassign(&self, idle: &HashSet<Tenant>) -> HashSet<Tenant> {
+        let now = Instant::now();
+        let mut changed = HashSet::new();
+        let mut tenants = self.0.write();
+        tenants.retain(|tenant, activity| {
+            let recent = std::mem::take(activity.recent.get_mut());
+            activity.volume = DECAY * activity.volume + recent as f64;
+            if recent > 0 {
+                activity.last_active = now;
+            } else if idle.contains(tenant) {
+                changed.extend(activity.has_label.then(|| tenant.clone()));
+                return false;
+            }
+            true
+        });
+
+        let mut ranking: Vec<_> = tenants.iter_mut().collect();
+        ranking.sort_unstable_by(|(_, left), (_, right)| {
+            right.priority().total_cmp(&left.priority()).then(right.has_label.cmp(&left.has_label))
+        });
+        let mut surplus = Vec::new();
+        for (rank, (tenant, activity)) in ranking.into_iter().enumerate() {
+            if activity.has_label != (rank < MAX) {
+                activity.has_label = rank < MAX;
+                changed.insert(tenant.clone());
+            }
+            if rank >= MAX + CANDIDATES_MAX {
+                surplus.push(tenant.clone());
+            }
+        }
+        for tenant in surplus {
+            tenants.remove(&tenant);
+        }
+        changed
+    }
+
+    /// The tenants that have had no volume for `timeout`.
+    pub(crate) fn list_silent(&self, timeout: Duration) -> HashSet<Tenant> {
+        let now = Instant::now();
+        let tenants = self.0.read();
+        tenants.iter().filter(|(_, activity)| now - activity.last_active >= timeout).map(|(tenant, _)| tenant.clone()).collect()
+    }
+
+    /// Returns whether the tenant has a label.
+    fn track(&self, tenant: &Tenant, volume: u64) -> bool {
+        let tenants = self.0.read();
+        if let Some(activity) = tenants.get(tenant) {
+            return activity.add(volume);
+        }
+        let capacity = if volume == 0 { MAX } else { 2 * CANDIDATES_MAX };
+        if tenants.len() >= capacity {
+            return false;
+        }
+        drop(tenants);
+
+        let mut tenants = self.0.write();
+        let new = TenantActivity {
+            has_label: tenants.len() < MAX,
+            recent: AtomicU64::new(0),
+            volume: 0.0,
+            last_active: Instant::now(),
+        };
+        tenants.entry(tenant.clone()).or_insert(new).add(volume)
+    }
+}
+
+impl TenantActivity {
+    /// Returns whether the tenant has a label.
+    fn add(&self, volume: u64) -> bool {
+        self.recent.fetch_add(volume, Ordering::Relaxed);
+        self.has_label
+    }
+
+    fn priority(&self) -> f64 {
+        if self.has_label { TAKEOVER_FACTOR * self.volume } else { self.volume }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn label_moves_only_to_a_much_busier_tenant_or_from_an_idle_one() {
+        let labels = TenantLabels::<1>::default();
+        let [first, second] = ["first", "second"].map(Tenant::sanitize);
+        assert_eq!(labels.record(&first, 10), first);
+        assert_eq!(labels.record(&second, 20), Tenant::overflow());
+        assert!(labels.reassign(&HashSet::new()).is_empty());
+
+        labels.record(&second, 1000);
+        assert_eq!(labels.reassign(&HashSet::new()).len(), 2);
+        assert!(labels.has_label(&second) && !labels.has_label(&first));
+
+        let timeout = Duration::from_secs(60);
+        assert!(labels.list_silent(timeout).is_empty());
+        tokio::time::advance(timeout).await;
+        labels.record(&first, 1);
+        labels.reassign(&labels.list_silent(timeout));
+        assert!(labels.has_label(&first) && !labels.has_label(&second));
+    }
+}

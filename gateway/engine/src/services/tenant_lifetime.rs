@@ -1,0 +1,75 @@
+//! The lifetime of a tenant's resources. Each component removes a tenant's queue once it has been
+//! unused for the idle timeout. The tenant's metric labels are released after its last queue.
+
+use std::{collections::HashSet, path::Path, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::Services;
+use crate::{
+    batch::{QueueKey, Tenant},
+    boxed,
+};
+
+/// How often usage is saved and labels are reassigned. A crash loses the usage of this period.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Sweeps become rarer as queues are added, which keeps their total cost constant.
+const SWEEP_INTERVAL_PER_QUEUE: Duration = Duration::from_millis(5);
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(30);
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_mins(5);
+
+/// Applies to short idle timeouts.
+const SWEEPS_PER_TIMEOUT: u32 = 4;
+
+impl Services {
+    /// The time until the next sweep, in which a component visits all queues to find idle and
+    /// unopened ones.
+    pub(crate) fn sweep_interval(&self) -> Duration {
+        (SWEEP_INTERVAL_PER_QUEUE * self.wal().queue_count() as u32)
+            .clamp(SWEEP_INTERVAL_MIN, SWEEP_INTERVAL_MAX)
+            .min(self.tenants().idle_timeout() / SWEEPS_PER_TIMEOUT)
+    }
+
+    /// Saves usage and reassigns metric labels, for the lifetime of the process.
+    #[boxed]
+    pub async fn maintain_tenants(&self, storage: &Path) {
+        let mut last_sweep = Instant::now();
+        loop {
+            sleep(MAINTENANCE_INTERVAL).await;
+            let is_sweep = last_sweep.elapsed() >= self.sweep_interval();
+            if is_sweep {
+                last_sweep = Instant::now();
+            }
+
+            let services = self.clone();
+            let storage = storage.to_owned();
+            let maintain = move || {
+                let [usage, ledger] = if is_sweep { services.sweep_tenants() } else { Default::default() };
+                services.tenants().labels().reassign(&usage);
+                services.ledger().reassign_labels(&ledger);
+                services.tenants().maintain(&storage);
+            };
+            // It is cancelled only when the runtime shuts down.
+            let _ = wal::spawn_blocking(maintain).await;
+        }
+    }
+
+    /// Returns the idle tenants of the usage metrics and of the ledger.
+    fn sweep_tenants(&self) -> [HashSet<Tenant>; 2] {
+        self.tenants().detach_removed_queues();
+
+        let timeout = self.tenants().idle_timeout();
+        let mut usage = self.tenants().labels().list_silent(timeout);
+        let mut ledger = self.ledger().labels().list_silent(timeout);
+        if !usage.is_empty() || !ledger.is_empty() {
+            for stats in self.wal().iter_queues() {
+                if let Some((_, key)) = QueueKey::parse(&stats.name) {
+                    usage.remove(&key.tenant);
+                    ledger.remove(&key.tenant);
+                }
+            }
+        }
+        [usage, ledger]
+    }
+}
