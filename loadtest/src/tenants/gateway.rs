@@ -37,6 +37,15 @@ pub(crate) const BACKEND: OtlpProtocol = OtlpProtocol::Grpc;
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Any one request fills a batch.
+const UNMERGED_QUEUE: &str = "
+	sending_queue {
+		batch {
+			min_size = 1
+		}
+	}
+";
+
 /// The parts of the configuration that vary.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TenantConfig {
@@ -44,6 +53,8 @@ pub(crate) struct TenantConfig {
     pub(super) noisy_limit: Option<u32>,
     /// Whether the exporter sends without compression, instead of its default of gzip.
     pub(super) is_uncompressed: bool,
+    /// Whether the exporter sends each request on its own, as it must for different tenants.
+    pub(super) is_unmerged: bool,
 }
 
 impl TenantConfig {
@@ -98,6 +109,7 @@ impl TenantConfig {
         let users = users.join("\n");
         let compression = if self.is_uncompressed { "none" } else { "gzip" };
         let tenancy = self.noisy_limit.map(render_tenancy).unwrap_or_default();
+        let queue = if self.is_unmerged { UNMERGED_QUEUE } else { "" };
         format!(
             r#"{tenancy}
 otelcol.auth.basic "teams" {{
@@ -143,7 +155,7 @@ otelcol.exporter.otlp "backend" {{
 			insecure = true
 		}}
 	}}
-
+{queue}
 	retry_on_failure {{
 		initial_interval = "100ms"
 		max_interval     = "1s"
