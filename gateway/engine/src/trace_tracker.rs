@@ -164,7 +164,8 @@ impl TraceTracker {
     pub fn register_sampler(&self, component: &Arc<str>) -> mpsc::Receiver<SamplerQuery> {
         let (sender, receiver) = mpsc::channel(1);
         let mut deciders = self.shared.deciders();
-        deciders.retain(|(_, known)| !known.is_closed());
+        // Pruning only before the list grows keeps the cost per tenant constant.
+if deciders.len() == deciders.capacity() { deciders.retain(|(_, known)| !known.is_closed()); }
         deciders.push((component.clone(), sender));
         receiver
     }

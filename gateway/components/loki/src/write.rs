@@ -126,10 +126,13 @@ impl graph::Component for Component {
             .endpoints
             .iter()
             .map(|end| end.sender.run(stop.clone()));
-        if self.endpoints.is_empty() {
-            stop.cancelled().await
-        } else {
-            drop(try_join_all(runs).await?)
+        let Some(first) = self.endpoints.first() else {
+            stop.cancelled().await;
+            return Ok(());
+        };
+        tokio::select! {
+            result = try_join_all(runs) => drop(result?),
+            () = first.metrics.remove_released_series() => {}
         }
         Ok(())
     }

@@ -138,7 +138,7 @@ impl Group {
     ) {
         let watermark = self.advance_watermark(clock, timing, is_memory_low);
         let emitted_before = self.emitted;
-        if self.has_due_samples(watermark, timing) {
+        if self.next_pass(timing).is_some_and(|due| due <= watermark) {
             self.apply_until(watermark, timing, flush);
             self.inputs.release_unused_index();
         }
@@ -150,14 +150,21 @@ impl Group {
         }
     }
 
-    fn has_due_samples(&self, watermark: i64, timing: &Timing) -> bool {
-        self.pending.oldest_time().is_some_and(|oldest| {
-            let window_end = self
-                .open_window
-                .unwrap_or_else(|| self.window_end(oldest, timing));
-            oldest <= watermark
-                && window_end.min(oldest + timing.delay / PASSES_PER_DELAY) <= watermark
-        })
+    /// The watermark at which pending samples are applied.
+    fn next_pass(&self, timing: &Timing) -> Option<i64> {
+        let oldest = self.pending.oldest_time()?;
+        let window_end = self.open_window.unwrap_or_else(|| self.window_end(oldest, timing));
+        Some(oldest.max(window_end.min(oldest + timing.delay / PASSES_PER_DELAY)))
+    }
+
+    /// The earliest time at which advancing again has an effect without new input. The watermark
+    /// trails the clock by at least `delay`.
+    pub(crate) fn next_due(&self, timing: &Timing) -> Option<i64> {
+        if self.progress.has_backlog() {
+            return Some(0);
+        }
+        let watermark = self.next_pass(timing).into_iter().chain(self.open_window).min()?;
+        Some(watermark + timing.delay)
     }
 
     fn apply_until(&mut self, watermark: i64, timing: &Timing, flush: &mut Flush) {
@@ -195,8 +202,12 @@ impl Group {
 
     /// A group in which every input is silent may be behind a link that is down, so it stays for
     /// twice as long as a single input.
+    pub(crate) fn expires_at(&self, timing: &Timing) -> i64 {
+        self.last_arrival + 2 * timing.baseline_expiry
+    }
+
     pub(crate) fn has_expired(&self, clock: Clock, timing: &Timing) -> bool {
-        clock.now - self.last_arrival > 2 * timing.baseline_expiry
+        clock.now > self.expires_at(timing)
             && clock.now - self.last_arrival.max(clock.receiving_since) >= timing.delay
             && self.open_window.is_none()
             && self.pending.oldest_time().is_none()

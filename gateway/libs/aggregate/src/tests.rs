@@ -5,6 +5,7 @@ mod counters;
 mod gauges;
 mod histograms;
 mod matching;
+mod silence;
 mod storage;
 
 use prost::Message;

@@ -72,6 +72,10 @@ impl SpanAggregator for HostInfo {
         }
     }
 
+    fn is_empty(&self) -> bool {
+self.hosts.is_empty()
+}
+
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let hosts = std::mem::take(&mut self.hosts);
         self.charge.set(0);

@@ -46,6 +46,9 @@ pub trait SpanAggregator: Send + 'static {
     /// Returns the current metrics as an encoded request, which is empty if there are none.
     fn flush(&mut self, now: u64) -> Vec<u8>;
 
+    /// Whether no flush returns metrics until more spans are ingested.
+    fn is_empty(&self) -> bool;
+
     /// Lets unpaired spans wait this much longer than configured, while there is space for them.
     fn extend_wait(&mut self, _grace: Duration) {}
 

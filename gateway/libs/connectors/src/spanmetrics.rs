@@ -112,6 +112,10 @@ impl SpanAggregator for SpanMetrics {
         }
     }
 
+    fn is_empty(&self) -> bool {
+self.resources.is_empty()
+}
+
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let is_delta = self.settings.temporality == AggregationTemporality::Delta;
         let since = is_delta.then_some(self.flushed);

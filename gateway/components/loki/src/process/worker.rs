@@ -116,7 +116,11 @@ impl TenantWorker {
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), ComponentError> {
         let key = self.key.clone();
         let queue = self.queue.clone();
-        let restoring = tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue));
+        let services = self.component.ctx.services().clone();
+let restoring = async move {
+let _permit = services.acquire_open_permit().await;
+tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue)).await
+};
         let Some(restored) = stop.run_until_cancelled(restoring).await else {
             return Ok(());
         };

@@ -1,11 +1,12 @@
 //! The metrics of `loki.write`, under Alloy's names.
 
-use std::time::Duration;
+use std::{collections::{HashMap, HashSet}, sync::Arc, time::Duration};
 
 use engine::{
     batch::Tenant, delivery::classify::loki::rejection_reasons, graph::ComponentContext,
     ledger::Ledger,
 };
+use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
@@ -24,12 +25,17 @@ fn drop_reasons() -> impl Iterator<Item = &'static str> {
     ])
 }
 
+/// The labels in use, each with its values of `status_code`. A metric family cannot list them.
+#[derive(Debug, Default)]
+struct TenantSeries(Mutex<HashMap<EndpointLabels, HashSet<String>>>);
+
 /// The metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct WriteMetrics {
     component_id: String,
     host: String,
     ledger: Ledger,
+    series: Arc<TenantSeries>,
     sent_bytes: Family<EndpointLabels, Counter>,
     sent_entries: Family<EndpointLabels, Counter>,
     dropped_bytes: Family<DroppedLabels, Counter>,
@@ -87,6 +93,7 @@ impl WriteMetrics {
             component_id: ctx.id().to_string(),
             host: host.to_owned(),
             ledger: ctx.services().ledger().clone(),
+            series: ctx.reload_state(),
             sent_bytes: metrics.family("loki_write_sent_bytes", "Number of bytes sent to Loki"),
             sent_entries: metrics.family(
                 "loki_write_sent_entries",
@@ -149,16 +156,15 @@ impl WriteMetrics {
         status: Option<u16>,
         took: Duration,
     ) {
+        let labels = self.labels(tenant);
         #[expect(clippy::cast_precision_loss, reason = "a size in a histogram")]
-        self.request_size
-            .get_or_create(&self.labels(tenant))
-            .observe(bytes as f64);
-        let labels = StatusLabels {
-            component_id: self.component_id.clone(),
-            host: self.host.clone(),
-            tenant: self.ledger.tenant_label(tenant).to_string(),
-            status_code: status.map_or_else(|| "-1".to_owned(), |status| status.to_string()),
-        };
+        self.request_size.get_or_create(&labels).observe(bytes as f64);
+
+        let status_code = status.map_or_else(|| "-1".to_owned(), |status| status.to_string());
+        if let Some(statuses) = self.series.0.lock().get_mut(&labels) {
+            statuses.insert(status_code.clone());
+        }
+        let labels = labels.with_status(status_code);
         let durations = self.request_duration.get_or_create(&labels);
         durations.observe(took.as_secs_f64());
     }
@@ -179,23 +185,61 @@ impl WriteMetrics {
 
     /// Records entries that will not be delivered.
     pub(super) fn dropped(&self, tenant: &Tenant, reason: &str, entries: u64, bytes: u64) {
-        let labels = DroppedLabels {
-            component_id: self.component_id.clone(),
-            host: self.host.clone(),
-            tenant: self.ledger.tenant_label(tenant).to_string(),
-            reason: drop_reasons()
-                .find(|known| *known == reason)
-                .unwrap_or(GENERIC_REASON),
-        };
+        let reason = drop_reasons().find(|known| *known == reason).unwrap_or(GENERIC_REASON);
+        let labels = self.labels(tenant).with_reason(reason);
         self.dropped_entries.get_or_create(&labels).inc_by(entries);
         self.dropped_bytes.get_or_create(&labels).inc_by(bytes);
     }
 
+    /// Removes the series of all endpoints whenever tenants lose their label. Never returns.
+    pub(super) async fn remove_released_series(&self) {
+        let mut changes = self.ledger.watch_labels();
+        changes.mark_changed();
+        while changes.changed().await.is_ok() {
+            let mut series = self.series.0.lock();
+            for (labels, statuses) in series.extract_if(|labels, _| self.ledger.is_label_released(&labels.tenant)) {
+                self.remove_series(&labels, statuses);
+            }
+        }
+    }
+
+    fn remove_series(&self, labels: &EndpointLabels, statuses: HashSet<String>) {
+        for family in [&self.batch_retries, &self.sent_bytes, &self.sent_entries] {
+            family.remove(labels);
+        }
+        self.request_size.remove(labels);
+        self.latency.remove(labels);
+        for status_code in statuses {
+            self.request_duration.remove(&labels.clone().with_status(status_code));
+        }
+        for reason in drop_reasons() {
+            let labels = labels.clone().with_reason(reason);
+            self.dropped_entries.remove(&labels);
+            self.dropped_bytes.remove(&labels);
+        }
+    }
+
+    /// Returns a tenant's labels, and records that they are in use.
     fn labels(&self, tenant: &Tenant) -> EndpointLabels {
-        EndpointLabels {
+        let labels = EndpointLabels {
             component_id: self.component_id.clone(),
             host: self.host.clone(),
             tenant: self.ledger.tenant_label(tenant).to_string(),
+        };
+        let mut series = self.series.0.lock();
+        if !series.contains_key(&labels) {
+            series.insert(labels.clone(), HashSet::new());
         }
+        labels
+    }
+}
+
+impl EndpointLabels {
+    fn with_status(self, status_code: String) -> StatusLabels {
+        StatusLabels { component_id: self.component_id, host: self.host, tenant: self.tenant, status_code }
+    }
+
+    fn with_reason(self, reason: &'static str) -> DroppedLabels {
+        DroppedLabels { component_id: self.component_id, host: self.host, tenant: self.tenant, reason }
     }
 }

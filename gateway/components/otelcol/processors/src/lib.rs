@@ -5,3 +5,4 @@ pub mod processor;
 mod span_backlog;
 mod span_transfer;
 pub mod table;
+mod ticker;

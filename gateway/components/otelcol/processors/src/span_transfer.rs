@@ -67,7 +67,8 @@ impl SpanTransfer {
         let (sender, receiver) = mpsc::channel(1);
         if let Some(transfer) = transfer {
             let mut workers = transfer.workers.lock();
-            workers.retain(|worker| !worker.is_closed());
+            // Pruning only before the list grows keeps the cost per tenant constant.
+if workers.len() == workers.capacity() { workers.retain(|worker| !worker.is_closed()); }
             workers.push(sender);
         }
         receiver

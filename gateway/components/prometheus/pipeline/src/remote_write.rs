@@ -303,10 +303,18 @@ impl Component {
     /// Updates the queue metrics periodically.
     async fn update_metrics(&self) {
         let mut timer = tokio::time::interval(METRICS_INTERVAL);
+        let mut revision = None;
         loop {
             timer.tick().await;
             self.input.update_active_series();
-            let queues = self.ctx.services().wal().queues();
+
+            let wal = self.ctx.services().wal();
+            let previous = std::mem::replace(&mut revision, wal.idle_revision());
+            if revision.is_some() && revision == previous {
+                continue;
+            }
+            let names = wal.queue_names(|name| name.contains(&**self.ctx.id()));
+            let queues: Vec<_> = names.iter().filter_map(|name| wal.find_queue(name)?.stats().ok()).collect();
             for endpoint in self.endpoints() {
                 let name = endpoint.sender.name();
                 let own = queues.iter().filter(|queue| {

@@ -80,13 +80,12 @@ impl BacklogScanner {
 
         // Records move to deeper queues during the scan, so those are listed and read later.
         for is_bypassed in [false, true] {
-            let names = wal
-                .iter_queues()
-                .filter(|stats| is_bypassed || stats.records > 0)
-                .map(|stats| stats.name);
-            let mut names: Vec<String> = names
-                .filter(|name| QueueLocation::from_queue_name(name).is_bypassed() == is_bypassed)
-                .collect();
+            let is_listed = |name: &str| QueueLocation::from_queue_name(name).is_bypassed() == is_bypassed;
+            let mut names: Vec<String> = wal.backlogs().into_iter().map(|stats| stats.name).collect();
+            if is_bypassed && !names.is_empty() {
+                names = wal.queue_names(is_listed);
+            }
+            names.retain(|name| is_listed(name));
             names.sort_by_key(|name| QueueLocation::from_queue_name(name).depth());
 
             for name in names {

@@ -24,6 +24,10 @@ pub(super) struct ProgressHistory {
 }
 
 impl ProgressHistory {
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     fn record_backlog(&mut self, now: i64, newest: i64, timing: &Timing) {
         while let Some(&(time, value)) = self.waiting.front()
             && now - time >= timing.delay

@@ -80,6 +80,10 @@ impl SpanAggregator for ExceptionCounter {
         self.flushed = None;
     }
 
+    fn is_empty(&self) -> bool {
+self.counts.len() == 0
+}
+
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let is_recent = |flushed: u64| now.abs_diff(flushed) < REPEAT_NANOSECONDS;
         if self.counts.len() == 0 || self.flushed.is_some_and(is_recent) {

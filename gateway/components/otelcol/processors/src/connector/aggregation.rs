@@ -23,12 +23,12 @@ use connectors::SpanAggregator;
 use parking_lot::{Mutex, MutexGuard};
 use protos::{Signal, split_bytes};
 use support::{clock, uuid::uuid};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub use component::{AggregationArguments, Component};
 
-use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
+use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer, ticker::WorkTicker};
 use engine::{
     batch::{
         Batch, BatchContext, BatchRouting, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey,
@@ -47,9 +47,6 @@ const BYTES_AT_ONCE: usize = 1 << 20;
 /// Maximum bytes of aggregated spans kept in the WAL between flushes. Above it, metrics are flushed
 /// early.
 const UNACKED_BYTES_MAX: u64 = 256 << 20;
-
-/// In a small WAL, the limit is instead its capacity divided by this number.
-const UNACKED_WAL_DIVISOR: u64 = 8;
 
 /// How often the aggregates of tenants whose queue was removed are freed.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -188,6 +185,8 @@ struct AggregationWorker<A: SpanAggregator> {
     /// Position and size of the records that are read but not acknowledged.
     unacked: VecDeque<(wal::Position, u64)>,
     unacked_bytes: u64,
+    /// Whether the timer is stopped, because the last tick had nothing to flush.
+    is_silent: bool,
 }
 
 impl<A: SpanAggregator> AggregationWorker<A> {
@@ -197,12 +196,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         queue: wal::Queue,
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
-        let wal = shared.ctx.services().wal();
-        let flushed_sequence = wal.open_counter(&format!("counted:{}", queue.name()));
-        let flushed_sequence = flushed_sequence.map_err(|error| error.to_string())?;
-        let (pending, free) = wal.room();
-        let bytes_max = free.map_or(u64::MAX, |free| (pending + free) / UNACKED_WAL_DIVISOR);
-        let bytes_max = bytes_max.min(UNACKED_BYTES_MAX);
+        let flushed_sequence = shared.backlog.queues.open_progress(&queue)?;
+        let bytes_max = shared.backlog.queues.unacked_bytes_max().min(UNACKED_BYTES_MAX);
 
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let counts = shared.state.counts().remove(&key.tenant);
@@ -210,10 +205,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             counts.unwrap_or_else(|| TenantAggregate::new(&shared.settings, &flushed_sequence));
 
         let is_immediate = shared.interval.is_zero();
-        let interval = shared.interval;
-        let interval = interval.max(Duration::from_millis(1));
-        let mut ticks = interval_at(Instant::now() + interval, interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = WorkTicker::new(shared.interval.max(Duration::from_millis(1)));
         let services = shared.ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(shared.transfer.as_deref());
         let mut worker = Self {
@@ -224,6 +216,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             counts: Some(counts),
             unacked: VecDeque::new(),
             unacked_bytes: 0,
+            is_silent: false,
         };
 
         worker.begin().await?;
@@ -231,7 +224,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                _ = ticks.tick(), if !is_immediate => worker.forward().await?,
+                () = ticks.tick(!worker.is_silent), if !is_immediate => worker.tick().await?,
                 Some(request) = exports.recv() => {
                     worker.export_unpaired(&request.export, &mut reader).await?;
                 }
@@ -278,12 +271,26 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         self.work(usize::MAX, begin).await
     }
 
+    async fn tick(&mut self) -> Result<(), ComponentError> {
+        let is_empty = |counts: &TenantAggregate<A>| counts.unsent.is_empty() && counts.aggregate.is_empty();
+        self.is_silent = self.unacked.is_empty() && self.counts.as_ref().is_some_and(is_empty);
+        self.shared.backlog.queues.set_exporting(&self.key, !self.is_silent);
+        if self.is_silent { Ok(()) } else { self.forward().await }
+    }
+
     /// Aggregates a record and any others that are ready.
     async fn count(
         &mut self,
         first: wal::Entry,
         reader: &mut wal::Reader,
     ) -> Result<(), ComponentError> {
+        if mem::take(&mut self.is_silent)
+            && let Some(counts) = &mut self.counts
+        {
+            // The result is empty. It keeps the next delta from spanning the silence.
+            counts.aggregate.flush(clock::nanoseconds());
+        }
+
         let mut entries = vec![first];
         let mut bytes = 0;
         while let Some(entry) = entries.last() {
@@ -347,7 +354,9 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             let submitted = shared.intake.submit_counting(&*shared.output, batch, notes);
             match submitted.await {
                 Err(refusal) if refusal.is_retryable() => {
-                    tracing::warn!(%component, %tenant, "failed to forward span metrics; will retry: {refusal}");
+                    if shared.ctx.services().outage_log().admits("retry", self.queue.name()) {
+                        tracing::warn!(%component, %tenant, "failed to forward span metrics; will retry: {refusal}");
+                    }
                     return Ok(());
                 }
                 Err(refusal) => {

@@ -306,7 +306,9 @@ impl Component {
                 Ok(staged) if self.admits(&staged) => return Ok(staged),
                 Ok(_) => first_queued = first_queued.or(Some(level)),
                 Err(error) if error.has_cause(RefusalCause::BackendUnavailable) => {
-                    tracing::warn!(component = %self.ctx.id(), level = index, %signal, "failing over: {error}");
+                    if self.ctx.services().outage_log().admits_key("failover", self.ctx.id(), &key) {
+                        tracing::warn!(component = %self.ctx.id(), level = index, %signal, "failing over: {error}");
+                    }
                     self.state().refusals.insert(slot, Instant::now());
                     refusal = Some(error);
                 }
@@ -382,8 +384,12 @@ impl Component {
             parked: Some(false),
             ..QueueSelector::default()
         };
+        let mut revision = None;
         loop {
-            stalled.send_replace(self.observe(self.admin.list(&unparked)));
+            self.expire_failures();
+            let previous = std::mem::replace(&mut revision, self.ctx.services().ledger().idle_revision());
+            let is_unchanged = revision.is_some() && revision == previous;
+            stalled.send_replace(if is_unchanged { Vec::new() } else { self.observe(self.admin.list(&unparked)) });
             failed.set(self.failed_outputs() as i64);
             sleep(CHECK_INTERVAL_MAX.min(self.arguments.failure_timeout / 4)).await;
         }
@@ -438,8 +444,8 @@ impl Component {
                 .count()
     }
 
-    /// Updates the state from the node's queues, and returns those whose data is stalled.
-    fn observe(&self, mut queues: Vec<QueueContents>) -> Vec<QueueContents> {
+    /// Expires the failures of levels without a queue.
+    fn expire_failures(&self) {
         let mut state = self.state();
         let now = Instant::now();
         state
@@ -451,7 +457,12 @@ impl Component {
             .saturating_mul(2)
             .saturating_add(self.arguments.retry_interval);
         state.unanswered.retain(|_, since| now - *since < expiry);
+    }
 
+    /// Updates the state from the node's queues, and returns those whose data is stalled.
+    fn observe(&self, mut queues: Vec<QueueContents>) -> Vec<QueueContents> {
+        let mut state = self.state();
+        let now = Instant::now();
         let mut previous = std::mem::take(&mut state.queues);
         queues.retain(|queue| state.destinations.contains(&queue.destination));
         queues.retain(|QueueContents { destination, key, stats, .. }| {
@@ -461,10 +472,12 @@ impl Component {
             let reasons = [RetryPolicy::DISABLED, RetryPolicy::EXPIRED].into_iter();
             let abandoned = reasons.filter_map(|reason| stats.dropped.get(reason)).sum();
             let is_stalled = progress.observe(stats.items, stats.delivered, abandoned, now, self.arguments.failure_timeout);
-            let component = self.ctx.id(); let QueueKey { signal, tenant } = key;
+            let component = self.ctx.id();
+            let QueueKey { signal, tenant } = key;
+            let may_log = |event| self.ctx.services().outage_log().admits_key(event, destination, key);
             match (had_failed, progress.has_failed()) {
-                (false, true) => tracing::warn!(%component, %destination, %signal, %tenant, "exporter is not delivering; failing over"),
-                (true, false) => tracing::info!(%component, %destination, %signal, %tenant, "exporter recovered; failing back"),
+                (false, true) if may_log("failover") => tracing::warn!(%component, %destination, %signal, %tenant, "exporter is not delivering; failing over"),
+                (true, false) if may_log("failback") => tracing::info!(%component, %destination, %signal, %tenant, "exporter recovered; failing back"),
                 _ => {}
             }
             state.queues.insert(id, progress);

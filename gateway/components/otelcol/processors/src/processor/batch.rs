@@ -25,7 +25,7 @@
 
 mod metrics;
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{collections::{HashMap, HashSet}, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
@@ -37,9 +37,13 @@ use engine::{
 use otelcol_shared::{ConsumerHandle, DebugMetrics, ProfilesOutputBlock, output::SignalRouter};
 use parking_lot::Mutex;
 use support::ArgumentError;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::metrics::BatchMetrics;
+
+/// How often unused metadata combinations are evicted.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Default maximum number of items per request.
 const SEND_BATCH_MAX_SIZE: u32 = 3000;
@@ -157,8 +161,13 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        stop.run_until_cancelled(self.metrics.count_timeouts())
-            .await;
+        let eviction = async {
+            while !self.metadata_keys.is_empty() {
+                sleep(EVICTION_INTERVAL).await;
+                self.combinations.evict_idle(self.ctx.services().tenants().idle_timeout());
+            }
+        };
+        stop.run_until_cancelled(futures::future::join(self.metrics.count_timeouts(), eviction)).await;
         Ok(())
     }
 }
@@ -193,12 +202,11 @@ fn forwarded_metadata(context: &BatchContext, keys: &[String]) -> RequestMetadat
     })
 }
 
-/// The metadata combinations seen so far. They are never evicted, so a client that keeps sending
-/// new ones hits the limit instead of exhausting memory.
+/// When each metadata combination was last seen. They often name tenants, so they expire as tenants do.
 #[derive(Debug)]
 struct MetadataCombinations {
     limit: usize,
-    seen: Mutex<HashSet<RequestMetadata>>,
+    seen: Mutex<HashMap<RequestMetadata, Instant>>,
 }
 
 impl MetadataCombinations {
@@ -213,12 +221,18 @@ impl MetadataCombinations {
         self.seen.lock().len()
     }
 
+    fn evict_idle(&self, timeout: Duration) {
+        let now = Instant::now();
+        self.seen.lock().retain(|_, last_seen| now - *last_seen < timeout);
+    }
+
     fn admit(&self, metadata: &RequestMetadata) -> Result<(), Refusal> {
         if metadata.is_empty() {
             return Ok(());
         }
         let mut seen = self.seen.lock();
-        if seen.contains(metadata) {
+        if let Some(last_seen) = seen.get_mut(metadata) {
+*last_seen = Instant::now();
             return Ok(());
         }
         // As in the Collector, 0 means no limit.
@@ -235,7 +249,7 @@ impl MetadataCombinations {
                 .into(),
             });
         }
-        seen.insert(metadata.clone());
+        seen.insert(metadata.clone(), Instant::now());
         Ok(())
     }
 }
@@ -276,6 +290,17 @@ mod tests {
         assert_eq!(combinations.admit(&RequestMetadata::default()), Ok(()));
         let unbounded = MetadataCombinations::new(0);
         assert!((0..100).all(|n| unbounded.admit(&tenant_metadata(&n.to_string())).is_ok()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_combination_frees_its_place() {
+        let combinations = MetadataCombinations::new(1);
+        combinations.admit(&tenant_metadata("gone")).unwrap();
+        for is_admitted in [false, true] {
+            sleep(Duration::from_mins(30)).await;
+            combinations.evict_idle(Duration::from_hours(1));
+            assert_eq!(combinations.admit(&tenant_metadata("new")).is_ok(), is_admitted);
+        }
     }
 
     #[test]

@@ -40,10 +40,11 @@ use protos::{
     LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit, split_bytes,
 };
 use support::ArgumentError;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::edited::request;
+use crate::ticker::WorkTicker;
 
 /// Maximum size of a metrics request, within the default limits of backends.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
@@ -252,8 +253,7 @@ impl IntervalWorker {
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
-        let mut ticks = interval_at(Instant::now() + shared.interval, shared.interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = WorkTicker::new(shared.interval);
         let services = shared.ctx.services().clone();
         let mut worker = Self {
             charge: shared.ctx.state_charge(&key.tenant),
@@ -269,7 +269,7 @@ impl IntervalWorker {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                _ = ticks.tick() => worker.forward(&stop).await,
+                () = ticks.tick(!worker.records.is_empty()) => worker.forward(&stop).await,
                 entry = reader.next() => {
                     let entry = entry.map_err(|error| error.to_string())?;
                     worker.process_entry(&key, &entry)?;
@@ -353,7 +353,9 @@ impl IntervalWorker {
                     refused = Some(refusal.reason);
                     break;
                 }
-                tracing::warn!(%component, "failed to forward metrics; will retry: {refusal}");
+                if shared.ctx.services().outage_log().admits("retry", self.queue.name()) {
+                    tracing::warn!(%component, "failed to forward metrics; will retry: {refusal}");
+                }
                 if stop.run_until_cancelled(sleep(RETRY)).await.is_none() {
                     return;
                 }

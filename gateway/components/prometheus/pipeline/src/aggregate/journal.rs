@@ -1,7 +1,7 @@
 //! A tenant's saved groups: a WAL queue with one record per flush.
 //!
-//! Every group is saved again within a few intervals, so removing the oldest records is the only
-//! compaction.
+//! Every group of an active tenant is saved again within a few intervals, so removing the oldest
+//! records is the only compaction.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -40,7 +40,10 @@ impl GroupJournal {
         };
         let wal = ctx.services().wal().clone();
         let name = key.journal_name(ctx.id());
+        let permit = ctx.services().acquire_open_permit().await;
         let queue = spawn_blocking(move || wal.queue(&name, wal::QueueLimits::default())).await??;
+        drop(permit);
+        queue.mark_as_state();
 
         let mut journal = Self {
             key,

@@ -8,7 +8,7 @@ use std::{
 
 use aggregate::Entries;
 use engine::{
-    batch::{RequestMetadata, Signal, Tenant},
+    batch::{QueueKey, RequestMetadata, Signal, Tenant},
     cluster::{PeerError, PeerRequest},
     graph::ComponentContext,
 };
@@ -148,7 +148,8 @@ impl Outbox {
             }
         };
         queue.failures += 1;
-        if queue.failures.is_multiple_of(FAILURES_PER_WARNING) {
+        let key = QueueKey { signal: Signal::Metrics, tenant: self.tenant.clone() };
+        if queue.failures.is_multiple_of(FAILURES_PER_WARNING) && self.ctx.services().outage_log().admits_key("forward", self.ctx.id(), &key) {
             tracing::warn!(component = %self.ctx.id(), tenant = %self.tenant, member, "failed to forward series to their owner; will retry: {cause}");
         }
         Ok(Vec::new())

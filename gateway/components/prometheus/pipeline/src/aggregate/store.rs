@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use protos::prometheus::Written;
 use support::clock;
 use tokio::{
-    sync::{Mutex as AsyncMutex, OwnedMappedMutexGuard, OwnedMutexGuard},
+    sync::{Mutex as AsyncMutex, Notify, OwnedMappedMutexGuard, OwnedMutexGuard},
     task::yield_now,
     time::Instant,
 };
@@ -100,6 +100,8 @@ pub(super) struct GroupStore {
     pub(super) receiving_since: i64,
     /// Older groups have been discarded, and older input must not be ingested again.
     pub(super) superseded_at: i64,
+    /// Wakes the worker after groups were imported or removed.
+    pub(super) changed: Arc<Notify>,
     tenant: Tenant,
     journal: GroupJournal,
     uncommitted: VecDeque<StagedFlush>,
@@ -122,6 +124,7 @@ impl GroupStore {
             receiving_since: clock::milliseconds(),
             superseded_at: 0,
             tenant: tenant.clone(),
+            changed: Arc::default(),
             uncommitted: VecDeque::new(),
             last_layout_warning: None,
         })
@@ -154,6 +157,7 @@ impl GroupStore {
     /// Queues a flush for the next commit.
     pub(super) fn stage(&mut self, flush: Flush) {
         self.stage_outputs(flush, 0);
+        self.changed.notify_one();
     }
 
     fn stage_outputs(&mut self, mut flush: Flush, owned_since: u64) {

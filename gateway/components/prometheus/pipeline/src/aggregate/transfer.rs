@@ -54,6 +54,8 @@ impl KeyedState for Aggregator {
             let _ = timeout(RESUME_TIMEOUT, self.wait_until_resumed()).await;
             self.component.queues.open(&chunk.tenant).await?;
             let mut store = self.lock_store(&chunk.tenant).await.map_err(refuse)?;
+            // An idle tenant can be released until its store is locked.
+            self.component.queues.open(&chunk.tenant).await?;
 
             let flush = store.table.import(&chunk.body, clock::milliseconds());
             store.stage(flush.map_err(|error| refuse(error.into()))?);

@@ -18,6 +18,7 @@ use engine::{
 use protos::StateCharge;
 use support::clock;
 use tokio::{
+    sync::Notify,
     task::yield_now,
     time::{Instant, sleep_until},
 };
@@ -40,9 +41,6 @@ const STEP_BYTES: usize = 256 << 10;
 /// Above this many bytes of ingested records, groups are saved early.
 const UNACKED_BYTES_MAX: u64 = 1 << 30;
 
-/// In a small WAL, the limit is instead its capacity divided by this number.
-const UNACKED_WAL_DIVISOR: u64 = 8;
-
 /// The most memory for samples that are ingested while outputs are refused.
 const BLOCKED_BYTES_MAX: usize = 64 << 20;
 
@@ -59,6 +57,17 @@ struct UnackedRecord {
     shards_in_outbox: usize,
 }
 
+/// When a worker runs its next tick if no event wakes it earlier.
+#[derive(Clone, Copy, Default)]
+enum WakeTime {
+    #[default]
+    NextTick,
+    /// No group is due or expires before this time.
+    At(Instant),
+    /// There are no groups.
+    Never,
+}
+
 pub(super) struct TenantWorker {
     aggregator: Arc<Aggregator>,
     key: QueueKey,
@@ -72,6 +81,10 @@ pub(super) struct TenantWorker {
     /// The fingerprint of the last step's ring.
     ring: Option<u64>,
     next_tick: Instant,
+    wake_time: WakeTime,
+    /// Whether the worker has skipped ticks, and has ingested nothing since.
+    has_slept: bool,
+    store_changed: Arc<Notify>,
     /// Whether the last commit was refused.
     is_blocked: bool,
     /// The estimated memory of the samples that have been ingested since then.
@@ -90,6 +103,7 @@ impl TenantWorker {
         idle: CancellationToken,
     ) -> Result<(), ComponentError> {
         let component = &aggregator.component;
+        let store_changed = aggregator.lock_store(&key.tenant).await?.changed.clone();
         let mut worker = Self {
             aggregator: aggregator.clone(),
             reader: queue.reader()?,
@@ -99,6 +113,9 @@ impl TenantWorker {
             replay_time: 0,
             ring: None,
             next_tick: Instant::now(),
+            wake_time: WakeTime::NextTick,
+            has_slept: false,
+            store_changed,
             is_blocked: false,
             blocked_bytes: 0,
             blocked_charge: component.ctx.state_charge(&key.tenant),
@@ -115,7 +132,7 @@ impl TenantWorker {
             {
                 return Ok(());
             }
-            worker.wait().await?;
+            worker.wait(&idle).await?;
         }
 
         let mut store = aggregator.lock_store(&worker.key.tenant).await?;
@@ -123,8 +140,17 @@ impl TenantWorker {
         worker.acknowledge(&mut store).await
     }
 
-    async fn wait(&mut self) -> Result<(), ComponentError> {
+    async fn wait(&mut self, idle: &CancellationToken) -> Result<(), ComponentError> {
         yield_now().await;
+        let shutdown = self.aggregator.component.ctx.services().shutdown();
+        let deadline = match std::mem::take(&mut self.wake_time) {
+            WakeTime::NextTick => Some(self.next_tick),
+            WakeTime::At(time) => Some(time.max(self.next_tick)),
+            WakeTime::Never => None,
+        };
+        let is_sleeping = deadline != Some(self.next_tick);
+        self.has_slept |= is_sleeping;
+
         tokio::select! {
             biased;
             () = self.aggregator.stop.cancelled() => {}
@@ -136,7 +162,10 @@ impl TenantWorker {
                 }
             }
             entry = self.reader.next(), if self.next_entry.is_none() => self.next_entry = Some(entry?),
-            () = sleep_until(self.next_tick) => {}
+            () = sleep_until(deadline.unwrap_or(self.next_tick)), if deadline.is_some() => {}
+            () = self.store_changed.notified(), if is_sleeping => {}
+            () = shutdown.draining(), if is_sleeping && !self.unacked.is_empty() => {}
+            () = idle.cancelled(), if deadline.is_none() => {}
         }
         Ok(())
     }
@@ -155,6 +184,10 @@ impl TenantWorker {
             .replace(ring)
             .is_some_and(|previous| previous != ring)
         {
+            store.receiving_since = clock::milliseconds();
+        }
+        // It may have missed a pause of the cluster, so it starts as a new worker does.
+        if self.next_entry.is_some() && std::mem::take(&mut self.has_slept) && self.aggregator.component.transfer.is_some() {
             store.receiving_since = clock::milliseconds();
         }
         for shard in self.outbox.take_outdated(ring) {
@@ -324,17 +357,32 @@ impl TenantWorker {
         self.input_series.set(store.table.input_count());
         self.output_series.set(store.table.output_count());
         self.next_tick = Instant::now() + if is_draining { FAST_TICK } else { TICK };
-        self.acknowledge(store).await
+        self.acknowledge(store).await?;
+
+        let is_forwarding = self.unacked.values().any(|record| record.shards_in_outbox > 0);
+        if !(has_unread || is_forwarding || self.is_blocked) {
+            self.wake_time = self.plan_wake(store);
+        }
+        Ok(())
+    }
+
+    fn plan_wake(&self, store: &GroupStore) -> WakeTime {
+        let component = &self.aggregator.component;
+        let due = store.table.next_due(&component.timing);
+        // Open windows depend on the state of the cluster, which only ticks observe.
+        if due.is_some() && component.transfer.is_some() {
+            return WakeTime::NextTick;
+        }
+        due.or_else(|| store.table.expires_at(&component.timing)).map_or(WakeTime::Never, |time| {
+            let wait = (time - clock::milliseconds()).max(0).unsigned_abs();
+            WakeTime::At(Instant::now() + Duration::from_millis(wait))
+        })
     }
 
     fn holds_too_much_input(&self) -> bool {
-        let (pending, free) = self.aggregator.component.ctx.services().wal().room();
-        let share = free.map_or(u64::MAX, |free| (pending + free) / UNACKED_WAL_DIVISOR);
-        self.unacked
-            .values()
-            .map(|record| record.bytes)
-            .sum::<u64>()
-            > share.min(UNACKED_BYTES_MAX)
+        let bytes: u64 = self.unacked.values().map(|record| record.bytes).sum();
+        let backlog = &self.aggregator.component.queues.backlog;
+        bytes > backlog.unacked_bytes_max().min(UNACKED_BYTES_MAX)
     }
 
     fn record_commit(&mut self, result: Result<(), Refusal>) {
@@ -348,7 +396,7 @@ impl TenantWorker {
         if component.transfer.is_some() {
             component.queues.withdraw_if_full(&refusal);
         }
-        if !was_blocked {
+        if !was_blocked && component.ctx.services().outage_log().admits("retry", self.reader.queue().name()) {
             let component = component.ctx.id();
             tracing::warn!(%component, tenant = %self.key.tenant, "failed to store aggregated samples; will retry: {refusal}");
         }

@@ -54,6 +54,10 @@ impl SpanAggregator for RequestCounter {
         self.count += 1;
     }
 
+    fn is_empty(&self) -> bool {
+self.count == 0
+}
+
     fn flush(&mut self, _now: u64) -> Vec<u8> {
         if self.count == 0 {
             return Vec::new();
@@ -301,6 +305,23 @@ async fn crash_neither_loses_nor_double_counts_spans() {
     assert_eq!(fixture.output.taken(), ["||requests=2"]);
     fixture.instance("requests").stop().await;
     assert_eq!(fixture.output.taken(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flushes_resume_after_a_silence() {
+    let fixture = AggregationFixture::new();
+    let (_stands_still, end) = mpsc::channel::<()>();
+    spawn_blocking(move || end.recv());
+    let instance = fixture.instance("requests");
+    for _ in 0..2 {
+        instance.count("", &[]).await;
+        fixture.until_due().await;
+        assert_eq!(fixture.output.taken(), ["||requests=1"]);
+        for _ in 0..5 {
+            tokio::time::advance(INTERVAL).await;
+        }
+    }
+    instance.stop().await;
 }
 
 #[tokio::test]

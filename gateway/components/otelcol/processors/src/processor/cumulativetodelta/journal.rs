@@ -5,7 +5,7 @@
 //!
 //! Baselines from other cluster members are stored as they arrived, in a field that OTLP does not use.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::{HashMap, hash_map::Entry}, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use engine::{
@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use protos::{DeltaState, ExpiringState, Fields, FirstPointPolicy, LatestPoints, MovableState};
 use support::clock;
 use tokio::{
-    sync::OnceCell,
-    time::{sleep, timeout},
+    sync::{OnceCell, RwLock},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +34,22 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 
 /// The journals of all tenants, opened on first use.
 #[derive(Default)]
-pub(super) struct TenantJournals(Mutex<HashMap<Tenant, Arc<OnceCell<CumulativeJournal>>>>);
+pub(super) struct TenantJournals {
+    slots: Mutex<HashMap<Tenant, JournalSlot>>,
+    /// Held for reading while a journal is opened, and for writing while one is removed.
+    removal: RwLock<()>,
+}
+
+struct JournalSlot {
+    journal: Arc<OnceCell<CumulativeJournal>>,
+    last_use: Instant,
+}
+
+impl Default for JournalSlot {
+    fn default() -> Self {
+        Self { journal: Arc::default(), last_use: Instant::now() }
+    }
+}
 
 /// The journal of one tenant.
 #[derive(Clone, Debug)]
@@ -82,8 +97,14 @@ impl TenantJournals {
         tenant: &Tenant,
         deltas: &Arc<Mutex<DeltaState>>,
     ) -> Result<CumulativeJournal, Refusal> {
-        let cell = self.0.lock().entry(tenant.clone()).or_default().clone();
+        let cell = {
+            let mut slots = self.slots.lock();
+            let slot = slots.entry(tenant.clone()).or_default();
+            slot.last_use = Instant::now();
+            slot.journal.clone()
+        };
         let journal = cell.get_or_try_init(|| async {
+            let _opening = self.removal.read().await;
             let journal = CumulativeJournal::open(ctx, tenant).await?;
             let (mut latest, _) = journal.read().await?;
             latest.forget(journal.stale_before.get());
@@ -104,7 +125,7 @@ impl TenantJournals {
     /// Keeps a restart from loading the values that are stored so far, because some of them are
     /// moving to another node. The series that stay are stored again with their next data point.
     pub(super) fn mark_stale(&self, tenant: &Tenant) {
-        if let Some(journal) = self.0.lock().get(tenant).and_then(|cell| cell.get()) {
+        if let Some(journal) = self.slots.lock().get(tenant).and_then(|slot| slot.journal.get()) {
             let stale_before = &journal.stale_before;
             stale_before.add(clock::nanoseconds().saturating_sub(stale_before.get()));
         }
@@ -117,12 +138,19 @@ impl TenantJournals {
         age: Option<Duration>,
         stop: CancellationToken,
     ) {
+        // The journals of earlier runs expire too.
+        let names = ctx.services().wal().queue_names(|name| QueueKey::journal_tenant(name, ctx.id()).is_some());
+        for tenant in names.iter().filter_map(|name| Tenant::new(QueueKey::journal_tenant(name, ctx.id())?).ok()) {
+            self.slots.lock().entry(tenant).or_default();
+        }
+
         while stop
             .run_until_cancelled(sleep(COMPACTION_INTERVAL))
             .await
             .is_some()
         {
-            let all: Vec<_> = self.0.lock().values().cloned().collect();
+            self.remove_idle(ctx, age.unwrap_or(RETENTION)).await;
+            let all: Vec<_> = self.slots.lock().values().map(|slot| slot.journal.clone()).collect();
             for journal in all.iter().filter_map(|cell| cell.get()) {
                 let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);
@@ -131,6 +159,33 @@ impl TenantJournals {
                     tracing::warn!(%component, "failed to compact the cumulative values in the WAL: {error}");
                 }
             }
+        }
+    }
+
+    /// Removes the journals of idle tenants, whose values are all older than `retention`.
+    async fn remove_idle(&self, ctx: &ComponentContext, retention: Duration) {
+        let timeout = retention.max(ctx.services().tenants().idle_timeout());
+        let is_idle = |slot: &JournalSlot| slot.last_use.elapsed() >= timeout;
+        let idle: Vec<_> = self.slots.lock().iter().filter(|(tenant, slot)| !tenant.is_none() && is_idle(slot)).map(|(tenant, _)| tenant.clone()).collect();
+
+        for tenant in idle {
+            let _removing = self.removal.write().await;
+            match self.slots.lock().entry(tenant.clone()) {
+                Entry::Occupied(slot) if is_idle(slot.get()) => drop(slot.remove()),
+                _ => continue,
+            }
+
+            let key = QueueKey { signal: Signal::Metrics, tenant };
+            let name = key.journal_name(ctx.id());
+            let wal = ctx.services().wal().clone();
+            let remove = move || {
+                // A journal without its values must not claim to have tracked all series.
+                wal.remove_counter(&name, None);
+                wal.sync_progress()?;
+                wal.remove_queue(&name).map(|_| wal.remove_counter(&stale_counter_name(&name), None))
+            };
+            // After a failure, the next run finds the journal again.
+            let _ = engine::task::run_blocking(remove).await;
         }
     }
 }
@@ -143,14 +198,16 @@ impl CumulativeJournal {
         };
         let wal = ctx.services().wal().clone();
         let name = key.journal_name(ctx.id());
+        let _permit = ctx.services().acquire_open_permit().await;
         // Creating a queue does an fsync.
         let opened = engine::task::run_blocking(move || {
             let queue = wal.queue(&name, wal::QueueLimits::default())?;
-            let stale_before = wal.open_counter(&format!("stale:{name}"))?;
+            let stale_before = wal.open_counter(&stale_counter_name(&name))?;
             Ok::<_, wal::Error>((queue, wal.open_counter(&name)?, stale_before))
         });
         let opened = opened.await.map_err(|error| error.to_string())?;
         let (queue, begun, stale_before) = opened.map_err(|error| error.to_string())?;
+        queue.mark_as_state();
         if begun.get() == 0 {
             begun.add(clock::nanoseconds());
         }
@@ -231,6 +288,10 @@ impl CumulativeJournal {
     }
 }
 
+fn stale_counter_name(journal: &str) -> String {
+    format!("stale:{journal}")
+}
+
 /// Keeps a client's unknown fields from being loaded as imported baselines.
 fn without_unknown_fields(request: Bytes) -> Bytes {
     const RESOURCE_METRICS: u32 = 1;
@@ -269,6 +330,25 @@ mod tests {
             .unwrap()
             .bytes()
             .unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn journal_of_an_idle_tenant_is_removed_after_its_retention() {
+        let directory = tempfile::tempdir().unwrap();
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
+        let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
+        let journals = TenantJournals::default();
+
+        for _ in 0..2 {
+            journals.for_tenant(&ctx, &Tenant::sanitize("a"), &Arc::default()).await.unwrap();
+            for expected in [(1, 2), (0, 0)] {
+                tokio::time::advance(RETENTION).await;
+                journals.remove_idle(&ctx, 2 * RETENTION).await;
+                let wal = services.wal();
+                assert_eq!((wal.queue_count(), wal.counters().len()), expected);
+            }
+        }
     }
 
     #[tokio::test]

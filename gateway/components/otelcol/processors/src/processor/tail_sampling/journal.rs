@@ -117,6 +117,7 @@ impl DecisionJournal {
         };
         let opened = opened.await?;
         let (queue, mark) = opened?;
+        queue.mark_as_state();
 
         let reader = queue.reader()?;
         let unmarked = Some(mark.clone()).filter(|mark| mark.get() == 0);

@@ -28,8 +28,8 @@ use parking_lot::Mutex;
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
 use tokio::{
-    sync::watch,
-    time::{Instant, MissedTickBehavior, interval, sleep},
+    sync::{Semaphore, watch},
+    time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -48,7 +48,7 @@ use super::{
         SpanOutcome, TraceStatus, TraceTable,
     },
 };
-use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer};
+use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer, ticker::WorkTicker};
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
@@ -94,10 +94,12 @@ pub(super) struct SharedState {
     pub(super) open_max: usize,
     /// The sum of the weights of the tenants that have undecided traces.
     pub(super) weights: AtomicUsize,
-    /// Wakes all workers when `open` exceeds `open_max`.
+    /// Wakes the workers that have traces when `open` exceeds `open_max`.
     pub(super) overflow: watch::Sender<()>,
     /// Whether reading pauses on overflow instead of deciding traces early.
     pub(super) blocks: bool,
+    /// Limits the threads that reread spans, because the rounds of many tenants can coincide.
+    pub(super) read_permits: Semaphore,
 }
 
 /// The worker was cancelled.
@@ -177,9 +179,11 @@ impl SamplingWorker {
         let log = common.ctx.services().wal();
         let name = key.journal_name(common.ctx.id());
         let keep = rules.sampled_max + rules.not_sampled_max;
+        let permit = common.ctx.services().acquire_open_permit().await;
         let (mut journal, mut recovered) = DecisionJournal::open(log, name, keep)
             .await
             .map_err(|error| error.to_string())?;
+        drop(permit);
 
         let rates = std::mem::take(&mut recovered.rates);
         let budget = TenantBudget::new(&common, &key.tenant, &rates);
@@ -208,8 +212,7 @@ impl SamplingWorker {
     /// Fails if the WAL cannot be read. A new worker can retry.
     pub(super) async fn run(mut self) -> Result<(), ComponentError> {
         let mut reader = self.queue.reader().map_err(|error| error.to_string())?;
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = WorkTicker::new(TICK);
 
         let stop = self.stop.clone();
         let ctx = &self.common.ctx;
@@ -222,7 +225,7 @@ impl SamplingWorker {
             let ended = tokio::select! {
                 biased;
                 () = stop.cancelled() => Err(WorkerStopped),
-                _ = ticks.tick() => self.tick().await,
+                () = ticks.tick(self.has_work()) => self.tick().await,
                 Some(request) = exports.recv() => {
                     self.read_queued(&mut reader)?;
                     self.hand_off(&request.export).await
@@ -231,7 +234,7 @@ impl SamplingWorker {
                     self.respond_to_query(query);
                     Ok(())
                 }
-                Ok(()) = overflow.changed() => self.handle_overflow().await,
+                Ok(()) = overflow.changed(), if self.traces.len() > 0 => self.handle_overflow().await,
                 entry = reader.next(), if !self.is_blocked() => {
                     self.process_entry(&entry.map_err(|error| error.to_string())?)?;
                     if self.common.is_overflowing() {
@@ -250,6 +253,11 @@ impl SamplingWorker {
                 return Ok(());
             }
         }
+    }
+
+    /// Whether ticks are needed. Only a tick notices that reading may resume.
+    fn has_work(&self) -> bool {
+        self.traces.len() > 0 || self.carried_out || self.is_blocked() || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
     }
 
     /// Responds to a query about a trace.
@@ -355,7 +363,7 @@ impl SamplingWorker {
         let second = unix_second(support::clock::now());
         let decisions = self.evaluate(&mut due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
-        if let Err(error) = self.journal.record(self.read, &decisions).await {
+        if let Err(error) = self.journal.record(self.read, &decisions).await && self.common.ctx.services().outage_log().admits("journal", self.queue.name()) {
             let component = self.common.ctx.id();
             tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
@@ -465,7 +473,9 @@ impl SamplingWorker {
             let numbers = records.clone();
             let selection = selection.clone();
             let reread = move || reread_spans(&queue, &key, &numbers, &selection);
+            let permit = self.common.read_permits.acquire().await;
             let gathered = engine::task::run_blocking(reread).await;
+            drop(permit);
             match gathered.unwrap_or_else(|error| Err(error.into())) {
                 Ok((span_batches, corruption)) => {
                     failures.extend(corruption);
@@ -533,7 +543,7 @@ impl SamplingWorker {
                 continue;
             };
 
-            if !std::mem::replace(&mut has_waited, true) {
+            if !std::mem::replace(&mut has_waited, true) && self.common.ctx.services().outage_log().admits("retry", self.queue.name()) {
                 let component = self.common.ctx.id();
                 tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
             }

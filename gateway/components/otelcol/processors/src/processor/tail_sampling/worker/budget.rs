@@ -114,6 +114,10 @@ impl TenantBudget {
         sampler
     }
 
+    pub(super) fn has_changed(&self) -> bool {
+        self.changed_at.is_some()
+    }
+
     pub(super) fn is_store_due(&self) -> bool {
         self.changed_at
             .is_some_and(|time| time.elapsed() >= STORE_INTERVAL)
