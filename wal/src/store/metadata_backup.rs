@@ -16,9 +16,11 @@ use crate::format::fields::{FieldReader, FieldWriter};
 use crate::format::metadata::MetadataKey;
 use crate::index::WalIndex;
 
-/// The maximum age of the backup while queues progress. New queues and streams are backed up at
-/// once.
+/// The maximum age of the backup while queues progress. New queues and streams are backed up sooner.
 const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Spaces out the backups of thousands of queues, because commits wait while they are encoded.
+const GAP_PER_QUEUE: Duration = Duration::from_micros(200);
 
 /// The file header.
 const MAGIC: &[u8; 16] = b"corten notes 1\n\n";
@@ -115,7 +117,9 @@ impl MetadataBackup {
             && self
                 .written_at
                 .is_none_or(|written_at| written_at.elapsed() >= INTERVAL);
-        if shape == self.shape && !is_stale {
+        let gap = INTERVAL.min(GAP_PER_QUEUE * index.queues.len() as u32);
+        let is_recent = self.written_at.is_some_and(|written_at| written_at.elapsed() < gap);
+        if is_recent || shape == self.shape && !is_stale {
             return None;
         }
 
