@@ -203,7 +203,10 @@ impl WalIndex {
 
     /// The queues that have a backlog.
     pub(crate) fn backlogs(&self) -> impl Iterator<Item = (u32, &QueueState)> {
-        self.backlogged.iter().filter_map(|id| Some((*id, self.queue(*id)?))).filter(|(_, queue)| self.has_backlog(queue))
+        self.backlogged
+            .iter()
+            .filter_map(|id| Some((*id, self.queue(*id)?)))
+            .filter(|(_, queue)| self.has_backlog(queue))
     }
 
     fn has_backlog(&self, queue: &QueueState) -> bool {

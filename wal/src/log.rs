@@ -291,7 +291,10 @@ impl Wal {
     /// [store state](Queue::mark_as_state). Other queues do not add to its cost.
     pub fn backlogs(&self) -> Vec<QueueStats> {
         let index = self.inner.shared.index();
-        index.backlogs().map(|(_, queue)| stats::collect_queue_stats(&index, queue)).collect()
+        index
+            .backlogs()
+            .map(|(_, queue)| stats::collect_queue_stats(&index, queue))
+            .collect()
     }
 
     /// Returns `None` while a queue that is not expendable has a backlog. Otherwise returns a number
@@ -301,7 +304,9 @@ impl Wal {
         let index = self.inner.shared.index();
         let created = u64::from(index.next_ids.queue);
         let removed = created.saturating_sub(index.queues.len() as u64);
-        let is_idle = index.backlogs().all(|(_, queue)| queue.expendable_in.is_some());
+        let is_idle = index
+            .backlogs()
+            .all(|(_, queue)| queue.expendable_in.is_some());
         is_idle.then_some(index.visible + created + removed)
     }
 

@@ -41,8 +41,11 @@ pub use self::{
     retryable_failure::RetryableFailure,
 };
 use self::{
-    history::LedgerHistory, pause::PauseStore, rates::DeliveryRates,
-    retryable_failure::RetryableFailures, relabel::{RELEASED, SeriesOffsets},
+    history::LedgerHistory,
+    pause::PauseStore,
+    rates::DeliveryRates,
+    relabel::{RELEASED, SeriesOffsets},
+    retryable_failure::RetryableFailures,
 };
 use crate::{
     batch::{
@@ -260,7 +263,11 @@ impl Ledger {
             let mut retiring = shared.retiring();
             retiring.remove(&name);
             let stats = removed.ok()??;
-            let prefix = format!("{component}/{}/{}", key.signal, shared.tenants.label_for(&key.tenant));
+            let prefix = format!(
+                "{component}/{}/{}",
+                key.signal,
+                shared.tenants.label_for(&key.tenant)
+            );
             for (outcome, reason, items) in outcome_counts(&stats).filter(|(.., items)| *items > 0)
             {
                 if let Ok(counter) = wal.open_counter(&format!("{prefix}/{outcome}/{reason}")) {

@@ -165,7 +165,9 @@ impl TraceTracker {
         let (sender, receiver) = mpsc::channel(1);
         let mut deciders = self.shared.deciders();
         // Pruning only before the list grows keeps the cost per tenant constant.
-if deciders.len() == deciders.capacity() { deciders.retain(|(_, known)| !known.is_closed()); }
+        if deciders.len() == deciders.capacity() {
+            deciders.retain(|(_, known)| !known.is_closed());
+        }
         deciders.push((component.clone(), sender));
         receiver
     }

@@ -23,7 +23,11 @@ const ROUNDS: usize = 4;
 const UNCOMPRESSED_FACTOR: usize = 5;
 
 /// Requests of different tenants cannot be merged, so the single tenant's are not merged either.
-const UNMERGED: TenantConfig = TenantConfig { noisy_limit: None, is_uncompressed: false, is_unmerged: true };
+const UNMERGED: TenantConfig = TenantConfig {
+    noisy_limit: None,
+    is_uncompressed: false,
+    is_unmerged: true,
+};
 
 /// A gateway and its clients.
 struct LoadedGateway {
@@ -94,7 +98,8 @@ pub(super) async fn run(options: &TenantOptions) -> Result<Vec<TargetRow>, Error
         // The new exporter must have opened all queues before it is measured.
         gateway.deliver(&single_records, 0..count).await?;
     }
-    let scenario = format!("{count} tenants against one without merging, exporting without compression");
+    let scenario =
+        format!("{count} tenants against one without merging, exporting without compression");
     rows.push(
         compare_cpu(
             &one,

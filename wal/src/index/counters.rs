@@ -80,7 +80,10 @@ impl PersistentCounters {
         }
 
         let number = self.slots.last().map_or(0, |slot| slot.number + 1);
-        let index = self.vacant.pop().unwrap_or_else(|| self.add_slot(number, 0));
+        let index = self
+            .vacant
+            .pop()
+            .unwrap_or_else(|| self.add_slot(number, 0));
         self.fill_slot(index, name, 0)
     }
 
@@ -135,7 +138,9 @@ impl PersistentCounters {
             }
             let key = MetadataKey::Counter(slot.number);
             match &slot.cell {
-                Some(cell) => changes.metadata.push((key, encode_counter(&cell.name, count))),
+                Some(cell) => changes
+                    .metadata
+                    .push((key, encode_counter(&cell.name, count))),
                 None => changes.deleted_keys.push(key),
             }
         }
@@ -154,7 +159,11 @@ impl PersistentCounters {
     fn add_slot(&mut self, number: u32, written: u64) -> usize {
         let index = self.slots.len();
         self.dirty.resize_with(index / BLOCK + 1, Arc::default);
-        self.slots.push(CounterSlot { number, cell: None, written: Some(written) });
+        self.slots.push(CounterSlot {
+            number,
+            cell: None,
+            written: Some(written),
+        });
         index
     }
 
@@ -185,7 +194,12 @@ mod tests {
         let names = (0..=2 * BLOCK).map(|number| number.to_string());
         let cells: Vec<_> = names.map(|name| counters.open(&name)).collect();
         for (number, cell) in (0..).zip(&cells) {
-            let entry = |count| (MetadataKey::Counter(number), encode_counter(&cell.name, count));
+            let entry = |count| {
+                (
+                    MetadataKey::Counter(number),
+                    encode_counter(&cell.name, count),
+                )
+            };
             assert!(take_changes(&mut counters).metadata.is_empty());
             cell.add(5);
             assert_eq!(take_changes(&mut counters).metadata, [entry(5)]);
@@ -202,7 +216,10 @@ mod tests {
         counters.restore(7, "a", 1);
         assert_eq!(counters.remove("a"), Some(1));
         for _ in 0..2 {
-            assert_eq!(take_changes(&mut counters).deleted_keys, [MetadataKey::Counter(7)]);
+            assert_eq!(
+                take_changes(&mut counters).deleted_keys,
+                [MetadataKey::Counter(7)]
+            );
             assert!(take_changes(&mut counters).deleted_keys.is_empty());
             counters.mark_all_dirty();
         }

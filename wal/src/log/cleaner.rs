@@ -164,8 +164,7 @@ fn expire_old_records(shared: &SharedState) {
             continue;
         };
         let before_ms = now_ms.saturating_sub(age.as_millis() as u64);
-        let has_expired =
-            queue.unread_ms.is_some_and(|ms| ms < before_ms);
+        let has_expired = queue.unread_ms.is_some_and(|ms| ms < before_ms);
         if queue.limits().policy == Policy::DropOldest && has_expired {
             jobs.push(WriterJob::Expire { id, before_ms });
         }

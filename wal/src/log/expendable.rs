@@ -9,7 +9,10 @@ use crate::index::state::QueueState;
 impl WalIndex {
     /// The expendable queues of one pool, or of all.
     fn expendable_queues(&self, pool: Option<&Pool>) -> impl Iterator<Item = (&u32, &QueueState)> {
-        let queues = self.expendable.iter().filter_map(|id| Some((id, self.queue(*id)?)));
+        let queues = self
+            .expendable
+            .iter()
+            .filter_map(|id| Some((id, self.queue(*id)?)));
         queues.filter(move |(_, queue)| pool.is_none() || pool == queue.expendable_in.as_ref())
     }
 

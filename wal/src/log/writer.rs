@@ -445,7 +445,9 @@ impl WalWriter {
                 .index()
                 .encode_final_progress(&mut changes.metadata);
         }
-        let is_empty = changes.metadata.is_empty() && changes.deleted_keys.is_empty() && changes.trims.is_empty();
+        let is_empty = changes.metadata.is_empty()
+            && changes.deleted_keys.is_empty()
+            && changes.trims.is_empty();
         if is_empty && changes.keys_below.is_none() && !sync {
             return;
         }

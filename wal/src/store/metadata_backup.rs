@@ -118,7 +118,9 @@ impl MetadataBackup {
                 .written_at
                 .is_none_or(|written_at| written_at.elapsed() >= INTERVAL);
         let gap = INTERVAL.min(GAP_PER_QUEUE * index.queues.len() as u32);
-        let is_recent = self.written_at.is_some_and(|written_at| written_at.elapsed() < gap);
+        let is_recent = self
+            .written_at
+            .is_some_and(|written_at| written_at.elapsed() < gap);
         if is_recent || shape == self.shape && !is_stale {
             return None;
         }

@@ -12,7 +12,9 @@ async fn backlogs_omit_empty_queues_and_state() {
     let mut revision = wal.idle_revision();
     for number in 0..2 {
         wal.shared().index().prune_backlogged();
-        wal.commit(vec![append(&[&data, &state], number, 8)]).await.unwrap();
+        wal.commit(vec![append(&[&data, &state], number, 8)])
+            .await
+            .unwrap();
         assert!(wal.backlogs().iter().map(|stats| &*stats.name).eq(["data"]));
         assert_eq!(wal.idle_revision(), None);
 
@@ -47,6 +49,9 @@ fn removed_counters_stay_removed_and_their_total_is_kept() {
     wal.abort();
 
     let counters = open(directory.path()).counters();
-    let values: Vec<_> = counters.iter().map(|counter| (counter.name(), counter.get())).collect();
+    let values: Vec<_> = counters
+        .iter()
+        .map(|counter| (counter.name(), counter.get()))
+        .collect();
     assert_eq!(values, [("total", 10), ("c", 5)]);
 }

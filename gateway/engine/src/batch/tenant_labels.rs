@@ -57,7 +57,12 @@ impl<const MAX: usize> TenantLabels<MAX> {
 
     /// Whether the tenant has its own label value now.
     pub(crate) fn has_label(&self, tenant: &Tenant) -> bool {
-        tenant.is_none() || self.0.read().get(tenant).is_some_and(|activity| activity.has_label)
+        tenant.is_none()
+            || self
+                .0
+                .read()
+                .get(tenant)
+                .is_some_and(|activity| activity.has_label)
     }
 
     /// Ends a round: evicts the `idle` tenants, and gives the labels to the busiest others. Returns
@@ -80,7 +85,10 @@ impl<const MAX: usize> TenantLabels<MAX> {
 
         let mut ranking: Vec<_> = tenants.iter_mut().collect();
         ranking.sort_unstable_by(|(_, left), (_, right)| {
-            right.priority().total_cmp(&left.priority()).then(right.has_label.cmp(&left.has_label))
+            right
+                .priority()
+                .total_cmp(&left.priority())
+                .then(right.has_label.cmp(&left.has_label))
         });
         let mut surplus = Vec::new();
         for (rank, (tenant, activity)) in ranking.into_iter().enumerate() {
@@ -102,7 +110,11 @@ impl<const MAX: usize> TenantLabels<MAX> {
     pub(crate) fn list_silent(&self, timeout: Duration) -> HashSet<Tenant> {
         let now = Instant::now();
         let tenants = self.0.read();
-        tenants.iter().filter(|(_, activity)| now - activity.last_active >= timeout).map(|(tenant, _)| tenant.clone()).collect()
+        tenants
+            .iter()
+            .filter(|(_, activity)| now - activity.last_active >= timeout)
+            .map(|(tenant, _)| tenant.clone())
+            .collect()
     }
 
     /// Returns whether the tenant has a label.
@@ -136,7 +148,11 @@ impl TenantActivity {
     }
 
     fn priority(&self) -> f64 {
-        if self.has_label { TAKEOVER_FACTOR * self.volume } else { self.volume }
+        if self.has_label {
+            TAKEOVER_FACTOR * self.volume
+        } else {
+            self.volume
+        }
     }
 }
 

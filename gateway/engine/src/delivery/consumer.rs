@@ -174,7 +174,10 @@ impl QueueConsumer {
     }
 
     fn may_log(&self, event: &'static str) -> bool {
-        self.ctx.services().outage_log().admits(event, self.queue.name())
+        self.ctx
+            .services()
+            .outage_log()
+            .admits(event, self.queue.name())
     }
 
     /// Logs a read error and returns the delay before the next read.
@@ -183,15 +186,15 @@ impl QueueConsumer {
         match error {
             ReadError::Wal(error) => {
                 if self.may_log("read_error") {
-tracing::error!(%component, "cannot read the queue: {error}");
-    }
+                    tracing::error!(%component, "cannot read the queue: {error}");
+                }
                 READ_RETRY
             }
             ReadError::NewerVersion(reason) => {
                 let reason = format!("{reason}; run the version that wrote it");
                 if self.may_log("blocked") {
-tracing::error!(%component, "delivery is blocked: {reason}");
-    }
+                    tracing::error!(%component, "delivery is blocked: {reason}");
+                }
                 self.blocked_queues
                     .begin(&self.ctx, self.queue.name(), reason);
                 NEWER_VERSION_RETRY
@@ -222,14 +225,14 @@ tracing::error!(%component, "delivery is blocked: {reason}");
         let queued_items = self.queue.stats().ok().map(|stats| stats.items);
         let tenant = Some(key.tenant.as_str()).filter(|tenant| !tenant.is_empty());
         if self.may_log("retry") {
-tracing::warn!(
+            tracing::warn!(
                 component = %self.ctx.id(), signal = %key.signal, tenant, queued_items,
                 parked = is_parked.then_some(true),
                 retry_in = %format!("{backoff:.1?}"),
                 failing_for = %format!("{}s", failing_for.as_secs()),
                 "data not delivered, will retry: {message}"
             );
-    }
+        }
 
         let reported = ledger::RetryableFailure {
             message: message.clone(),
@@ -342,8 +345,8 @@ tracing::warn!(
     fn report_success(&self, state: &mut RetryState) {
         if let Some(outage) = state.succeeded() {
             if self.may_log("recovery") {
-tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
-    }
+                tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery resumed");
+            }
             self.slot.pair.parked.record_recovery(self.slot.location);
             self.ctx
                 .services()
@@ -376,8 +379,8 @@ tracing::info!(component = %self.ctx.id(), ?outage, "backend recovered; delivery
             let component = self.ctx.id();
             let items = progress.pending_items();
             if self.may_log("drop") {
-tracing::error!(%component, items, reason, "data dropped");
-    }
+                tracing::error!(%component, items, reason, "data dropped");
+            }
             progress.drop_pending(reason);
             self.write_dead_letters(&request, &mut progress).await;
             self.acknowledge(&request, &progress);
@@ -434,8 +437,8 @@ tracing::error!(%component, items, reason, "data dropped");
                     cause.unwrap_or_default()
                 );
                 if self.may_log("stall") {
-tracing::error!(component = %self.ctx.id(), "{reason}");
-    }
+                    tracing::error!(component = %self.ctx.id(), "{reason}");
+                }
                 self.blocked_queues.begin(&self.ctx, key, reason);
             }
         }

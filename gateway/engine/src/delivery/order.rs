@@ -153,7 +153,10 @@ impl RecordOrder {
             if !self.has_recent_outage() && self.stalls().try_overtake(queue, self.timeout) {
                 return;
             }
-            if started.elapsed() >= LOG_AFTER && !std::mem::replace(&mut is_logged, true) && self.outage_log.admits("order", queue) {
+            if started.elapsed() >= LOG_AFTER
+                && !std::mem::replace(&mut is_logged, true)
+                && self.outage_log.admits("order", queue)
+            {
                 tracing::info!(
                     queue,
                     "waiting for another node or queue to deliver older data"

@@ -123,7 +123,11 @@ impl QueueSlot {
         let split = wal::spawn_blocking(move || pair.split(&wal, location)).await;
         let component = ctx.id();
         let key = &self.pair.key;
-        if !ctx.services().outage_log().admits_key("fresh_data", &self.pair.component, key) {
+        if !ctx
+            .services()
+            .outage_log()
+            .admits_key("fresh_data", &self.pair.component, key)
+        {
             return;
         }
         match split {

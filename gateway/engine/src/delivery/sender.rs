@@ -16,8 +16,8 @@ use tokio::{sync::Semaphore, time::sleep};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::{Backoff, Jitter};
 
-pub(crate) use self::supervisor::NEARLY_FULL_QUEUES;
 use self::supervisor::ConsumerSupervisor;
+pub(crate) use self::supervisor::NEARLY_FULL_QUEUES;
 pub(super) use self::supervisor::OpenedQueues;
 use super::{
     DeliverySettings, DeliveryVerdict, Destination, ExportRequest, OnFull, PayloadFamily,
@@ -481,7 +481,11 @@ impl QueueSender {
         if key.signal == Signal::Metrics {
             self.ctx.services().cluster().stamp(&mut record);
         }
-        self.ctx.services().ledger().labels().record(&key.tenant, record.items);
+        self.ctx
+            .services()
+            .ledger()
+            .labels()
+            .record(&key.tenant, record.items);
         if self.is_crowded(&key) {
             let message = format!(
                 "{} has reached its limit of {QUEUES_MAX} queues (one per tenant and signal); retry when idle ones have been removed",

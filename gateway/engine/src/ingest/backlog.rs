@@ -134,7 +134,8 @@ impl InputBacklog {
 
         let mut running: HashMap<QueueKey, RunningWorker> = HashMap::new();
         let mut workers = JoinSet::new();
-        let mut next_round = Instant::now() + self.ctx.services().sweep_interval().min(RESCAN_INTERVAL);
+        let mut next_round =
+            Instant::now() + self.ctx.services().sweep_interval().min(RESCAN_INTERVAL);
         let worker_error =
             |error: JoinError| ComponentError::from(error).context("a worker failed");
 
@@ -198,7 +199,10 @@ impl InputBacklog {
     /// # Errors
     /// If the queue's name is too long.
     pub fn open_progress(&self, queue: &wal::Queue) -> Result<wal::PersistentCounter, wal::Error> {
-        self.ctx.services().wal().open_counter(&format!("{PROGRESS_PREFIX}{}", queue.name()))
+        self.ctx
+            .services()
+            .wal()
+            .open_counter(&format!("{PROGRESS_PREFIX}{}", queue.name()))
     }
 
     /// The most processed input that a worker should leave unacknowledged, in bytes.
@@ -247,7 +251,9 @@ impl InputBacklog {
         self.charges.lock().remove(key);
         self.queues.lock().remove(key);
         self.set_exporting(key, false);
-        services.wal().remove_counter(&format!("{PROGRESS_PREFIX}{name}"), None);
+        services
+            .wal()
+            .remove_counter(&format!("{PROGRESS_PREFIX}{name}"), None);
         if let Some(journal) = journal {
             self.remove_journal(journal).await;
         }
@@ -286,7 +292,8 @@ impl InputBacklog {
         let wal = self.ctx.services().wal().clone();
         let remove = move || {
             let name = journal.queue().name();
-            wal.remove_queue(name).map(|_| wal.remove_counter(name, None))
+            wal.remove_queue(name)
+                .map(|_| wal.remove_counter(name, None))
         };
         let _ = wal::spawn_blocking(remove).await;
     }
@@ -297,13 +304,18 @@ impl InputBacklog {
         let wal = self.ctx.services().wal();
         let is_unused = |counter: &str| {
             let queue = match counter.strip_prefix(PROGRESS_PREFIX) {
-                Some(queue) => QueueKey::parse(queue).filter(|(owner, _)| *owner == id).and(Some(queue)),
+                Some(queue) => QueueKey::parse(queue)
+                    .filter(|(owner, _)| *owner == id)
+                    .and(Some(queue)),
                 None => QueueKey::journal_tenant(counter, id).and(Some(counter)),
             };
             queue.is_some_and(|queue| wal.find_queue(queue).is_none())
         };
 
-        let names = wal.counters().into_iter().map(|counter| counter.name().to_owned());
+        let names = wal
+            .counters()
+            .into_iter()
+            .map(|counter| counter.name().to_owned());
         for name in names.filter(|name| is_unused(name)) {
             wal.remove_counter(&name, None);
         }
@@ -411,7 +423,11 @@ impl InputBacklog {
             signal,
             tenant: tenant.clone(),
         };
-        self.ctx.services().ledger().labels().record(tenant, record.items);
+        self.ctx
+            .services()
+            .ledger()
+            .labels()
+            .record(tenant, record.items);
         let is_crowded = {
             let queues = self.queues.lock();
             queues.len() >= QUEUES_MAX && !queues.contains_key(&key)

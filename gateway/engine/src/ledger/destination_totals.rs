@@ -7,7 +7,9 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{Ledger, LedgerLabels, QueueLabels, RELEASED, forecast, recent::is_loss_at_destination};
+use super::{
+    Ledger, LedgerLabels, QueueLabels, RELEASED, forecast, recent::is_loss_at_destination,
+};
 use crate::batch::{component_of, exporter_type};
 
 /// The stored size of an item that is assumed while the queues are empty.

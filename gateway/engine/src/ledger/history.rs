@@ -75,13 +75,22 @@ impl Ledger {
     }
 
     fn sample_accounts(&self) -> Arc<[LedgerAccount]> {
-        let counted: u64 = self.shared.counters.read().values().map(wal::PersistentCounter::get).sum();
+        let counted: u64 = self
+            .shared
+            .counters
+            .read()
+            .values()
+            .map(wal::PersistentCounter::get)
+            .sum();
         let revision = self.idle_revision().map(|queues| (queues, counted));
 
         let mut idle = self.shared.history.idle.lock();
         let unchanged = idle.take().filter(|idle| Some(idle.revision) == revision);
         let accounts = unchanged.map_or_else(|| self.accounts().into(), |idle| idle.accounts);
-        *idle = revision.map(|revision| IdleAccounts { revision, accounts: Arc::clone(&accounts) });
+        *idle = revision.map(|revision| IdleAccounts {
+            revision,
+            accounts: Arc::clone(&accounts),
+        });
         accounts
     }
 

@@ -192,7 +192,9 @@ impl Ledger {
         }
 
         let mut log = self.shared.incidents.lock();
-        log.refusals.0.retain(|incident, _| refusals.contains_key(incident));
+        log.refusals
+            .0
+            .retain(|incident, _| refusals.contains_key(incident));
         let is_baseline = log.baseline.is_none();
         let (started, had_losses) = *log
             .baseline

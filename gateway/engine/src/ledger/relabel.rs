@@ -14,7 +14,9 @@ use prometheus_client::{
 };
 use tokio::sync::watch;
 
-use super::{Ledger, LedgerLabels, LedgerState, QueueLabels, TENANTS_LABELLED, labels_of, outcome_counts};
+use super::{
+    Ledger, LedgerLabels, LedgerState, QueueLabels, TENANTS_LABELLED, labels_of, outcome_counts,
+};
 use crate::batch::{QueueKey, Tenant, TenantLabels};
 
 /// The tenant under which the counts of ended series are stored. It is not a valid name.
@@ -27,7 +29,13 @@ pub(super) struct SeriesOffsets(BTreeMap<LedgerLabels, i64>);
 
 impl SeriesOffsets {
     /// As in a move between queues, pending items leave the old series and are accepted again.
-    fn relabel_queue(&mut self, component: &str, key: &QueueKey, stats: &wal::QueueStats, has_label: bool) {
+    fn relabel_queue(
+        &mut self,
+        component: &str,
+        key: &QueueKey,
+        stats: &wal::QueueStats,
+        has_label: bool,
+    ) {
         let (old, new) = if has_label {
             (Tenant::OVERFLOW_NAME, key.tenant.as_str())
         } else {
@@ -64,7 +72,8 @@ impl Ledger {
 
     /// Whether the series with this value of the `tenant` label must be removed.
     pub fn is_label_released(&self, label: &str) -> bool {
-        label != Tenant::OVERFLOW_NAME && Tenant::new(label).is_ok_and(|tenant| !self.shared.tenants.has_label(&tenant))
+        label != Tenant::OVERFLOW_NAME
+            && Tenant::new(label).is_ok_and(|tenant| !self.shared.tenants.has_label(&tenant))
     }
 
     /// Changes when a tenant has gained or lost its label value.
@@ -85,12 +94,19 @@ impl Ledger {
         };
 
         let mut offsets = self.shared.offsets.lock();
-        let open = wal.iter_queues().filter(|stats| !retiring.contains_key(&stats.name));
+        let open = wal
+            .iter_queues()
+            .filter(|stats| !retiring.contains_key(&stats.name));
         for stats in open.chain(retiring.values().cloned()) {
             if let Some((component, key)) = QueueKey::parse(&stats.name)
                 && changed.contains(&key.tenant)
             {
-                offsets.relabel_queue(component, &key, &stats, self.shared.tenants.has_label(&key.tenant));
+                offsets.relabel_queue(
+                    component,
+                    &key,
+                    &stats,
+                    self.shared.tenants.has_label(&key.tenant),
+                );
             }
         }
         for (mut labels, items) in std::mem::take(&mut offsets.0) {
@@ -106,17 +122,30 @@ impl Ledger {
 
     /// A counter that is part of a commit in flight stays until the next call.
     fn release_counters(&self, wal: &wal::Wal) {
-        self.shared.counters.write().retain(|key, _| !self.is_label_released(key.tenant.as_str()));
+        self.shared
+            .counters
+            .write()
+            .retain(|key, _| !self.is_label_released(key.tenant.as_str()));
 
         for counter in wal.counters() {
-            let Some(labels) = labels_of(counter.name()).filter(|labels| self.is_label_released(&labels.tenant)) else {
+            let Some(labels) =
+                labels_of(counter.name()).filter(|labels| self.is_label_released(&labels.tenant))
+            else {
                 continue;
             };
             let name = counter.name().to_owned();
             drop(counter);
 
-            let LedgerLabels { component, signal, outcome, reason, .. } = labels;
-            if let Ok(total) = wal.open_counter(&format!("{component}/{signal}/{RELEASED}/{outcome}/{reason}")) {
+            let LedgerLabels {
+                component,
+                signal,
+                outcome,
+                reason,
+                ..
+            } = labels;
+            if let Ok(total) = wal.open_counter(&format!(
+                "{component}/{signal}/{RELEASED}/{outcome}/{reason}"
+            )) {
                 wal.remove_counter(&name, Some(&total));
             }
         }
@@ -125,7 +154,10 @@ impl Ledger {
 
 impl LedgerState {
     /// All counts, by the series under which they were counted.
-    pub(super) fn series_rows(&self, series: &BTreeMap<QueueLabels, wal::QueueStats>) -> BTreeMap<LedgerLabels, u64> {
+    pub(super) fn series_rows(
+        &self,
+        series: &BTreeMap<QueueLabels, wal::QueueStats>,
+    ) -> BTreeMap<LedgerLabels, u64> {
         let mut rows = self.rows(series);
         for (labels, offset) in &self.offsets.lock().0 {
             let items = rows.entry(labels.clone()).or_default();
@@ -135,7 +167,10 @@ impl LedgerState {
     }
 }
 
-pub(super) fn encode_released(rows: &BTreeMap<LedgerLabels, u64>, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(super) fn encode_released(
+    rows: &BTreeMap<LedgerLabels, u64>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> fmt::Result {
     let mut family = encoder.encode_descriptor(
         "corten_ledger_released_items",
         "Final counts of the series of corten_ledger_items whose tenant label was released",
@@ -161,12 +196,17 @@ mod tests {
     fn list_counts(ledger: &Ledger) -> Vec<String> {
         let (series, _) = ledger.shared.queue_series(&ledger.shared.retiring());
         let rows = ledger.shared.series_rows(&series).into_iter();
-        rows.filter(|(_, items)| *items > 0).map(|(labels, items)| format!("{} {} {items}", labels.tenant, labels.outcome)).collect()
+        rows.filter(|(_, items)| *items > 0)
+            .map(|(labels, items)| format!("{} {} {items}", labels.tenant, labels.outcome))
+            .collect()
     }
 
     async fn deliver_next(queue: &wal::Queue) {
         let mut reader = queue.reader().unwrap();
-        queue.ack(reader.next().await.unwrap().position, wal::Outcome::Delivered);
+        queue.ack(
+            reader.next().await.unwrap().position,
+            wal::Outcome::Delivered,
+        );
     }
 
     #[tokio::test]
@@ -176,12 +216,16 @@ mod tests {
         let ledger = Ledger::default();
         ledger.follow(wal.clone());
         for number in 1..TENANTS_LABELLED {
-            ledger.labels().record(&Tenant::sanitize(&number.to_string()), 1000);
+            ledger
+                .labels()
+                .record(&Tenant::sanitize(&number.to_string()), 1000);
         }
 
         let mut queues = Vec::new();
         for (tenant, records) in [("quiet", &[1][..]), ("busy", &[100, 20])] {
-            let queue = wal.queue(&format!("a.b.c/logs/{tenant}"), wal::QueueLimits::default()).unwrap();
+            let queue = wal
+                .queue(&format!("a.b.c/logs/{tenant}"), wal::QueueLimits::default())
+                .unwrap();
             for &items in records {
                 ledger.labels().record(&Tenant::sanitize(tenant), items);
                 let record = wal::Record {
@@ -190,16 +234,32 @@ mod tests {
                     items,
                     accepted_at: std::time::SystemTime::now(),
                 };
-                wal.commit(vec![wal::Append { queues: (&queue).into(), record }]).await.unwrap();
+                wal.commit(vec![wal::Append {
+                    queues: (&queue).into(),
+                    record,
+                }])
+                .await
+                .unwrap();
             }
             deliver_next(&queue).await;
             queues.push(queue);
         }
 
         ledger.reassign_labels(&HashSet::new());
-        let other = ["(other) accepted 120", "(other) delivered 100", "(other) dropped 20"];
+        let other = [
+            "(other) accepted 120",
+            "(other) delivered 100",
+            "(other) dropped 20",
+        ];
         assert_eq!(list_counts(&ledger)[..3], other);
-        assert_eq!(list_counts(&ledger)[3..], ["[released] accepted 1", "[released] delivered 1", "busy accepted 20"]);
+        assert_eq!(
+            list_counts(&ledger)[3..],
+            [
+                "[released] accepted 1",
+                "[released] delivered 1",
+                "busy accepted 20"
+            ]
+        );
 
         deliver_next(&queues[1]).await;
         for queue in &queues {
@@ -207,7 +267,14 @@ mod tests {
         }
         ledger.reassign_labels(&["quiet", "busy"].map(Tenant::sanitize).into());
         assert_eq!(list_counts(&ledger)[..3], other);
-        assert_eq!(list_counts(&ledger)[3..], ["[released] accepted 21", "[released] delivered 21"]);
-        assert!(wal.counters().iter().all(|counter| !counter.name().contains("busy")));
+        assert_eq!(
+            list_counts(&ledger)[3..],
+            ["[released] accepted 21", "[released] delivered 21"]
+        );
+        assert!(
+            wal.counters()
+                .iter()
+                .all(|counter| !counter.name().contains("busy"))
+        );
     }
 }

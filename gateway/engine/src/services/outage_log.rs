@@ -30,7 +30,8 @@ struct EventWindow {
 impl OutageLog {
     /// Whether the queue with this name should log `event`.
     pub fn admits(&self, event: &'static str, queue: &str) -> bool {
-        QueueKey::parse(queue).is_none_or(|(destination, key)| self.admits_key(event, destination, &key))
+        QueueKey::parse(queue)
+            .is_none_or(|(destination, key)| self.admits_key(event, destination, &key))
     }
 
     /// Like [`OutageLog::admits`], with the parts of the name.
@@ -38,11 +39,13 @@ impl OutageLog {
         let now = Instant::now();
         let mut windows = self.0.lock();
         windows.retain(|_, window| now - window.started < WINDOW);
-        let window = windows.entry((destination.to_owned(), event)).or_insert(EventWindow {
-            started: now,
-            queues: Vec::new(),
-            has_omitted: false,
-        });
+        let window = windows
+            .entry((destination.to_owned(), event))
+            .or_insert(EventWindow {
+                started: now,
+                queues: Vec::new(),
+                has_omitted: false,
+            });
         if window.queues.contains(key) {
             return true;
         }
@@ -53,7 +56,11 @@ impl OutageLog {
 
         if !std::mem::replace(&mut window.has_omitted, true) {
             drop(windows);
-            tracing::info!(component = destination, event, "more tenants are affected; their messages are omitted for up to {WINDOW:?}");
+            tracing::info!(
+                component = destination,
+                event,
+                "more tenants are affected; their messages are omitted for up to {WINDOW:?}"
+            );
         }
         false
     }
@@ -66,8 +73,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn few_queues_log_for_each_destination_and_event() {
         let log = OutageLog::default();
-        for (event, destination) in [("retry", "a"), ("retry", "a"), ("retry", "b"), ("stall", "a")] {
-            let admitted = (0..500).filter(|tenant| log.admits(event, &format!("{destination}/logs/{tenant}")));
+        for (event, destination) in [
+            ("retry", "a"),
+            ("retry", "a"),
+            ("retry", "b"),
+            ("stall", "a"),
+        ] {
+            let admitted = (0..500)
+                .filter(|tenant| log.admits(event, &format!("{destination}/logs/{tenant}")));
             assert!(admitted.eq(0..QUEUES_PER_WINDOW));
         }
         tokio::time::advance(WINDOW).await;

@@ -45,7 +45,11 @@ impl Services {
             let services = self.clone();
             let storage = storage.to_owned();
             let maintain = move || {
-                let [usage, ledger] = if is_sweep { services.sweep_tenants() } else { Default::default() };
+                let [usage, ledger] = if is_sweep {
+                    services.sweep_tenants()
+                } else {
+                    Default::default()
+                };
                 services.tenants().labels().reassign(&usage);
                 services.ledger().reassign_labels(&ledger);
                 services.tenants().maintain(&storage);

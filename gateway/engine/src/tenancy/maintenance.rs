@@ -54,7 +54,11 @@ impl TenantRegistry {
     /// Evicts idle state and saves usage. Blocks.
     pub(crate) fn maintain(&self, storage: &Path) {
         // Only a complete save removes evicted tenants.
-        let scope = if self.0.tenants.read().len() > TENANTS_KEPT { SaveScope::All } else { SaveScope::Changed };
+        let scope = if self.0.tenants.read().len() > TENANTS_KEPT {
+            SaveScope::All
+        } else {
+            SaveScope::Changed
+        };
         self.evict();
         self.save(storage, scope);
     }
@@ -91,7 +95,10 @@ impl TenantRegistry {
         for (_, state) in &states {
             let mut state = state.lock();
             let is_idle = now >= state.last_seen + IDLE_SECONDS;
-            let series = state.limiter.as_ref().map_or(0, |limiter| limiter.series.count());
+            let series = state
+                .limiter
+                .as_ref()
+                .map_or(0, |limiter| limiter.series.count());
             state.usage.peak_series = state.usage.peak_series.max(series);
             state.limiter.take_if(|limiter| {
                 let Some(policy) = &policy else { return true };

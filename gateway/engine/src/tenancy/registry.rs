@@ -155,7 +155,10 @@ impl TenantRegistry {
     /// How long a tenant's queues, workers and labels stay after its last data.
     pub fn idle_timeout(&self) -> Duration {
         let policy = self.0.policy.load();
-        policy.as_deref().and_then(|policy| policy.idle_timeout).unwrap_or(IDLE_TIMEOUT)
+        policy
+            .as_deref()
+            .and_then(|policy| policy.idle_timeout)
+            .unwrap_or(IDLE_TIMEOUT)
     }
 
     /// The label values of the usage metrics.
@@ -276,7 +279,9 @@ impl TenantRegistry {
 
     /// Counts data that is durable.
     pub fn count_accepted(&self, tenant: &Tenant, signal: Signal, accepted: SignalUsage) {
-        self.count(tenant, accepted.bytes, |usage| usage.accept(signal, accepted));
+        self.count(tenant, accepted.bytes, |usage| {
+            usage.accept(signal, accepted)
+        });
     }
 
     /// Counts refused items.

@@ -219,7 +219,14 @@ fn flood_of_names_keeps_large_tenants_totals_and_bounded_metrics() {
 }
 
 fn accept_logs(node: &TenantRegistry, tenant: &str, items: u64) {
-    node.count_accepted(&Tenant::sanitize(tenant), Signal::Logs, SignalUsage { bytes: items, items });
+    node.count_accepted(
+        &Tenant::sanitize(tenant),
+        Signal::Logs,
+        SignalUsage {
+            bytes: items,
+            items,
+        },
+    );
 }
 
 #[test]

@@ -37,7 +37,8 @@ impl TenantRegistry {
     /// Blocks. After a failure, the next call tries again.
     pub(super) fn save(&self, storage: &Path, scope: SaveScope) {
         let _saving = self.0.saving.lock();
-        let is_due = self.0.is_dirty.swap(false, Ordering::Relaxed) || scope == SaveScope::All && storage.join(RECENT_FILE).exists();
+        let is_due = self.0.is_dirty.swap(false, Ordering::Relaxed)
+            || scope == SaveScope::All && storage.join(RECENT_FILE).exists();
         if is_due && let Err(error) = self.write_usage(storage, scope) {
             for (_, state) in self.states() {
                 state.lock().is_changed = true;
@@ -55,7 +56,10 @@ impl TenantRegistry {
             [USAGE_FILE, RECENT_FILE].map(|name| state_file::load(&storage.join(name)));
         for (name, usage) in recent {
             // A crash or a rollback can leave an outdated file.
-            if saved.get(&name).is_none_or(|known| known.bytes() <= usage.bytes()) {
+            if saved
+                .get(&name)
+                .is_none_or(|known| known.bytes() <= usage.bytes())
+            {
                 saved.insert(name, usage);
             }
         }
@@ -79,8 +83,12 @@ impl TenantRegistry {
     /// Writes one tenant at a time, because a copy of the whole table is larger than the table.
     fn write_usage(&self, storage: &Path, scope: SaveScope) -> io::Result<()> {
         let states = self.states();
-        let changed = states.iter().filter(|(_, state)| state.lock().is_changed).count();
-        let is_partial = scope == SaveScope::Changed && states.len() - changed > changed.max(UNCHANGED_MAX);
+        let changed = states
+            .iter()
+            .filter(|(_, state)| state.lock().is_changed)
+            .count();
+        let is_partial =
+            scope == SaveScope::Changed && states.len() - changed > changed.max(UNCHANGED_MAX);
 
         let usage = states.iter().filter_map(|(tenant, state)| {
             let mut state = state.lock();
@@ -88,7 +96,9 @@ impl TenantRegistry {
             (!is_partial || state.is_changed).then(|| (tenant.as_str(), state.snapshot()))
         });
         let name = if is_partial { RECENT_FILE } else { USAGE_FILE };
-        state_file::replace(&storage.join(name), |file| serde_json::Serializer::new(file).collect_map(usage))?;
+        state_file::replace(&storage.join(name), |file| {
+            serde_json::Serializer::new(file).collect_map(usage)
+        })?;
 
         let recent = storage.join(RECENT_FILE);
         if !is_partial && recent.exists() {

@@ -153,7 +153,9 @@ impl Group {
     /// The watermark at which pending samples are applied.
     fn next_pass(&self, timing: &Timing) -> Option<i64> {
         let oldest = self.pending.oldest_time()?;
-        let window_end = self.open_window.unwrap_or_else(|| self.window_end(oldest, timing));
+        let window_end = self
+            .open_window
+            .unwrap_or_else(|| self.window_end(oldest, timing));
         Some(oldest.max(window_end.min(oldest + timing.delay / PASSES_PER_DELAY)))
     }
 
@@ -163,7 +165,11 @@ impl Group {
         if self.progress.has_backlog() {
             return Some(0);
         }
-        let watermark = self.next_pass(timing).into_iter().chain(self.open_window).min()?;
+        let watermark = self
+            .next_pass(timing)
+            .into_iter()
+            .chain(self.open_window)
+            .min()?;
         Some(watermark + timing.delay)
     }
 

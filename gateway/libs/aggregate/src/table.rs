@@ -258,14 +258,20 @@ impl GroupTable {
     pub fn next_due(&self, timing: &Timing) -> Option<i64> {
         let times = self.groups.values().flat_map(|tracked| {
             let save_at = tracked.saved_at + SAVE_INTERVALS * timing.interval;
-            [tracked.group.next_due(timing), tracked.unsaved_from.and(Some(save_at))]
+            [
+                tracked.group.next_due(timing),
+                tracked.unsaved_from.and(Some(save_at)),
+            ]
         });
         times.flatten().min()
     }
 
     /// When the last group expires without new input.
     pub fn expires_at(&self, timing: &Timing) -> Option<i64> {
-        self.groups.values().map(|tracked| tracked.group.expires_at(timing)).max()
+        self.groups
+            .values()
+            .map(|tracked| tracked.group.expires_at(timing))
+            .max()
     }
 
     /// Saves some groups that have unsaved input, and removes them from `keys`.

@@ -73,8 +73,8 @@ impl SpanAggregator for HostInfo {
     }
 
     fn is_empty(&self) -> bool {
-self.hosts.is_empty()
-}
+        self.hosts.is_empty()
+    }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let hosts = std::mem::take(&mut self.hosts);

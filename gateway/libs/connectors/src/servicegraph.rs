@@ -126,9 +126,11 @@ impl SpanAggregator for ServiceGraph {
     }
 
     fn is_empty(&self) -> bool {
-let counters = [&self.requests, &self.failed, &self.dropped, &self.unpaired];
- self.edges.is_empty() && counters.iter().all(|table| table.len() == 0) && self.client.len() + self.server.len() == 0
-}
+        let counters = [&self.requests, &self.failed, &self.dropped, &self.unpaired];
+        self.edges.is_empty()
+            && counters.iter().all(|table| table.len() == 0)
+            && self.client.len() + self.server.len() == 0
+    }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         self.expire(now, self.grace);

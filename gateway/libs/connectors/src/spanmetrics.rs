@@ -113,8 +113,8 @@ impl SpanAggregator for SpanMetrics {
     }
 
     fn is_empty(&self) -> bool {
-self.resources.is_empty()
-}
+        self.resources.is_empty()
+    }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let is_delta = self.settings.temporality == AggregationTemporality::Delta;

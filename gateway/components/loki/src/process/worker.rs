@@ -117,10 +117,10 @@ impl TenantWorker {
         let key = self.key.clone();
         let queue = self.queue.clone();
         let services = self.component.ctx.services().clone();
-let restoring = async move {
-let _permit = services.acquire_open_permit().await;
-tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue)).await
-};
+        let restoring = async move {
+            let _permit = services.acquire_open_permit().await;
+            tokio::task::spawn_blocking(move || QueueProgress::restore(&key, &queue)).await
+        };
         let Some(restored) = stop.run_until_cancelled(restoring).await else {
             return Ok(());
         };

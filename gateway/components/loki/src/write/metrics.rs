@@ -1,6 +1,10 @@
 //! The metrics of `loki.write`, under Alloy's names.
 
-use std::{collections::{HashMap, HashSet}, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use engine::{
     batch::Tenant, delivery::classify::loki::rejection_reasons, graph::ComponentContext,
@@ -11,6 +15,8 @@ use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
 };
+
+use super::overflow::EndpointHosts;
 
 /// Alloy's reason for every loss that has no reason of its own. The ledger has the exact one.
 const GENERIC_REASON: &str = "ingester_error";
@@ -28,6 +34,13 @@ fn drop_reasons() -> impl Iterator<Item = &'static str> {
 /// The labels in use, each with its values of `status_code`. A metric family cannot list them.
 #[derive(Debug, Default)]
 struct TenantSeries(Mutex<HashMap<EndpointLabels, HashSet<String>>>);
+
+/// The reload state of `loki.write`.
+#[derive(Debug, Default)]
+pub(super) struct MetricsState {
+    series: Arc<TenantSeries>,
+    pub(super) hosts: Arc<EndpointHosts>,
+}
 
 /// The metrics of one endpoint. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -93,7 +106,7 @@ impl WriteMetrics {
             component_id: ctx.id().to_string(),
             host: host.to_owned(),
             ledger: ctx.services().ledger().clone(),
-            series: ctx.reload_state(),
+            series: ctx.reload_state::<MetricsState>().series.clone(),
             sent_bytes: metrics.family("loki_write_sent_bytes", "Number of bytes sent to Loki"),
             sent_entries: metrics.family(
                 "loki_write_sent_entries",
@@ -158,7 +171,9 @@ impl WriteMetrics {
     ) {
         let labels = self.labels(tenant);
         #[expect(clippy::cast_precision_loss, reason = "a size in a histogram")]
-        self.request_size.get_or_create(&labels).observe(bytes as f64);
+        self.request_size
+            .get_or_create(&labels)
+            .observe(bytes as f64);
 
         let status_code = status.map_or_else(|| "-1".to_owned(), |status| status.to_string());
         if let Some(statuses) = self.series.0.lock().get_mut(&labels) {
@@ -185,7 +200,9 @@ impl WriteMetrics {
 
     /// Records entries that will not be delivered.
     pub(super) fn dropped(&self, tenant: &Tenant, reason: &str, entries: u64, bytes: u64) {
-        let reason = drop_reasons().find(|known| *known == reason).unwrap_or(GENERIC_REASON);
+        let reason = drop_reasons()
+            .find(|known| *known == reason)
+            .unwrap_or(GENERIC_REASON);
         let labels = self.labels(tenant).with_reason(reason);
         self.dropped_entries.get_or_create(&labels).inc_by(entries);
         self.dropped_bytes.get_or_create(&labels).inc_by(bytes);
@@ -197,7 +214,9 @@ impl WriteMetrics {
         changes.mark_changed();
         while changes.changed().await.is_ok() {
             let mut series = self.series.0.lock();
-            for (labels, statuses) in series.extract_if(|labels, _| self.ledger.is_label_released(&labels.tenant)) {
+            for (labels, statuses) in
+                series.extract_if(|labels, _| self.ledger.is_label_released(&labels.tenant))
+            {
                 self.remove_series(&labels, statuses);
             }
         }
@@ -210,7 +229,8 @@ impl WriteMetrics {
         self.request_size.remove(labels);
         self.latency.remove(labels);
         for status_code in statuses {
-            self.request_duration.remove(&labels.clone().with_status(status_code));
+            self.request_duration
+                .remove(&labels.clone().with_status(status_code));
         }
         for reason in drop_reasons() {
             let labels = labels.clone().with_reason(reason);
@@ -236,10 +256,20 @@ impl WriteMetrics {
 
 impl EndpointLabels {
     fn with_status(self, status_code: String) -> StatusLabels {
-        StatusLabels { component_id: self.component_id, host: self.host, tenant: self.tenant, status_code }
+        StatusLabels {
+            component_id: self.component_id,
+            host: self.host,
+            tenant: self.tenant,
+            status_code,
+        }
     }
 
     fn with_reason(self, reason: &'static str) -> DroppedLabels {
-        DroppedLabels { component_id: self.component_id, host: self.host, tenant: self.tenant, reason }
+        DroppedLabels {
+            component_id: self.component_id,
+            host: self.host,
+            tenant: self.tenant,
+            reason,
+        }
     }
 }

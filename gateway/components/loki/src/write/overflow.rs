@@ -15,9 +15,11 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter},
 };
 
+use super::metrics::MetricsState;
+
 /// Kept across reloads, because a collector cannot be unregistered.
 #[derive(Debug, Default)]
-struct EndpointHosts {
+pub(super) struct EndpointHosts {
     by_destination: Mutex<BTreeMap<Arc<str>, String>>,
     is_registered: OnceLock<()>,
 }
@@ -31,7 +33,7 @@ struct OverflowCollector {
 
 /// Exposes the losses of these destinations, each with the value of its `host` label.
 pub(super) fn expose(ctx: &ComponentContext, by_destination: BTreeMap<Arc<str>, String>) {
-    let hosts: Arc<EndpointHosts> = ctx.reload_state();
+    let hosts = ctx.reload_state::<MetricsState>().hosts.clone();
     *hosts.by_destination.lock() = by_destination;
     hosts.is_registered.get_or_init(|| {
         ctx.services()

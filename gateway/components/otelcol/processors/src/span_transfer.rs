@@ -68,7 +68,9 @@ impl SpanTransfer {
         if let Some(transfer) = transfer {
             let mut workers = transfer.workers.lock();
             // Pruning only before the list grows keeps the cost per tenant constant.
-if workers.len() == workers.capacity() { workers.retain(|worker| !worker.is_closed()); }
+            if workers.len() == workers.capacity() {
+                workers.retain(|worker| !worker.is_closed());
+            }
             workers.push(sender);
         }
         receiver

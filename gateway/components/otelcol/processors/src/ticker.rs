@@ -17,7 +17,11 @@ impl WorkTicker {
         let now = Instant::now();
         let mut ticks = interval_at(now + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { ticks, last_tick: now, is_paused: false }
+        Self {
+            ticks,
+            last_tick: now,
+            is_paused: false,
+        }
     }
 
     /// Waits for the next tick, or indefinitely without work. Cancel-safe.
@@ -29,7 +33,8 @@ impl WorkTicker {
         if was_paused {
             let period = self.ticks.period();
             let phase = self.last_tick.elapsed().as_nanos() % period.as_nanos();
-            self.ticks.reset_after(period - Duration::from_nanos(phase as u64));
+            self.ticks
+                .reset_after(period - Duration::from_nanos(phase as u64));
         }
         self.last_tick = self.ticks.tick().await;
     }
@@ -43,7 +48,9 @@ mod tests {
     async fn ticks_without_work_are_skipped() {
         let started = Instant::now();
         let mut ticker = WorkTicker::new(Duration::from_secs(10));
-        tokio::time::timeout(Duration::from_secs(33), ticker.tick(false)).await.unwrap_err();
+        tokio::time::timeout(Duration::from_secs(33), ticker.tick(false))
+            .await
+            .unwrap_err();
         for second in [40, 50] {
             ticker.tick(true).await;
             assert_eq!(started.elapsed().as_secs(), second);

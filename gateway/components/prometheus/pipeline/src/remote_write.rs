@@ -314,7 +314,10 @@ impl Component {
                 continue;
             }
             let names = wal.queue_names(|name| name.contains(&**self.ctx.id()));
-            let queues: Vec<_> = names.iter().filter_map(|name| wal.find_queue(name)?.stats().ok()).collect();
+            let queues: Vec<_> = names
+                .iter()
+                .filter_map(|name| wal.find_queue(name)?.stats().ok())
+                .collect();
             for endpoint in self.endpoints() {
                 let name = endpoint.sender.name();
                 let own = queues.iter().filter(|queue| {

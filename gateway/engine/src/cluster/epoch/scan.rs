@@ -80,8 +80,10 @@ impl BacklogScanner {
 
         // Records move to deeper queues during the scan, so those are listed and read later.
         for is_bypassed in [false, true] {
-            let is_listed = |name: &str| QueueLocation::from_queue_name(name).is_bypassed() == is_bypassed;
-            let mut names: Vec<String> = wal.backlogs().into_iter().map(|stats| stats.name).collect();
+            let is_listed =
+                |name: &str| QueueLocation::from_queue_name(name).is_bypassed() == is_bypassed;
+            let mut names: Vec<String> =
+                wal.backlogs().into_iter().map(|stats| stats.name).collect();
             if is_bypassed && !names.is_empty() {
                 names = wal.queue_names(is_listed);
             }

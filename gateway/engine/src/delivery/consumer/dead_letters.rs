@@ -52,12 +52,12 @@ impl QueueConsumer {
             let signal = &self.sender.key.signal;
             let tenant = &self.sender.key.tenant;
             if self.may_log("dead_letter") {
-tracing::error!(
+                tracing::error!(
                     %component, %signal, %tenant, items, reason,
                     partly_stored = is_partly_stored.then_some(true),
                     "permanent error from the backend: {message}"
                 );
-    }
+            }
             self.ctx.states().bad_input(
                 reason,
                 format_args!("the backend rejected {signal} permanently: {message}"),

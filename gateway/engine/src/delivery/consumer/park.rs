@@ -133,11 +133,11 @@ impl QueueConsumer {
             }
             let key = &self.sender.key;
             if self.may_log("parking") {
-tracing::warn!(
+                tracing::warn!(
                     component = %self.ctx.id(), signal = %key.signal, tenant = %key.tenant,
                     "parked data that keeps failing, so that other data can pass it: {}", cause.message
                 );
-    }
+            }
         }
         Ok(())
     }

@@ -314,8 +314,17 @@ impl<'a> ConsumerSupervisor<'a> {
 
     /// Drops the concurrency limit of a signal and tenant, unless a consumer uses it.
     fn release_limit(&mut self, key: &QueueKey) {
-        if self.limits.get(key).map(Arc::strong_count) == Some(1) && self.limits.remove(key).is_some_and(|limit| limit.has_metric) {
-            AdaptiveConcurrency::remove_metric(self.sender.ctx.services().metrics(), &self.sender.name(), key);
+        if self.limits.get(key).map(Arc::strong_count) == Some(1)
+            && self
+                .limits
+                .remove(key)
+                .is_some_and(|limit| limit.has_metric)
+        {
+            AdaptiveConcurrency::remove_metric(
+                self.sender.ctx.services().metrics(),
+                &self.sender.name(),
+                key,
+            );
         }
     }
 
@@ -350,7 +359,11 @@ impl<'a> ConsumerSupervisor<'a> {
 
     fn sweep_interval(&self) -> Duration {
         let interval = self.sender.ctx.services().sweep_interval();
-        if self.is_nearly_full() { interval.min(RESCAN_INTERVAL) } else { interval }
+        if self.is_nearly_full() {
+            interval.min(RESCAN_INTERVAL)
+        } else {
+            interval
+        }
     }
 
     /// The empty queues of tenants that have sent nothing for a while.

@@ -85,7 +85,8 @@ fn backlog_releases_idle_tenants_and_keeps_pending_data_and_exported_series() {
         };
 
         let clients = async {
-            for (tenant, remaining) in [("pending", 1), ("idle", 1), ("idle", 1), ("exporting", 2)] {
+            for (tenant, remaining) in [("pending", 1), ("idle", 1), ("idle", 1), ("exporting", 2)]
+            {
                 let context = BatchContext {
                     tenant: Tenant::new(tenant).unwrap(),
                     ..BatchContext::default()
@@ -96,12 +97,17 @@ fn backlog_releases_idle_tenants_and_keeps_pending_data_and_exported_series() {
                     .submit(&backlog, Batch { context, payload })
                     .await
                     .unwrap();
-                let key = QueueKey { signal: Signal::Logs.into(), tenant: Tenant::sanitize(tenant) };
+                let key = QueueKey {
+                    signal: Signal::Logs.into(),
+                    tenant: Tenant::sanitize(tenant),
+                };
                 backlog.set_exporting(&key, tenant == "exporting");
                 let journal = key.journal_name(rig.ctx.id());
                 wal.queue(&journal, wal::QueueLimits::default()).unwrap();
                 wal.open_counter(&journal).unwrap();
-                let queue = wal.find_queue(&format!("otelcol.exporter.otlp.x/logs/{tenant}")).unwrap();
+                let queue = wal
+                    .find_queue(&format!("otelcol.exporter.otlp.x/logs/{tenant}"))
+                    .unwrap();
                 backlog.open_progress(&queue).unwrap();
 
                 tokio::time::sleep(Duration::from_mins(55)).await;
@@ -136,14 +142,22 @@ fn idle_tenant_loses_its_series_and_keeps_its_usage() {
             rig.drained("a").await;
             for (minutes, has_series) in [(55, true), (10, false)] {
                 let maintenance = services.maintain_tenants(storage.path());
-                tokio::time::timeout(Duration::from_secs(60 * minutes + 5), maintenance).await.unwrap_err();
+                tokio::time::timeout(Duration::from_secs(60 * minutes + 5), maintenance)
+                    .await
+                    .unwrap_err();
                 let metrics = services.metrics().encode().unwrap();
                 assert_eq!(metrics.contains("tenant=\"a\""), has_series, "{metrics}");
             }
         }
         assert_eq!(services.tenants().usage()["a"].logs.items, 2);
         let accounts = services.ledger().accounts();
-        assert_eq!(accounts.iter().map(|account| account.delivered).sum::<u64>(), 2);
+        assert_eq!(
+            accounts
+                .iter()
+                .map(|account| account.delivered)
+                .sum::<u64>(),
+            2
+        );
         rig.end().await;
     });
 }

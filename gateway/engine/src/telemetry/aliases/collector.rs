@@ -210,7 +210,9 @@ fn compute_samples(families: &EncodedFamilies, style: &LabelStyle<'_>) -> Vec<Co
         };
 
         // A sum over tenants must not fall when one is released.
-        let released = families.samples("corten_ledger_released_items").filter(|_| source == "corten_ledger_items");
+        let released = families
+            .samples("corten_ledger_released_items")
+            .filter(|_| source == "corten_ledger_items");
         for sample in families.samples(source).chain(released) {
             if let Some(amount) = metric.amount(&sample) {
                 add(&sample, amount);

@@ -81,8 +81,8 @@ impl SpanAggregator for ExceptionCounter {
     }
 
     fn is_empty(&self) -> bool {
-self.counts.len() == 0
-}
+        self.counts.len() == 0
+    }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
         let is_recent = |flushed: u64| now.abs_diff(flushed) < REPEAT_NANOSECONDS;

@@ -197,7 +197,11 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         stop: CancellationToken,
     ) -> Result<(), ComponentError> {
         let flushed_sequence = shared.backlog.queues.open_progress(&queue)?;
-        let bytes_max = shared.backlog.queues.unacked_bytes_max().min(UNACKED_BYTES_MAX);
+        let bytes_max = shared
+            .backlog
+            .queues
+            .unacked_bytes_max()
+            .min(UNACKED_BYTES_MAX);
 
         let mut reader = queue.reader().map_err(|error| error.to_string())?;
         let counts = shared.state.counts().remove(&key.tenant);
@@ -272,10 +276,18 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     }
 
     async fn tick(&mut self) -> Result<(), ComponentError> {
-        let is_empty = |counts: &TenantAggregate<A>| counts.unsent.is_empty() && counts.aggregate.is_empty();
+        let is_empty =
+            |counts: &TenantAggregate<A>| counts.unsent.is_empty() && counts.aggregate.is_empty();
         self.is_silent = self.unacked.is_empty() && self.counts.as_ref().is_some_and(is_empty);
-        self.shared.backlog.queues.set_exporting(&self.key, !self.is_silent);
-        if self.is_silent { Ok(()) } else { self.forward().await }
+        self.shared
+            .backlog
+            .queues
+            .set_exporting(&self.key, !self.is_silent);
+        if self.is_silent {
+            Ok(())
+        } else {
+            self.forward().await
+        }
     }
 
     /// Aggregates a record and any others that are ready.
@@ -354,7 +366,12 @@ impl<A: SpanAggregator> AggregationWorker<A> {
             let submitted = shared.intake.submit_counting(&*shared.output, batch, notes);
             match submitted.await {
                 Err(refusal) if refusal.is_retryable() => {
-                    if shared.ctx.services().outage_log().admits("retry", self.queue.name()) {
+                    if shared
+                        .ctx
+                        .services()
+                        .outage_log()
+                        .admits("retry", self.queue.name())
+                    {
                         tracing::warn!(%component, %tenant, "failed to forward span metrics; will retry: {refusal}");
                     }
                     return Ok(());

@@ -306,7 +306,12 @@ impl Component {
                 Ok(staged) if self.admits(&staged) => return Ok(staged),
                 Ok(_) => first_queued = first_queued.or(Some(level)),
                 Err(error) if error.has_cause(RefusalCause::BackendUnavailable) => {
-                    if self.ctx.services().outage_log().admits_key("failover", self.ctx.id(), &key) {
+                    if self
+                        .ctx
+                        .services()
+                        .outage_log()
+                        .admits_key("failover", self.ctx.id(), &key)
+                    {
                         tracing::warn!(component = %self.ctx.id(), level = index, %signal, "failing over: {error}");
                     }
                     self.state().refusals.insert(slot, Instant::now());
@@ -387,9 +392,14 @@ impl Component {
         let mut revision = None;
         loop {
             self.expire_failures();
-            let previous = std::mem::replace(&mut revision, self.ctx.services().ledger().idle_revision());
+            let previous =
+                std::mem::replace(&mut revision, self.ctx.services().ledger().idle_revision());
             let is_unchanged = revision.is_some() && revision == previous;
-            stalled.send_replace(if is_unchanged { Vec::new() } else { self.observe(self.admin.list(&unparked)) });
+            stalled.send_replace(if is_unchanged {
+                Vec::new()
+            } else {
+                self.observe(self.admin.list(&unparked))
+            });
             failed.set(self.failed_outputs() as i64);
             sleep(CHECK_INTERVAL_MAX.min(self.arguments.failure_timeout / 4)).await;
         }

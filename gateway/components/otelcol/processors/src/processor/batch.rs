@@ -25,7 +25,11 @@
 
 mod metrics;
 
-use std::{collections::{HashMap, HashSet}, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use engine::{
     batch::{
@@ -53,7 +57,7 @@ const SEND_BATCH_MAX_SIZE: u32 = 3000;
 #[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Maximum number of distinct value combinations of `metadata_keys`. Requests with further
-    /// combinations are refused.
+    /// combinations are refused. An unused combination expires after `idle_timeout` of `tenancy`.
     #[attr(default = 1000)]
     metadata_cardinality_limit: u32,
     /// Metadata keys to batch by. Only batches with equal values are merged, and all other metadata
@@ -164,10 +168,15 @@ impl graph::Component for Component {
         let eviction = async {
             while !self.metadata_keys.is_empty() {
                 sleep(EVICTION_INTERVAL).await;
-                self.combinations.evict_idle(self.ctx.services().tenants().idle_timeout());
+                self.combinations
+                    .evict_idle(self.ctx.services().tenants().idle_timeout());
             }
         };
-        stop.run_until_cancelled(futures::future::join(self.metrics.count_timeouts(), eviction)).await;
+        stop.run_until_cancelled(futures::future::join(
+            self.metrics.count_timeouts(),
+            eviction,
+        ))
+        .await;
         Ok(())
     }
 }
@@ -223,7 +232,9 @@ impl MetadataCombinations {
 
     fn evict_idle(&self, timeout: Duration) {
         let now = Instant::now();
-        self.seen.lock().retain(|_, last_seen| now - *last_seen < timeout);
+        self.seen
+            .lock()
+            .retain(|_, last_seen| now - *last_seen < timeout);
     }
 
     fn admit(&self, metadata: &RequestMetadata) -> Result<(), Refusal> {
@@ -232,7 +243,7 @@ impl MetadataCombinations {
         }
         let mut seen = self.seen.lock();
         if let Some(last_seen) = seen.get_mut(metadata) {
-*last_seen = Instant::now();
+            *last_seen = Instant::now();
             return Ok(());
         }
         // As in the Collector, 0 means no limit.
@@ -299,7 +310,10 @@ mod tests {
         for is_admitted in [false, true] {
             sleep(Duration::from_mins(30)).await;
             combinations.evict_idle(Duration::from_hours(1));
-            assert_eq!(combinations.admit(&tenant_metadata("new")).is_ok(), is_admitted);
+            assert_eq!(
+                combinations.admit(&tenant_metadata("new")).is_ok(),
+                is_admitted
+            );
         }
     }
 

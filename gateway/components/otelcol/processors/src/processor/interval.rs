@@ -353,7 +353,12 @@ impl IntervalWorker {
                     refused = Some(refusal.reason);
                     break;
                 }
-                if shared.ctx.services().outage_log().admits("retry", self.queue.name()) {
+                if shared
+                    .ctx
+                    .services()
+                    .outage_log()
+                    .admits("retry", self.queue.name())
+                {
                     tracing::warn!(%component, "failed to forward metrics; will retry: {refusal}");
                 }
                 if stop.run_until_cancelled(sleep(RETRY)).await.is_none() {

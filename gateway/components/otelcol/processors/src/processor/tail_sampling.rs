@@ -332,7 +332,9 @@ impl Component {
             overflow: tokio::sync::watch::Sender::new(()),
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
-            read_permits: tokio::sync::Semaphore::new(std::thread::available_parallelism().map_or(1, Into::into)),
+            read_permits: tokio::sync::Semaphore::new(
+                std::thread::available_parallelism().map_or(1, Into::into),
+            ),
             ctx: ctx.clone(),
             transfer: shard_router
                 .as_ref()

@@ -148,8 +148,17 @@ impl Outbox {
             }
         };
         queue.failures += 1;
-        let key = QueueKey { signal: Signal::Metrics, tenant: self.tenant.clone() };
-        if queue.failures.is_multiple_of(FAILURES_PER_WARNING) && self.ctx.services().outage_log().admits_key("forward", self.ctx.id(), &key) {
+        let key = QueueKey {
+            signal: Signal::Metrics,
+            tenant: self.tenant.clone(),
+        };
+        if queue.failures.is_multiple_of(FAILURES_PER_WARNING)
+            && self
+                .ctx
+                .services()
+                .outage_log()
+                .admits_key("forward", self.ctx.id(), &key)
+        {
             tracing::warn!(component = %self.ctx.id(), tenant = %self.tenant, member, "failed to forward series to their owner; will retry: {cause}");
         }
         Ok(Vec::new())

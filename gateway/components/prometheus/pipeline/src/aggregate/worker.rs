@@ -187,7 +187,10 @@ impl TenantWorker {
             store.receiving_since = clock::milliseconds();
         }
         // It may have missed a pause of the cluster, so it starts as a new worker does.
-        if self.next_entry.is_some() && std::mem::take(&mut self.has_slept) && self.aggregator.component.transfer.is_some() {
+        if self.next_entry.is_some()
+            && std::mem::take(&mut self.has_slept)
+            && self.aggregator.component.transfer.is_some()
+        {
             store.receiving_since = clock::milliseconds();
         }
         for shard in self.outbox.take_outdated(ring) {
@@ -359,7 +362,10 @@ impl TenantWorker {
         self.next_tick = Instant::now() + if is_draining { FAST_TICK } else { TICK };
         self.acknowledge(store).await?;
 
-        let is_forwarding = self.unacked.values().any(|record| record.shards_in_outbox > 0);
+        let is_forwarding = self
+            .unacked
+            .values()
+            .any(|record| record.shards_in_outbox > 0);
         if !(has_unread || is_forwarding || self.is_blocked) {
             self.wake_time = self.plan_wake(store);
         }
@@ -373,10 +379,11 @@ impl TenantWorker {
         if due.is_some() && component.transfer.is_some() {
             return WakeTime::NextTick;
         }
-        due.or_else(|| store.table.expires_at(&component.timing)).map_or(WakeTime::Never, |time| {
-            let wait = (time - clock::milliseconds()).max(0).unsigned_abs();
-            WakeTime::At(Instant::now() + Duration::from_millis(wait))
-        })
+        due.or_else(|| store.table.expires_at(&component.timing))
+            .map_or(WakeTime::Never, |time| {
+                let wait = (time - clock::milliseconds()).max(0).unsigned_abs();
+                WakeTime::At(Instant::now() + Duration::from_millis(wait))
+            })
     }
 
     fn holds_too_much_input(&self) -> bool {
@@ -396,7 +403,13 @@ impl TenantWorker {
         if component.transfer.is_some() {
             component.queues.withdraw_if_full(&refusal);
         }
-        if !was_blocked && component.ctx.services().outage_log().admits("retry", self.reader.queue().name()) {
+        if !was_blocked
+            && component
+                .ctx
+                .services()
+                .outage_log()
+                .admits("retry", self.reader.queue().name())
+        {
             let component = component.ctx.id();
             tracing::warn!(%component, tenant = %self.key.tenant, "failed to store aggregated samples; will retry: {refusal}");
         }

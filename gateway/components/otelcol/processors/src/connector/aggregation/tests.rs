@@ -55,8 +55,8 @@ impl SpanAggregator for RequestCounter {
     }
 
     fn is_empty(&self) -> bool {
-self.count == 0
-}
+        self.count == 0
+    }
 
     fn flush(&mut self, _now: u64) -> Vec<u8> {
         if self.count == 0 {

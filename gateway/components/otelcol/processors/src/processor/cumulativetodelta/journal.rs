@@ -5,7 +5,11 @@
 //!
 //! Baselines from other cluster members are stored as they arrived, in a field that OTLP does not use.
 
-use std::{collections::{HashMap, hash_map::Entry}, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use engine::{
@@ -47,7 +51,10 @@ struct JournalSlot {
 
 impl Default for JournalSlot {
     fn default() -> Self {
-        Self { journal: Arc::default(), last_use: Instant::now() }
+        Self {
+            journal: Arc::default(),
+            last_use: Instant::now(),
+        }
     }
 }
 
@@ -125,7 +132,12 @@ impl TenantJournals {
     /// Keeps a restart from loading the values that are stored so far, because some of them are
     /// moving to another node. The series that stay are stored again with their next data point.
     pub(super) fn mark_stale(&self, tenant: &Tenant) {
-        if let Some(journal) = self.slots.lock().get(tenant).and_then(|slot| slot.journal.get()) {
+        if let Some(journal) = self
+            .slots
+            .lock()
+            .get(tenant)
+            .and_then(|slot| slot.journal.get())
+        {
             let stale_before = &journal.stale_before;
             stale_before.add(clock::nanoseconds().saturating_sub(stale_before.get()));
         }
@@ -139,8 +151,14 @@ impl TenantJournals {
         stop: CancellationToken,
     ) {
         // The journals of earlier runs expire too.
-        let names = ctx.services().wal().queue_names(|name| QueueKey::journal_tenant(name, ctx.id()).is_some());
-        for tenant in names.iter().filter_map(|name| Tenant::new(QueueKey::journal_tenant(name, ctx.id())?).ok()) {
+        let names = ctx
+            .services()
+            .wal()
+            .queue_names(|name| QueueKey::journal_tenant(name, ctx.id()).is_some());
+        for tenant in names
+            .iter()
+            .filter_map(|name| Tenant::new(QueueKey::journal_tenant(name, ctx.id())?).ok())
+        {
             self.slots.lock().entry(tenant).or_default();
         }
 
@@ -150,7 +168,12 @@ impl TenantJournals {
             .is_some()
         {
             self.remove_idle(ctx, age.unwrap_or(RETENTION)).await;
-            let all: Vec<_> = self.slots.lock().values().map(|slot| slot.journal.clone()).collect();
+            let all: Vec<_> = self
+                .slots
+                .lock()
+                .values()
+                .map(|slot| slot.journal.clone())
+                .collect();
             for journal in all.iter().filter_map(|cell| cell.get()) {
                 let age = u64::try_from(age.unwrap_or(RETENTION).as_nanos()).unwrap_or(u64::MAX);
                 let before = clock::nanoseconds().saturating_sub(age);
@@ -166,7 +189,13 @@ impl TenantJournals {
     async fn remove_idle(&self, ctx: &ComponentContext, retention: Duration) {
         let timeout = retention.max(ctx.services().tenants().idle_timeout());
         let is_idle = |slot: &JournalSlot| slot.last_use.elapsed() >= timeout;
-        let idle: Vec<_> = self.slots.lock().iter().filter(|(tenant, slot)| !tenant.is_none() && is_idle(slot)).map(|(tenant, _)| tenant.clone()).collect();
+        let idle: Vec<_> = self
+            .slots
+            .lock()
+            .iter()
+            .filter(|(tenant, slot)| !tenant.is_none() && is_idle(slot))
+            .map(|(tenant, _)| tenant.clone())
+            .collect();
 
         for tenant in idle {
             let _removing = self.removal.write().await;
@@ -175,14 +204,18 @@ impl TenantJournals {
                 _ => continue,
             }
 
-            let key = QueueKey { signal: Signal::Metrics, tenant };
+            let key = QueueKey {
+                signal: Signal::Metrics,
+                tenant,
+            };
             let name = key.journal_name(ctx.id());
             let wal = ctx.services().wal().clone();
             let remove = move || {
                 // A journal without its values must not claim to have tracked all series.
                 wal.remove_counter(&name, None);
                 wal.sync_progress()?;
-                wal.remove_queue(&name).map(|_| wal.remove_counter(&stale_counter_name(&name), None))
+                wal.remove_queue(&name)
+                    .map(|_| wal.remove_counter(&stale_counter_name(&name), None))
             };
             // After a failure, the next run finds the journal again.
             let _ = engine::task::run_blocking(remove).await;
@@ -337,11 +370,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         services.open(wal::Wal::open(wal::Options::new(directory.path())).unwrap());
-        let ctx = ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
+        let ctx =
+            ComponentContext::alone("otelcol.processor.cumulativetodelta.x", services.clone());
         let journals = TenantJournals::default();
 
         for _ in 0..2 {
-            journals.for_tenant(&ctx, &Tenant::sanitize("a"), &Arc::default()).await.unwrap();
+            journals
+                .for_tenant(&ctx, &Tenant::sanitize("a"), &Arc::default())
+                .await
+                .unwrap();
             for expected in [(1, 2), (0, 0)] {
                 tokio::time::advance(RETENTION).await;
                 journals.remove_idle(&ctx, 2 * RETENTION).await;

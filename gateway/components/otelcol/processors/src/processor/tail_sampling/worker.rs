@@ -257,7 +257,10 @@ impl SamplingWorker {
 
     /// Whether ticks are needed. Only a tick notices that reading may resume.
     fn has_work(&self) -> bool {
-        self.traces.len() > 0 || self.carried_out || self.is_blocked() || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
+        self.traces.len() > 0
+            || self.carried_out
+            || self.is_blocked()
+            || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
     }
 
     /// Responds to a query about a trace.
@@ -363,7 +366,14 @@ impl SamplingWorker {
         let second = unix_second(support::clock::now());
         let decisions = self.evaluate(&mut due);
         // Continue on failure: the only risk is a second decision on part of a trace after a crash.
-        if let Err(error) = self.journal.record(self.read, &decisions).await && self.common.ctx.services().outage_log().admits("journal", self.queue.name()) {
+        if let Err(error) = self.journal.record(self.read, &decisions).await
+            && self
+                .common
+                .ctx
+                .services()
+                .outage_log()
+                .admits("journal", self.queue.name())
+        {
             let component = self.common.ctx.id();
             tracing::warn!(%component, "failed to persist sampling decisions: {error}");
         }
@@ -543,7 +553,14 @@ impl SamplingWorker {
                 continue;
             };
 
-            if !std::mem::replace(&mut has_waited, true) && self.common.ctx.services().outage_log().admits("retry", self.queue.name()) {
+            if !std::mem::replace(&mut has_waited, true)
+                && self
+                    .common
+                    .ctx
+                    .services()
+                    .outage_log()
+                    .admits("retry", self.queue.name())
+            {
                 let component = self.common.ctx.id();
                 tracing::warn!(%component, "sampled spans remain queued in the WAL: {refusal}");
             }
