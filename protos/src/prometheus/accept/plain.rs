@@ -22,11 +22,10 @@ impl<'a> PlainSeries<'a> {
         let mut previous: &[u8] = &[];
         let mut label_count = 0;
         let mut is_named = false;
-        while let Some((label, after)) = split_delimited(rest, 1) {
-            let (name, value) = plain_pair(label)?;
-            // The first byte usually decides, which saves a call to `memcmp`.
-            let is_sorted = previous.first() < name.first() || previous < name;
-            if !is_sorted || value.is_empty() {
+        while let Some((name, value, after)) = split_short_label(rest).or_else(|| split_label(rest))
+        {
+            // Names differ within a few bytes, so a loop is faster than a call to `memcmp`.
+            if value.is_empty() || !previous.iter().lt(name) {
                 return None;
             }
             is_named = is_named || name == NAME.as_bytes();
@@ -57,6 +56,27 @@ impl<'a> PlainSeries<'a> {
             rest = after;
         }
     }
+}
+
+/// Returns the name and value of the first field and the bytes after it, if it is a label in the
+/// usual encoding.
+#[inline(always)]
+fn split_label(series: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let (label, rest) = split_delimited(series, 1)?;
+    let (name, value) = plain_pair(label)?;
+    Some((name, value, rest))
+}
+
+/// Like [`split_label`], with fewer branches, if all lengths take one byte.
+#[inline(always)]
+fn split_short_label(series: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+    let [0x0a, length @ 0..0x80, 0x0a, name_length, ..] = *series else {
+        return None;
+    };
+    let (label, rest) = series.split_at_checked(2 + usize::from(length))?;
+    let (head, value) = label.split_at_checked(6 + usize::from(name_length))?;
+    let (name, value_head) = head[4..].split_last_chunk()?;
+    (*value_head == [0x12, value.len() as u8]).then_some((name, value, rest))
 }
 
 #[inline(never)]
