@@ -45,6 +45,12 @@ impl MemoryPlan {
         MemoryBudget::with_request_max(self.request_budget.unwrap_or(derived), request_max)
     }
 
+    /// Lets API responses use half of a large limit, because unlike a request, an inventory cannot be
+    /// sent in smaller parts.
+    pub(super) fn extend_api_budget(&self, budget: &MemoryBudget) {
+        budget.set_limit(budget.limit().max(self.limit / 2));
+    }
+
     /// The budget that determines when the allocator purges freed memory. It is far below the limit,
     /// because freed memory that is still resident counts as used.
     pub(super) fn purge_budget(&self) -> u64 {

@@ -124,6 +124,7 @@ async fn run_gateway(
     if let Some(credentials) = admin_password::read_credentials(&options)? {
         services.admin_auth().set_default(credentials);
     }
+    plan.extend_api_budget(services.api_memory());
     let report = plan.follow_resident(services.memory().clone(), services.state_budget().clone());
     allocator::purge_under_pressure(plan.purge_budget(), plan.limit, report);
 

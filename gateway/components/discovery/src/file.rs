@@ -270,27 +270,30 @@ impl FileDiscovery {
         }
         // Without a complete listing, deleted files cannot be detected.
         let is_complete = problems.is_empty();
-        let mut fresh = BTreeMap::new();
         let mut bytes_left = self.bytes_max;
         for path in &paths {
             match read_targets(path, bytes_left) {
+                // Other components share the previous targets, so equal ones would be a second copy.
+                Ok(targets) if self.found.lock().get(path) == Some(&targets) => {}
                 Ok(targets) => {
-                    let bytes: usize = targets.iter().map(Target::refresh_bytes).sum();
-                    bytes_left = bytes_left.saturating_sub(bytes as u64);
-                    // Other components share the previous targets, so equal ones would be a second copy.
-                    if self.found.lock().get(path) != Some(&targets) {
-                        fresh.insert(path.clone(), targets);
-                    }
+                    self.found.lock().insert(path.clone(), targets);
                 }
                 Err(message) => problems.push(message),
             }
+            let found = self.found.lock();
+            let bytes: usize = found
+                .get(path)
+                .into_iter()
+                .flatten()
+                .map(Target::refresh_bytes)
+                .sum();
+            bytes_left = bytes_left.saturating_sub(bytes as u64);
         }
         self.errors.inc_by(problems.len() as u64);
         let mut found = self.found.lock();
         if is_complete {
             found.retain(|path, _| paths.contains(path));
         }
-        found.extend(fresh);
         problems
     }
 }
