@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use protos::{
-    Attribute, Span, StateCharge,
+    Attribute, Span, SpanHead, StateCharge,
     otlp::{ExportMetricsServiceRequest, Message, metrics::v1::AggregationTemporality},
     resources,
 };
@@ -27,8 +27,8 @@ pub use settings::{DEFAULT_DIMENSIONS, SpanMetricsSettings, TimeUnit};
 /// The key of the overflow resource. No attribute set encodes to it.
 const OTHERS: &[u8] = &[0];
 
-/// The limit on the series keys that are cached while a scope is read.
-const CACHED_KEYS_MAX: usize = 256;
+/// The limit on the series keys that are cached.
+const CACHED_KEYS_MAX: usize = 3000;
 
 /// Aggregates spans into metrics.
 #[derive(Debug)]
@@ -36,6 +36,8 @@ pub struct SpanMetrics {
     settings: Arc<SpanMetricsSettings>,
     resources: HashMap<Vec<u8>, ResourceState>,
     budget: SeriesBudget,
+    /// Recent series by `hash_labels`. They outlive a request, because few series repeat in a small one.
+    series_keys: HashMap<SeriesKey, SeriesKey>,
     /// Time of the last flush.
     flushed: u64,
 }
@@ -49,6 +51,7 @@ impl SpanAggregator for SpanMetrics {
             settings,
             resources: HashMap::default(),
             budget,
+            series_keys: HashMap::default(),
             flushed: now,
         }
     }
@@ -60,8 +63,6 @@ impl SpanAggregator for SpanMetrics {
     fn ingest(&mut self, body: &[u8], now: u64) {
         let settings = self.settings.clone();
         let mut key = Vec::new();
-        // The series of the current scope, by `hash_labels`.
-        let mut series_keys: HashMap<SeriesKey, SeriesKey> = HashMap::default();
         for resource in resources(body) {
             let attributes: Vec<_> = resource.attributes().collect();
             let service = attributes.iter().find(|it| it.key == SERVICE_NAME);
@@ -81,9 +82,15 @@ impl SpanAggregator for SpanMetrics {
             });
             series.seen = now;
 
-            for scope in resource.scopes() {
+            for scope in resource
+                .scopes()
+                .filter(|scope| scope.entries().next().is_some())
+            {
                 let of_scope = settings.of_scope(scope);
-                series_keys.clear();
+                let mut shared = settings.labels(&service.value, &of_scope, SpanHead::default());
+                shared.extend(&settings.dimensions, &[&attributes[..]]);
+                let shared = shared.key(&mut key);
+
                 for span in scope.entries().map(Span::new) {
                     let head = span.head();
                     let counted = SpanObservation {
@@ -93,8 +100,8 @@ impl SpanAggregator for SpanMetrics {
                         head,
                         now,
                     };
-                    let hash = counted.hash_labels(&mut key);
-                    if let Some(series_key) = hash.and_then(|hash| series_keys.get(&hash))
+                    let hash = counted.hash_labels(shared, &mut key);
+                    if let Some(series_key) = hash.and_then(|hash| self.series_keys.get(&hash))
                         && series.count_existing(&counted, *series_key)
                     {
                         continue;
@@ -102,10 +109,11 @@ impl SpanAggregator for SpanMetrics {
 
                     let labels = settings.labels(&service.value, &of_scope, head);
                     let series_key = series.count(counted, labels, &mut self.budget, &mut key);
-                    if let Some(hash) = hash
-                        && series_keys.len() < CACHED_KEYS_MAX
-                    {
-                        series_keys.insert(hash, series_key);
+                    if self.series_keys.len() >= CACHED_KEYS_MAX {
+                        self.series_keys.clear();
+                    }
+                    if let Some(hash) = hash {
+                        self.series_keys.insert(hash, series_key);
                     }
                 }
             }
@@ -121,6 +129,7 @@ impl SpanAggregator for SpanMetrics {
         let since = is_delta.then_some(self.flushed);
         let interval = FlushInterval { since, now };
         self.flushed = now;
+        self.series_keys = HashMap::default();
 
         // Decoded metrics are several times larger, so only one resource is decoded at a time.
         let mut encoded = Vec::new();

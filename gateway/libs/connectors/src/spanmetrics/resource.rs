@@ -46,14 +46,15 @@ pub(super) struct SpanObservation<'a> {
 }
 
 impl SpanObservation<'_> {
-    /// Hashes what distinguishes the series of one scope, without decoding other attributes. Returns
-    /// `None` unless all metrics have the same, named dimensions.
-    pub(super) fn hash_labels(&self, buffer: &mut Vec<u8>) -> Option<SeriesKey> {
+    /// Hashes what determines the series, without decoding other attributes. `shared` identifies the
+    /// labels of the resource and scope. Returns `None` unless all metrics have the same, named dimensions.
+    pub(super) fn hash_labels(&self, shared: SeriesKey, buffer: &mut Vec<u8>) -> Option<SeriesKey> {
         if self.settings.has_metric_dimensions() {
             return None;
         }
 
         buffer.clear();
+        buffer.extend_from_slice(&shared.0.to_le_bytes());
         for dimension in &self.settings.dimensions {
             let Dimension::Named { name, .. } = dimension else {
                 return None;

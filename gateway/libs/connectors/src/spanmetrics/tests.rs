@@ -385,3 +385,21 @@ fn cached_series_keys_do_not_change_the_metrics() {
         assert_eq!(cached, uncached);
     }
 }
+
+#[test]
+fn equal_spans_of_different_resources_keep_their_series() {
+    let settings = SpanMetricsSettings {
+        dimensions: vec![named_dimension("region", None)],
+        resource_keys: vec!["team".to_owned()],
+        buckets: None,
+        ..test_settings()
+    };
+    let bodies = [("a", "eu"), ("a", "us"), ("b", "eu"), ("a", "us")].map(|(service, region)| {
+        let resource = [("service.name", service), ("region", region)];
+        encode_spans(&resource, vec![build_span("GET /", 1, &[])])
+    });
+
+    let values = last_values(&ingest_all(settings, &bodies).flush(3 * SECOND));
+    let calls: Vec<u64> = values.into_values().flatten().collect();
+    assert_eq!(calls, [1, 1, 2]);
+}
