@@ -128,7 +128,6 @@ impl InputBacklog {
             .queues()
             .register_backlog(self.ctx.id().clone());
         self.open_leftovers().await?;
-        self.remove_unused_counters();
         let open: Vec<_> = self.queues.lock().keys().cloned().collect();
         self.unstarted.lock().extend(open);
 
@@ -170,6 +169,7 @@ impl InputBacklog {
                 () = sleep_until(next_round) => {
                     next_round = Instant::now() + self.ctx.services().sweep_interval();
                     self.stop_idle_workers(&mut running);
+                    self.remove_unused_counters();
                     // The instance that this one replaced may have opened a queue while it stopped.
                     self.open_leftovers().await?;
                 }
@@ -234,7 +234,7 @@ impl InputBacklog {
         }
     }
 
-    /// Removes a queue that has no worker, with its journal and counters. Returns false if data or
+    /// Removes a queue that has no worker, with its journal. Returns false if data or
     /// state has arrived in the meantime.
     #[boxed]
     async fn retire(&self, key: &QueueKey) -> bool {
@@ -251,9 +251,6 @@ impl InputBacklog {
         self.charges.lock().remove(key);
         self.queues.lock().remove(key);
         self.set_exporting(key, false);
-        services
-            .wal()
-            .remove_counter(&format!("{PROGRESS_PREFIX}{name}"), None);
         if let Some(journal) = journal {
             self.remove_journal(journal).await;
         }
@@ -290,15 +287,11 @@ impl InputBacklog {
     /// the next sweep retries.
     async fn remove_journal(&self, journal: wal::Reader) {
         let wal = self.ctx.services().wal().clone();
-        let remove = move || {
-            let name = journal.queue().name();
-            wal.remove_queue(name)
-                .map(|_| wal.remove_counter(name, None))
-        };
+        let remove = move || wal.remove_queue(journal.queue().name());
         let _ = wal::spawn_blocking(remove).await;
     }
 
-    /// Removes the counters whose queue or journal was removed just before a crash.
+    /// Removes the counters whose queue or journal no longer exists.
     fn remove_unused_counters(&self) {
         let id = &**self.ctx.id();
         let wal = self.ctx.services().wal();

@@ -210,6 +210,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
 
         let is_immediate = shared.interval.is_zero();
         let mut ticks = WorkTicker::new(shared.interval.max(Duration::from_millis(1)));
+        // Until the first tick, because series can survive a reload.
+        shared.backlog.queues.set_exporting(&key, !is_immediate);
         let services = shared.ctx.services().clone();
         let mut exports = SpanTransfer::subscribe(shared.transfer.as_deref());
         let mut worker = Self {

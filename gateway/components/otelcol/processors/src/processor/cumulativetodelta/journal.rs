@@ -212,6 +212,8 @@ impl TenantJournals {
             let wal = ctx.services().wal().clone();
             let remove = move || {
                 // A journal without its values must not claim to have tracked all series.
+                wal.open_counter(&name)
+                    .map(|begun| begun.add(begun.get().wrapping_neg()))?;
                 wal.remove_counter(&name, None);
                 wal.sync_progress()?;
                 wal.remove_queue(&name)

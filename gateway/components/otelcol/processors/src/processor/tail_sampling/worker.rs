@@ -222,10 +222,12 @@ impl SamplingWorker {
         let mut overflow = self.common.overflow.subscribe();
 
         loop {
+            // Read once, because other workers change it. Only a tick notices when it ends.
+            let is_blocked = self.is_blocked();
             let ended = tokio::select! {
                 biased;
                 () = stop.cancelled() => Err(WorkerStopped),
-                () = ticks.tick(self.has_work()) => self.tick().await,
+                () = ticks.tick(is_blocked || self.has_work()) => self.tick().await,
                 Some(request) = exports.recv() => {
                     self.read_queued(&mut reader)?;
                     self.hand_off(&request.export).await
@@ -235,7 +237,7 @@ impl SamplingWorker {
                     Ok(())
                 }
                 Ok(()) = overflow.changed(), if self.traces.len() > 0 => self.handle_overflow().await,
-                entry = reader.next(), if !self.is_blocked() => {
+                entry = reader.next(), if !is_blocked => {
                     self.process_entry(&entry.map_err(|error| error.to_string())?)?;
                     if self.common.is_overflowing() {
                         self.common.overflow.send_replace(());
@@ -255,11 +257,10 @@ impl SamplingWorker {
         }
     }
 
-    /// Whether ticks are needed. Only a tick notices that reading may resume.
+    /// Whether a round has anything to decide or store.
     fn has_work(&self) -> bool {
         self.traces.len() > 0
             || self.carried_out
-            || self.is_blocked()
             || self.budget.as_ref().is_some_and(TenantBudget::has_changed)
     }
 
