@@ -4,13 +4,13 @@
 //! fills up (dynamic thresholds, as in the shared buffer of a network switch). One tenant therefore
 //! cannot use up the budget with concurrent requests, and the shares need no configuration.
 //!
-//! The budget is sized for ordinary traffic. One large request at a time can overdraw it, so that
+//! The budget is sized for ordinary traffic. Large requests can overdraw it, so that
 //! the largest accepted request depends on the memory of the process and not on the budget.
 
 use std::{
     collections::HashMap,
     sync::{
-        Arc, OnceLock, Weak,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -46,26 +46,21 @@ struct BudgetState {
     weights: OnceLock<TenantWeights>,
     request_max: u64,
     spare: AtomicU64,
-    overdraft: Mutex<Overdraft>,
-}
-
-/// The memory that one request holds outside the budget.
-#[derive(Debug, Default)]
-struct Overdraft {
-    /// Identifies the request by the counter that its reservations share.
-    request: Weak<AtomicU64>,
-    bytes: u64,
-    /// The spare memory before the request took any of it.
-    bytes_max: u64,
+    /// The bytes that large requests hold outside the budget.
+    overdraft: AtomicU64,
 }
 
 impl MemoryBudget {
+    /// The advice for a request that exceeds [`MemoryBudget::request_max`].
+    pub const RAISE_REQUEST_MAX: &str =
+        "raise --memory.limit up to 512MiB, or --memory.budget above 256MiB";
+
     /// Creates a budget of `limit_bytes`.
     pub fn new(limit_bytes: u64) -> Self {
         Self::with_request_max(limit_bytes, 0)
     }
 
-    /// Creates a budget that one request at a time may exceed, up to `request_max` bytes.
+    /// Creates a budget that large requests may exceed, together by up to `request_max` bytes.
     pub fn with_request_max(limit_bytes: u64, request_max: u64) -> Self {
         let shared = BudgetState {
             limit: AtomicU64::new(limit_bytes),
@@ -74,7 +69,7 @@ impl MemoryBudget {
             weights: OnceLock::new(),
             request_max,
             spare: AtomicU64::new(u64::MAX),
-            overdraft: Mutex::default(),
+            overdraft: AtomicU64::new(0),
         };
         Self {
             shared: Arc::new(shared),
@@ -133,7 +128,7 @@ impl MemoryBudget {
         self.shared.weights.get_or_init(|| weights);
     }
 
-    /// The number of bytes currently reserved, without the overdraft of a large request.
+    /// The number of bytes currently reserved, without the overdraft of large requests.
     pub fn used(&self) -> u64 {
         self.shared.used.load(Ordering::Relaxed)
     }
@@ -188,27 +183,23 @@ impl MemoryBudget {
         Ok(())
     }
 
-    /// Charges `bytes` outside the budget, and returns whether the request may do that now.
-    fn overdraw(&self, request: &Arc<AtomicU64>, bytes: u64) -> bool {
+    /// Charges `bytes` outside the budget for a request that holds `held`, if it may do that now.
+    fn overdraw(&self, held: u64, bytes: u64) -> bool {
         let (limit, request_max) = (self.limit(), self.request_max());
-        let total = request.load(Ordering::Relaxed).saturating_add(bytes);
+        let total = held.saturating_add(bytes);
         if request_max == limit || total <= limit / LARGE_REQUEST_DIVISOR || total > request_max {
             return false;
         }
 
-        let mut overdraft = self.shared.overdraft.lock();
-        let request = Arc::downgrade(request);
-        if overdraft.bytes == 0 {
-            overdraft.request = request;
-            overdraft.bytes_max = self.spare();
-        } else if !overdraft.request.ptr_eq(&request) {
-            return false;
-        }
-        let fits = overdraft.bytes + bytes <= overdraft.bytes_max;
-        if fits {
-            overdraft.bytes += bytes;
-        }
-        fits
+        // Requests that fit the budget take turns, or a flood of them would make it meaningless.
+        // Larger ones do not, because one that waits for a full queue would block the others.
+        let overdraft_max = if total > limit { request_max } else { total };
+        let overdraft_max = overdraft_max.min(self.spare().saturating_add(held));
+        let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= overdraft_max);
+        self.shared
+            .overdraft
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
+            .is_ok()
     }
 
     fn release(&self, tenant: Option<&Tenant>, bytes: u64) {
@@ -272,7 +263,7 @@ impl MemoryReservation {
             }
             _ => self.budget.charge(bytes),
         };
-        if charged.is_err() && self.budget.overdraw(&self.request_bytes, bytes) {
+        if charged.is_err() && self.budget.overdraw(self.request_bytes(), bytes) {
             self.overdrawn += bytes;
         } else {
             charged?;
@@ -290,7 +281,10 @@ impl MemoryReservation {
             let repaid = surplus.min(self.overdrawn);
             if repaid > 0 {
                 self.overdrawn -= repaid;
-                self.budget.shared.overdraft.lock().bytes -= repaid;
+                self.budget
+                    .shared
+                    .overdraft
+                    .fetch_sub(repaid, Ordering::Relaxed);
             }
             self.budget.release(self.tenant.as_ref(), surplus - repaid);
             self.request_bytes.fetch_sub(surplus, Ordering::Relaxed);
@@ -392,15 +386,18 @@ mod tests {
         let _others = budget.reserve(100).unwrap();
         assert!(reserve_for(&budget, "b", 25).is_none());
         assert!(reserve_for(&budget, "b", 400).is_some());
+        let _stalled = reserve_for(&budget, "b", 50).unwrap();
+        assert!(reserve_for(&budget, "c", 50).is_none());
+        assert!(reserve_for(&budget, "c", 350).is_some());
     }
 
     #[test]
-    fn overdraft_is_limited_to_the_memory_that_was_spare_at_its_start() {
+    fn overdraft_is_limited_to_the_spare_memory() {
         let budget = MemoryBudget::with_request_max(100, 900);
         budget.set_spare(400);
         assert!(budget.reserve(401).is_err());
         let mut large = budget.reserve(250).unwrap();
-        budget.set_spare(0);
+        budget.set_spare(150);
         assert!(large.grow(151).is_err());
         assert_eq!(large.grow(150), Ok(()));
     }

@@ -89,8 +89,9 @@ impl WorkingMemory {
         if self.used > self.bytes_max {
             let message = format!(
                 "processing the request needs more than {} bytes of memory: send smaller \
-                 requests, or raise --memory.limit",
-                self.bytes_max
+                 requests, or {}",
+                self.bytes_max,
+                MemoryBudget::RAISE_REQUEST_MAX
             );
             return Err(Refusal {
                 kind: RefusalKind::TooLarge,

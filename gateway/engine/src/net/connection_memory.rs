@@ -36,24 +36,25 @@ pub(super) enum BufferSize {
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionCost {
     bytes: u64,
-    large_buffer_bytes: u64,
+    /// Whether the protocol has large buffers, and can end a connection without losing data.
+    is_http: bool,
 }
 
 impl ConnectionCost {
     /// A protocol that Corten reads directly from the socket, such as syslog.
     pub const SOCKET: Self = Self {
         bytes: 16 << 10,
-        large_buffer_bytes: 0,
+        is_http: false,
     };
 
     pub(super) const HTTP: Self = Self {
         bytes: 32 << 10,
-        large_buffer_bytes: LARGE_BUFFER_BYTES,
+        is_http: true,
     };
 
     pub(super) const GRPC: Self = Self {
         bytes: 64 << 10,
-        large_buffer_bytes: LARGE_BUFFER_BYTES,
+        is_http: true,
     };
 
     /// Adds a TLS session if the listener uses TLS.
@@ -100,7 +101,10 @@ impl ConnectionMemory {
     /// Charges a connection with large buffers, if memory is plentiful.
     pub(super) fn charge_large(&self, cost: ConnectionCost) -> Option<ConnectionCharge> {
         let limit = self.allowance() / LARGE_BUFFERS_DIVISOR;
-        self.charge(cost.bytes + cost.large_buffer_bytes, limit)
+        self.charge(
+            cost.bytes + u64::from(cost.is_http) * LARGE_BUFFER_BYTES,
+            limit,
+        )
     }
 
     /// Charges a connection with small buffers, for a listener that already serves `served` others.
@@ -112,8 +116,12 @@ impl ConnectionMemory {
         let is_guaranteed = served as u64 * cost.bytes < GUARANTEED_BYTES;
         let limit = if is_guaranteed {
             u64::MAX
-        } else {
+        } else if cost.is_http {
             self.allowance()
+        } else {
+            // Taking turns can lose a message, so it is the last resort.
+            self.allowance()
+                .saturating_add(self.budget.request_max() / 2)
         };
         self.charge(cost.bytes, limit)
     }
@@ -158,5 +166,15 @@ mod tests {
         assert!(memory.charge_small(cost, 0).is_some());
         drop((large, small));
         assert_eq!(memory.used.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn sockets_are_admitted_while_http_clients_take_turns() {
+        let budget = MemoryBudget::with_request_max(16 << 20, 64 << 20);
+        budget.set_spare(0);
+        let memory = ConnectionMemory::new(budget);
+        let fill = |cost| from_fn(|| memory.charge_small(cost, 1000)).collect::<Vec<_>>();
+        let (http, sockets) = (fill(ConnectionCost::HTTP), fill(ConnectionCost::SOCKET));
+        assert_eq!((http.len(), sockets.len()), (256, 2048));
     }
 }

@@ -128,7 +128,8 @@ impl RequestReservation {
                 Err(_) => {
                     return Err(too_large(format!(
                         "translating a request of {input} bytes needs more than {heap} bytes of \
-                         memory: send smaller requests, or raise --memory.limit"
+                         memory: send smaller requests, or {}",
+                        MemoryBudget::RAISE_REQUEST_MAX
                     )));
                 }
             }
@@ -153,7 +154,8 @@ impl RequestReservation {
         if wanted > limit {
             return too_large(format!(
                 "request needs more than {limit} bytes of memory: send smaller \
-                 requests, or raise --memory.limit"
+                 requests, or {}",
+                MemoryBudget::RAISE_REQUEST_MAX
             ));
         }
 

@@ -85,7 +85,8 @@ impl StageMemory<'_> {
             Self::Remaining(_) => {
                 tracing::warn!(
                     bytes,
-                    "skipping a stage for a line that needs too much memory; raise --memory.limit"
+                    "skipping a stage for a line that needs too much memory; {}",
+                    engine::batch::MemoryBudget::RAISE_REQUEST_MAX
                 );
                 false
             }

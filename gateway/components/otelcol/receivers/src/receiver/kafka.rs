@@ -633,7 +633,8 @@ impl RecordForwarder {
         }
         let message = format!(
             "copying the record's headers to its {resources} resources needs more than \
-             {bytes_max} bytes: extract fewer headers, or raise --memory.limit"
+             {bytes_max} bytes: extract fewer headers, or {}",
+            batch::MemoryBudget::RAISE_REQUEST_MAX
         );
         Err(batch::Refusal::invalid("too_large", message))
     }

@@ -301,7 +301,8 @@ impl BeatsListener {
             } else {
                 format!(
                     "decoding an event of {length} bytes needs more than {memory_max} bytes of \
-                     memory: raise --memory.limit"
+                     memory: {}",
+                    MemoryBudget::RAISE_REQUEST_MAX
                 )
             };
             Err((Refusal::invalid("too_large", message), json))
