@@ -74,11 +74,19 @@ class Burst:
         """Connects all clients, then sends 512 spans from each at once. Returns the outcomes."""
         template = encode_spans([b"checkout"] * 512, attributes=8)
 
-        async def export(number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> str:
+        connections: dict[int, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = {}
+        handshakes = asyncio.Semaphore(100)
+
+        async def connect(number: int) -> None:
+            async with handshakes:
+                connections[number] = await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=self.tls and "localhost")
+
+        async def export(number: int) -> str:
             marker = b"request-1%06d" % number
             try:
                 if self.tls:
-                    await writer.start_tls(self.tls, server_hostname="localhost")
+                    await connect(number)
+                reader, writer = connections[number]
                 outcome = await (export_grpc if self.is_grpc else export_http)(reader, writer, template.replace(MARKER, marker, 1))
             except (OSError, EOFError) as error:
                 return type(error).__name__
@@ -86,9 +94,11 @@ class Burst:
                 acknowledged.add(marker)
             return outcome
 
-        clients = [await asyncio.open_connection("127.0.0.1", self.port) for _ in range(CLIENTS)]
         try:
-            return collections.Counter(await asyncio.wait_for(asyncio.gather(*(export(n, *client) for n, client in enumerate(clients))), 120))
+            # All TLS handshakes can take longer than the server waits for a first request.
+            if not self.tls:
+                await asyncio.gather(*map(connect, range(CLIENTS)))
+            return collections.Counter(await asyncio.wait_for(asyncio.gather(*map(export, range(CLIENTS))), 120))
         finally:
-            for _, writer in clients:
+            for _, writer in connections.values():
                 writer.transport.abort()
