@@ -81,8 +81,7 @@ impl MemoryPlan {
             if self.state_budget.is_none() {
                 state.follow_process(committed, self.limit);
             }
-            // About half of an estimate is for copies that exist only during a flush.
-            let flushes = state.estimated_bytes() / 2;
+            let flushes = state.flush_bytes();
             requests.set_spare(self.limit.saturating_sub(resident + 2 * budget + flushes));
         }
     }

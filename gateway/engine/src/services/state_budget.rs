@@ -110,10 +110,9 @@ impl StateBudget {
         usage.limit = usize::try_from(free.saturating_add(usage.used as u64)).ok();
     }
 
-    /// The sum of all estimates, in bytes.
-    pub fn estimated_bytes(&self) -> u64 {
-        let usage = self.usage();
-        (usage.used - usage.exact) as u64
+    /// The memory that must stay free for the next flush of all state, in bytes.
+    pub fn flush_bytes(&self) -> u64 {
+        self.usage().flush_bytes() as u64
     }
 
     /// The memory that queues may use, and the flag that determines it.
@@ -255,10 +254,16 @@ impl StateUsage {
         solve(SHARE_OF_MEASURED_FREE, 1.0, others).max(if_small)
     }
 
+    /// About half of an estimate is for copies that exist only during a flush.
+    fn flush_bytes(&self) -> usize {
+        (self.used - self.exact) / 2
+    }
+
     /// The bytes that an exact charge of `held` bytes may add.
     fn available_exact(&self, held: usize) -> usize {
         let limit = self.limit.unwrap_or(usize::MAX);
-        let free = limit.saturating_sub(self.used);
+        let flush_bytes = self.process_limit.map_or(0, |_| self.flush_bytes());
+        let free = limit.saturating_sub(self.used + flush_bytes);
         // Many charges together must not take all of a fixed budget from the tenants.
         let (size, weight) = match self.process_limit {
             Some(process_limit) => (process_limit as usize, held),
@@ -440,5 +445,16 @@ mod tests {
         drop((noisy, second, quiet));
         let usage = budget.usage();
         assert_eq!((usage.used, usage.tenants.len()), (0, 0));
+    }
+
+    #[test]
+    fn exact_charge_leaves_memory_for_the_flush_of_other_state() {
+        let budget = StateBudget::default();
+        let mut series = budget.charge(&"a.b".into(), &Tenant::default());
+        series.set(100 << 20);
+        budget.follow_process(50 << 20, 160 << 20);
+        let mut target = budget.exact_charge(&"c.d".into());
+        assert!(!target.grow(50 << 20));
+        assert!(target.grow(20 << 20));
     }
 }
