@@ -275,15 +275,12 @@ impl HandoverTask {
 
     /// Returns whether this node must rejoin.
     fn update_roster(&mut self, view: &View, peers: &[HandoverReport]) -> bool {
-        let fingerprint = self.current.fingerprint();
-        let is_agreed = peers.iter().all(|peer| peer.ring == Some(fingerprint));
-        let ring = self.current.ring().filter(|_| is_agreed).map(Ring::members);
         let reports: Vec<_> = peers.iter().map(|peer| peer.quorum).collect();
 
         let mut roster = self.node.roster.lock();
-        let must_rejoin = roster.update(view, &reports, ring);
+        let must_rejoin = roster.update(view, &reports);
         self.peers.forget(&roster.take_forgotten());
-        let is_first_round = self.report.quorum.replace(roster.report()).is_none();
+        let is_first_round = self.report.quorum.replace(roster.report(view)).is_none();
 
         // Nodes that start together have no quorum until they have each other's reports.
         let quorum = roster.quorum();

@@ -8,7 +8,7 @@ use ring::{MEMBERS_MAX, State, View};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{JoinListing, withdrawal::is_withdrawn};
+use super::{JoinListing, OrderStamp, withdrawal::is_withdrawn};
 
 /// How long a failed member is listed, as a reminder of the data on its disk.
 pub(super) const MISSING_RETENTION: Duration = Duration::from_secs(6 * 3600);
@@ -52,6 +52,8 @@ impl Quorum {
 pub(super) struct QuorumReport {
     pub(super) quorum: Quorum,
     pub(super) unreachable_voters: u64,
+    /// The checksum of the names of its live members.
+    pub(super) live_members: u64,
 }
 
 /// The part of the roster that survives a restart.
@@ -174,21 +176,15 @@ impl Roster {
     }
 
     /// Applies a view and the reports of the running peers, which older versions lack.
-    /// `agreed_ring` has the members of this node's ring, if all of those peers report that ring.
     ///
     /// Returns whether this node must rejoin, because other members may have owned its keys.
-    pub(super) fn update(
-        &mut self,
-        view: &View,
-        peers: &[Option<QuorumReport>],
-        agreed_ring: Option<&[String]>,
-    ) -> bool {
+    pub(super) fn update(&mut self, view: &View, peers: &[Option<QuorumReport>]) -> bool {
         let before = self.quorum();
         let has_reconnected = self.observe(view);
         if self.borrowed_quorum.is_some() {
             self.try_join(view, peers);
-        } else if let Some(ring) = agreed_ring {
-            self.retire_missing(peers, ring);
+        } else {
+            self.retire_missing(view, peers);
         }
 
         let quorum = self.quorum();
@@ -236,12 +232,13 @@ impl Roster {
         })
     }
 
-    pub(super) fn report(&self) -> QuorumReport {
+    pub(super) fn report(&self, view: &View) -> QuorumReport {
         QuorumReport {
             quorum: self
                 .borrowed_quorum
                 .map_or_else(|| self.quorum(), |_| Quorum::Unjoined),
             unreachable_voters: self.unreachable_voters().count() as u64,
+            live_members: checksum_members(view),
         }
     }
 
@@ -350,12 +347,16 @@ impl Roster {
     }
 
     /// Ends the votes of the members without which a majority has continued.
-    fn retire_missing(&mut self, peers: &[Option<QuorumReport>], ring: &[String]) {
+    fn retire_missing(&mut self, view: &View, peers: &[Option<QuorumReport>]) {
+        let live_members = checksum_members(view);
+        let is_agreed = peers
+            .iter()
+            .all(|peer| peer.is_some_and(|report| report.live_members == live_members));
         // The report of a peer that has fallen silent may be from before a partition.
         let is_silent = |entry: &RosterEntry| {
             entry.votes() && entry.absent_since.is_none() && !entry.is_in_contact
         };
-        if self.members.values().any(is_silent) {
+        if !is_agreed || self.members.values().any(is_silent) {
             return;
         }
 
@@ -371,8 +372,8 @@ impl Roster {
             return;
         };
 
-        for (name, entry) in &mut self.members {
-            if entry.votes() && entry.is_absent_for(wait) && !ring.contains(name) {
+        for entry in self.members.values_mut() {
+            if entry.votes() && entry.is_absent_for(wait) {
                 entry.role = MemberRole::NonVoter;
             }
         }
@@ -402,4 +403,10 @@ impl Roster {
         let selected = self.members.iter().filter(|(_, entry)| is_selected(entry));
         selected.map(|(name, _)| name.clone()).collect()
     }
+}
+
+fn checksum_members(view: &View) -> u64 {
+    view.members()
+        .map(|member| u64::from(OrderStamp::writer_id(&member.name)))
+        .sum()
 }

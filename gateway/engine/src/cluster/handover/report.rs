@@ -45,10 +45,11 @@ impl HandoverReport {
             Some(("await", value)) => self.awaited.extend(parse_entry(value.split_once(',')?)),
             Some(("back", value)) => self.replaced.extend(parse_entry(value.split_once(',')?)),
             Some(("quorum", value)) => {
-                let (quorum, unreachable_voters) = parse_entry(value.split_once(',')?)?;
+                let mut numbers = value.split(',').map(parse_number);
                 self.quorum = Some(QuorumReport {
-                    quorum: Quorum::from_number(u64::from(quorum))?,
-                    unreachable_voters,
+                    quorum: Quorum::from_number(numbers.next()??)?,
+                    unreachable_voters: numbers.next()??,
+                    live_members: numbers.next()??,
                 });
             }
             Some(_) => {}
@@ -90,8 +91,8 @@ impl fmt::Display for HandoverReport {
             let quorum = report.quorum as u8;
             write!(
                 formatter,
-                " quorum={quorum:x},{:x}",
-                report.unreachable_voters
+                " quorum={quorum:x},{:x},{:x}",
+                report.unreachable_voters, report.live_members
             )?;
         }
         // After a reconnection, older versions delay their handover until this reaches their epoch.
@@ -177,6 +178,7 @@ mod tests {
             quorum: Some(QuorumReport {
                 quorum: Quorum::Tie,
                 unreachable_voters: 150,
+                live_members: 1 << 40,
             }),
             clock: ClockReport {
                 changing_since: Some(EPOCH),

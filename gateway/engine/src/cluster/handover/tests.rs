@@ -228,3 +228,26 @@ async fn report_names_the_epoch_in_which_a_member_was_replaced() {
         "{report}"
     );
 }
+
+/// The member is outside the ring, as a withdrawn one is.
+#[tokio::test(start_paused = true)]
+async fn member_keeps_its_vote_while_a_peer_reaches_it() {
+    let node = HandoverFixture::start().await;
+    let report_members = async |names: &[&str]| {
+        let checksum: u64 = names
+            .iter()
+            .map(|name| u64::from(OrderStamp::writer_id(name)))
+            .sum();
+        let words = format!("epoch=1 next=1 quorum=3,0,{checksum:x}");
+        publish_report(&node.peer, "ab", &words).await;
+    };
+    let third = join_cluster("c", 3, &node.transport).await;
+    third.set_state(State::Active).await;
+    report_members(&["a", "b", "c"]).await;
+    third.stop().await;
+    sleep(4 * ring::SILENCE_MAX).await;
+    assert_eq!(node.roster.lock().to_saved().voters, ["b", "c"]);
+
+    report_members(&["a", "b"]).await;
+    assert_eq!(node.roster.lock().to_saved().voters, ["b"]);
+}
