@@ -20,7 +20,7 @@ use crate::timeout_scale::scale_timeout;
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Shorter than [`SILENCE_MAX`] by three gossip rounds, so that a member detects that it is cut off
-/// before the others take over its keys.
+/// before the others take over its keys. Its own stalls count, because the others keep running.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(3500);
 
 /// A longer gap between two updates means that this process was stalled, not that peers were silent.
@@ -33,13 +33,15 @@ pub(crate) struct LivenessTracker {
     /// Running time since the tracker was created, excluding stalls.
     uptime: Duration,
     responses: u64,
-    last_response: Duration,
+    last_response: Instant,
 }
 
 struct HeartbeatHistory {
     heartbeat: Heartbeat,
     first_seen: Duration,
     last_heartbeat: Duration,
+    /// The same moment in real time.
+    received_at: Instant,
     /// chitchat lists every new process as dead until it has sampled a few heartbeats.
     was_alive: bool,
 }
@@ -63,7 +65,7 @@ impl LivenessTracker {
             updated_at: Instant::now(),
             uptime: Duration::ZERO,
             responses: 0,
-            last_response: Duration::ZERO,
+            last_response: Instant::now(),
         }
     }
 
@@ -81,7 +83,7 @@ impl LivenessTracker {
 
         // Heartbeats still arrive if only this member's outgoing packets are lost.
         if std::mem::replace(&mut self.responses, responses) != responses {
-            self.last_response = uptime;
+            self.last_response = now;
         }
         let last_response = self.last_response;
 
@@ -97,27 +99,64 @@ impl LivenessTracker {
                     heartbeat: state.heartbeat(),
                     first_seen: uptime,
                     last_heartbeat: uptime,
+                    received_at: now,
                     was_alive: false,
                 });
             if state.heartbeat() > history.heartbeat {
                 history.heartbeat = state.heartbeat();
                 history.last_heartbeat = uptime;
+                history.received_at = now;
             }
 
             let is_live = live.contains(id);
             history.was_alive |= is_live;
             let is_recent = uptime < history.last_heartbeat + scale_timeout(SILENCE_MAX);
-            let last_contact = history.last_heartbeat.min(last_response);
+            let last_contact = history.received_at.min(last_response);
             MemberObservation {
                 id,
                 state,
                 is_alive: is_live || (history.was_alive && is_recent),
-                is_in_contact: uptime < last_contact + scale_timeout(CONTACT_TIMEOUT),
+                is_in_contact: now < last_contact + scale_timeout(CONTACT_TIMEOUT),
                 was_alive: history.was_alive,
                 first_seen: history.first_seen,
                 last_heartbeat: history.last_heartbeat,
             }
         };
         states.iter().map(observe).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chitchat::transport::ChannelTransport;
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+    use crate::{Cluster, GOSSIP_INTERVAL, Options};
+
+    #[tokio::test(start_paused = true)]
+    async fn own_stall_ends_contact_but_not_membership() {
+        let transport = ChannelTransport::default();
+        let options = |name: &str, port: u16| Options {
+            cluster: String::new(),
+            name: name.to_owned(),
+            listen: ([127, 0, 0, 1], port).into(),
+            advertise: None,
+            join: vec![([127, 0, 0, 1], 1).into()],
+            peer: None,
+            certificate: None,
+            version: String::new(),
+        };
+        let node = Cluster::join(options("a", 1), &transport).await.unwrap();
+        let peer = Cluster::join(options("b", 2), &transport).await.unwrap();
+        sleep(SILENCE_MAX).await;
+        peer.stop().await;
+        sleep(GOSSIP_INTERVAL).await;
+        assert!(node.views().borrow().is_in_contact("b"));
+
+        advance(SILENCE_MAX).await;
+        sleep(GOSSIP_INTERVAL).await;
+        let view = node.views().borrow().clone();
+        assert!(view.member("b").is_some() && !view.is_in_contact("b"));
     }
 }
