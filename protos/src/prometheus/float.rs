@@ -13,6 +13,7 @@ const EXPONENT_MIN: i32 = -4;
 
 /// Parses a float as Prometheus does: a decimal, unsigned `NaN`, `Inf` or `Infinity`, in any case.
 /// Returns `None` on overflow.
+#[inline]
 pub fn parse_float(text: &[u8]) -> Option<f64> {
     if text.len() <= EXACT_DIGITS
         && !text.is_empty()

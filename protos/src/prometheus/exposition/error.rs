@@ -13,7 +13,7 @@ pub(super) struct LineError {
 }
 
 impl LineError {
-    #[cold]
+    #[inline]
     pub(super) const fn new(at: usize, problem: Problem) -> Self {
         Self { at, problem }
     }
