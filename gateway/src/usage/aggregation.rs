@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protos::prometheus::{NAME, SeriesView};
+use protos::prometheus::{Labels, NAME, SeriesView};
 use serde::{Deserialize, Serialize};
 use syntax::pattern::quote;
 
@@ -102,47 +102,74 @@ fn candidate_of(label: &str) -> &str {
     }
 }
 
-impl LabelSavings {
-    /// Counts a series. `id` is the sum of the hashes of its labels.
-    pub(super) fn observe(&mut self, series: SeriesView<'_>, id: u64) {
-        let labels = series.labels();
-        if !labels.get("quantile").is_empty() {
-            return;
+/// A label of a sampled series.
+pub(super) struct SampledLabel<'a> {
+    pub(super) name: &'a str,
+    pub(super) value: &'a str,
+    pub(super) hash: u64,
+    /// The removal that includes this label, if any may.
+    candidate: Option<&'a str>,
+}
+
+/// Replaces the labels of the previous series in `decoded`. Most are the same, and are kept.
+pub(super) fn decode_labels<'a>(labels: Labels<'a>, decoded: &mut Vec<SampledLabel<'a>>) {
+    let mut count = 0;
+    for (name, value) in labels.iter_bytes() {
+        let decode = || {
+            let [name, value] =
+                [name, value].map(|bytes| str::from_utf8(bytes).unwrap_or_default());
+            SampledLabel {
+                name,
+                value,
+                hash: series_id(0, name, value),
+                candidate: (!KEPT_LABELS.contains(&name)).then(|| candidate_of(name)),
+            }
+        };
+        match decoded.get_mut(count) {
+            Some(old) if old.name.as_bytes() == name && old.value.as_bytes() == value => {}
+            Some(old) => *old = decode(),
+            None => decoded.push(decode()),
         }
+        count += 1;
+    }
+    decoded.truncate(count);
+}
+
+impl LabelSavings {
+    /// Counts a series that is not a quantile. `id` is the sum of the hashes of its labels.
+    pub(super) fn observe(&mut self, series: SeriesView<'_>, labels: &[SampledLabel<'_>], id: u64) {
         self.is_native_histogram |= series.histograms().next().is_some();
 
-        let instance_labels = labels
-            .iter()
-            .filter(|(name, _)| INSTANCE_LABELS.contains(name));
-        let instance_id = instance_labels.fold(0, |id, (name, value)| series_id(id, name, value));
-        for (name, value) in labels
-            .iter()
-            .filter(|(name, _)| !KEPT_LABELS.contains(name))
-        {
-            let Some(removal) = self.removal(candidate_of(name)) else {
+        let is_instance = |label: &SampledLabel<'_>| label.candidate == Some(INSTANCE_LABELS[0]);
+        let instance_labels = labels.iter().filter(|label| is_instance(label));
+        let instance_id = instance_labels
+            .map(|label| label.hash)
+            .fold(0, u64::wrapping_add);
+        for label in labels {
+            let Some(candidate) = label.candidate else {
                 continue;
             };
-            let removed_id = if INSTANCE_LABELS.contains(&name) {
+            let removed_id = if is_instance(label) {
                 instance_id
             } else {
-                series_id(0, name, value)
+                label.hash
             };
-            if !removal.labels.contains(name) {
-                removal.labels.insert(name.to_owned());
-            }
-            removal.inputs.insert(id);
-            removal.outputs.insert(id.wrapping_sub(removed_id));
+            self.update_removal(candidate, |removal| {
+                removal.add_label(label.name);
+                removal.inputs.insert(id);
+                removal.outputs.insert(id.wrapping_sub(removed_id));
+            });
         }
     }
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.is_native_histogram |= other.is_native_histogram;
         for (candidate, added) in &other.candidates {
-            if let Some(removal) = self.removal(candidate) {
-                removal.labels.extend(added.labels.iter().cloned());
+            self.update_removal(candidate, |removal| {
+                added.labels.iter().for_each(|name| removal.add_label(name));
                 removal.inputs.merge(&added.inputs);
                 removal.outputs.merge(&added.outputs);
-            }
+            });
         }
     }
 
@@ -156,16 +183,22 @@ impl LabelSavings {
             .unwrap_or(0)
     }
 
-    fn removal(&mut self, candidate: &str) -> Option<&mut LabelRemoval> {
-        if self.candidates.len() < CANDIDATES_MAX && !self.candidates.contains_key(candidate) {
-            self.candidates
-                .insert(candidate.to_owned(), LabelRemoval::default());
+    fn update_removal(&mut self, candidate: &str, update: impl FnOnce(&mut LabelRemoval)) {
+        if let Some(removal) = self.candidates.get_mut(candidate) {
+            update(removal);
+        } else if self.candidates.len() < CANDIDATES_MAX {
+            update(self.candidates.entry(candidate.to_owned()).or_default());
         }
-        self.candidates.get_mut(candidate)
     }
 }
 
 impl LabelRemoval {
+    fn add_label(&mut self, name: &str) {
+        if !self.labels.contains(name) {
+            self.labels.insert(name.to_owned());
+        }
+    }
+
     fn saving(&self) -> usize {
         let inputs = self.inputs.estimate();
         let saving = inputs.saturating_sub(self.outputs.estimate());

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use protos::{Attribute, LogRecord, Metric, Span, resources};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::GroupTotals;
+use super::{GroupTotals, aggregation::decode_labels};
 use crate::batch::{Batch, Payload, SERVICE_NAME, Signal};
 
 /// The resource attribute that identifies the service.
@@ -102,35 +102,7 @@ pub(super) fn measure_batch(batch: &Batch) -> HashMap<UsageKey, GroupTotals> {
             }
         }
         Payload::OtlpProfiles(profiles) => totals.otlp_profiles(&profiles.body),
-        Payload::Prometheus(series) => {
-            for series in protos::prometheus::series(series.body()) {
-                let labels = series.labels();
-                let items = series.items();
-                let bytes = series.bytes().len() as u64;
-
-                let id = labels
-                    .iter()
-                    .fold(0, |id, (name, value)| series_id(id, name, value));
-                let has_few_groups = totals.groups.len() < SAVINGS_GROUPS_MAX;
-                let metric = totals.add(
-                    UsageDimension::Metric,
-                    labels.get(protos::prometheus::NAME),
-                    items,
-                    bytes,
-                );
-                metric.values.insert(id);
-                if has_few_groups {
-                    metric.savings.observe(series, id);
-                }
-                totals.add(
-                    UsageDimension::Service("job"),
-                    labels.get("job"),
-                    items,
-                    bytes,
-                );
-                totals.labels(labels.iter(), items);
-            }
-        }
+        Payload::Prometheus(series) => totals.prometheus(series.body()),
         Payload::Loki(loki) => {
             for stream in loki.streams() {
                 let size = stream.entries.iter().map(|entry| {
@@ -241,6 +213,40 @@ impl BatchTotals {
     ) {
         for attribute in attributes {
             self.label(kind, attribute.key, &attribute.value.to_text(), items);
+        }
+    }
+
+    fn prometheus(&mut self, body: &[u8]) {
+        let mut labels = Vec::new();
+        for series in protos::prometheus::series(body) {
+            decode_labels(series.labels(), &mut labels);
+            let find = |name: &str| {
+                labels
+                    .iter()
+                    .find(|label| label.name == name)
+                    .map_or("", |label| label.value)
+            };
+            let id = labels
+                .iter()
+                .map(|label| label.hash)
+                .fold(0, u64::wrapping_add);
+            let bytes = series.bytes().len() as u64;
+            let series = series.without_labels();
+            let items = series.items();
+
+            let has_few_groups = self.groups.len() < SAVINGS_GROUPS_MAX;
+            let metric = self.add(
+                UsageDimension::Metric,
+                find(protos::prometheus::NAME),
+                items,
+                bytes,
+            );
+            metric.values.insert(id);
+            if has_few_groups && find("quantile").is_empty() {
+                metric.savings.observe(series, &labels, id);
+            }
+            self.add(UsageDimension::Service("job"), find("job"), items, bytes);
+            self.labels(labels.iter().map(|label| (label.name, label.value)), items);
         }
     }
 
