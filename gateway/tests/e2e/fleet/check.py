@@ -12,10 +12,12 @@ import threading
 import time
 import unittest
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from fleet_bed import PERIOD, POLL, Backend, FleetBed, Node, wait_until
 from ports import free_ports
+from reference_server import start_nginx
 
 CORTEN, CLIENT = (str(Path(path).resolve()) for path in sys.argv[1:3])
 
@@ -180,14 +182,14 @@ class Rollouts(FleetCase):
 
 
 class AlloyClient(FleetCase):
-    def run_client(self, gateway: Node, *arguments: str) -> None:
-        url = f"https://store:secret@127.0.0.1:{gateway.port}"
+    def run_client(self, port: int, *arguments: str) -> None:
+        url = f"https://store:secret@127.0.0.1:{port}"
         command = [CLIENT, "-url", url, "-ca", "tls/ca.crt", *arguments]
         subprocess.run(command, cwd=self.bed.directory, check=True, timeout=900)
 
     def test_protocol(self) -> None:
         self.bed.start_gateways(2)
-        self.run_client(self.bed.gateways[1])
+        self.run_client(self.bed.gateways[1].port)
         wait_until("the other node lists the edges", lambda: len(self.bed.edges()) == 4)
         table = self.bed.fleet("status").stdout
         loaded = "loaded, delivery unverified"
@@ -198,7 +200,20 @@ class AlloyClient(FleetCase):
 
     def test_ten_thousand_edges(self) -> None:
         self.bed.start_gateways(1)
-        process = Path(f"/proc/{self.bed.gateways[0].process.pid}")
+        gateway, [nginx_port] = self.bed.gateways[0], free_ports(1)
+        with ThreadPoolExecutor() as pool:
+            nginx = pool.submit(self.measure_polls, start_nginx(self.bed, nginx_port), nginx_port)
+            percent, mebibytes = self.measure_polls(gateway.process.pid, gateway.port)
+        nginx_percent, _ = nginx.result()
+        print(f"10,000 edges: {mebibytes:.0f} MiB, {percent:.1f}% of a core (nginx: {nginx_percent:.1f}%)", flush=True)
+        self.assertEqual(self.bed.fleet("status").stdout.count("loaded"), 10000)
+        self.assertLess(mebibytes, 50)
+        # On a slow CPU, the TLS handshakes alone take more than 5%.
+        self.assertLess(percent, max(5, nginx_percent))
+
+    def measure_polls(self, pid: int, port: int) -> tuple[float, float]:
+        """The percentage of a core and the additional MiB that a server needs for 10,000 edges."""
+        process = Path(f"/proc/{pid}")
 
         def usage(memory_field: str) -> tuple[float, float]:
             ticks = sum(map(int, (process / "stat").read_text().rpartition(")")[2].split()[11:13]))
@@ -206,14 +221,10 @@ class AlloyClient(FleetCase):
             return ticks / os.sysconf("SC_CLK_TCK"), int(kibibytes) / 1024
 
         cpu_before, memory_before = usage("VmRSS:")
-        self.run_client(self.bed.gateways[0], "-edges", "10000")
+        self.run_client(port, "-edges", "10000")
         cpu, memory = usage("VmHWM:")
         # The client makes the polls of two minutes.
-        percent, mebibytes = (cpu - cpu_before) / 120 * 100, memory - memory_before
-        print(f"10,000 edges: {percent:.1f}% of a core, {mebibytes:.0f} MiB above {memory_before:.0f} MiB", flush=True)
-        self.assertEqual(self.bed.fleet("status").stdout.count("loaded"), 10000)
-        self.assertLess(mebibytes, 50)
-        self.assertLess(percent, 5)
+        return (cpu - cpu_before) / 120 * 100, memory - memory_before
 
 
 if __name__ == "__main__":
