@@ -87,13 +87,15 @@ pub async fn accept_evicting<F>(
         let mut slot = connections.insert(stop.clone());
         let (serve, memory) = (serve.clone(), listener.memory().clone());
         tasks.spawn(async move {
-            let activity = if let Some(charge) = memory.charge_large(cost) {
-                slot.admit(charge, ConnectionActivity::new())
-            } else {
-                // A client needs no buffers before it sends. `serve` handles errors and silence.
-                let readable = timeout(HEADER_TIMEOUT, stream.readable());
-                let _ = stop.run_until_cancelled(readable).await;
-                slot.wait_for_memory(&memory, cost).await
+            let activity = loop {
+                if let Some(charge) = memory.charge_large(cost) {
+                    break slot.admit(charge, ConnectionActivity::new());
+                }
+                // A silent client does not compete for memory. `serve` handles read errors.
+                let readable = stop.run_until_cancelled(stream.readable());
+                if timeout(HEADER_TIMEOUT, readable).await.is_ok() {
+                    break slot.wait_for_memory(&memory, cost).await;
+                }
             };
             // Boxed, so that the task of a waiting connection is small.
             let connection = Box::pin(serve(stream, activity, stop));
@@ -186,7 +188,9 @@ impl ConnectionTracker {
             .filter(|(_, connection)| connection.is_admitted)
             .map(|(id, connection)| {
                 let activity = &connection.activity;
-                (activity.in_flight() > 0, activity.last(), *id)
+                // The handshakes before the first request can take seconds in a burst.
+                let is_opening = activity.requests() == 0 && activity.opened.elapsed() < HEADER_TIMEOUT;
+                (is_opening || activity.in_flight() > 0, activity.last(), *id)
             })
             .collect();
         let closing = table.admitted - candidates.len();
@@ -366,6 +370,8 @@ mod tests {
         let mut slot = connections.insert(CancellationToken::new());
         let mut waiting = Box::pin(slot.wait_for_memory(&memory, ConnectionCost::GRPC));
         assert!(timeout(2 * IDLE_MIN, &mut waiting).await.is_err());
+        assert_eq!(connections.metrics.evicted.get(), 0, "all are still opening");
+        assert!(timeout(HEADER_TIMEOUT, &mut waiting).await.is_err());
         assert!(served[1].2.is_cancelled());
         assert_eq!(connections.metrics.evicted.get(), 1);
 

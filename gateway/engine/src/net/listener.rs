@@ -9,6 +9,7 @@ mod reserve;
 use std::{
     collections::HashMap,
     fmt, io,
+    mem::MaybeUninit,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
@@ -25,7 +26,7 @@ use std::{
 use parking_lot::Mutex;
 use socket2::{Domain, Type};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::{TcpListener, TcpSocket, TcpStream, UdpSocket, UnixDatagram, UnixListener, UnixStream},
     task,
     time::{Instant, sleep},
@@ -625,9 +626,11 @@ pub enum AcceptedStream {
 impl AcceptedStream {
     /// Waits until the client has sent data or closed the connection.
     pub(super) async fn readable(&self) -> io::Result<()> {
+        // Readiness alone can be spurious, as it is right after `accept`.
+        let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]).map(drop);
         match self {
-            Self::Tcp(stream) => stream.readable().await,
-            Self::Unix(stream) => stream.readable().await,
+            Self::Tcp(stream) => stream.async_io(Interest::READABLE, || peek(stream.into())).await,
+            Self::Unix(stream) => stream.async_io(Interest::READABLE, || peek(stream.into())).await,
         }
     }
 
@@ -849,5 +852,16 @@ mod tests {
                 assert_eq!(listener.unwrap().local_address().unwrap().port(), port);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn accepted_connection_is_not_readable_while_its_client_is_silent() {
+        let address = ListenAddress::Tcp("127.0.0.1:0".to_owned());
+        let listener = ListenerRegistry::default().open(&address).await.unwrap();
+        let client = TcpStream::connect(listener.local_address().unwrap()).await.unwrap();
+        let accepted = listener.accept().await.unwrap();
+        assert!(futures::FutureExt::now_or_never(accepted.readable()).is_none());
+        drop(client);
+        accepted.readable().await.unwrap();
     }
 }
