@@ -189,7 +189,8 @@ impl ConnectionTracker {
             .map(|(id, connection)| {
                 let activity = &connection.activity;
                 // The handshakes before the first request can take seconds in a burst.
-                let is_opening = activity.requests() == 0 && activity.opened.elapsed() < HEADER_TIMEOUT;
+                let is_opening =
+                    activity.requests() == 0 && activity.opened.elapsed() < HEADER_TIMEOUT;
                 (is_opening || activity.in_flight() > 0, activity.last(), *id)
             })
             .collect();
@@ -370,7 +371,11 @@ mod tests {
         let mut slot = connections.insert(CancellationToken::new());
         let mut waiting = Box::pin(slot.wait_for_memory(&memory, ConnectionCost::GRPC));
         assert!(timeout(2 * IDLE_MIN, &mut waiting).await.is_err());
-        assert_eq!(connections.metrics.evicted.get(), 0, "all are still opening");
+        assert_eq!(
+            connections.metrics.evicted.get(),
+            0,
+            "all are still opening"
+        );
         assert!(timeout(HEADER_TIMEOUT, &mut waiting).await.is_err());
         assert!(served[1].2.is_cancelled());
         assert_eq!(connections.metrics.evicted.get(), 1);

@@ -627,10 +627,19 @@ impl AcceptedStream {
     /// Waits until the client has sent data or closed the connection.
     pub(super) async fn readable(&self) -> io::Result<()> {
         // Readiness alone can be spurious, as it is right after `accept`.
-        let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]).map(drop);
+        let peek =
+            |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]).map(drop);
         match self {
-            Self::Tcp(stream) => stream.async_io(Interest::READABLE, || peek(stream.into())).await,
-            Self::Unix(stream) => stream.async_io(Interest::READABLE, || peek(stream.into())).await,
+            Self::Tcp(stream) => {
+                stream
+                    .async_io(Interest::READABLE, || peek(stream.into()))
+                    .await
+            }
+            Self::Unix(stream) => {
+                stream
+                    .async_io(Interest::READABLE, || peek(stream.into()))
+                    .await
+            }
         }
     }
 
@@ -858,7 +867,9 @@ mod tests {
     async fn accepted_connection_is_not_readable_while_its_client_is_silent() {
         let address = ListenAddress::Tcp("127.0.0.1:0".to_owned());
         let listener = ListenerRegistry::default().open(&address).await.unwrap();
-        let client = TcpStream::connect(listener.local_address().unwrap()).await.unwrap();
+        let client = TcpStream::connect(listener.local_address().unwrap())
+            .await
+            .unwrap();
         let accepted = listener.accept().await.unwrap();
         assert!(futures::FutureExt::now_or_never(accepted.readable()).is_none());
         drop(client);

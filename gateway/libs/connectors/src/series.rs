@@ -276,29 +276,38 @@ impl SeriesTable<u64> {
         temporality: AggregationTemporality,
         interval: FlushInterval,
     ) -> Data {
-        let mut data_points = Vec::with_capacity(self.0.len());
-        for series in self.0.values_mut() {
-            let zero_time = series.take_zero_time(interval);
-            let point = |time, count: u64| NumberDataPoint {
-                attributes: series.attributes.to_vec(),
-                start_time_unix_nano: interval.start(series.start),
-                time_unix_nano: time,
-                value: Some(number_data_point::Value::AsInt(count as i64)),
-                ..NumberDataPoint::default()
-            };
-            data_points.extend(zero_time.map(|time| point(time, 0)));
-            let last = point(interval.now, series.value);
-            data_points.push(NumberDataPoint {
-                exemplars: series.exemplars(interval.now),
-                ..last
-            });
-        }
-        Data::Sum(Sum {
-            data_points,
-            aggregation_temporality: temporality.into(),
-            is_monotonic: true,
-        })
+        build_sum(temporality, self.0.values_mut(), interval)
     }
+}
+
+/// Builds the OTLP data of some series of a counter.
+pub(crate) fn build_sum<'a>(
+    temporality: AggregationTemporality,
+    series: impl Iterator<Item = &'a mut SeriesState<u64>>,
+    interval: FlushInterval,
+) -> Data {
+    let mut data_points = Vec::with_capacity(series.size_hint().0);
+    for series in series {
+        let zero_time = series.take_zero_time(interval);
+        let point = |time, count: u64| NumberDataPoint {
+            attributes: series.attributes.to_vec(),
+            start_time_unix_nano: interval.start(series.start),
+            time_unix_nano: time,
+            value: Some(number_data_point::Value::AsInt(count as i64)),
+            ..NumberDataPoint::default()
+        };
+        data_points.extend(zero_time.map(|time| point(time, 0)));
+        let last = point(interval.now, series.value);
+        data_points.push(NumberDataPoint {
+            exemplars: series.exemplars(interval.now),
+            ..last
+        });
+    }
+    Data::Sum(Sum {
+        data_points,
+        aggregation_temporality: temporality.into(),
+        is_monotonic: true,
+    })
 }
 
 /// Encodes metrics as a request with an empty resource.

@@ -131,13 +131,14 @@ impl SpanAggregator for SpanMetrics {
         self.flushed = now;
         self.series_keys = HashMap::default();
 
-        // Decoded metrics are several times larger, so only one resource is decoded at a time.
         let mut encoded = Vec::new();
         for resource in self.resources.values_mut() {
-            let request = ExportMetricsServiceRequest {
-                resource_metrics: vec![resource.metrics(&self.settings, interval)],
-            };
-            encoded.push(request.encode_to_vec());
+            resource.flush(&self.settings, interval, |metrics| {
+                let request = ExportMetricsServiceRequest {
+                    resource_metrics: vec![metrics],
+                };
+                encoded.push(request.encode_to_vec());
+            });
         }
 
         if is_delta {

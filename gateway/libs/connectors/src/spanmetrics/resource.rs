@@ -16,11 +16,16 @@ use crate::{
     Dimension,
     histogram::{self, Histogram},
     labels::{UniqueLabels, hash_key, to_key_value, write_value},
-    series::{FlushInterval, SERIES_BYTES, SeriesBudget, SeriesKey, SeriesTable, series_bytes},
+    series::{
+        FlushInterval, SERIES_BYTES, SeriesBudget, SeriesKey, SeriesTable, build_sum, series_bytes,
+    },
 };
 
 /// The instrumentation scope that the Collector uses and dashboards query.
 const SCOPE: &str = "spanmetricsconnector";
+
+/// The number of series of each metric that a flush decodes at a time.
+pub(super) const FLUSH_SERIES: usize = 1000;
 
 /// Field number of a span event's attributes.
 const EVENT_ATTRIBUTES: u32 = 3;
@@ -184,11 +189,13 @@ impl ResourceState {
         key
     }
 
-    pub(super) fn metrics(
+    /// Passes the metrics to `emit` in parts, because decoded points are larger than their series.
+    pub(super) fn flush(
         &mut self,
         settings: &SpanMetricsSettings,
         interval: FlushInterval,
-    ) -> ResourceMetrics {
+        mut emit: impl FnMut(ResourceMetrics),
+    ) {
         let temporality = settings.temporality;
         let metric = |name, unit: &str, data: Data| Metric {
             name: settings.name(name),
@@ -196,31 +203,53 @@ impl ResourceState {
             data: Some(data),
             ..Metric::default()
         };
-        let mut metrics = vec![metric("calls", "", self.calls.sum(temporality, interval))];
-        if let Some(buckets) = &settings.buckets {
-            let series = self.durations.iter_mut();
-            let data = histogram::build_data(buckets, temporality, series, interval);
-            metrics.push(metric("duration", settings.unit.name(), data));
-        }
-        if self.events.len() > 0 {
-            metrics.push(metric("events", "", self.events.sum(temporality, interval)));
-        }
+        let (calls_len, durations_len, events_len) =
+            (self.calls.len(), self.durations.len(), self.events.len());
+        let mut calls = self.calls.iter_mut();
+        let mut durations = self.durations.iter_mut();
+        let mut events = self.events.iter_mut();
+        for start in (0..calls_len.max(durations_len).max(events_len)).step_by(FLUSH_SERIES) {
+            let mut metrics = Vec::new();
+            if start < calls_len {
+                let series = calls.by_ref().take(FLUSH_SERIES);
+                metrics.push(metric(
+                    "calls",
+                    "",
+                    build_sum(temporality, series, interval),
+                ));
+            }
+            if start < durations_len
+                && let Some(buckets) = &settings.buckets
+            {
+                let series = durations.by_ref().take(FLUSH_SERIES);
+                let data = histogram::build_data(buckets, temporality, series, interval);
+                metrics.push(metric("duration", settings.unit.name(), data));
+            }
+            if start < events_len {
+                let series = events.by_ref().take(FLUSH_SERIES);
+                metrics.push(metric(
+                    "events",
+                    "",
+                    build_sum(temporality, series, interval),
+                ));
+            }
 
-        let scope = InstrumentationScope {
-            name: SCOPE.to_owned(),
-            ..InstrumentationScope::default()
-        };
-        ResourceMetrics {
-            resource: Some(resource::v1::Resource {
-                attributes: self.attributes.clone(),
-                ..resource::v1::Resource::default()
-            }),
-            scope_metrics: vec![ScopeMetrics {
-                scope: Some(scope),
-                metrics,
-                ..ScopeMetrics::default()
-            }],
-            ..ResourceMetrics::default()
+            let scope = InstrumentationScope {
+                name: SCOPE.to_owned(),
+                ..InstrumentationScope::default()
+            };
+            emit(ResourceMetrics {
+                resource: Some(resource::v1::Resource {
+                    attributes: self.attributes.clone(),
+                    ..resource::v1::Resource::default()
+                }),
+                scope_metrics: vec![ScopeMetrics {
+                    scope: Some(scope),
+                    metrics,
+                    ..ScopeMetrics::default()
+                }],
+                ..ResourceMetrics::default()
+            });
         }
     }
 

@@ -403,3 +403,14 @@ fn equal_spans_of_different_resources_keep_their_series() {
     let calls: Vec<u64> = values.into_values().flatten().collect();
     assert_eq!(calls, [1, 1, 2]);
 }
+
+#[test]
+fn large_resource_is_flushed_in_parts_with_all_its_series() {
+    let count = 2 * resource::FLUSH_SERIES + 1;
+    let spans = (0..count).map(|id| build_span(&id.to_string(), 1, &[]));
+    let body = encode_spans(&[("service.name", "shop")], spans.collect());
+    let flushed = ingest_all(test_settings(), &[body]).flush(3 * SECOND);
+    let request = ExportMetricsServiceRequest::decode(&flushed[..]).unwrap();
+    assert_eq!(request.resource_metrics.len(), 3);
+    assert_eq!(last_values(&flushed).len(), 2 * count);
+}
