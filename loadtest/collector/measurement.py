@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
-from clients import feed_input
+from clients import TIMEOUT_SECONDS, feed_input
 from remote_write import count_samples
 from systems import System, find_free_port, prepare_command
 from telemetry import count_items
@@ -35,7 +35,7 @@ class Backend(ThreadingHTTPServer):
 
     def wait_until_quiet(self, seconds: float) -> None:
         started = time.monotonic()
-        while time.monotonic() < max(started, self.last_arrival) + seconds:
+        while time.monotonic() < max(started, self.last_arrival) + (seconds if self.bodies else TIMEOUT_SECONDS):
             time.sleep(0.1)
 
 
@@ -77,7 +77,7 @@ def choose_quiet_seconds(workload: Workload) -> float:
     """Exceeds the time for which the pipeline can hold back data."""
     if workload.exporter == "prometheusremotewrite":
         return 6
-    return 3 if workload.is_sampled else 1
+    return 3 if workload.is_sampled or workload.source == "file" else 1
 
 
 def count_delivered(workload: Workload, body: bytes) -> int:
