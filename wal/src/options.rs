@@ -100,8 +100,7 @@ pub struct Options {
     /// disk.
     pub waiting_bytes_max: usize,
     /// How long a group may wait for the callers of the previous group, if there were several. An
-    /// idle WAL never waits. 2 ms covers a round trip to another availability zone. A small group
-    /// waits up to four times as long while the callers keep arriving.
+    /// idle WAL never waits. 2 ms covers a round trip to another availability zone.
     pub linger: Duration,
     /// The size at which a group is closed. At 8 MiB the syncs cost less than writing the group.
     pub group_bytes_max: usize,

@@ -4,7 +4,7 @@
 //! of the previous group to commit again. The writer sleeps meanwhile and only the last caller
 //! wakes it, because a wakeup per caller would cost more than the commits.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -12,10 +12,6 @@ use tokio::time::Instant;
 
 /// A group of this size does not wait, because writing it costs more than the fsync.
 const ENOUGH_BYTES: usize = 1 << 20;
-
-/// A smaller group keeps waiting while its callers are still arriving, for this many periods in all.
-const SMALL_GROUP_BYTES: usize = 256 << 10;
-const PERIODS_MAX: u32 = 4;
 
 /// One in this many groups waits for more callers than the previous one had. Callers that are
 /// slower than the disk would otherwise never meet in one group.
@@ -32,49 +28,30 @@ pub(crate) struct CommitCounter {
     awaited: AtomicU64,
     /// The number of groups that had several callers.
     shared_groups: AtomicU64,
-    last_arrival: Mutex<Option<Instant>>,
+    lock: Mutex<()>,
     reached: Condvar,
 }
 
 /// The commit count that the next group waits for, and its deadline.
 pub(crate) struct LingerDeadline {
     count: u64,
-    started_at: Instant,
-    period: Duration,
-}
-
-impl LingerDeadline {
-    /// The remaining time to wait. Another period begins only if a commit arrived in the second half
-    /// of the one before, because callers that are blocked elsewhere would stall the others.
-    fn remaining(&self, now: Instant, last_arrival: Option<Instant>, bytes: usize) -> Duration {
-        let elapsed = now.saturating_duration_since(self.started_at);
-        let are_arriving = last_arrival.is_some_and(|at| now < at + self.period / 2);
-        if bytes >= ENOUGH_BYTES {
-            Duration::ZERO
-        } else if elapsed >= self.period && are_arriving && bytes < SMALL_GROUP_BYTES {
-            (self.period * PERIODS_MAX)
-                .saturating_sub(elapsed)
-                .min(self.period)
-        } else {
-            self.period.saturating_sub(elapsed)
-        }
-    }
+    until: Instant,
 }
 
 impl CommitCounter {
     /// Records a commit in the writer's inbox.
     pub(crate) fn add(&self) {
         let count = self.count.fetch_add(1, Ordering::SeqCst) + 1;
-        // The writer holds this lock from checking the count until it sleeps.
-        *self.last_arrival.lock() = Some(Instant::now());
         if count == self.awaited.load(Ordering::SeqCst) {
+            // The writer holds the lock from checking the count until it sleeps.
+            drop(self.lock.lock());
             self.reached.notify_one();
         }
     }
 
     /// Expects `callers` to commit again. A single caller is not awaited, because it may be the
     /// only one.
-    pub(crate) fn expect(&self, callers: usize, period: Duration) -> Option<LingerDeadline> {
+    pub(crate) fn expect(&self, callers: usize, max_wait: Duration) -> Option<LingerDeadline> {
         if callers <= 1 {
             return None;
         }
@@ -87,24 +64,23 @@ impl CommitCounter {
         };
         Some(LingerDeadline {
             count: self.count.load(Ordering::SeqCst) + callers as u64,
-            started_at: Instant::now(),
-            period,
+            until: Instant::now() + max_wait,
         })
     }
 
-    /// Sleeps until the expected commits arrive or the deadline passes. `bytes` is the size of the
-    /// commits that are waiting.
-    pub(crate) fn wait(&self, linger: &LingerDeadline, bytes: &AtomicUsize) {
-        let mut last_arrival = self.last_arrival.lock();
-        self.awaited.store(linger.count, Ordering::SeqCst);
-        while self.count.load(Ordering::SeqCst) < linger.count {
-            let remaining =
-                linger.remaining(Instant::now(), *last_arrival, bytes.load(Ordering::Relaxed));
-            if remaining.is_zero() {
-                return;
-            }
-            self.reached.wait_for(&mut last_arrival, remaining);
+    /// Sleeps until the expected commits arrive or the deadline passes, unless the group's `bytes`
+    /// are enough.
+    pub(crate) fn wait(&self, linger: &LingerDeadline, bytes: usize) {
+        let remaining = linger.until.saturating_duration_since(Instant::now());
+        if remaining.is_zero() || bytes >= ENOUGH_BYTES {
+            return;
         }
+
+        let mut guard = self.lock.lock();
+        self.awaited.store(linger.count, Ordering::SeqCst);
+        let are_missing = |(): &mut ()| self.count.load(Ordering::SeqCst) < linger.count;
+        self.reached
+            .wait_while_for(&mut guard, are_missing, remaining);
     }
 }
 
@@ -122,7 +98,7 @@ mod tests {
             let linger = arrivals.expect(8, VERY_LONG).unwrap();
             std::thread::scope(|scope| {
                 scope.spawn(|| (0..8).for_each(|_| arrivals.add()));
-                arrivals.wait(&linger, &AtomicUsize::new(0));
+                arrivals.wait(&linger, 0);
                 assert_eq!(arrivals.count.load(Ordering::SeqCst), 8 * round);
             });
         }
@@ -141,35 +117,14 @@ mod tests {
         let arrivals = CommitCounter::default();
         let linger = arrivals.expect(2, Duration::from_millis(5)).unwrap();
         arrivals.add();
-        arrivals.wait(&linger, &AtomicUsize::new(0));
-        assert!(Instant::now() >= linger.started_at + linger.period);
-    }
-
-    #[test]
-    fn small_group_waits_while_callers_keep_arriving() {
-        let seconds = Duration::from_secs;
-        let linger = CommitCounter::default().expect(9, seconds(10)).unwrap();
-        let at = |second| linger.started_at + seconds(second);
-        for (now, last_arrival, bytes, expected) in [
-            (3, 2, 0, 7),
-            (10, 4, 0, 0),
-            (10, 6, 0, 10),
-            (10, 6, SMALL_GROUP_BYTES, 0),
-            (33, 32, 0, 7),
-            (40, 40, 0, 0),
-        ] {
-            let remaining = linger.remaining(at(now), Some(at(last_arrival)), bytes);
-            assert_eq!(remaining, seconds(expected), "{now} {last_arrival} {bytes}");
-        }
+        arrivals.wait(&linger, 0);
+        assert!(Instant::now() >= linger.until);
     }
 
     #[test]
     fn one_caller_and_large_groups_do_not_wait() {
         let arrivals = CommitCounter::default();
         assert!(arrivals.expect(1, VERY_LONG).is_none());
-        arrivals.wait(
-            &arrivals.expect(2, VERY_LONG).unwrap(),
-            &AtomicUsize::new(ENOUGH_BYTES),
-        );
+        arrivals.wait(&arrivals.expect(2, VERY_LONG).unwrap(), ENOUGH_BYTES);
     }
 }

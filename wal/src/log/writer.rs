@@ -189,7 +189,7 @@ impl WalWriter {
         // Linger before receiving, so that the first returning caller does not wake the writer
         // needlessly.
         if let Some(linger) = self.linger.take() {
-            self.shared.arrivals.wait(&linger, &self.shared.waiting);
+            self.shared.arrivals.wait(&linger, 0);
         }
 
         let due = match &self.reopen_state {
@@ -244,7 +244,7 @@ impl WalWriter {
                 let Some(linger) = self.linger.take() else {
                     break;
                 };
-                self.shared.arrivals.wait(&linger, &self.shared.waiting);
+                self.shared.arrivals.wait(&linger, bytes);
                 continue;
             };
             match job {
@@ -317,8 +317,8 @@ impl WalWriter {
             self.write(group)
         };
 
-        let period = self.shared.options.linger;
-        self.linger = self.shared.arrivals.expect(replies.len(), period);
+        let max_wait = self.shared.options.linger;
+        self.linger = self.shared.arrivals.expect(replies.len(), max_wait);
         for (reply, committed) in replies {
             // The data is committed even if the caller has gone.
             let _ = reply.send(result.clone().map(|()| committed));
