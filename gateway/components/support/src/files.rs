@@ -8,7 +8,6 @@ mod glob;
 mod logs;
 mod pacing;
 mod pattern;
-mod read_threads;
 mod reader;
 mod search;
 
@@ -26,7 +25,6 @@ pub use search::GlobSearch;
 
 use engine::{batch::Labels, graph::ComponentContext};
 
-use self::read_threads::ReadThreads;
 use crate::positions::TargetPosition;
 
 /// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
@@ -36,6 +34,9 @@ const TURNS: usize = 128;
 /// Maximum number of files that read a long line or an archive without a reservation. It applies
 /// per component, so that a blocked component cannot stop the others.
 const UNRESERVED_READERS: usize = 2;
+
+/// Maximum number of concurrent reads. Each uses a thread.
+const READS: usize = 4;
 
 /// A component that tails files.
 pub trait TailSource: Send + Sync + 'static {
@@ -116,7 +117,7 @@ pub struct TailContext {
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Semaphore,
-    reads: ReadThreads,
+    reads: Semaphore,
     unreserved_readers: Semaphore,
     ctx: ComponentContext,
 }
@@ -127,7 +128,7 @@ impl TailContext {
             positions,
             pauses,
             turns: Semaphore::new(TURNS),
-            reads: ReadThreads::new(),
+            reads: Semaphore::new(READS),
             unreserved_readers: Semaphore::new(UNRESERVED_READERS),
             ctx,
         }
