@@ -180,17 +180,18 @@ async fn node_stays_cut_off_until_a_majority_uses_its_ring() {
     let third = join_cluster("c", 3, &node.transport).await;
     third.set_state(State::Active).await;
     sleep(AGREEMENT_TIMEOUT).await;
-    tokio::join!(node.peer.stop(), third.stop());
+    let [own, other] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    tokio::join!(node.transport.remove_link(own, other), third.stop());
     sleep(4 * ring::SILENCE_MAX).await;
     assert_eq!(node.roster.lock().quorum(), Quorum::Minority);
 
-    let peer = join_cluster("b", 4, &node.transport).await;
-    peer.set_state(State::Active).await;
-    publish_report(&peer, "bc", "epoch=2 next=2").await;
+    publish_report(&node.peer, "bc", "epoch=2 next=2").await;
+    node.transport.add_link(own, other).await;
+    sleep(4 * AGREEMENT_TIMEOUT).await;
     assert_eq!(node.roster.lock().quorum(), Quorum::Majority);
     assert!(node.roster.lock().is_cut_off());
 
-    publish_report(&peer, "ab", "epoch=3 next=3").await;
+    publish_report(&node.peer, "ab", "epoch=3 next=3").await;
     assert!(!node.roster.lock().is_cut_off());
 }
 
