@@ -81,8 +81,9 @@ impl TargetMemory {
 
     /// Ends a scrape, after which the target holds `bytes`.
     pub fn end_scrape(&mut self, bytes: usize) {
-        // A target that is down has no samples, but needs memory for them when it returns.
-        self.granted = self.granted.min(self.peak.max(2 * bytes));
+        // The samples of the next scrape may take as much again. Other targets may use the rest of
+        // the peak by then, so it must be requested again.
+        self.granted = self.granted.min(2 * bytes);
         self.peak = bytes;
         self.charge.set(bytes);
     }
