@@ -88,7 +88,4 @@ async fn invalid_exposition_text_is_rejected() {
     let text = "prometheus.exporter.static \"bad\" { text = \"a b c\" }";
     let error = TestGraph::refuse(text).await;
     assert!(error.contains("Prometheus's text format"), "{error}");
-    let both = "prometheus.relabel \"x\" {\n forward_to = []\n cache_ttl = \"5m\"\n }";
-    let error = TestGraph::refuse(both).await;
-    assert!(error.contains("mutually exclusive"), "{error}");
 }

@@ -7,33 +7,17 @@ use engine::{
 use prometheus_client::metrics::counter::Counter;
 use protos::prometheus::LabelSet;
 
-use crate::{
-    ArgumentError,
-    blocks::rule::{self, RuleBlock},
-};
+use crate::blocks::rule::{self, RuleBlock};
 
 /// Arguments shared by `loki.relabel` and `pyroscope.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
 pub struct RelabelArguments {
-    /// Accepted for compatibility. Corten caches results by label value, in a cache of fixed size.
-    #[attr(default = 10000)]
+    /// The maximum number of label sets to cache.
+    #[attr(default = 10000, unused = "the relabel cache has a fixed size")]
     max_cache_size: u64,
     /// Relabeling rules, applied in order.
     #[block(name = "rule")]
     rules: Vec<RuleBlock>,
-}
-
-impl RelabelArguments {
-    fn check(&self) -> Result<(), ArgumentError> {
-        match self.max_cache_size {
-            0 => Err(ArgumentError::new(
-                "max_cache_size",
-                "must be greater than 0",
-            )),
-            _ => Ok(()),
-        }
-    }
 }
 
 /// Relabeling rules and their cache metrics.
@@ -104,10 +88,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn cache_size_is_accepted_with_a_warning() {
+        let warnings = crate::testing::warnings::<RelabelArguments>("max_cache_size = 2");
+        assert!(warnings[0].contains("has no effect"), "{warnings:?}");
+    }
+
+    #[test]
     fn relabels_drops_and_caches() {
         let arguments: RelabelArguments = crate::testing::decode(
-            r#"max_cache_size = 2
-            rule {
+            r#"rule {
                 action        = "drop"
                 source_labels = ["level"]
                 regex         = "(?i)debug"

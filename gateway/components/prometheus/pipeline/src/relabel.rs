@@ -28,46 +28,27 @@ use engine::{
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use protos::prometheus::edit_labels;
 use support::{
-    ArgumentError,
     blocks::rule::{self, RuleBlock},
     component_metrics,
 };
 
 use super::{MetricsReceiver, fanout};
 
-/// Minimum `cache_ttl`, as in Alloy.
-const TTL_MIN: Duration = Duration::from_secs(60);
-
 /// Arguments of `prometheus.relabel`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
-#[arguments(validate = Self::check)]
 pub struct Arguments {
     /// Receivers to forward the relabeled series to.
     #[attr]
     forward_to: Vec<MetricsReceiver>,
-    /// Accepted for compatibility. Corten caches results by label value, in a cache of fixed size.
-    #[attr(default = 100_000)]
+    /// The maximum number of series to cache.
+    #[attr(default = 100_000, unused = "the relabel cache has a fixed size")]
     max_cache_size: u64,
-    /// Accepted for compatibility. Must be at least `1m`, and requires `max_cache_size = 0`.
-    #[attr(default = "0s")]
+    /// How long to cache a series.
+    #[attr(default = "0s", unused = "relabel cache entries do not expire")]
     cache_ttl: Duration,
     /// Relabel rules, applied in order. Without rules, all series are forwarded unchanged.
     #[block(name = "rule")]
     rules: Vec<RuleBlock>,
-}
-
-impl Arguments {
-    fn check(&self) -> Result<(), ArgumentError> {
-        let has_ttl = !self.cache_ttl.is_zero();
-        if has_ttl == (self.max_cache_size > 0) {
-            let why = "and cache_ttl are mutually exclusive: exactly one must be greater than 0";
-            return Err(ArgumentError::new("max_cache_size", why));
-        }
-        if has_ttl && self.cache_ttl < TTL_MIN {
-            return Err(ArgumentError::new("cache_ttl", "must be at least a minute"));
-        }
-        Ok(())
-    }
 }
 
 /// Exports of `prometheus.relabel`.
