@@ -179,13 +179,13 @@ pub struct SchemaDetails {
     /// How often to collect tables.
     #[attr(default = "1m")]
     collect_interval: Duration,
-    /// Has no effect.
+    /// Whether to cache table definitions.
     #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_enabled: Option<bool>,
-    /// Has no effect.
+    /// The maximum number of table definitions to cache.
     #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_size: Option<i64>,
-    /// Has no effect.
+    /// How long to cache a table definition.
     #[attr(unused = "table definitions are reported every 30 minutes")]
     cache_ttl: Option<Duration>,
 }
