@@ -63,7 +63,8 @@ impl ReceivedSample {
 /// The samples of each sink, by ID. Tests use distinct IDs.
 static GIVEN: Mutex<BTreeMap<String, Vec<ReceivedSample>>> = Mutex::new(BTreeMap::new());
 
-/// Records samples, optionally refusing the first batches.
+/// Records samples, optionally refusing the first batches. A batch with the metric
+/// `refused_by_sink` is invalid.
 struct SampleSink {
     ctx: ComponentContext,
     refusals: Mutex<u64>,
@@ -106,9 +107,13 @@ impl Consumer for SampleSink {
                 *refusals -= 1;
                 return Err(Refusal::unavailable("full", "the queue is full"));
             }
+            let body = batch.payload.prometheus()?.body();
+            if series(body).any(|series| series.labels().get("__name__") == "refused_by_sink") {
+                return Err(Refusal::invalid("invalid", "the metric is not allowed"));
+            }
             let mut given = GIVEN.lock();
             let given = given.entry(self.ctx.id().to_string()).or_default();
-            for series in series(batch.payload.prometheus()?.body()) {
+            for series in series(body) {
                 let labels: BTreeMap<String, String> = series
                     .labels()
                     .iter()

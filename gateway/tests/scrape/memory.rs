@@ -56,6 +56,17 @@ async fn scrape_larger_than_the_request_budget_arrives_once() {
 }
 
 #[tokio::test]
+async fn invalid_batch_does_not_drop_the_rest_of_its_scrape() {
+    let page = format!("refused_by_sink 1\n{}", histograms(1000));
+    let (target, _) = MockTarget::changing(&page).await;
+    let text = slow_config("invalid_batch", &[target.target("")]);
+    let _graph = TestGraph::run_with(&text, create_services(128 << 10)).await;
+
+    let buckets = count_buckets("invalid_batch").await;
+    assert!((900..1000).contains(&buckets), "{buckets}");
+}
+
+#[tokio::test]
 async fn target_that_does_not_fit_fails_alone() {
     let (large, _) = MockTarget::changing(&histograms(10_000)).await;
     let (small, _) = MockTarget::changing(&histograms(3)).await;

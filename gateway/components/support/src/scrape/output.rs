@@ -1,6 +1,9 @@
 //! Forwards scrape results downstream.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use engine::{
     batch::{Batch, MemoryBudget, MemoryReservation, Refusal, RefusalKind},
@@ -19,6 +22,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Delay before another attempt to reserve memory. It is short, because clients compete for it.
 const MEMORY_DELAY: Duration = Duration::from_millis(20);
 
+/// How long a stopping component waits for memory. Every change of its targets restarts it, and all
+/// its pending scrapes are then forwarded at once.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The batches of one output use at most this fraction (1/n) of the request budget.
 const BUDGET_DIVISOR: u64 = 4;
 
@@ -31,6 +38,8 @@ pub struct ScrapeOutput {
     /// One permit per KiB. Many targets forward at the same moment, and wait here in order.
     in_flight: Semaphore,
     in_flight_max: u32,
+    /// Shared by all batches, so that their number does not prolong the stop.
+    stop_deadline: OnceLock<Instant>,
 }
 
 impl ScrapeOutput {
@@ -44,6 +53,7 @@ impl ScrapeOutput {
             memory,
             in_flight: Semaphore::new(in_flight_max as usize),
             in_flight_max,
+            stop_deadline: OnceLock::new(),
         }
     }
 
@@ -64,8 +74,7 @@ impl ScrapeOutput {
         retry_timeout: Duration,
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
-        let deadline = Instant::now() + retry_timeout;
-        self.forward_with(|| batch.clone(), bytes, deadline, stop)
+        self.forward_with(|| batch.clone(), bytes, retry_timeout, stop)
             .await
     }
 
@@ -78,9 +87,10 @@ impl ScrapeOutput {
         &self,
         mut build: impl FnMut() -> Batch + Send,
         bytes: u64,
-        deadline: Instant,
+        retry_timeout: Duration,
         stop: &CancellationToken,
     ) -> Result<(), Refusal> {
+        let deadline = Instant::now() + retry_timeout;
         loop {
             let attempt = async {
                 let permits = kibibytes(bytes).min(self.in_flight_max);
@@ -118,10 +128,16 @@ impl ScrapeOutput {
                 ..Refusal::out_of_memory(message)
             });
         }
+        let is_late = || {
+            let now = Instant::now();
+            now >= deadline
+                || stop.is_cancelled()
+                    && now >= *self.stop_deadline.get_or_init(|| now + STOP_TIMEOUT)
+        };
         loop {
             match self.memory.reserve(bytes) {
                 Ok(reservation) => return Ok(reservation),
-                Err(exhausted) if stop.is_cancelled() || Instant::now() >= deadline => {
+                Err(exhausted) if is_late() => {
                     return Err(Refusal::out_of_memory(exhausted.to_string()));
                 }
                 Err(_) => sleep(MEMORY_DELAY).await,
@@ -132,4 +148,36 @@ impl ScrapeOutput {
 
 fn kibibytes(bytes: u64) -> u32 {
     u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::{services::Services, telemetry::LogHandle};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stopping_output_waits_briefly_for_memory() {
+        let memory = MemoryBudget::new(1024);
+        let services = Services::new(memory.clone(), LogHandle::start());
+        let ctx = ComponentContext::alone("prometheus.scrape.test", services);
+        let output = ScrapeOutput::new(&ctx, Fanout::default());
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let start = Instant::now();
+        let reserve = || output.reserve(1024, start + 100 * STOP_TIMEOUT, &stop);
+
+        let request = memory.reserve(1024).unwrap();
+        let release = async {
+            sleep(STOP_TIMEOUT / 2).await;
+            drop(request);
+        };
+        let (result, ()) = tokio::join!(reserve(), release);
+        let _batch = result.unwrap();
+
+        for _ in 0..10 {
+            assert!(reserve().await.unwrap_err().is_retryable());
+        }
+        assert!(start.elapsed() < 2 * STOP_TIMEOUT);
+    }
 }

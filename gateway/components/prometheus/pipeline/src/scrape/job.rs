@@ -189,8 +189,8 @@ impl JobContext {
         }
     }
 
-    /// Forwards a scrape one batch at a time, retrying for up to `max_wait`. Returns its size in
-    /// bytes.
+    /// Forwards a scrape one batch at a time, and returns its size in bytes. Each batch is retried for
+    /// up to `max_wait`: with one deadline for all, a slow pipeline would always lose the same series.
     async fn deliver(
         &self,
         collector: &mut ScrapeCollector,
@@ -211,8 +211,9 @@ impl JobContext {
             ..BatchContext::default()
         };
 
-        let deadline = Instant::now() + max_wait;
-        let mut items = collector.samples().items();
+        let mut unsent = collector.samples().items();
+        let mut refused = 0;
+        let mut last_refusal = None;
         for plan in self.plan_batches(collector) {
             let mut batch_items = 0;
             let build = || {
@@ -225,18 +226,24 @@ impl JobContext {
             };
             let result = self
                 .output
-                .forward_with(build, plan.bytes as u64, deadline, stop)
+                .forward_with(build, plan.bytes as u64, max_wait, stop)
                 .await;
-            if let Err(refusal) = result {
-                let id = self.ctx.id();
-                let items = items.max(batch_items);
-                self.metrics.lost.inc_by(items);
-                tracing::error!(component = %id, items, "dropping samples because no downstream component accepted them: {refusal}");
+            // Info series can be in several batches.
+            unsent = unsent.saturating_sub(batch_items);
+            let Err(refusal) = result else {
+                self.metrics.forwarded.inc_by(batch_items);
+                continue;
+            };
+            refused += batch_items;
+            // A permanent refusal concerns one batch. After a timeout, the next scrape is due.
+            if last_refusal.insert(refusal).is_retryable() {
                 break;
             }
-            self.metrics.forwarded.inc_by(batch_items);
-            // Info series can be in several batches.
-            items = items.saturating_sub(batch_items);
+        }
+        if let Some(refusal) = last_refusal {
+            let items = refused + unsent;
+            self.metrics.lost.inc_by(items);
+            tracing::error!(component = %self.ctx.id(), items, "dropping samples because no downstream component accepted them: {refusal}");
         }
 
         let bytes = collector.samples().encoded_size();
