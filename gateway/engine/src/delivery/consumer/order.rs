@@ -20,6 +20,8 @@ pub(crate) struct InFlightOrder {
     /// does not grow with the number of requests in flight.
     numbers: HashSet<u64>,
     indexed: usize,
+    /// Keys that the next check removes from the set. After a burst, the whole set is dropped first.
+    released: Vec<u64>,
 }
 
 /// The hashes of a request's series or streams. They are computed only when needed, because usually
@@ -40,6 +42,9 @@ impl InFlightOrder {
     pub(crate) fn is_free(&mut self, keys: &OrderKeys) -> bool {
         if self.busy.is_empty() || !keys.0.payload_format.is_ordered() {
             return true;
+        }
+        for key in self.released.drain(..) {
+            self.numbers.remove(&key);
         }
         for (_, busy) in &self.busy[self.indexed..] {
             self.numbers.extend(busy.numbers());
@@ -83,10 +88,9 @@ impl InFlightOrder {
         self.indexed -= 1;
         if self.indexed == 0 {
             self.numbers = HashSet::new();
+            self.released = Vec::new();
         } else {
-            for key in keys.numbers() {
-                self.numbers.remove(key);
-            }
+            self.released.extend_from_slice(keys.numbers());
         }
     }
 }

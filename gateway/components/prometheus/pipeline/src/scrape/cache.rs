@@ -134,13 +134,19 @@ impl SeriesCache {
         self.expected != NONE && self.matches(self.expected, raw, self.hash(raw))
     }
 
+    /// Moves past the expected series, which must exist, and returns its slot.
+    pub(super) fn advance(&mut self) -> u32 {
+        self.last = self.expected;
+        self.expected = self[self.last].next;
+        self.last
+    }
+
     /// Returns the slot of a series, and records its position in the order.
     pub(super) fn find(&mut self, raw: &[u8]) -> Option<u32> {
-        let slot = if self.is_expected(raw) {
-            self.expected
-        } else {
-            self.look_up(raw)?
-        };
+        if self.is_expected(raw) {
+            return Some(self.advance());
+        }
+        let slot = self.look_up(raw)?;
         self.follow(slot);
         Some(slot)
     }

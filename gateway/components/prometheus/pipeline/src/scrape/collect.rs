@@ -3,7 +3,7 @@
 //!
 //! This module does no I/O and does not read the clock.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{cell::Cell, collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 use engine::{
@@ -273,7 +273,18 @@ impl ScrapeCollector {
     /// # Errors
     /// Fails if the response is invalid or exceeds a limit.
     pub(super) fn add_next(&mut self, parser: &mut Parser) -> Result<bool, ScrapeError> {
-        match parser.next_matching(self.cache.expected_len(), |raw| self.cache.is_expected(raw)) {
+        let length = self.cache.expected_len();
+        let has_matched = Cell::new(false);
+        let entry = parser.next_matching(length, |raw| {
+            has_matched.set(self.cache.is_expected(raw));
+            has_matched.get()
+        });
+        match entry {
+            Ok(Some(Entry::Sample(sample))) => {
+                // The match can be a prefix of the series, as `a` is of `a {b="c"}`.
+                let is_expected = has_matched.get() && sample.series.raw().len() == length;
+                self.sample(&sample, is_expected).map(|()| true)
+            }
             Ok(Some(entry)) => self.add_entry(&entry).map(|()| true),
             Ok(None) => Ok(false),
             Err(error) => Err(error.to_string().into()),
@@ -282,7 +293,7 @@ impl ScrapeCollector {
 
     fn add_entry(&mut self, entry: &Entry<'_>) -> Result<(), ScrapeError> {
         match entry {
-            Entry::Sample(sample) => self.sample(sample),
+            Entry::Sample(sample) => self.sample(sample, false),
             Entry::Histogram(histogram) => self.histogram(histogram),
             Entry::Help { .. } | Entry::Kind { .. } | Entry::Unit { .. } => {
                 if self.known.add_entry(entry) {
@@ -295,7 +306,8 @@ impl ScrapeCollector {
         }
     }
 
-    fn sample(&mut self, sample: &Sample<'_>) -> Result<(), ScrapeError> {
+    /// `is_expected` is set if the series is known to be the one that the cache expects.
+    fn sample(&mut self, sample: &Sample<'_>, is_expected: bool) -> Result<(), ScrapeError> {
         if sample.is_created && self.settings.zeros_since.is_some() {
             let start = Some((sample.value * 1000.0) as i64);
             self.classic.set_start(start);
@@ -304,7 +316,11 @@ impl ScrapeCollector {
         }
 
         self.counts.scraped += 1;
-        let slot = self.locate(sample.series)?;
+        let slot = if is_expected {
+            self.cache.advance()
+        } else {
+            self.locate(sample.series)?
+        };
         if self.settings.to_native && self.gather(slot, sample)? {
             // The histogram is counted once, as a whole.
             self.counts.scraped -= 1;

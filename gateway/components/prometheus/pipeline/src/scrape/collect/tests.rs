@@ -772,3 +772,12 @@ fn batches_for_otlp_have_whole_points_and_the_info_series() {
         ]
     );
 }
+
+#[test]
+fn series_that_starts_with_the_expected_one_is_distinct() {
+    let mut collector = ScrapeCollector::new(default_settings());
+    let mut scrape = |time, text| collect_response(&mut collector, time, text, Format::Text).2;
+    assert_eq!(scrape(1, "a 1\n"), ["a 1@1"]);
+    assert_eq!(scrape(2, "a 2\n"), ["a 2@2"]);
+    assert_eq!(scrape(3, "a {b=\"c\"} 3\n"), ["a stale@3", "a,b=c 3@3"]);
+}
