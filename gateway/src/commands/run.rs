@@ -81,6 +81,9 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     raise_open_file_limit();
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        // Blocking threads take turns, so with tokio's default of 10 s, periodic polls would keep
+        // all threads of a burst alive, each with its freed memory.
+        .thread_keep_alive(Duration::from_millis(500))
         .build()
     {
         Ok(runtime) => runtime,

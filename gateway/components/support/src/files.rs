@@ -8,6 +8,7 @@ mod glob;
 mod logs;
 mod pacing;
 mod pattern;
+mod read_threads;
 mod reader;
 mod search;
 
@@ -25,6 +26,7 @@ pub use search::GlobSearch;
 
 use engine::{batch::Labels, graph::ComponentContext};
 
+use self::read_threads::ReadThreads;
 use crate::positions::TargetPosition;
 
 /// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
@@ -34,9 +36,6 @@ const TURNS: usize = 128;
 /// Maximum number of files that read a long line or an archive without a reservation. It applies
 /// per component, so that a blocked component cannot stop the others.
 const UNRESERVED_READERS: usize = 2;
-
-/// Maximum number of concurrent reads. Each uses a thread.
-const READS: usize = 4;
 
 /// A component that tails files.
 pub trait TailSource: Send + Sync + 'static {
@@ -117,7 +116,7 @@ pub struct TailContext {
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Semaphore,
-    reads: Semaphore,
+    reads: ReadThreads,
     unreserved_readers: Semaphore,
     ctx: ComponentContext,
 }
@@ -128,7 +127,7 @@ impl TailContext {
             positions,
             pauses,
             turns: Semaphore::new(TURNS),
-            reads: Semaphore::new(READS),
+            reads: ReadThreads::new(),
             unreserved_readers: Semaphore::new(UNRESERVED_READERS),
             ctx,
         }

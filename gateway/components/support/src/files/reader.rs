@@ -160,10 +160,10 @@ impl<L: LineForwarder> TailedFile<L> {
     }
 
     async fn read(&mut self, work: &TailContext, size: ReadSize) -> Vec<TailedLine> {
-        let (Some(mut tailer), Ok(_turn)) = (self.tailer.take(), work.reads.acquire().await) else {
+        let Some(mut tailer) = self.tailer.take() else {
             return Vec::new();
         };
-        let read = engine::task::run_blocking(move || {
+        let read = work.reads.run(move || {
             let lines = tailer.read_sized(size, clock::nanoseconds());
             (tailer, lines)
         });
