@@ -99,6 +99,36 @@ impl WindowState {
         (assigned.cursor.head < *end).then_some(assigned.head_time)
     }
 
+    fn unread(&self, queue: QueueHash) -> Option<UnreadData> {
+        let mut total: Option<UnreadData> = None;
+        for unread in self
+            .partitions
+            .values()
+            .filter_map(|assigned| assigned.unread.get(&queue))
+        {
+            let total = total.get_or_insert_default();
+            total.records += unread.records.max(0) as u64;
+            total.items += unread.items.max(0) as u64;
+            total.bytes += unread.bytes.max(0) as u64;
+            if unread.front.written > 0 {
+                let written = UNIX_EPOCH + Duration::from_millis(unread.front.written as u64);
+                total.oldest = Some(total.oldest.unwrap_or(written).min(written));
+            }
+        }
+
+        // A selected message is part of the backlog until the WAL has its record.
+        let mut total = total?;
+        if let Some(queued) = self.queues.get(&queue) {
+            let newest_first = queued.messages.iter().rev();
+            for message in newest_first.take_while(|message| message.end.is_none()) {
+                total.records += 1;
+                total.items += message.items;
+                total.bytes += message.bytes;
+            }
+        }
+        Some(total)
+    }
+
     fn ordered_backlogs(&self) -> HashSet<QueueHash> {
         let unread = self
             .partitions
@@ -162,23 +192,7 @@ impl QueueWindow {
 
     /// The messages of a queue in this node's partitions that are not copied yet.
     pub(crate) fn unread(&self, queue: QueueHash) -> Option<UnreadData> {
-        let state = self.state.lock();
-        let mut total: Option<UnreadData> = None;
-        for unread in state
-            .partitions
-            .values()
-            .filter_map(|assigned| assigned.unread.get(&queue))
-        {
-            let total = total.get_or_insert_default();
-            total.records += unread.records.max(0) as u64;
-            total.items += unread.items.max(0) as u64;
-            total.bytes += unread.bytes.max(0) as u64;
-            if unread.front.written > 0 {
-                let written = UNIX_EPOCH + Duration::from_millis(unread.front.written as u64);
-                total.oldest = Some(total.oldest.unwrap_or(written).min(written));
-            }
-        }
-        total
+        self.state.lock().unread(queue)
     }
 
     /// The partitions in which a queue has unread messages, if that queue is stalled.
@@ -253,6 +267,42 @@ mod tests {
     use super::*;
     use crate::{order::LEAD_MAX, window::QueuedMessage};
 
+    fn selected_message() -> QueuedMessage {
+        QueuedMessage {
+            partition: 0,
+            offset: 0,
+            tag: 0,
+            bytes: 1,
+            items: 1,
+            sampled: 1,
+            partition_count: 2,
+            read_at: Instant::now(),
+            end: None,
+            position: None,
+        }
+    }
+
+    #[test]
+    fn backlog_includes_a_message_until_it_is_in_the_wal() {
+        let queue = QueueHash(1);
+        let mut state = WindowState::default();
+        let queued = state.queues.entry(queue).or_default();
+        queued.push(QueuedMessage {
+            end: Some(wal::Position::default()),
+            ..selected_message()
+        });
+        queued.push(selected_message());
+        assert_eq!(state.unread(queue), None, "live data is not a backlog");
+
+        let id = PartitionId {
+            topic: "topic".into(),
+            number: 0,
+        };
+        let assigned = state.partitions.entry(id).or_default();
+        assigned.unread.entry(queue).or_default().items = 10;
+        assert_eq!(state.unread(queue).unwrap().items, 11);
+    }
+
     #[test]
     fn message_is_not_copied_behind_one_of_another_partition_count() {
         let queue = QueueHash(1);
@@ -267,18 +317,11 @@ mod tests {
         let mut state = WindowState::default();
         assert!(admits(&state, 5));
 
-        state.queues.entry(queue).or_default().push(QueuedMessage {
-            partition: 0,
-            offset: 0,
-            tag: 0,
-            bytes: 1,
-            items: 1,
-            sampled: 1,
-            partition_count: 2,
-            read_at: Instant::now(),
-            end: None,
-            position: None,
-        });
+        state
+            .queues
+            .entry(queue)
+            .or_default()
+            .push(selected_message());
 
         assert!(!admits(&state, 5));
         assert!(admits(&state, 2));
