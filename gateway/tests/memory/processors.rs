@@ -30,6 +30,35 @@ async fn transform_metrics() {
     assert_bounded(&pipeline, METRICS, COPIES, input).await;
 }
 
+#[tokio::test]
+async fn queued_lines_that_are_too_large_together_are_delivered() {
+    // The conversion copies the label into every record.
+    let stages = format!(
+        "stage.multiline {{ firstline = \"START\" }}
+        stage.static_labels {{ values = {{ note = \"{}\" }} }}",
+        "n".repeat(20_000)
+    );
+    let address = test_support::free_address();
+    let pipeline = loki_receiver("loki.process.test.receiver")
+        .replace("PORT", &address.port().to_string())
+        + &forwarding(
+            "loki.process",
+            &stages,
+            "otelcol.receiver.loki.test.receiver",
+        )
+        + &to_otlp("otelcol.receiver.loki", "", "logs");
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+
+    let lines = "x\n".repeat(700).into();
+    LOKI_RAW
+        .send(&gateway, &address.to_string(), "a", lines)
+        .await
+        .unwrap();
+    let delivered = r#"otlphttp.out",signal="logs",tenant="a",outcome="delivered",reason=""} 700"#;
+    gateway.until("/metrics", delivered).await.unwrap();
+}
+
 /// Long tests, which `make long-tests` runs.
 mod nightly {
     use super::*;

@@ -287,7 +287,7 @@ impl SourceOutput {
 }
 
 /// Splits a payload into two of about equal numbers of lines, in order. `None` if it has only one.
-fn split_in_half(payload: &Payload) -> Option<Vec<Payload>> {
+pub fn split_in_half(payload: &Payload) -> Option<Vec<Payload>> {
     let half = NonZeroU64::new(payload.items().div_ceil(2)).filter(|_| payload.items() > 1)?;
     match payload {
         Payload::Loki(loki) => {

@@ -38,6 +38,8 @@ struct PendingBlock {
     head: LineHeader,
     head_bytes: usize,
     text: String,
+    /// The size of the joined lines, including the parts that a stage has truncated.
+    input_bytes: usize,
     lines: u64,
     /// Sequence numbers of the joined lines.
     origins: Vec<usize>,
@@ -49,7 +51,7 @@ struct PendingBlock {
 #[derive(Default)]
 struct HeldLines {
     bytes: usize,
-    /// The size above which all blocks are flushed.
+    /// The size above which the largest blocks are flushed.
     bytes_max: usize,
     charge: StateCharge,
     /// Whether more input can follow. If not, all blocks are flushed after each round and nothing
@@ -119,6 +121,11 @@ impl PendingBlocks {
 }
 
 impl HeldLines {
+    /// Charges the blocks, and returns whether they fit.
+    fn try_charge(&mut self) -> bool {
+        self.bytes <= self.bytes_max && self.charge.resize(self.bytes)
+    }
+
     fn hold(&mut self, line: usize) {
         self.mark(line, true);
         self.released.remove(&line);
@@ -173,6 +180,7 @@ impl StageBlocksView<'_> {
                     head,
                     head_bytes,
                     text: String::new(),
+                    input_bytes: 0,
                     lines: 0,
                     origins: Vec::new(),
                     due: Instant::now(),
@@ -197,6 +205,7 @@ impl StageBlocksView<'_> {
         }
         block.text.push_str(text);
         block.lines += 1;
+        block.input_bytes += text.len();
         self.tracked.bytes += text.len();
         if self.tracked.is_streaming {
             block.due = self.tracked.arrived.unwrap_or_else(Instant::now) + wait;
@@ -221,7 +230,7 @@ impl StageBlocksView<'_> {
         let text = std::mem::take(&mut block.text);
         let origins = std::mem::take(&mut block.origins);
         block.lines = 0;
-        self.tracked.bytes = self.tracked.bytes.saturating_sub(text.len());
+        self.tracked.bytes -= std::mem::take(&mut block.input_bytes);
         if self.tracked.is_streaming {
             origins.iter().for_each(|line| self.tracked.release(*line));
         }
@@ -242,14 +251,39 @@ impl StageBlocksView<'_> {
         self.end_those(|_| true)
     }
 
-    /// Flushes the blocks whose deadline has passed.
+    /// Flushes the blocks whose deadline has passed, and those that do not fit in memory.
     pub(super) fn due(&mut self) -> Vec<PipelineLine> {
-        if !self.tracked.is_streaming
-            || self.tracked.bytes > self.tracked.bytes_max
-            || !self.tracked.charge.resize(self.tracked.bytes)
-        {
+        if !self.tracked.is_streaming {
             return self.end_all();
         }
+        let mut lines = self.end_expired();
+        if !self.tracked.try_charge() {
+            lines.extend(self.end_largest());
+            lines.sort_by_key(|line| line.origin);
+        }
+        lines
+    }
+
+    /// The largest go first, so that one endless line does not split the blocks of other streams.
+    fn end_largest(&mut self) -> Vec<PipelineLine> {
+        let mut by_size: Vec<_> = self
+            .stage
+            .blocks
+            .iter()
+            .map(|(labels, block)| (block.input_bytes, labels.clone()))
+            .collect();
+        by_size.sort_unstable_by_key(|(bytes, _)| *bytes);
+
+        let mut lines = Vec::new();
+        while !self.tracked.try_charge()
+            && let Some((_, labels)) = by_size.pop()
+        {
+            lines.extend(self.end(&labels));
+        }
+        lines
+    }
+
+    fn end_expired(&mut self) -> Vec<PipelineLine> {
         let soonest = self.stage.soonest;
         let known = self.tracked.known;
         let Some(known) = known.filter(|known| soonest.is_some_and(|at| at <= *known)) else {

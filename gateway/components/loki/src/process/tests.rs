@@ -425,6 +425,41 @@ impl PipelineDriver {
 }
 
 #[test]
+fn truncated_lines_release_their_memory() {
+    let mut rounds = PipelineDriver::new(
+        "stage.cri {
+            max_partial_line_size          = 3
+            max_partial_line_size_truncate = true
+        }",
+    );
+    rounds.pending_blocks = PendingBlocks::streaming(10_000, protos::StateCharge::default());
+    let part = format!("2026-01-07T10:00:00Z stdout P {}", "x".repeat(1000));
+    for _ in 0..20 {
+        assert_eq!(rounds.run(0, &[&part]).1, 1);
+        assert_eq!(
+            rounds.run(0, &["2026-01-07T10:00:00Z stdout F y"]).0,
+            ["xxx"]
+        );
+    }
+}
+
+#[test]
+fn endless_line_does_not_split_other_streams() {
+    let mut rounds = PipelineDriver::new("stage.cri { }");
+    rounds.pending_blocks = PendingBlocks::streaming(10_000, protos::StateCharge::default());
+    let text = "x".repeat(20_000);
+    let part = format!("2026-01-07T10:00:00Z stdout P {text}");
+    assert_eq!(
+        rounds.run(0, &["2026-01-07T10:00:00Z stderr P a", &part]).0,
+        [text]
+    );
+    assert_eq!(
+        rounds.run(0, &["2026-01-07T10:00:00Z stderr F b"]).0,
+        ["ab"]
+    );
+}
+
+#[test]
 fn multiline_timeout_is_per_stream_and_from_last_line() {
     let stages = r#"stage.regex {
             expression = "^(?P<stream>\\w+)"

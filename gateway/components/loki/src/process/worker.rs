@@ -13,13 +13,14 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, LokiPayload, Payload, QueueKey,
-        RefusalKind, RequestMetadata, Signal,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Consumer, LokiPayload, Payload,
+        QueueKey, Refusal, RefusalKind, RequestMetadata, Signal,
     },
     delivery::{body_of, record_of},
     graph::ComponentError,
     ingest::Intake,
 };
+use support::source_output::split_in_half;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -95,7 +96,7 @@ impl TenantWorker {
         Self {
             intake: Intake::behind_backlog(&component.ctx),
             pending_blocks: PendingBlocks::streaming(
-                memory_share(&component),
+                pending_bytes_max(&component),
                 component.ctx.state_charge(&key.tenant),
             ),
             component,
@@ -292,7 +293,7 @@ impl TenantWorker {
         }
         let times = [round.arrived, known];
         self.pending_blocks.begin(round_start..self.next, times);
-        let memory = StageMemory::Remaining(memory_share(&self.component));
+        let memory = StageMemory::Remaining(scratch_bytes_max(&self.component));
         let mut pass = PipelinePass::new(&mut self.pending_blocks, sets, memory);
         let loki = run_pipeline(&self.component.pipeline, lines, &mut pass);
         let mut outcome = BatchOutput {
@@ -331,64 +332,91 @@ impl TenantWorker {
             effects,
             done,
         } = outcome;
-        let mut payload = loki.unwrap_or_else(|| LokiPayload::new(Vec::new()));
-        let mut consumer = CommitEffectsConsumer {
+        let no_lines = || Payload::Loki(LokiPayload::new(Vec::new()));
+        let mut parts = vec![loki.map_or_else(no_lines, Payload::Loki)];
+        let mut with_progress = CommitEffectsConsumer {
             consumer: self.component.outputs.clone(),
             appends,
             effects,
         };
 
-        let mut has_waited = false;
-        while payload.entries() > 0 || !consumer.appends.is_empty() || !consumer.effects.is_empty()
-        {
-            let batch = Batch {
-                context: context.clone(),
-                payload: Payload::Loki(payload.clone()),
+        while let Some(part) = parts.pop() {
+            let lines = part.items();
+            if lines == 0 && with_progress.appends.is_empty() && with_progress.effects.is_empty() {
+                break;
+            }
+            // The marker goes with the last part, so that a crash cannot skip the others.
+            let consumer: &dyn Consumer = if parts.is_empty() {
+                &with_progress
+            } else {
+                &with_progress.consumer
             };
-            let submitted = async {
-                self.component.wait_for_limits().await?;
-                self.intake.submit(&consumer, batch).await
-            };
-            let refusal = match submitted.await {
-                Ok(_) => break,
+            let refusal = match self.submit(consumer, &context, &part, stop).await {
+                Ok(()) => continue,
+                Err(refusal) if refusal.is_retryable() => return false,
                 Err(refusal) => refusal,
             };
+            if refusal.kind == RefusalKind::TooLarge
+                && let Some(halves) = split_in_half(&part)
+            {
+                parts.extend(halves.into_iter().rev());
+                continue;
+            }
 
             let component = self.component.ctx.id();
-            match refusal.kind {
-                RefusalKind::Unavailable { retry_after }
-                | RefusalKind::Throttled { retry_after } => {
-                    if !std::mem::replace(&mut has_waited, true) {
-                        tracing::debug!(%component, "lines remain queued in the WAL: {refusal}");
-                    }
-                    tokio::select! {
-                        () = stop.cancelled() => return false,
-                        () = sleep(retry_after) => {}
-                    }
-                }
-                _ => {
-                    let lines = payload.entries();
-                    tracing::error!(%component, lines, "dropping lines after a permanent error: {refusal}");
-                    let ctx = &self.component.ctx;
-                    let reason = refusal.reason;
-                    consumer.effects.dropped(
-                        ctx.id(),
-                        Signal::Logs,
-                        &context.tenant,
-                        reason,
-                        lines,
-                    );
-                    if lines == 0 {
-                        // Without its marker, a round can only be repeated after a restart.
-                        break;
-                    }
-                    payload = LokiPayload::new(Vec::new());
-                }
+            tracing::error!(%component, lines, "dropping lines after a permanent error: {refusal}");
+            with_progress.effects.dropped(
+                component,
+                Signal::Logs,
+                &context.tenant,
+                refusal.reason,
+                lines,
+            );
+            // If the marker alone is refused, the round can only be repeated after a restart.
+            if parts.is_empty() && lines > 0 {
+                parts.push(no_lines());
             }
         }
 
         done.into_iter().for_each(|position| self.settle(position));
         true
+    }
+
+    /// Submits lines until they are durable. A retryable refusal is returned only after `stop`.
+    async fn submit(
+        &self,
+        consumer: &dyn Consumer,
+        context: &BatchContext,
+        payload: &Payload,
+        stop: &CancellationToken,
+    ) -> Result<(), Refusal> {
+        let mut has_waited = false;
+        loop {
+            let batch = Batch {
+                context: context.clone(),
+                payload: payload.clone(),
+            };
+            let submitted = async {
+                self.component.wait_for_limits().await?;
+                self.intake.submit(consumer, batch).await
+            };
+            let Err(refusal) = submitted.await else {
+                return Ok(());
+            };
+            let (RefusalKind::Unavailable { retry_after } | RefusalKind::Throttled { retry_after }) =
+                refusal.kind
+            else {
+                return Err(refusal);
+            };
+
+            if !std::mem::replace(&mut has_waited, true) {
+                let component = self.component.ctx.id();
+                tracing::debug!(%component, "lines remain queued in the WAL: {refusal}");
+            }
+            stop.run_until_cancelled(sleep(retry_after))
+                .await
+                .ok_or(refusal)?;
+        }
     }
 
     fn settle(&mut self, position: wal::Position) {
@@ -397,7 +425,14 @@ impl TenantWorker {
     }
 }
 
-/// The limit for a worker's pending blocks, and for the values that its stages parse.
-fn memory_share(component: &Component) -> usize {
+/// The limit for a worker's pending blocks. They can be one line, which cannot be split, and which
+/// the next component may copy four times.
+fn pending_bytes_max(component: &Component) -> usize {
+    let memory = component.ctx.services().memory();
+    (memory.limit() / 4).min(memory.request_max() / 8) as usize
+}
+
+/// The limit for the values that a worker's stages parse.
+fn scratch_bytes_max(component: &Component) -> usize {
     (component.ctx.services().memory().request_max() / 4) as usize
 }
