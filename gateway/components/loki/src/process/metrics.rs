@@ -34,6 +34,12 @@ const PREFIX: &str = "loki_process_custom_";
 /// bounded.
 const SERIES_MAX: usize = 100_000;
 
+/// The size of the component's labels, the bucket and the value in a line on `/metrics`.
+const LINE_OVERHEAD: usize = 96;
+
+/// `/metrics` is encoded, grouped by family, relabelled, and converted to the client's format.
+const PAGE_COPIES: usize = 4;
+
 /// Generates metrics from log entries.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 pub struct MetricsStage {
@@ -249,12 +255,12 @@ impl MetricTable {
     fn recount(&mut self) {
         let mut series = 0;
         let mut bytes = 0;
-        for metric in self.by_name.values() {
+        for (name, metric) in &self.by_name {
             series += metric.series.len();
             let sizes = metric
                 .series
                 .keys()
-                .map(|labels| series_bytes(labels, &metric.kind));
+                .map(|labels| series_bytes(name, labels, &metric.kind));
             bytes += sizes.sum::<usize>();
         }
         self.series = series;
@@ -263,12 +269,17 @@ impl MetricTable {
 }
 
 /// Estimates the memory of a series, and of its lines on `/metrics`.
-fn series_bytes(labels: &Labels, kind: &MetricKind) -> usize {
+fn series_bytes(name: &str, labels: &Labels, kind: &MetricKind) -> usize {
     let lines = match kind {
         MetricKind::Histogram(buckets) => buckets.len() + 3,
         MetricKind::Counter | MetricKind::Gauge => 1,
     };
-    3 * size_of::<(Labels, CustomSeries)>() + (2 + lines) * labels.memory_size()
+    let label_bytes: usize = labels
+        .iter()
+        .map(|(label, value)| label.len() + value.len() + "=\"\",".len())
+        .sum();
+    let page_bytes = lines * (name.len() + label_bytes + LINE_OVERHEAD);
+    3 * size_of::<(Labels, CustomSeries)>() + 2 * labels.memory_size() + PAGE_COPIES * page_bytes
 }
 
 struct CustomMetric {
@@ -360,7 +371,7 @@ impl CustomMetrics {
             return;
         };
         if !metric.series.contains_key(&labels) {
-            if *series >= SERIES_MAX || !charge.grow(series_bytes(&labels, &metric.kind)) {
+            if *series >= SERIES_MAX || !charge.grow(series_bytes(name, &labels, &metric.kind)) {
                 return;
             }
             *series += 1;
