@@ -81,8 +81,11 @@ impl MemoryPlan {
             if self.state_budget.is_none() {
                 state.follow_process(committed, self.limit);
             }
-            let flushes = state.flush_bytes();
-            requests.set_spare(self.limit.saturating_sub(resident + 2 * budget + flushes));
+
+            // One more budget is the margin for the allocator, code and the kernel.
+            let headroom = self.limit.saturating_sub(resident + budget);
+            requests.set_headroom(headroom);
+            requests.set_spare(headroom.saturating_sub(2 * budget + state.flush_bytes()));
         }
     }
 }
@@ -144,9 +147,11 @@ mod tests {
         let mut series = state.charge(&"a.b".into(), &engine::batch::Tenant::default());
         let mut report = plan.follow_resident(requests.clone(), state);
         report(176 << 20);
-        assert_eq!(requests.spare(), 16 << 20);
+        assert_eq!(requests.spare(), 0);
+        assert!(requests.reserve(48 << 20).is_ok());
         assert!(!series.grow(1 << 20));
         report(100 << 20);
+        assert_eq!(requests.spare(), 60 << 20);
         assert!(series.grow(1 << 20));
     }
 

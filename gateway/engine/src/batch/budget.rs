@@ -46,6 +46,7 @@ struct BudgetState {
     weights: OnceLock<TenantWeights>,
     request_max: u64,
     spare: AtomicU64,
+    headroom: AtomicU64,
     /// The bytes that large requests hold outside the budget.
     overdraft: AtomicU64,
 }
@@ -69,6 +70,7 @@ impl MemoryBudget {
             weights: OnceLock::new(),
             request_max,
             spare: AtomicU64::new(u64::MAX),
+            headroom: AtomicU64::new(0),
             overdraft: AtomicU64::new(0),
         };
         Self {
@@ -118,6 +120,12 @@ impl MemoryBudget {
         self.shared.spare.store(bytes, Ordering::Relaxed);
     }
 
+    /// Records the free memory that one large request at a time may take. Unlike the spare memory, it
+    /// includes the reserves for bursts and flushes, which the state of components never fills.
+    pub fn set_headroom(&self, bytes: u64) {
+        self.shared.headroom.store(bytes, Ordering::Relaxed);
+    }
+
     /// Changes the size of the budget. Existing reservations are not affected.
     pub fn set_limit(&self, limit_bytes: u64) {
         self.shared.limit.store(limit_bytes, Ordering::Relaxed);
@@ -133,9 +141,23 @@ impl MemoryBudget {
         self.shared.used.load(Ordering::Relaxed)
     }
 
-    fn charge(&self, bytes: u64) -> Result<(), BudgetExhausted> {
+    /// The size of the budget, less the part whose memory a large request has borrowed. A byte of
+    /// the budget stands for two bytes of memory. A quarter always remains for small requests.
+    fn usable(&self) -> u64 {
+        let overdraft = self.shared.overdraft.load(Ordering::Relaxed);
+        let borrowed = overdraft.saturating_sub(self.spare());
         let limit = self.limit();
-        let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= limit);
+        limit
+            .saturating_sub(borrowed / 2)
+            .max(limit / LARGE_REQUEST_DIVISOR)
+    }
+
+    fn charge(&self, bytes: u64) -> Result<(), BudgetExhausted> {
+        let limit = self.usable();
+        let fits = |used: u64| {
+            used.checked_add(bytes)
+                .filter(|sum| *sum <= limit.max(used))
+        };
         self.shared
             .used
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
@@ -158,7 +180,7 @@ impl MemoryBudget {
         // A tenant's only request is exempt, so that every request that fits the budget can
         // succeed.
         if held > request_bytes {
-            let free = self.limit().saturating_sub(self.used());
+            let free = self.usable().saturating_sub(self.used());
             // The largest n for which held + n <= share * (free - n).
             let allowed_at =
                 |share: u64| free.saturating_mul(share).saturating_sub(held) / (share + 1);
@@ -194,8 +216,13 @@ impl MemoryBudget {
         // Requests that fit the budget take turns, or a flood of them would make it meaningless.
         // Larger ones do not, because one that waits for a full queue would block the others.
         let overdraft_max = if total > limit { request_max } else { total };
-        let overdraft_max = overdraft_max.min(self.spare().saturating_add(held));
-        let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= overdraft_max);
+        let spare = self.spare().saturating_add(held);
+        let headroom = self.shared.headroom.load(Ordering::Relaxed);
+        let fits = |used: u64| {
+            let has_turn = used <= held && bytes <= headroom;
+            used.checked_add(bytes)
+                .filter(|sum| *sum <= overdraft_max && (*sum <= spare || has_turn))
+        };
         self.shared
             .overdraft
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits)
@@ -400,5 +427,22 @@ mod tests {
         budget.set_spare(150);
         assert!(large.grow(151).is_err());
         assert_eq!(large.grow(150), Ok(()));
+    }
+
+    #[test]
+    fn large_request_gets_its_turn_without_spare_memory() {
+        let budget = MemoryBudget::with_request_max(100, 900);
+        budget.set_spare(0);
+        budget.set_headroom(300);
+        assert!(budget.reserve(301).is_err());
+        let mut large = budget.reserve(150).unwrap();
+        large.grow(150).unwrap();
+        assert!(budget.reserve(150).is_err());
+        let small = budget.reserve(25).unwrap();
+        assert!(budget.reserve(1).is_err(), "the reserve is in use");
+
+        drop((large, small));
+        let _full = budget.reserve(100).unwrap();
+        assert!(budget.reserve(150).is_ok());
     }
 }
