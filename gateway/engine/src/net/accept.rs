@@ -1,6 +1,11 @@
 //! The accept loop, with limits on the number and the memory of open connections.
 
-use std::{collections::HashMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
@@ -117,6 +122,7 @@ struct ConnectionTracker {
     /// When memory is reclaimed next. The lock is fair, and queues the waiting connections.
     next_reclaim: tokio::sync::Mutex<Instant>,
     closed: Notify,
+    memory_warning: Once,
 }
 
 #[derive(Default)]
@@ -153,6 +159,7 @@ impl ConnectionTracker {
             table: Mutex::default(),
             next_reclaim: tokio::sync::Mutex::new(Instant::now()),
             closed: Notify::new(),
+            memory_warning: Once::new(),
         })
     }
 
@@ -254,7 +261,15 @@ impl ConnectionSlot {
         cost: ConnectionCost,
     ) -> Arc<ConnectionActivity> {
         let connections = self.connections.clone();
-        connections.table().waiting += 1;
+        // The connection has unread data, so it must not be evicted as idle.
+        let _busy = {
+            let mut table = connections.table();
+            table.waiting += 1;
+            table
+                .serving
+                .get(&self.id)
+                .map(|connection| connection.activity.begin())
+        };
         let mut next_reclaim = connections.next_reclaim.lock().await;
         let mut was_short = false;
         let charge = loop {
@@ -267,7 +282,16 @@ impl ConnectionSlot {
                 .await
                 .is_err()
             {
-                connections.reclaim_memory();
+                connections.memory_warning.call_once(|| {
+                    tracing::warn!(
+                        connections = admitted,
+                        "no memory is available for more connections, so new ones wait; raise \
+                         --memory.limit"
+                    );
+                });
+                if cost.can_take_turns {
+                    connections.reclaim_memory();
+                }
                 *next_reclaim = Instant::now() + RECLAIM_INTERVAL;
             }
         };
@@ -384,5 +408,27 @@ mod tests {
         let activity = waiting.await;
         assert_eq!(activity.buffers, BufferSize::Small);
         assert_eq!(activity.opened, Instant::now());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sender_that_cannot_retry_is_not_evicted_for_memory() {
+        let budget = MemoryBudget::new(0);
+        budget.set_spare(0);
+        let memory = ConnectionMemory::new(budget.clone());
+        let connections = limited(257);
+        let served: Vec<_> = (0..256).map(|_| open(&connections)).collect();
+
+        let mut slot = connections.insert(CancellationToken::new());
+        let mut waiting = Box::pin(slot.wait_for_memory(&memory, ConnectionCost::SOCKET));
+        assert!(timeout(2 * HEADER_TIMEOUT, &mut waiting).await.is_err());
+        let _requests: Vec<_> = served
+            .iter()
+            .map(|(_, activity, _)| activity.begin())
+            .collect();
+        assert!(!connections.make_space(), "the waiting one is not idle");
+        assert_eq!(connections.metrics.evicted.get(), 0);
+
+        budget.set_spare(1 << 20);
+        assert!(timeout(IDLE_MIN, waiting).await.is_ok());
     }
 }

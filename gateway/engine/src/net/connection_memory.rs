@@ -36,8 +36,10 @@ pub(super) enum BufferSize {
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionCost {
     bytes: u64,
-    /// Whether the protocol has large buffers, and can end a connection without losing data.
+    /// Whether the protocol has large buffers.
     is_http: bool,
+    /// Whether clients retry what was not acknowledged, so that closing a connection loses no data.
+    pub(super) can_take_turns: bool,
 }
 
 impl ConnectionCost {
@@ -45,16 +47,25 @@ impl ConnectionCost {
     pub const SOCKET: Self = Self {
         bytes: 16 << 10,
         is_http: false,
+        can_take_turns: false,
+    };
+
+    /// The same for a protocol that acknowledges every message.
+    pub const ACKNOWLEDGED_SOCKET: Self = Self {
+        can_take_turns: true,
+        ..Self::SOCKET
     };
 
     pub(super) const HTTP: Self = Self {
         bytes: 32 << 10,
         is_http: true,
+        can_take_turns: true,
     };
 
     pub(super) const GRPC: Self = Self {
         bytes: 64 << 10,
         is_http: true,
+        can_take_turns: true,
     };
 
     /// Adds a TLS session if the listener uses TLS.
@@ -116,10 +127,10 @@ impl ConnectionMemory {
         let is_guaranteed = served as u64 * cost.bytes < GUARANTEED_BYTES;
         let limit = if is_guaranteed {
             u64::MAX
-        } else if cost.is_http {
+        } else if cost.can_take_turns {
             self.allowance()
         } else {
-            // Taking turns can lose a message, so it is the last resort.
+            // The wait can last until another sender disconnects, so it is the last resort.
             self.allowance()
                 .saturating_add(self.budget.request_max() / 2)
         };

@@ -143,7 +143,7 @@ impl graph::Component for Component {
         let listener = Arc::new(BeatsListener::new(&self.arguments, &self.ctx)?);
         let address = ListenAddress::Tcp(self.arguments.endpoint.clone());
         let socket = self.ctx.listen(&address).await?;
-        let cost = ConnectionCost::SOCKET.with_tls(listener.tls.is_some());
+        let cost = ConnectionCost::ACKNOWLEDGED_SOCKET.with_tls(listener.tls.is_some());
         let serve = move |stream, activity, stop| listener.clone().serve(stream, activity, stop);
         accept_evicting(
             socket,
