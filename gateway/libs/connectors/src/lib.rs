@@ -46,6 +46,11 @@ pub trait SpanAggregator: Send + 'static {
     /// Returns the current metrics as an encoded request, which is empty if there are none.
     fn flush(&mut self, now: u64) -> Vec<u8>;
 
+    /// Like [`SpanAggregator::flush`], but returns several requests if that avoids a copy.
+    fn flush_parts(&mut self, now: u64) -> Vec<Vec<u8>> {
+        vec![self.flush(now)]
+    }
+
     /// Whether no flush returns metrics until more spans are ingested.
     fn is_empty(&self) -> bool;
 

@@ -125,6 +125,10 @@ impl SpanAggregator for SpanMetrics {
     }
 
     fn flush(&mut self, now: u64) -> Vec<u8> {
+        self.flush_parts(now).concat()
+    }
+
+    fn flush_parts(&mut self, now: u64) -> Vec<Vec<u8>> {
         let is_delta = self.settings.temporality == AggregationTemporality::Delta;
         let since = is_delta.then_some(self.flushed);
         let interval = FlushInterval { since, now };
@@ -161,7 +165,7 @@ impl SpanAggregator for SpanMetrics {
                 .map(ResourceState::memory_size)
                 .sum(),
         );
-        encoded.concat()
+        encoded
     }
 }
 

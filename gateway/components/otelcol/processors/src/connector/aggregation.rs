@@ -267,8 +267,9 @@ impl<A: SpanAggregator> AggregationWorker<A> {
         let begin = move |counts: &mut TenantAggregate<A>| {
             if *counts.settings != *settings {
                 let new = A::new(settings.clone(), clock::nanoseconds());
-                let body = mem::replace(&mut counts.aggregate, new).flush(clock::nanoseconds());
-                counts.unsent.extend(split_requests(body));
+                let parts =
+                    mem::replace(&mut counts.aggregate, new).flush_parts(clock::nanoseconds());
+                counts.unsent.extend(build_requests(parts));
                 counts.flushed = counts.counted;
                 counts.settings = settings;
             }
@@ -334,7 +335,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     async fn forward(&mut self) -> Result<(), ComponentError> {
         let flush = |counts: &mut TenantAggregate<A>| {
             if counts.unsent.is_empty() {
-                counts.unsent = split_requests(counts.aggregate.flush(clock::nanoseconds()));
+                counts.unsent = build_requests(counts.aggregate.flush_parts(clock::nanoseconds()));
                 counts.flushed = counts.counted;
             }
         };
@@ -475,12 +476,19 @@ pub(super) fn instance_id<A: SpanAggregator>(ctx: &ComponentContext) -> String {
     ctx.reload_state::<ReloadState<A>>().instance.clone()
 }
 
-/// Splits metrics into requests of at most [`REQUEST_BYTES_MAX`].
-fn split_requests(body: Vec<u8>) -> Vec<OtlpPayload> {
-    split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX)
-        .into_iter()
-        .map(|part| OtlpPayload::plain(Signal::Metrics, part.items, part.body))
-        .collect()
+/// Joins small parts of a flush and splits large ones. Only one request is copied at a time.
+fn build_requests(parts: Vec<Vec<u8>>) -> Vec<OtlpPayload> {
+    let mut requests = Vec::new();
+    let mut parts = parts.into_iter().peekable();
+    while let Some(mut body) = parts.next() {
+        while let Some(next) = parts.next_if(|next| body.len() + next.len() <= REQUEST_BYTES_MAX) {
+            body.extend_from_slice(&next);
+        }
+        for part in split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX) {
+            requests.push(OtlpPayload::plain(Signal::Metrics, part.items, part.body));
+        }
+    }
+    requests
 }
 
 #[cfg(test)]
