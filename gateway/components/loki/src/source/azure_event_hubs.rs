@@ -271,6 +271,7 @@ impl Component {
             &arguments.assignor,
         )?;
         options.session_timeout = SESSION_TIMEOUT;
+        options.fetch.fit_budget(ctx.services().memory().limit());
         let settings = arguments.converter_settings(ctx);
         let converter = RecordConverter::new(ctx, &options.group, settings).await?;
         Ok(consumer::run(&cluster, &options, &converter, stop).await?)

@@ -334,7 +334,10 @@ impl Component {
     /// Consumes until cancelled or until the client fails permanently.
     async fn read(&self, stop: &CancellationToken) -> Result<(), ComponentError> {
         let cluster = self.arguments.access()?;
-        let options = self.arguments.options()?;
+        let mut options = self.arguments.options()?;
+        options
+            .fetch
+            .fit_budget(self.ctx.services().memory().limit());
         let Self { arguments, ctx } = self;
         let rules = arguments.relabel_rules.clone();
         let settings = ConverterSettings {

@@ -15,6 +15,11 @@ const PREFETCH_RECORDS: u32 = 20_000;
 /// The upper limit for the size of a fetch response, a little above the brokers' default limit.
 const FETCH_BYTES_MAX: i32 = 64 << 20;
 
+/// A response is limited to this fraction (1/n) of the memory budget, if that is below the usual
+/// size. It allows for several brokers and a typical compression ratio.
+const BUDGET_DIVISOR: u64 = 64;
+const SMALL_FETCH_BYTES: i32 = 1 << 20;
+
 /// Consumer options.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
@@ -54,6 +59,17 @@ pub struct FetchLimits {
     pub partition_bytes_max: i32,
     /// The client's rack, which allows fetching from a nearby replica.
     pub rack: String,
+}
+
+impl FetchLimits {
+    /// Shrinks responses for a small memory budget, because librdkafka decompresses each as a whole.
+    /// Its only limit on the result, `receive.message.max.bytes`, would stall a partition instead.
+    pub fn fit_budget(&mut self, budget_bytes: u64) {
+        if let Ok(bytes @ ..SMALL_FETCH_BYTES) = i32::try_from(budget_bytes / BUDGET_DIVISOR) {
+            self.bytes_max = self.bytes_max.min(bytes);
+            self.bytes_min = self.bytes_min.min(bytes);
+        }
+    }
 }
 
 /// A predicate on topic names.
@@ -201,5 +217,24 @@ mod tests {
             supported(&[RoundRobin, CooperativeSticky, Range]),
             [RoundRobin, Range]
         );
+    }
+
+    #[test]
+    fn only_a_small_budget_shrinks_fetches() {
+        for (budget, expected) in [
+            (16 << 20, 256 << 10),
+            (64 << 20, 8 << 20),
+            (u64::MAX, 8 << 20),
+        ] {
+            let mut fetch = FetchLimits {
+                bytes_min: 8 << 20,
+                wait_max: Duration::ZERO,
+                bytes_max: 8 << 20,
+                partition_bytes_max: 1 << 20,
+                rack: String::new(),
+            };
+            fetch.fit_budget(budget);
+            assert_eq!((fetch.bytes_min, fetch.bytes_max), (expected, expected));
+        }
     }
 }

@@ -524,7 +524,8 @@ impl Component {
             let all = &all;
             let admission = admission.clone();
             async move {
-                let options = component.arguments.options(signal, name, default_topic)?;
+                let mut options = component.arguments.options(signal, name, default_topic)?;
+                options.fetch.fit_budget(admission.memory.limit());
                 let intake = RecordForwarder::new(component, signal, admission, all.clone())?;
                 let ended = consumer::run(cluster, &options, &intake, all).await;
                 ended.context(name)
