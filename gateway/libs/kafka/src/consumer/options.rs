@@ -205,7 +205,10 @@ impl ConsumerOptions {
 
 #[cfg(test)]
 mod tests {
-    use super::AssignmentStrategy::{self, *};
+    use super::{
+        AssignmentStrategy::{self, *},
+        Duration, FetchLimits,
+    };
 
     #[test]
     fn strategies_map_to_one_rebalance_protocol() {
