@@ -106,6 +106,20 @@ impl Reader {
         }
     }
 
+    /// Frees the records that were read ahead, and continues at the oldest pending record, as a new
+    /// reader does.
+    pub fn rewind(&mut self) {
+        self.chunk = None;
+        self.pending_fetch = None;
+        self.is_draining = false;
+
+        let mut index = self.queue.shared.index();
+        if let Some(queue) = index.queues.get_mut(&self.queue.id) {
+            let freed = queue.rewind();
+            index.tails_bytes -= freed;
+        }
+    }
+
     fn dispatch(&mut self, dispatched: DispatchedRecord) -> Entry {
         if dispatched.first {
             self.unpersisted_watermark = Some(dispatched.sequence + 1);

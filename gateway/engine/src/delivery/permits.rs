@@ -12,6 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 /// bounds the memory of request bodies when thousands of tenants retry at once.
 const RESERVED_PERMITS: usize = 64;
 
+/// A small memory budget allows one of them per MiB, but at least this many.
+const RESERVED_PERMITS_MIN: usize = 16;
+
 /// Requests are merged up to this size, however many queues are sending.
 const MERGE_BYTES_MIN: u64 = 64 << 10;
 
@@ -31,6 +34,9 @@ const LARGE_PERMITS: usize = 4;
 pub(crate) struct DestinationPermits {
     shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
+    reserved_count: usize,
+    /// The memory for requests that wait for their queue's first permit, in KiB.
+    waiting: Semaphore,
     by_rank: Mutex<BTreeMap<usize, Arc<Semaphore>>>,
     large: Semaphore,
     scan: Semaphore,
@@ -73,10 +79,14 @@ impl Drop for RequestPermit {
 
 impl DestinationPermits {
     /// Permits for `requests` concurrent requests, which all queues share.
-    pub(crate) fn new(requests: usize) -> Arc<Self> {
+    pub(crate) fn new(requests: usize, budget_bytes: u64) -> Arc<Self> {
+        let reserved_count =
+            ((budget_bytes >> 20) as usize).clamp(RESERVED_PERMITS_MIN, RESERVED_PERMITS);
         Arc::new(Self {
             shared: Arc::new(Semaphore::new(requests.max(1))),
-            reserved: Arc::new(Semaphore::new(RESERVED_PERMITS)),
+            reserved: Arc::new(Semaphore::new(reserved_count)),
+            reserved_count,
+            waiting: Semaphore::new((budget_bytes / 2 / 1024) as usize),
             by_rank: Mutex::default(),
             scan: Semaphore::new(1),
             large: Semaphore::new(LARGE_PERMITS),
@@ -117,10 +127,16 @@ impl QueuePermits {
     /// The size up to which a request may be merged, so that the backlogs of many tenants together
     /// take about a quarter of the memory budget. The dispatcher limits a single queue.
     pub(crate) fn merge_bytes(&self, budget_bytes: u64) -> u64 {
-        match RESERVED_PERMITS - self.destination.reserved.available_permits() {
+        match self.destination.reserved_count - self.destination.reserved.available_permits() {
             0 | 1 => u64::MAX,
             queues => (budget_bytes / 4 / queues as u64).max(MERGE_BYTES_MIN),
         }
+    }
+
+    /// Allows a request of this size to stay in memory while it waits for a permit.
+    pub(crate) fn try_reserve_waiting(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
+        let kibibytes = u32::try_from(bytes / 1024).ok()?;
+        self.destination.waiting.try_acquire_many(kibibytes).ok()
     }
 
     /// Waits until a request may be decompressed to `bytes`.
@@ -197,7 +213,7 @@ mod tests {
 
     #[test]
     fn each_queue_gets_one_permit_while_a_slow_queue_holds_the_shared_ones() {
-        let destination = DestinationPermits::new(10);
+        let destination = DestinationPermits::new(10, 256 << 20);
         let slow = destination.for_queue();
         let quiet = destination.for_queue();
         let held = acquire_all(&slow);
@@ -208,7 +224,7 @@ mod tests {
 
     #[test]
     fn requests_in_flight_are_bounded_for_any_number_of_queues() {
-        let destination = DestinationPermits::new(10);
+        let destination = DestinationPermits::new(10, 256 << 20);
         let queues = (0..1000).map(|_| destination.for_queue());
         let held: Vec<_> = queues.flat_map(|queue| acquire_all(&queue)).collect();
         assert_eq!(held.len(), 10 + RESERVED_PERMITS);
@@ -216,7 +232,7 @@ mod tests {
 
     #[test]
     fn many_queues_of_low_priority_leave_permits_for_a_higher_one() {
-        let destination = DestinationPermits::new(10);
+        let destination = DestinationPermits::new(10, 256 << 20);
         let acquire = |rank| {
             let queue = destination.for_queue();
             queue.acquire_weighted(1, Some(rank)).now_or_never()
@@ -228,7 +244,7 @@ mod tests {
 
     #[test]
     fn busy_queues_send_requests_in_proportion_to_their_weights() {
-        let destination = DestinationPermits::new(1);
+        let destination = DestinationPermits::new(1, 256 << 20);
         destination.reserved.forget_permits(RESERVED_PERMITS);
         let queues = [1, 4].map(|weight| (destination.for_queue(), weight));
         let acquire = |index: usize| {
@@ -256,7 +272,7 @@ mod tests {
 
     #[test]
     fn requests_shrink_while_many_queues_are_sending() {
-        let destination = DestinationPermits::new(1);
+        let destination = DestinationPermits::new(1, 256 << 20);
         let queue = destination.for_queue();
         let _own = acquire_all(&queue);
         let others: Vec<_> = (0..100)

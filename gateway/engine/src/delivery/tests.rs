@@ -355,6 +355,31 @@ fn queued_records_are_merged_in_order() {
 }
 
 #[test]
+fn tenants_that_wait_without_their_data_deliver_it_once() {
+    clock::run(async {
+        let backend = ScriptedBackend::with_verdicts([]);
+        let mut rig = DeliveryFixture::new(&backend, settings());
+        for number in 0..60 {
+            let body = logs(200 * number..200 * (number + 1));
+            rig.submit(&format!("t{}", number % 30), body, 200)
+                .await
+                .unwrap();
+        }
+        rig.services.memory().set_limit(1024);
+        rig.run();
+        for tenant in 0..30 {
+            assert_eq!(rig.drained(&format!("t{tenant}")).await.delivered, 400);
+        }
+
+        let mut taken = backend.taken();
+        taken.sort_unstable();
+        assert!(taken.into_iter().eq(0..12_000));
+        assert!(backend.in_flight_max.load(Ordering::Relaxed) <= 4 + 16);
+        rig.end().await;
+    });
+}
+
+#[test]
 fn retry_keeps_request_bounds_and_starts_with_one_request() {
     clock::run(async {
         let backend = ScriptedBackend::with_verdicts([

@@ -122,7 +122,7 @@ impl<'a> RequestDispatcher<'a> {
                     return finished.map_or(DispatchEnd::Aborted, |()| DispatchEnd::Stopped);
                 }
                 () = &mut paused, if is_sending => dispatcher.end = Some(DispatchEnd::Paused),
-                built = builder.next_request(consumer, state), if may_read => match built {
+                built = builder.next_request(consumer, state, is_idle), if may_read => match built {
                     Ok((request, progress, permit)) => {
                         let keys = request.keys();
                         dispatcher.ready = Some((OutgoingRequest { request, progress, keys }, permit));

@@ -1,7 +1,8 @@
 //! Reads records from the WAL and merges them into requests. A retried request keeps its bounds.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
+use futures::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::{QueueConsumer, merged_request::MergedRequest, retry::RetryState};
@@ -54,6 +55,8 @@ pub(super) struct RequestBuilder {
     next: Option<wal::Entry>,
     /// When the next request may be sent if it is not full.
     due: Instant,
+    /// Whether the next request was complete before it was dropped from memory.
+    is_rereading: bool,
     /// How long the last response took, counted from the start of the newest request.
     pub(super) response_time: Duration,
 }
@@ -65,16 +68,77 @@ impl RequestBuilder {
             partial: None,
             next: None,
             due: Instant::now(),
+            is_rereading: false,
             response_time: Duration::ZERO,
         }
     }
 
-    /// Builds the next request and waits for a permit to send it. Cancel safe.
+    /// Builds the next request and waits for a permit to send it. The queue `is_idle` if it has no
+    /// request in flight. Cancel safe.
     pub(super) async fn next_request(
         &mut self,
         consumer: &QueueConsumer,
         state: &mut RetryState,
+        is_idle: bool,
     ) -> Result<(MergedRequest, RequestProgress, RequestPermit), ReadError> {
+        let permits = &consumer.sender.permits;
+        let permit = loop {
+            self.build(consumer, state).await?;
+
+            let tenants = consumer.ctx.services().tenants();
+            let weight = tenants.weight(&consumer.sender.key.tenant);
+            let mut turn = pin!(permits.acquire_weighted(weight, consumer.sender.uplink_rank()));
+            // The permits already limit the number of queues that have a request in flight.
+            if !is_idle {
+                break turn.await;
+            }
+            if let Some(permit) = turn.as_mut().now_or_never() {
+                break permit;
+            }
+            let bytes = self
+                .partial
+                .as_ref()
+                .map_or(0, |partial| partial.request.plain_bytes());
+            if let Some(_memory) = permits.try_reserve_waiting(bytes) {
+                break turn.await;
+            }
+
+            // Any number of tenants can wait for a slow backend, so the rest wait without their data.
+            self.partial = None;
+            self.next = None;
+            self.is_rereading = true;
+            self.reader.rewind();
+            let permit = turn.await;
+            if let Ok(built) = timeout(READ_TIMEOUT, self.build(consumer, state)).await {
+                built?;
+                break permit;
+            }
+        };
+
+        self.is_rereading = false;
+        self.due = Instant::now() + consumer.merge_interval();
+        let PartialRequest { request, saved, .. } =
+            self.partial.take().ok_or(wal::Error::Closed)?;
+        let progress = match saved {
+            Some(saved) if saved.request_items() == request.items() => saved,
+            // Records were evicted from it, so the saved ranges no longer apply.
+            Some(saved) if saved.reached_backend => {
+                consumer.sender.plan(&request, SendState::MaybeStored)
+            }
+            _ => {
+                let initial = state.initial_state(request.first_position());
+                consumer.sender.plan(&request, initial)
+            }
+        };
+        Ok((request, progress, permit))
+    }
+
+    /// Reads the records of the next request. Cancel safe.
+    async fn build(
+        &mut self,
+        consumer: &QueueConsumer,
+        state: &mut RetryState,
+    ) -> Result<(), ReadError> {
         if self.partial.is_none() {
             let first = self.first_record(consumer).await?;
             let request = consumer.start_request(&first)?;
@@ -83,6 +147,7 @@ impl RequestBuilder {
             let shared_log = consumer.ctx.services().shared_log();
             let deadline = match (&saved, merging) {
                 (Some(_), _) => Instant::now() + READ_TIMEOUT,
+                (None, _) if self.is_rereading => Instant::now(),
                 // A shared log copies more of its backlog only after these records are delivered.
                 (None, Some(_)) if shared_log.unread(consumer.queue.name()).is_some() => self.due,
                 // Parked records have already waited for a batch.
@@ -101,27 +166,7 @@ impl RequestBuilder {
 
         self.fill(consumer, state).await?;
         self.reader.persist_watermark().await;
-
-        let tenants = consumer.ctx.services().tenants();
-        let weight = tenants.weight(&consumer.sender.key.tenant);
-        let rank = consumer.sender.uplink_rank();
-        let permit = consumer.sender.permits.acquire_weighted(weight, rank).await;
-
-        self.due = Instant::now() + consumer.merge_interval();
-        let PartialRequest { request, saved, .. } =
-            self.partial.take().ok_or(wal::Error::Closed)?;
-        let progress = match saved {
-            Some(saved) if saved.request_items() == request.items() => saved,
-            // Records were evicted from it, so the saved ranges no longer apply.
-            Some(saved) if saved.reached_backend => {
-                consumer.sender.plan(&request, SendState::MaybeStored)
-            }
-            _ => {
-                let initial = state.initial_state(request.first_position());
-                consumer.sender.plan(&request, initial)
-            }
-        };
-        Ok((request, progress, permit))
+        Ok(())
     }
 
     /// Whether an ordered queue is behind, and waits longer for a response than recompressing a

@@ -137,7 +137,10 @@ impl<'a> ConsumerSupervisor<'a> {
         let settings = sender.settings.queue.clone().unwrap_or_default();
         Self {
             sender,
-            permits: DestinationPermits::new(settings.consumers),
+            permits: DestinationPermits::new(
+                settings.consumers,
+                sender.ctx.services().memory().limit(),
+            ),
             settings,
             stop: stop.clone(),
             limits: HashMap::new(),
