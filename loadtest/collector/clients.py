@@ -2,6 +2,7 @@
 
 # mypy: disable-error-code="import-not-found, import-untyped"
 
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
@@ -47,22 +48,33 @@ def connect_http(system: System, workload: Workload, port: int) -> Iterator[Call
         yield post
 
 
-def feed_input(system: System, workload: Workload, directory: str, port: int, chunks: list[bytes]) -> None:
+def append_lines(path: Path, chunks: list[bytes]) -> None:
+    with path.open("ab") as file:
+        file.writelines(chunks)
+    # A file has no backpressure, so it grows by one cycle per second.
+    time.sleep(1)
+
+
+@contextmanager
+def open_input(system: System, workload: Workload, directory: str, port: int) -> Iterator[Callable[[list[bytes]], None]]:
+    """Yields a function that sends one cycle."""
     if workload.source == "file":
         path = Path(directory, CONTAINER_LOG)
         path.parent.mkdir(parents=True)
-        with path.open("wb") as file:
-            file.writelines(chunks)
+        yield partial(append_lines, path)
         return
 
     # Both numbers divide the number of pods, so each pod's requests stay in order on one connection.
     connections, threads = (SENDERS, 10) if workload.source in ("sdk", "remote-write") else (5, 5)
 
-    def send_share(thread: int) -> None:
-        for send, body in zip(cycle(senders[thread::threads]), chunks[thread::threads]):
+    def send_share(bodies: list[bytes], thread: int) -> None:
+        for send, body in zip(cycle(senders[thread::threads]), bodies[thread::threads]):
             send(body)
+
+    def send_cycle(bodies: list[bytes]) -> None:
+        list(pool.map(partial(send_share, bodies), range(threads)))
 
     connect = connect_grpc if workload.source == "sdk" else partial(connect_http, system)
     with ExitStack() as stack, ThreadPoolExecutor(threads) as pool:
         senders = [stack.enter_context(connect(workload, port)) for _ in range(connections)]
-        list(pool.map(send_share, range(threads)))
+        yield send_cycle

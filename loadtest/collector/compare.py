@@ -1,18 +1,15 @@
 """Compares the CPU time, memory and output size of Corten and a peer, or of two Corten builds.
 
-The peers are `otelcol` and `vmagent` on the PATH. Both sides run the same pipeline on the same input. Each figure is the
-median of alternating runs. The comparison fails if the runs deliver different numbers of items.
+The peers are `otelcol` and `vmagent` on the PATH. Both sides run the same pipeline on the same seeded input for the same
+time. Each figure is the median of alternating runs. The comparison fails if the runs deliver different shares of their input.
 """
 
 import argparse
-import itertools
 import math
 import os
 import statistics
 import sys
 
-import remote_write
-import telemetry
 from measurement import Backend, Measurement, measure_pipeline, measure_scrapes
 from systems import System
 from workloads import REALISTIC, TUNED, WORKLOADS, Workload
@@ -32,33 +29,13 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def measure_rounds(systems: list[System], workload: Workload, backend: Backend, rounds: int, seconds: float) -> list[Measurement]:
-    """Runs the systems in turn. After a run that is too short, it starts over with more input."""
-    generate = remote_write.generate_cycles if workload.source == "remote-write" else telemetry.generate_cycles
-    source = generate(workload)
-    cycles = [next(source)]
-    runs: list[Measurement] = []
-    while len(runs) < rounds * len(systems):
-        run = measure_pipeline(systems[len(runs) % len(systems)], workload, cycles, backend)
-        if run.delivered_items == 0:
-            raise RuntimeError("no items were delivered")
-
-        runs.append(run)
-        if run.seconds < seconds:
-            # The margin allows for the variation between runs.
-            wanted = math.ceil(1.3 * len(cycles) * seconds / run.seconds)
-            cycles.extend(itertools.islice(source, wanted - len(cycles)))
-            runs.clear()
-    return runs
-
-
 def check_counts(name: str, workload: Workload, runs: list[Measurement]) -> None:
     # Samplers may choose different traces, and the number of target_info samples depends on batching.
     is_converted = workload.source == "sdk" and workload.exporter == "prometheusremotewrite"
     tolerance = 0.02 if workload.is_sampled or is_converted else 0
-    counts = [run.delivered_items for run in runs]
-    if not math.isclose(min(counts), max(counts), rel_tol=tolerance):
-        sys.exit(f"{name}: the runs delivered different numbers of items: {counts}")
+    shares = [run.delivered_share for run in runs]
+    if min(shares) == 0 or not math.isclose(min(shares), max(shares), rel_tol=tolerance):
+        sys.exit(f"{name}: the runs must deliver the same nonzero share of their input, but delivered {shares}")
 
 
 def print_row(name: str, peer_name: str, corten: Measurement, peer: Measurement) -> None:
@@ -81,7 +58,7 @@ def compare_workload(name: str, backend: Backend, arguments: argparse.Namespace)
     if workload.source == "scrape":
         runs = [measure_scrapes(system, arguments.loadtest, arguments.seconds) for system in systems * arguments.rounds]
     else:
-        runs = measure_rounds(systems, workload, backend, arguments.rounds, arguments.seconds)
+        runs = [measure_pipeline(system, workload, backend, arguments.seconds) for system in systems * arguments.rounds]
         check_counts(name, workload, runs)
 
     *corten, peer = (Measurement(*map(statistics.median, zip(*runs[index :: len(systems)]))) for index in range(len(systems)))

@@ -1,18 +1,20 @@
 """Runs one collector on the input of a workload, and measures what it uses."""
 
+import itertools
 import socket
 import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
-from clients import TIMEOUT_SECONDS, feed_input
-from remote_write import count_samples
+import remote_write
+import telemetry
+from clients import TIMEOUT_SECONDS, open_input
 from systems import System, find_free_port, prepare_command
-from telemetry import count_items
 from workloads import Workload
 
 
@@ -20,8 +22,7 @@ class Measurement(NamedTuple):
     microseconds_per_item: float
     peak_mib: float
     bytes_per_item: float
-    delivered_items: float
-    seconds: float
+    delivered_share: float
 
 
 class Backend(ThreadingHTTPServer):
@@ -81,12 +82,26 @@ def choose_quiet_seconds(workload: Workload) -> float:
 
 
 def count_delivered(workload: Workload, body: bytes) -> int:
-    return count_items(workload.signal, body) if workload.exporter == "otlphttp" else count_samples(body)
+    return telemetry.count_items(workload.signal, body) if workload.exporter == "otlphttp" else remote_write.count_samples(body)
 
 
-def measure_pipeline(system: System, workload: Workload, cycles: list[list[bytes]], backend: Backend) -> Measurement:
+def feed_cycles(send: Callable[[list[bytes]], None], cycles: Iterator[list[bytes]], seconds: float) -> int:
+    """Sends whole cycles for at least `seconds`, and returns their number."""
+    deadline = time.monotonic() + seconds
+    count = 0
+    while count == 0 or time.monotonic() < deadline:
+        send(next(cycles))
+        count += 1
+    return count
+
+
+def measure_pipeline(system: System, workload: Workload, backend: Backend, seconds: float) -> Measurement:
+    generate = remote_write.generate_cycles if workload.source == "remote-write" else telemetry.generate_cycles
+    source = generate(workload)
+    # The first cycle is slow to generate, so it is prepared before the run.
+    cycles = itertools.chain([next(source)], source)
+
     port = find_free_port()
-    items = len(cycles) * workload.items_per_cycle
     backend.bodies.clear()
     with tempfile.TemporaryDirectory() as directory:
         command = prepare_command(system, workload, directory, port, f"http://127.0.0.1:{backend.server_port}")
@@ -97,16 +112,14 @@ def measure_pipeline(system: System, workload: Workload, cycles: list[list[bytes
                 time.sleep(0.3)
                 startup_seconds = read_cpu_seconds(process.pid)
 
-                started = time.monotonic()
-                feed_input(system, workload, directory, port, [chunk for cycle in cycles for chunk in cycle])
-                fed = time.monotonic()
+                with open_input(system, workload, directory, port) as send:
+                    items = feed_cycles(send, cycles, seconds) * workload.items_per_cycle
                 backend.wait_until_quiet(choose_quiet_seconds(workload))
                 return Measurement(
                     (read_cpu_seconds(process.pid) - startup_seconds) / items * 1e6,
                     read_peak_mib(process.pid),
                     sum(map(len, backend.bodies)) / items,
-                    sum(count_delivered(workload, body) for body in backend.bodies),
-                    (backend.last_arrival if workload.source == "file" else fed) - started,
+                    sum(count_delivered(workload, body) for body in backend.bodies) / items,
                 )
             finally:
                 process.kill()
@@ -121,7 +134,7 @@ def measure_scrapes(system: System, loadtest: str, seconds: float) -> Measuremen
         header, *_, row = subprocess.check_output(command, text=True).strip().splitlines()
 
     cells = {name.strip(): cell for name, cell in zip(header.split("|"), row.split("|"))}
-    microseconds, peak, size, samples = (float(cells[name]) for name in ("CPU-s per million", "RSS peak", "bytes per sample", "samples measured"))
+    microseconds, peak, size = (float(cells[name]) for name in ("CPU-s per million", "RSS peak", "bytes per sample"))
     if int(cells["arrived"]) < int(cells["shown"]):
         raise RuntimeError(f"{system.binary} lost scraped samples: {row}")
-    return Measurement(microseconds, peak, size, samples, 4 * interval)
+    return Measurement(microseconds, peak, size, delivered_share=1)
