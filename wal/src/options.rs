@@ -186,6 +186,9 @@ impl Options {
             &mut self.request_keys_max,
             (part(4) / REQUEST_BYTES).max(REQUEST_KEYS_MIN),
         );
+        // Otherwise a backlog would fill level 0 with small files, and every read and compaction
+        // holds a block of each.
+        self.bulk_bytes_min = self.bulk_bytes_min.min(self.segment_bytes() / 2);
         self
     }
 
@@ -225,6 +228,8 @@ mod tests {
             (8 << 20, 8 << 20)
         );
         assert!(small.memory_bytes_max() < usual.memory_bytes_max() / 2);
+        assert_eq!(usual.bulk_bytes_min, Options::new("x").bulk_bytes_min);
+        assert_eq!(small.bulk_bytes_min, 1 << 20);
         assert_eq!(small.block_cache_bytes(), 2 << 20);
         assert!(small.request_keys_max * REQUEST_BYTES <= 8 << 20);
         let none = Options::new("x").within(0);

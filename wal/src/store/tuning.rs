@@ -27,6 +27,8 @@ pub(crate) struct StoreMemory {
     /// The block cache, to which the memtables are also charged.
     pub(crate) cache: Cache,
     pub(crate) memtables: WriteBufferManager,
+    /// The buffer for each input file of a compaction.
+    readahead_bytes: usize,
 }
 
 impl StoreMemory {
@@ -38,7 +40,11 @@ impl StoreMemory {
             false,
             cache.clone(),
         );
-        Self { cache, memtables }
+        Self {
+            cache,
+            memtables,
+            readahead_bytes: options.rocksdb_bytes() / 16,
+        }
     }
 }
 
@@ -63,6 +69,7 @@ pub(crate) fn database_options(
     // One limit for the memtables of all column families.
     database.set_write_buffer_manager(&memory.memtables);
     database.set_max_background_jobs(2);
+    database.set_compaction_readahead_size(memory.readahead_bytes);
     // There is a single writer, so concurrent writes and spinning are useless.
     database.set_allow_concurrent_memtable_write(false);
     database.set_enable_write_thread_adaptive_yield(false);
