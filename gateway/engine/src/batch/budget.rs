@@ -120,6 +120,11 @@ impl MemoryBudget {
         self.shared.spare.store(bytes, Ordering::Relaxed);
     }
 
+    /// The last measurement of the headroom in bytes, or 0 before the first one.
+    pub fn headroom(&self) -> u64 {
+        self.shared.headroom.load(Ordering::Relaxed)
+    }
+
     /// Records the free memory that one large request at a time may take. Unlike the spare memory, it
     /// includes the reserves for bursts and flushes, which the state of components never fills.
     pub fn set_headroom(&self, bytes: u64) {
@@ -217,7 +222,7 @@ impl MemoryBudget {
         // Larger ones do not, because one that waits for a full queue would block the others.
         let overdraft_max = if total > limit { request_max } else { total };
         let spare = self.spare().saturating_add(held);
-        let headroom = self.shared.headroom.load(Ordering::Relaxed);
+        let headroom = self.headroom();
         let fits = |used: u64| {
             let has_turn = used <= held && bytes <= headroom;
             used.checked_add(bytes)
