@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
 from clients import MARKER, Burst, encode_spans
@@ -38,19 +38,17 @@ def large_page() -> bytes:
     return b"".join(row % (n % 200, n // 5, n // 5, n % 5) for n in range(SERIES))
 
 
-@functools.cache
-def write_logs(directory: Path) -> Path:
+def write_logs(directory: Path) -> None:
     text = b"".join(b'2026-03-01T10:00:00.000000001Z stdout F {"level":"info","msg":"order %06d %s"}\n' % (n, b"accepted " * 9) for n in range(LINES - 1))
     directory.mkdir()
     for n in range(FILES):
         (directory / f"{n}.log").write_bytes(b"file %d\n" % n + text)
-    return directory
 
 
 class Scenario:
-    def __init__(self, rows: list[str], protocol: str, directory: Path, backend: Backend) -> None:
+    def __init__(self, rows: list[str], protocol: str, directory: Path, backend: Backend, ports: list[int]) -> None:
         self.rows, self.protocol, self.directory, self.backend = rows, protocol, directory, backend
-        self.port, self.burst_port = free_ports(2)
+        self.port, self.burst_port = ports
         self.acknowledged: set[bytes] = set()
         self.numbers = itertools.count()
         self.tls: ssl.SSLContext | None = None
@@ -122,7 +120,7 @@ class Scenario:
         return f"{outcomes['accepted']} requests accepted"
 
     def read_files(self, node: Node) -> str:
-        for file in write_logs(self.directory.parent / "logs").iterdir():
+        for file in (self.directory.parent / "logs").iterdir():
             (self.directory / file.name).hardlink_to(file)
         node.wait_until(lambda: node.metric("loki_write_sent_entries_total") >= FILES * LINES, "all lines")
         return "all lines delivered"
@@ -168,10 +166,10 @@ class Scenario:
         return ", ".join([f"before {before}", f"after {node.resident()}", *results])
 
 
-def check(binary: str, root: str, rows: str, limit: int, protocol: str) -> bool:
+def check(binary: str, root: str, rows: str, limit: int, protocol: str, ports: list[int]) -> bool:
     with tempfile.TemporaryDirectory(dir=root) as directory, Backend() as backend:
-        scenario = Scenario(rows.split("+"), protocol, Path(directory), backend)
-        with contextlib.closing(Node(binary, Path(directory), scenario.configure(), limit)) as node:
+        scenario = Scenario(rows.split("+"), protocol, Path(directory), backend, ports[1:])
+        with contextlib.closing(Node(binary, Path(directory), scenario.configure(), limit, ports[0])) as node:
             try:
                 result, has_passed = scenario.run(node), node.peak < limit
             except (AssertionError, OSError) as error:
@@ -189,17 +187,20 @@ def main() -> None:
     parser.add_argument("--rows", nargs="+", default=[*ROWS, *pairs], help=f"any of {', '.join(ROWS)}; a+b runs both together")
     parser.add_argument("--limits", nargs="+", type=int, default=[128, 256, 512], help="in MiB")
     parser.add_argument("--protocols", nargs="+", choices=PROTOCOLS, help="of the burst; by default all if it runs alone, and otherwise http")
+    parser.add_argument("--jobs", type=int, default=3, help="scenarios that run at a time, because each spends most of its time waiting")
     options = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
-    with tempfile.TemporaryDirectory() as root:
+    with tempfile.TemporaryDirectory() as root, ProcessPoolExecutor(options.jobs) as pool:
+        if any("files" in rows for rows in options.rows):
+            write_logs(Path(root) / "logs")
         results = [
-            check(options.binary, root, rows, limit, protocol)
+            pool.submit(check, options.binary, root, rows, limit, protocol, free_ports(3))
             for limit, rows in itertools.product(options.limits, options.rows)
             for protocol in options.protocols or (PROTOCOLS if rows in ("burst", "explosion") else ["http"])
         ]
-    sys.exit(not all(results))
+    sys.exit(not all(result.result() for result in results))
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from wire import field
 
 CLIENTS = 2000
 MARKER = b"request-0000000"
-DATA, HEADERS, RESET, SETTINGS, PING = 0, 1, 3, 4, 6
+DATA, HEADERS, RESET, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
 FRAME_BYTES = 16 << 10
 
@@ -34,19 +34,29 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
     return len(payload).to_bytes(3, "big") + struct.pack(">BBI", kind, flags, stream) + payload
 
 
-async def export_http(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, body: bytes) -> str:
-    writer.write(b"POST /v1/traces HTTP/1.1\r\nHost: corten\r\nContent-Type: application/x-protobuf\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+def encode_http(body: bytes) -> bytes:
+    return b"POST /v1/traces HTTP/1.1\r\nHost: corten\r\nContent-Type: application/x-protobuf\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+
+
+def encode_grpc(body: bytes) -> bytes:
+    path = b"/opentelemetry.proto.collector.trace.v1.TraceService/Export"
+    headers = {b":method": b"POST", b":scheme": b"http", b":authority": b"corten", b":path": path, b"content-type": b"application/grpc", b"te": b"trailers"}
+    block = b"".join(bytes([0, len(name)]) + name + bytes([len(value)]) + value for name, value in headers.items())
+    message = struct.pack(">BI", 0, len(body)) + body
+    data = b"".join(frame(DATA, 0, 1, message[at : at + FRAME_BYTES]) for at in range(0, len(message), FRAME_BYTES))
+    return frame(SETTINGS, ACK, 0) + frame(HEADERS, END_HEADERS, 1, block) + data + frame(DATA, END_STREAM, 1)
+
+
+async def export_http(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, request: list[bytes]) -> str:
+    writer.writelines(request)
     head = await reader.readuntil(b"\r\n\r\n")
     if b"connection: close" in head:
         writer.transport.abort()
     return {b"200": "accepted", b"429": "refused", b"503": "refused"}.get(head[9:12], head[:12].decode())
 
 
-async def export_grpc(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, body: bytes) -> str:
-    """Sends after the server's settings, whose windows exceed the body. Only a successful call has a response message."""
-    path = b"/opentelemetry.proto.collector.trace.v1.TraceService/Export"
-    headers = {b":method": b"POST", b":scheme": b"http", b":authority": b"corten", b":path": path, b"content-type": b"application/grpc", b"te": b"trailers"}
-    block = b"".join(bytes([0, len(name)]) + name + bytes([len(value)]) + value for name, value in headers.items())
+async def export_grpc(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, request: list[bytes]) -> str:
+    """Sends after the server's only window update, which exceeds the body. Only a successful call has a response message."""
     writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0))
     is_leaving = False
     while True:
@@ -54,10 +64,8 @@ async def export_grpc(reader: asyncio.StreamReader, writer: asyncio.StreamWriter
         await reader.readexactly(int.from_bytes(head[:3], "big"))
         kind, flags = head[3:5]
         is_leaving |= kind == PING
-        if kind == SETTINGS and not flags & ACK:
-            message = struct.pack(">BI", 0, len(body)) + body
-            data = b"".join(frame(DATA, 0, 1, message[at : at + FRAME_BYTES]) for at in range(0, len(message), FRAME_BYTES))
-            writer.write(frame(SETTINGS, ACK, 0) + frame(HEADERS, END_HEADERS, 1, block) + data + frame(DATA, END_STREAM, 1))
+        if kind == WINDOW_UPDATE:
+            writer.writelines(request)
         elif kind in (DATA, RESET) or (kind == HEADERS and flags & END_STREAM):
             if is_leaving:
                 writer.transport.abort()
@@ -72,7 +80,8 @@ class Burst:
 
     async def send(self, acknowledged: set[bytes]) -> collections.Counter[str]:
         """Connects all clients, then sends 512 spans from each at once. Returns the outcomes."""
-        template = encode_spans([b"checkout"] * 512, attributes=8)
+        encode, exchange = (encode_grpc, export_grpc) if self.is_grpc else (encode_http, export_http)
+        head, tail = encode(encode_spans([b"checkout"] * 512, attributes=8)).split(MARKER)
 
         connections: dict[int, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = {}
         handshakes = asyncio.Semaphore(100)
@@ -87,7 +96,7 @@ class Burst:
                 if self.tls:
                     await connect(number)
                 reader, writer = connections[number]
-                outcome = await (export_grpc if self.is_grpc else export_http)(reader, writer, template.replace(MARKER, marker, 1))
+                outcome = await exchange(reader, writer, [head, marker, tail])
             except (OSError, EOFError) as error:
                 return type(error).__name__
             if outcome == "accepted":

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from ports import free_ports
 from wire import unsnap
 
 SMALL_PAGE = b"orders_total 1\n"
@@ -68,9 +67,8 @@ def request(port: int, path: str, body: bytes | None = None) -> tuple[int, bytes
 
 
 class Node:
-    def __init__(self, binary: str, directory: Path, config: str, limit: int) -> None:
-        self.limit, self.peak = limit, 0
-        [self.admin] = free_ports(1)
+    def __init__(self, binary: str, directory: Path, config: str, limit: int, admin: int) -> None:
+        self.limit, self.admin, self.peak = limit, admin, 0
         self.log = directory / "log"
         (directory / "config.alloy").write_text(config)
         flags = [f"--memory.limit={limit}MiB", f"--storage.path={directory}/data", f"--server.http.listen-addr=127.0.0.1:{self.admin}"]
