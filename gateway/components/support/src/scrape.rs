@@ -1,5 +1,6 @@
 //! Code shared by the components that scrape targets periodically.
 
+pub mod admission;
 mod catch_up;
 pub mod memory;
 pub mod output;

@@ -18,6 +18,7 @@ use support::{
     blocks::http_client::HttpClient,
     component_metrics::{counter, gauge},
     scrape::{
+        admission::admit_scrape,
         memory::{RETRY_DELAY, TargetMemory},
         output::ScrapeOutput,
         schedule::{self, Scraper},
@@ -70,6 +71,8 @@ pub(super) struct TargetState {
     /// The profile to forward.
     profile: Option<Bytes>,
     memory: TargetMemory,
+    /// Whether the last scrape succeeded.
+    is_up: bool,
 }
 
 impl TargetState {
@@ -203,9 +206,9 @@ impl Scraper for ProfileScrapeJob {
             labels.set(DELTA, "false");
         }
         let previous = previous.filter(|previous| previous.counted == counted);
-        let (delta, memory) = match previous {
-            Some(previous) => (previous.delta, previous.memory),
-            None => (None, TargetMemory::new(&self.ctx)),
+        let (delta, memory, is_up) = match previous {
+            Some(previous) => (previous.delta, previous.memory, previous.is_up),
+            None => (None, TargetMemory::new(&self.ctx), false),
         };
         let state = TargetState {
             labels,
@@ -213,6 +216,7 @@ impl Scraper for ProfileScrapeJob {
             delta,
             profile: None,
             memory,
+            is_up,
         };
         (state, None)
     }
@@ -224,6 +228,8 @@ impl Scraper for ProfileScrapeJob {
         _time: i64,
     ) -> Result<(), ComponentError> {
         state.profile = None;
+        let was_up = std::mem::take(&mut state.is_up);
+        let _permit = admit_scrape(self.ctx.services().memory(), was_up)?;
         let fetched = timeout(target.timeout, self.fetch(target, state)).await;
         let profile =
             fetched.map_err(|_| format!("scrape timed out after {:?}", target.timeout))??;
@@ -239,6 +245,7 @@ impl Scraper for ProfileScrapeJob {
             state.profile = None;
             return Err(error.into());
         }
+        state.is_up = true;
         Ok(())
     }
 

@@ -64,7 +64,8 @@ impl TargetMemory {
         Ok(())
     }
 
-    fn try_grow_to(&mut self, bytes: usize) -> bool {
+    /// Raises the charge to `bytes`, and returns whether the memory is available.
+    pub fn try_grow_to(&mut self, bytes: usize) -> bool {
         if bytes <= self.peak {
             return true;
         }

@@ -87,7 +87,7 @@ pub struct ScrapeCollector {
     good_cache_size: usize,
     pub(super) memory: TargetMemory,
     /// Whether the current scrape has succeeded.
-    is_up: bool,
+    pub(super) is_up: bool,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -671,7 +671,9 @@ impl ScrapeCollector {
                 self.starts.relocate(&moved);
             }
             self.good_cache_size = self.cache.memory_size();
-        } else if self.cache.memory_size() > self.good_cache_size + FAILED_GROWTH_BYTES {
+        } else if self.cache.memory_size() > self.good_cache_size + FAILED_GROWTH_BYTES
+            || !self.memory.try_grow_to(self.cache.memory_size())
+        {
             // Only a successful scrape compacts the cache, so failing ones would grow it indefinitely.
             self.cache = SeriesCache::new();
             self.good_cache_size = 0;

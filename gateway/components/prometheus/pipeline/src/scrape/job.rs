@@ -15,6 +15,7 @@ use support::{
     blocks::http_client::HttpClient,
     clock,
     scrape::{
+        admission::admit_scrape,
         memory::TargetMemory,
         output::ScrapeOutput,
         schedule::{self, Plan, Scraper},
@@ -258,13 +259,15 @@ impl JobContext {
         time: i64,
     ) -> Result<(), ScrapeError> {
         let started = Instant::now();
+        let was_up = collector.is_up;
         collector.begin(time);
         let exchange = async {
             if self.is_over {
-                Err("target_limit exceeded".to_owned().into())
-            } else {
-                self.exchange.scrape(target, collector).await
+                return Err(ScrapeError::from("target_limit exceeded".to_owned()));
             }
+            let _permit = admit_scrape(self.ctx.services().memory(), was_up)
+                .map_err(|error| error.to_string())?;
+            self.exchange.scrape(target, collector).await
         };
         let limit = target.timeout;
         let result = match timeout(limit, exchange).await {
