@@ -59,6 +59,34 @@ async fn queued_lines_that_are_too_large_together_are_delivered() {
     gateway.until("/metrics", delivered).await.unwrap();
 }
 
+#[tokio::test]
+async fn exposed_series_do_not_use_the_budget_for_requests() {
+    let address = test_support::free_address();
+    let pipeline = otlp_receiver("metrics", "otelcol.exporter.prometheus_pull.test.input")
+        .replace("PORT", &address.port().to_string())
+        + &format!(
+            "otelcol.exporter.prometheus_pull \"test\" {{ endpoint = \"{}\" }}",
+            test_support::free_address()
+        );
+    let directory = tempfile::tempdir().unwrap();
+    let gateway = start_gateway(directory.path(), &pipeline, &[]).await;
+
+    let mut point = Vec::new();
+    protos::write::fixed64(&mut point, 6, 1);
+    let gauge = [field(1, "up"), field(5, field(1, point))].concat();
+    let body = otlp("shop", field(2, gauge)).into();
+    METRICS
+        .send(&gateway, &address.to_string(), "a", body)
+        .await
+        .unwrap();
+    gateway
+        .until("/metrics", r#"outcome="delivered",reason=""} 1"#)
+        .await
+        .unwrap();
+    let (_, page) = gateway.get("/metrics").await.unwrap();
+    assert!(!page.contains("\ncorten_memory_state_bytes 0"), "{page}");
+}
+
 /// Long tests, which `make long-tests` runs.
 mod nightly {
     use super::*;

@@ -65,8 +65,8 @@ use self::{scrape::ScrapeOptions, store::SeriesStore, translate::TranslationSett
 /// How often expired series are removed between scrapes.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// By default the series may use one part in this many of the memory budget, which leaves the rest
-/// for requests and scrapes.
+/// By default the series may use one part in this many of a request's maximum, so that a scrape of
+/// all of them fits.
 const BUDGET_PARTS: u64 = 4;
 
 /// Arguments of `otelcol.exporter.prometheus_pull`.
@@ -227,8 +227,8 @@ impl Component {
                 .max_memory
                 .map_or(memory.request_max() / BUDGET_PARTS, |size| size.bytes());
             let mut store = store.lock();
-            store.use_settings(&arguments.translation);
-            let dropped = store.apply(translated, memory, limit);
+            store.use_settings(&arguments.translation, &ctx);
+            let dropped = store.apply(translated, limit);
             let count = |outcome, items| ledger.count(ctx.id(), signal, &tenant, outcome, items);
             count(ItemOutcome::Accepted, items);
             count(

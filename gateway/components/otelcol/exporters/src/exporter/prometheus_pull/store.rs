@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use engine::batch::{MemoryBudget, MemoryReservation, Tenant};
-use protos::{DataPoint, MetricKind, add_delta};
+use engine::{batch::Tenant, graph::ComponentContext};
+use protos::{DataPoint, MetricKind, StateCharge, add_delta};
 use tokio::time::Instant;
 
 use super::translate::{SeriesUpdate, TranslatedRequest, TranslationSettings};
@@ -141,29 +141,27 @@ pub(super) struct SeriesStore {
     families: BTreeMap<String, StoredFamily>,
     /// The size of each tenant's series.
     tenant_bytes: HashMap<Tenant, u64>,
-    reservation: Option<MemoryReservation>,
+    /// The size of all series and families.
+    bytes: u64,
+    charge: StateCharge,
     settings: Option<TranslationSettings>,
 }
 
 impl SeriesStore {
     /// Discards the series if they were named with other settings, so that a reload does not expose
     /// each of them twice.
-    pub(super) fn use_settings(&mut self, settings: &TranslationSettings) {
+    pub(super) fn use_settings(&mut self, settings: &TranslationSettings, ctx: &ComponentContext) {
         if self.settings.as_ref() != Some(settings) {
             *self = Self {
                 settings: Some(settings.clone()),
+                charge: ctx.services().state_budget().exact_charge(ctx.id()),
                 ..Self::default()
             };
         }
     }
 
     /// Applies a request within `limit` bytes, and returns all of its dropped points.
-    pub(super) fn apply(
-        &mut self,
-        request: TranslatedRequest,
-        memory: &MemoryBudget,
-        limit: u64,
-    ) -> DropCounts {
+    pub(super) fn apply(&mut self, request: TranslatedRequest, limit: u64) -> DropCounts {
         let TranslatedRequest {
             tenant,
             updates,
@@ -175,13 +173,13 @@ impl SeriesStore {
         let mut may_evict = true;
         for update in updates {
             may_evict = may_evict && self.make_room(&update, &tenant, limit);
-            if let Err(reason) = self.update(update, &tenant, memory, limit) {
+            if let Err(reason) = self.update(update, &tenant, limit) {
                 *dropped.entry(reason).or_default() += 1;
             }
         }
         for update in targets {
             may_evict = may_evict && self.make_room(&update, &tenant, limit);
-            if let Err(reason) = self.update(update, &tenant, memory, limit) {
+            if let Err(reason) = self.update(update, &tenant, limit) {
                 tracing::debug!(reason, "failed to expose target_info");
             }
         }
@@ -191,13 +189,7 @@ impl SeriesStore {
     /// Evicts series of much larger tenants until a new series fits. Returns false if it does not.
     fn make_room(&mut self, update: &SeriesUpdate, tenant: &Tenant, limit: u64) -> bool {
         let needed = update.family.size() + update.point.size();
-        while self
-            .reservation
-            .as_ref()
-            .map_or(0, MemoryReservation::bytes)
-            + needed
-            > limit_for_new_series(limit)
-        {
+        while self.bytes + needed > limit_for_new_series(limit) {
             let family = self.families.get(&update.family.name);
             let is_new = family.is_none_or(|family| {
                 family.info.kind == update.family.kind && !family.series.contains_key(&update.key)
@@ -230,7 +222,6 @@ impl SeriesStore {
         &mut self,
         update: SeriesUpdate,
         tenant: &Tenant,
-        memory: &MemoryBudget,
         limit: u64,
     ) -> Result<(), DropReason> {
         let SeriesUpdate {
@@ -246,19 +237,16 @@ impl SeriesStore {
             return Err("tenant_conflict");
         }
 
-        let reservation = self
-            .reservation
-            .get_or_insert_with(|| memory.empty_reservation(None));
         if point.view().flags() & NO_RECORDED_VALUE != 0 {
             let family = self.families.get_mut(&info.name);
             if let Some(old) = family.and_then(|family| family.series.remove(&key)) {
-                reservation.shrink_to(reservation.bytes() - old.point.size());
+                self.bytes -= old.point.size();
                 *self.tenant_bytes.entry(old.tenant).or_default() -= old.point.size();
             }
             return Ok(());
         }
 
-        let mut size = reservation.bytes();
+        let mut size = self.bytes;
         match stored {
             None => size += info.size(),
             Some(family) if family.info.kind != info.kind => return Err("type_conflict"),
@@ -286,11 +274,10 @@ impl SeriesStore {
         } else {
             limit
         };
-        let growth = size.saturating_sub(reservation.bytes());
-        if growth > 0 && (size > limit || reservation.grow(growth).is_err()) {
+        if size > self.bytes && (size > limit || !self.charge.resize(size as usize)) {
             return Err("too_many_series");
         }
-        reservation.shrink_to(size);
+        self.bytes = size;
         let tenant_bytes = self.tenant_bytes.entry(tenant.clone()).or_default();
         *tenant_bytes = *tenant_bytes + point.size() - old.map_or(0, |old| old.point.size());
 
@@ -325,12 +312,10 @@ impl SeriesStore {
         self.tenant_bytes.retain(|_, bytes| *bytes > 0);
 
         let family_sizes = self.families.values().map(|family| family.info.size());
-        let size = family_sizes
+        self.bytes = family_sizes
             .chain(self.tenant_bytes.values().copied())
             .sum();
-        if let Some(reservation) = &mut self.reservation {
-            reservation.shrink_to(size);
-        }
+        self.charge.set(self.bytes as usize);
     }
 
     /// Returns all series, so that a scrape can encode them without blocking updates.
