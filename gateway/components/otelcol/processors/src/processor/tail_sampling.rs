@@ -332,6 +332,9 @@ impl Component {
             overflow: tokio::sync::watch::Sender::new(()),
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
+            read_bytes: tokio::sync::Semaphore::new(
+                worker::READ_BYTES_MAX.max((ctx.services().memory().limit() / 4) as usize),
+            ),
             read_permits: tokio::sync::Semaphore::new(
                 std::thread::available_parallelism().map_or(1, Into::into),
             ),

@@ -54,7 +54,7 @@ use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer, ticker::Work
 const TICK: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of records to reread at once.
-const READ_BYTES_MAX: usize = 2 << 20;
+pub(super) const READ_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum size of a forwarded batch.
 const BATCH_BYTES: usize = 1 << 20;
@@ -100,6 +100,8 @@ pub(super) struct SharedState {
     pub(super) blocks: bool,
     /// Limits the threads that reread spans, because the rounds of many tenants can coincide.
     pub(super) read_permits: Semaphore,
+    /// Limits the spans that all tenants have reread and not yet forwarded, in bytes.
+    pub(super) read_bytes: Semaphore,
 }
 
 /// The worker was cancelled.
@@ -455,6 +457,8 @@ impl SamplingWorker {
                 read_batch.insert(position, number);
             }
 
+            let charged = bytes.min(READ_BYTES_MAX) as u32;
+            let mut memory = self.common.read_bytes.acquire_many(charged).await.ok();
             let span_batches = self
                 .gather(read_batch, selection.clone(), &mut failures)
                 .await?;
@@ -462,8 +466,16 @@ impl SamplingWorker {
                 .into_iter()
                 .map(|span_batch| self.deliver(span_batch, destination));
             let mut deliveries = stream::iter(deliveries).buffer_unordered(BATCHES_AT_ONCE);
-            while let Some(delivered) = deliveries.next().await {
-                failures.extend(delivered?);
+            loop {
+                tokio::select! {
+                    biased;
+                    delivered = deliveries.next() => match delivered {
+                        Some(delivered) => failures.extend(delivered?),
+                        None => break,
+                    },
+                    // A tenant whose output is blocked must not stop the others.
+                    () = sleep(TICK), if memory.is_some() => memory = None,
+                }
             }
         }
 
