@@ -1,7 +1,7 @@
 //! Samples throughput periodically, so that the web UI can show rates and the last hour.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -63,7 +63,7 @@ impl App {
         let views = self.components().await;
         let ledger = self.services.ledger();
         let handing_on = views.iter().filter(|view| view.forwards_data);
-        let handing_on: HashSet<&str> = handing_on.map(|view| &*view.id).collect();
+        let handing_on: BTreeSet<&str> = handing_on.map(|view| &*view.id).collect();
         let accounts = ledger.record(|component| handing_on.contains(component));
         self.record_rates(&views, &accounts);
         accounts
@@ -86,9 +86,11 @@ impl App {
 
     fn record_rates(&self, views: &[NodeView], accounts: &[LedgerAccount]) {
         let mut accepted: HashMap<&str, BySignal<u64>> = HashMap::new();
-        for account in accounts {
-            accepted.entry(&account.component).or_default()[account.signal as usize] +=
-                account.accepted;
+        for tenants in accounts.chunk_by(|left, right| left.component == right.component) {
+            let totals = accepted.entry(&tenants[0].component).or_default();
+            for account in tenants {
+                totals[account.signal as usize] += account.accepted;
+            }
         }
         self.flow.record(views.iter().map(|view| {
             let has_input = view.taken.iter().any(|items| *items > 0);

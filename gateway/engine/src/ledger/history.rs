@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{Ledger, LedgerAccount};
 use crate::batch::Signal;
@@ -59,7 +60,6 @@ impl Ledger {
     /// whose rates may be outdated.
     pub fn record(&self, is_forwarder: impl Fn(&str) -> bool) -> Arc<[LedgerAccount]> {
         let accounts = self.sample_accounts();
-        self.sample_rates(&accounts);
         self.update_incidents(&accounts, &is_forwarder);
         let row = HistorySample {
             signals: sum_by_signal(&accounts, is_forwarder),
@@ -74,6 +74,7 @@ impl Ledger {
         accounts
     }
 
+    /// Returns the accounts, and samples their delivery rates.
     fn sample_accounts(&self) -> Arc<[LedgerAccount]> {
         let counted: u64 = self
             .shared
@@ -86,7 +87,14 @@ impl Ledger {
 
         let mut idle = self.shared.history.idle.lock();
         let unchanged = idle.take().filter(|idle| Some(idle.revision) == revision);
-        let accounts = unchanged.map_or_else(|| self.accounts().into(), |idle| idle.accounts);
+        let accounts = if let Some(unchanged) = unchanged {
+            self.shared.rates.repeat(Instant::now());
+            unchanged.accounts
+        } else {
+            let accounts = self.accounts();
+            self.sample_rates(&accounts);
+            accounts.into()
+        };
         *idle = revision.map(|revision| IdleAccounts {
             revision,
             accounts: Arc::clone(&accounts),

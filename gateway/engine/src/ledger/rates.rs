@@ -49,15 +49,17 @@ impl DeliveryRates {
             let (labels, mut samples) = before
                 .remove_entry(&labels)
                 .unwrap_or((labels, VecDeque::new()));
-            samples.push_back((now, delivered));
-            // Keep one sample from before the window as the base.
-            while samples
-                .get(1)
-                .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
-            {
-                samples.pop_front();
-            }
+            push_sample(&mut samples, now, delivered);
             known.insert(labels, samples);
+        }
+    }
+
+    /// Records a sample in which no total has changed.
+    pub(super) fn repeat(&self, now: Instant) {
+        for samples in self.0.lock().values_mut() {
+            if let Some(&(_, delivered)) = samples.back() {
+                push_sample(samples, now, delivered);
+            }
         }
     }
 
@@ -96,6 +98,21 @@ impl DeliveryRates {
     }
 }
 
+fn push_sample(
+    samples: &mut VecDeque<(Instant, DeliveredTotals)>,
+    now: Instant,
+    delivered: DeliveredTotals,
+) {
+    samples.push_back((now, delivered));
+    // Keep one sample from before the window as the base.
+    while samples
+        .get(1)
+        .is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW)
+    {
+        samples.pop_front();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -119,7 +136,11 @@ mod tests {
         for second in (0..=245).step_by(5) {
             let now = start + Duration::from_secs(second);
             seen.push(rates.rate_at(now, &labels, at(second)).items.round());
-            rates.observe(now, vec![(labels.clone(), at(second))]);
+            if second <= 150 {
+                rates.observe(now, vec![(labels.clone(), at(second))]);
+            } else {
+                rates.repeat(now);
+            }
         }
         assert_eq!((seen[0], seen[1], seen[24]), (0.0, 10.0, 10.0));
         assert_eq!((seen[36], seen[49]), (5.0, 0.0));

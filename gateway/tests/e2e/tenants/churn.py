@@ -79,7 +79,7 @@ def main() -> None:
         parser.error("--minutes must be at least 10")
     metric, warm_up = ("aggregated", WARM_UP_WITH_AGGREGATES) if options.minutes >= 30 else ("plain", WARM_UP)
 
-    with run_gateway(options.corten, idle_timeout="40s", baseline_expiry="10m") as gateway:
+    with run_gateway(options.corten, idle_timeout="40s", baseline_expiry="10m", polls=True) as gateway:
         print("minute", *(f"{name:>12}" for name in TOLERANCES), flush=True)
         first = previous = gateway.read()
         steps, spans, rows = options.minutes * STEPS_PER_MINUTE, 0, []

@@ -78,6 +78,17 @@ prometheus.remote_write "backend" {
     endpoint { url = "http://$backend/write" }
 }
 
+otelcol.exporter.loki "logs" {
+    forward_to = [loki.write.backend.receiver]
+}
+
+loki.write "backend" {
+    endpoint { url = "http://$backend/push" }
+}
+""")
+
+# These work and write without any tenant: a file source saves the time of each search.
+POLLING_SOURCES = Template("""
 discovery.file "targets" {
     files = ["$directory/*.json"]
 }
@@ -92,14 +103,6 @@ loki.source.file "files" {
     targets = [{__path__ = "$directory/*.log"}]
     file_match { enabled = true }
     forward_to = [loki.write.backend.receiver]
-}
-
-otelcol.exporter.loki "logs" {
-    forward_to = [loki.write.backend.receiver]
-}
-
-loki.write "backend" {
-    endpoint { url = "http://$backend/push" }
 }
 """)
 
@@ -162,12 +165,13 @@ class Gateway:
 
 
 @contextlib.contextmanager
-def run_gateway(binary: str, idle_timeout: str, baseline_expiry: str) -> Iterator[Gateway]:
+def run_gateway(binary: str, idle_timeout: str, baseline_expiry: str, *, polls: bool = False) -> Iterator[Gateway]:
     with tempfile.TemporaryDirectory() as name, BackendServer(("127.0.0.1", 0), Backend) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         gateway = Gateway(0, Path(name), f"127.0.0.1:{server.server_port}", *free_ports(3))
         config = gateway.directory / "config.alloy"
-        config.write_text(CONFIG.substitute(vars(gateway), idle_timeout=idle_timeout, baseline_expiry=baseline_expiry))
+        sources = POLLING_SOURCES.substitute(vars(gateway)) if polls else ""
+        config.write_text(CONFIG.substitute(vars(gateway), idle_timeout=idle_timeout, baseline_expiry=baseline_expiry) + sources)
 
         flags = [f"--server.http.listen-addr=127.0.0.1:{gateway.admin}", f"--storage.path={name}/data", "--memory.limit=8GiB"]
         with subprocess.Popen([binary, "run", config, *flags]) as process:
