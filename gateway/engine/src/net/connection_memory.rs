@@ -138,7 +138,7 @@ impl ConnectionMemory {
     }
 
     fn allowance(&self) -> u64 {
-        self.budget.spare().max(self.budget.limit() / 2)
+        self.budget.spare().max(self.budget.limit() / 4)
     }
 
     fn charge(&self, bytes: u64, limit: u64) -> Option<ConnectionCharge> {
@@ -186,6 +186,6 @@ mod tests {
         let memory = ConnectionMemory::new(budget);
         let fill = |cost| from_fn(|| memory.charge_small(cost, 1000)).collect::<Vec<_>>();
         let (http, sockets) = (fill(ConnectionCost::HTTP), fill(ConnectionCost::SOCKET));
-        assert_eq!((http.len(), sockets.len()), (256, 2048));
+        assert_eq!((http.len(), sockets.len()), (128, 2048));
     }
 }
