@@ -5,6 +5,7 @@ import collections
 import os
 import ssl
 import struct
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -84,16 +85,21 @@ class Burst:
         head, tail = encode(encode_spans([b"checkout"] * 512, attributes=8)).split(MARKER)
 
         connections: dict[int, tuple[asyncio.StreamReader, asyncio.StreamWriter]] = {}
+        connected_at: dict[int, float] = {}
         handshakes = asyncio.Semaphore(100)
 
         async def connect(number: int) -> None:
             async with handshakes:
+                connected_at[number] = time.monotonic()
                 connections[number] = await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls, server_hostname=self.tls and "localhost")
 
         async def export(number: int) -> str:
             marker = b"request-1%06d" % number
             try:
-                if self.tls:
+                # On a busy host, the first connections approach the server's timeout for silent clients.
+                if number in connections and time.monotonic() - connected_at[number] > 5:
+                    connections.pop(number)[1].transport.abort()
+                if number not in connections:
                     await connect(number)
                 reader, writer = connections[number]
                 outcome = await exchange(reader, writer, [head, marker, tail])
