@@ -355,3 +355,32 @@ async fn last_lines_of_deleted_file_arrive() {
     assert!(received_lines(&loki).contains_key("START fatal\n  at main\n  at the end"));
     drop(gateway);
 }
+
+#[tokio::test]
+async fn positions_of_deleted_files_do_not_accumulate() {
+    let directory = tempfile::tempdir().unwrap();
+    let (loki, address) = Loki::start().await;
+    let targets = format!("[{{ __path__ = {:?} }}]", directory.path().join("*.log"));
+    let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
+    let configuration = render_config(&address, &targets, more, "loki.write.out.receiver");
+    let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
+
+    let closed = "files_active_total{component_id=\"loki.source.file.in\",component_path=\"/\"} 0";
+    for (number, name) in ["a.log", "b.log", "c.log", "a.log"].iter().enumerate() {
+        let path = directory.path().join(name);
+        append_text(&path, &format!("line {number}\n"));
+        until_each_once(&loki, number + 1).await;
+        fs::remove_file(&path).unwrap();
+        assert!(gateway.wait_for_text("/metrics", closed).await);
+    }
+    gateway.end().await;
+
+    let wal = wal::Wal::open(wal::Options::new(directory.path().join("data"))).unwrap();
+    let counters = wal.counters();
+    let offsets: Vec<_> = counters
+        .iter()
+        .filter(|counter| counter.name().ends_with(":offset"))
+        .map(wal::PersistentCounter::get)
+        .collect();
+    assert_eq!(offsets.iter().max(), Some(&0), "{offsets:?}");
+}

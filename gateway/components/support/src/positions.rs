@@ -120,17 +120,20 @@ impl<const N: usize> PositionStore<N> {
     /// Removes the positions for which `keep` returns false.
     pub fn retain(&self, mut keep: impl FnMut(u64, [u64; N]) -> bool) {
         let mut slots = self.slots.lock();
-        let slots = &mut *slots;
-        for (at, slot) in slots.all.iter_mut().enumerate() {
+        for at in 0..slots.all.len() {
+            let slot = &slots.all[at];
             let key = slot.thing();
             if key != 0 && !keep(key, slot.get()) {
-                for counter in slot.numbers.iter().chain([&slot.key]) {
-                    counter.add(0_u64.wrapping_sub(counter.get()));
-                }
-                slot.given_to = 0;
-                slots.by_key.remove(&key);
-                slots.free.push(at);
+                slots.release(at);
             }
+        }
+    }
+
+    /// Removes the position for `key`, which must no longer be in use.
+    pub fn remove(&self, key: u64) {
+        let mut slots = self.slots.lock();
+        if let Some(&at) = slots.by_key.get(&key) {
+            slots.release(at);
         }
     }
 
@@ -161,6 +164,16 @@ impl<const N: usize> PositionSlots<N> {
             free: free.into_iter().map(|(at, _)| at).rev().collect(),
             all,
         }
+    }
+
+    fn release(&mut self, at: usize) {
+        let slot = &mut self.all[at];
+        self.by_key.remove(&slot.thing());
+        for counter in slot.numbers.iter().chain([&slot.key]) {
+            counter.add(0_u64.wrapping_sub(counter.get()));
+        }
+        slot.given_to = 0;
+        self.free.push(at);
     }
 }
 

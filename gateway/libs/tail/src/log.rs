@@ -129,6 +129,8 @@ pub struct Tailer<D: FileSystem> {
     directory: Option<u64>,
     /// Whether tailing is ending permanently.
     is_over: bool,
+    /// Whether the file that was closed last has been deleted.
+    left_deleted_file: bool,
     /// The time of the last poll.
     polled_at: u64,
     left: Vec<ReadPosition>,
@@ -160,6 +162,7 @@ impl<D: FileSystem> Tailer<D> {
             archive: None,
             directory: None,
             is_over: false,
+            left_deleted_file: false,
             polled_at: 0,
             left: Vec::new(),
             last_error: None,
@@ -218,6 +221,12 @@ impl<D: FileSystem> Tailer<D> {
     #[must_use]
     pub fn position(&self) -> Option<ReadPosition> {
         self.part.as_ref().map(LogFile::position)
+    }
+
+    /// Whether the last file was deleted, and no other has taken its place.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        self.part.is_none() && self.left_deleted_file
     }
 
     /// Returns the size of the file being read.
@@ -500,6 +509,7 @@ impl<D: FileSystem> Tailer<D> {
         let part = self.part.take()?;
         let position = part.position();
         let exists = part.stat.links > 0;
+        self.left_deleted_file = !exists;
         if self.known.leave(position, &self.path, exists) {
             self.left.push(position);
         }

@@ -132,6 +132,11 @@ impl FilePositions {
         }
     }
 
+    /// Removes the position of a tailer that has ended.
+    pub(super) fn remove(&self, key: &TailerKey) {
+        self.positions.remove(key.number());
+    }
+
     /// Evicts obsolete positions, keeping those of `keys`.
     pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>) {
         let mut there: HashSet<u64> = keys.map(TailerKey::number).collect();

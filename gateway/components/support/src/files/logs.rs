@@ -341,12 +341,20 @@ impl<S: TailSource> TailedFiles<S> {
     /// Reads a file to its end and closes it.
     fn leave(&mut self, tail: TailedFile<S::Lines>) {
         let is_over = !self.wanted.contains_key(&tail.key);
+        let labels = self.running.get(&tail.key).cloned().unwrap_or_default();
         let source = self.source.clone();
         self.reading.spawn(async move {
             let key = tail.key.clone();
             let work = source.work();
             if let Ok(_turn) = work.turns.acquire().await {
-                tail.leave(work, is_over).await;
+                let is_deleted = tail.leave(work, is_over).await;
+                // With any other start, the position keeps a new file at this path from being skipped.
+                if is_over
+                    && is_deleted
+                    && source.first(&key.path, &labels) == StartPosition::Beginning
+                {
+                    work.positions.remove(&key);
+                }
             }
             (key, None)
         });

@@ -98,8 +98,8 @@ impl<L: LineForwarder> TailedFile<L> {
     }
 
     /// Reads and forwards all remaining data before closing. If `is_over`, an unterminated last
-    /// line is included.
-    pub(super) async fn leave(mut self, work: &TailContext, is_over: bool) {
+    /// line is included. Returns whether the file has been deleted.
+    pub(super) async fn leave(mut self, work: &TailContext, is_over: bool) -> bool {
         if let Some(tailer) = &mut self.tailer {
             tailer.finish();
         }
@@ -108,6 +108,7 @@ impl<L: LineForwarder> TailedFile<L> {
         self.lines.add(rest.unwrap_or_default());
         self.lines.forward(is_over).await;
         self.save_position(&work.positions);
+        self.tailer.as_ref().is_some_and(Tailer::is_deleted)
     }
 
     async fn read_all(&mut self, work: &TailContext) {
