@@ -4,7 +4,15 @@
 //! mimalloc keeps freed memory for at least a second. That saves page faults under ordinary load, but
 //! a burst of large requests leaves behind more than the whole budget.
 
-use std::{fs::File, hint::black_box, os::unix::fs::FileExt, thread, time::Duration};
+use std::{
+    cell::Cell,
+    fs::File,
+    hint::black_box,
+    os::unix::fs::FileExt,
+    sync::atomic::{AtomicU64, Ordering},
+    thread,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -23,6 +31,23 @@ const STEADY_INTERVAL_MIN: Duration = Duration::from_millis(25);
 /// How long resident memory must be constant for the process to count as idle. mimalloc purges only
 /// during allocations, so an idle process would keep the memory of its last burst.
 const IDLE_TIME: Duration = Duration::from_millis(500);
+
+/// The growth of resident memory that counts as a burst.
+const BURST_BYTES: u64 = 8 << 20;
+
+/// The number of bursts after which the process has become idle.
+static ENDED_BURSTS: AtomicU64 = AtomicU64::new(0);
+
+/// Purges the calling thread's pages once after each burst. No other thread can release them.
+pub(super) fn purge_thread_after_burst() {
+    thread_local! {
+        static PURGED_BURSTS: Cell<u64> = const { Cell::new(0) };
+    }
+    let ended = ENDED_BURSTS.load(Ordering::Relaxed);
+    if PURGED_BURSTS.replace(ended) != ended {
+        purge_allocator();
+    }
+}
 
 /// Watches resident memory on its own thread, because large requests occupy the runtime's threads.
 /// Each measurement is also passed to `report`.
@@ -43,6 +68,7 @@ pub(super) fn purge_under_pressure(
 
 fn watch_resident_size(status: &File, budget: u64, limit: u64, mut report: impl FnMut(u64)) {
     let mut history = ResidentHistory::new(limit, Instant::now());
+    let (mut lowest, mut highest) = (u64::MAX, 0);
     while let Some(mut resident) = resident_bytes(status) {
         if history.needs_purge(budget, resident, Instant::now()) {
             purge_allocator();
@@ -50,6 +76,11 @@ fn watch_resident_size(status: &File, budget: u64, limit: u64, mut report: impl 
             history.in_use = resident;
         }
         report(resident);
+        (lowest, highest) = (resident.min(lowest), resident.max(highest));
+        if highest - lowest >= BURST_BYTES && history.changed.elapsed() >= IDLE_TIME {
+            ENDED_BURSTS.fetch_add(1, Ordering::Relaxed);
+            (lowest, highest) = (resident, resident);
+        }
         let headroom = next_threshold(budget, limit, history.in_use).saturating_sub(resident);
         let interval_min = history
             .changed

@@ -84,6 +84,7 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
         // Blocking threads take turns, so with tokio's default of 10 s, periodic polls would keep
         // all threads of a burst alive, each with its freed memory.
         .thread_keep_alive(Duration::from_millis(500))
+        .on_thread_park(super::allocator::purge_thread_after_burst)
         .build()
     {
         Ok(runtime) => runtime,
