@@ -24,7 +24,7 @@
 //! - `type_conflict`: a metric of another type already has the name.
 //! - `tenant_conflict`: another tenant already has the series. Set `tenant_label`.
 //! - `out_of_order`: a histogram delta that is older than its series and has other buckets.
-//! - `too_many_series`: `max_memory` or the memory budget is used up.
+//! - `too_many_series`: `max_memory` or the state budget is used up.
 //!
 //! ```alloy
 //! otelcol.exporter.prometheus_pull "default" {
@@ -167,7 +167,7 @@ impl graph::Component for Component {
             translation,
             ..
         } = &*self.arguments;
-        self.store.lock().use_settings(translation);
+        self.store.lock().use_settings(translation, &self.ctx);
         let expire = async {
             loop {
                 tokio::time::sleep(EXPIRY_INTERVAL).await;
