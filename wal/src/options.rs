@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The total read-ahead of one read's iterators. There are two iterators per stream, and one stream
-/// per set of destinations.
-pub(crate) const AHEAD_BYTES: usize = 16 << 20;
+/// An allowance for the blocks that one read's iterators hold. There are two iterators per stream, and
+/// one stream per set of destinations.
+const ITERATOR_BYTES: usize = 16 << 20;
 
 /// The number of segment files.
 pub(crate) const SEGMENTS: usize = 4;
@@ -135,11 +135,11 @@ const REQUEST_KEYS_MIN: usize = 1 << 16;
 impl Options {
     /// The approximate maximum memory use with these settings. A memtable may exceed its size by
     /// one checkpoint, three record memtables may await a flush before writes stall, and each
-    /// reading thread holds its read-ahead.
+    /// reading thread holds its iterators' blocks.
     pub fn memory_bytes_max(&self) -> u64 {
         let rocksdb = self.rocksdb_bytes() * 7 / 4 + self.segment_bytes() as usize;
         let memtables = self.memtable_bytes + rocksdb + self.group_bytes_max;
-        let read_buffers = 2 * AHEAD_BYTES + self.chunks_bytes;
+        let read_buffers = 2 * ITERATOR_BYTES + self.chunks_bytes;
         let requests = if self.request_age.is_zero() {
             0
         } else {

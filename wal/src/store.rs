@@ -387,7 +387,7 @@ impl RocksStore {
     pub(crate) fn probe(self) -> Result<Self, StoreError> {
         for family in [self.metadata_family(), self.records()] {
             let end = RecordKey::new(u32::MAX, u64::MAX);
-            RecordScan::new(&self.db, family, end, None, 0).current_key()?;
+            RecordScan::new(&self.db, family, end, None).current_key()?;
         }
         Ok(self)
     }
@@ -430,18 +430,12 @@ impl RocksStore {
 
     /// Iterators over a stream's records with `from <= sequence < to`, one per column family. They
     /// are not merged here, so that corruption in one does not hide the other.
-    pub(crate) fn scan(
-        &self,
-        stream: u32,
-        from: u64,
-        to: u64,
-        readahead_bytes: usize,
-    ) -> Vec<RecordScan<'_>> {
+    pub(crate) fn scan(&self, stream: u32, from: u64, to: u64) -> Vec<RecordScan<'_>> {
         let from = RecordKey::new(stream, from);
         let to = RecordKey::new(stream, to);
         let families = self.families().into_iter();
         families
-            .map(|family| RecordScan::new(&self.db, family, from, Some(to), readahead_bytes))
+            .map(|family| RecordScan::new(&self.db, family, from, Some(to)))
             .collect()
     }
 
@@ -453,7 +447,7 @@ impl RocksStore {
     ) -> Result<Option<(RecordKey, Bytes)>, StoreError> {
         let mut first = self.buffered(RecordKey::new(stream, from));
         for family in self.families() {
-            let scan = RecordScan::new(&self.db, family, RecordKey::new(stream, from), None, 0);
+            let scan = RecordScan::new(&self.db, family, RecordKey::new(stream, from), None);
             let candidate = scan.current()?.filter(|(key, _)| key.stream == stream);
             first = first
                 .into_iter()
@@ -521,7 +515,7 @@ impl RocksStore {
         let ends = self.bulk_ends()?.into_iter().map(|end| end.stream);
         let mut streams: BTreeSet<u32> = ends.collect();
         for family in self.families() {
-            let mut scan = RecordScan::new(&self.db, family, RecordKey::new(0, 0), None, 0);
+            let mut scan = RecordScan::new(&self.db, family, RecordKey::new(0, 0), None);
             loop {
                 match scan.current_key() {
                     Ok(None) => break,

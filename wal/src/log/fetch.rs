@@ -17,7 +17,6 @@ use crate::index::dispatch::ReadRange;
 use crate::log::metrics::WalMetrics;
 use crate::log::reservation::MemoryReservation;
 use crate::log::shared::SharedState;
-use crate::options::{AHEAD_BYTES, READ_CHUNK_BYTES_MIN};
 use crate::recovery::corruption::Corruption;
 use crate::store::scan::RecordScan;
 use crate::store::{RocksStore, StoreError};
@@ -29,9 +28,6 @@ const READ_THREADS: usize = 2;
 /// After corruption, this many records are looked up individually before an iterator is tried
 /// again. Each lookup takes a few microseconds.
 const POINT_LOOKUPS_MAX: u64 = 4096;
-
-/// RocksDB allocates a read-ahead buffer for every level-0 file, even if the chunk ends before it.
-const FILE_AHEAD_BYTES_MAX: usize = 256 << 10;
 
 /// The most records in one chunk.
 const READ_CHUNK_RECORDS: usize = 8192;
@@ -171,17 +167,12 @@ pub(crate) fn merge(
     range: &ReadRange,
     corruptions: &mut Vec<Corruption>,
 ) -> Result<RecordChunk, StoreError> {
-    let readahead_bytes = AHEAD_BYTES / (2 * range.streams.len()).max(1);
-    let readahead_bytes = readahead_bytes
-        .min(range.bytes)
-        .clamp(READ_CHUNK_BYTES_MIN, FILE_AHEAD_BYTES_MAX);
-
     // Read the buffer before creating the iterators, so that a record which a checkpoint moves in
     // between is seen twice rather than missed.
     let mut buffered = read_buffered(store, range);
     let mut scans = Vec::new();
     for stream in &range.streams {
-        for mut scan in store.scan(*stream, range.from, range.to, readahead_bytes) {
+        for mut scan in store.scan(*stream, range.from, range.to) {
             let key = find_readable_key(&mut scan, *stream, range.from, range.to, corruptions)?;
             scans.extend(key.map(|key| (key, scan)));
         }

@@ -13,7 +13,6 @@ pub(crate) struct RecordScan<'a> {
     db: &'a DB,
     family: &'a ColumnFamily,
     to: Option<RecordKey>,
-    readahead_bytes: usize,
     iterator: DBRawIterator<'a>,
     /// Records to yield before the iterator's current one.
     prepended: VecDeque<(RecordKey, Bytes)>,
@@ -22,23 +21,19 @@ pub(crate) struct RecordScan<'a> {
 }
 
 impl<'a> RecordScan<'a> {
-    /// Starts at the first record at or after `from`, ends before `to`, and reads `readahead_bytes` bytes
-    /// ahead.
+    /// Starts at the first record at or after `from`, and ends before `to`.
     pub(crate) fn new(
         db: &'a DB,
         family: &'a ColumnFamily,
         from: RecordKey,
         to: Option<RecordKey>,
-        readahead_bytes: usize,
     ) -> Self {
-        let mut iterator =
-            db.raw_iterator_cf_opt(family, tuning::read_options(to, readahead_bytes));
+        let mut iterator = db.raw_iterator_cf_opt(family, tuning::read_options(to));
         iterator.seek(from.to_bytes());
         Self {
             db,
             family,
             to,
-            readahead_bytes,
             iterator,
             prepended: VecDeque::new(),
             ended: false,
@@ -47,7 +42,7 @@ impl<'a> RecordScan<'a> {
 
     /// Starts at the stream's last record at or before `to`.
     pub(crate) fn last(db: &'a DB, family: &'a ColumnFamily, stream: u32, to: u64) -> Self {
-        let mut options = tuning::read_options(None, 0);
+        let mut options = tuning::read_options(None);
         options.set_iterate_lower_bound(RecordKey::new(stream, 0).to_bytes());
         let mut iterator = db.raw_iterator_cf_opt(family, options);
         iterator.seek_for_prev(RecordKey::new(stream, to).to_bytes());
@@ -55,7 +50,6 @@ impl<'a> RecordScan<'a> {
             db,
             family,
             to: None,
-            readahead_bytes: 0,
             iterator,
             prepended: VecDeque::new(),
             ended: false,
@@ -117,6 +111,6 @@ impl<'a> RecordScan<'a> {
     /// Seeks to the first record at or after `key`. Uses a new iterator, because one that has hit
     /// corruption does not always recover.
     pub(crate) fn seek(&mut self, key: RecordKey) {
-        *self = Self::new(self.db, self.family, key, self.to, self.readahead_bytes);
+        *self = Self::new(self.db, self.family, key, self.to);
     }
 }

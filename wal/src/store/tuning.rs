@@ -135,13 +135,13 @@ pub(crate) fn bulk_options() -> rocksdb::Options {
     bulk
 }
 
-/// Options for an iterator that ends before `to` and reads `readahead_bytes` bytes ahead.
-pub(crate) fn read_options(to: Option<RecordKey>, readahead_bytes: usize) -> ReadOptions {
+/// Options for an iterator that ends before `to`. By default RocksDB reads ahead into the page
+/// cache. An explicit read-ahead size would add a buffer per file, with a copy of its largest record.
+pub(crate) fn read_options(to: Option<RecordKey>) -> ReadOptions {
     let mut options = ReadOptions::default();
     if let Some(to) = to {
         options.set_iterate_upper_bound(to.to_bytes());
     }
-    options.set_readahead_size(readahead_bytes);
     options.fill_cache(false);
     options
 }
