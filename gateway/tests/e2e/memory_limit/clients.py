@@ -102,7 +102,7 @@ class Burst:
                 if number not in connections:
                     await connect(number)
                 reader, writer = connections[number]
-                outcome = await exchange(reader, writer, [head, marker, tail])
+                outcome = await asyncio.wait_for(exchange(reader, writer, [head, marker, tail]), 120)
             except (OSError, EOFError) as error:
                 return type(error).__name__
             if outcome == "accepted":
@@ -113,7 +113,7 @@ class Burst:
             # All TLS handshakes can take longer than the server waits for a first request.
             if not self.tls:
                 await asyncio.gather(*map(connect, range(CLIENTS)))
-            return collections.Counter(await asyncio.wait_for(asyncio.gather(*map(export, range(CLIENTS))), 120))
+            return collections.Counter(await asyncio.gather(*map(export, range(CLIENTS))))
         finally:
             for _, writer in connections.values():
                 writer.transport.abort()
