@@ -339,6 +339,7 @@ async fn last_lines_of_deleted_file_arrive() {
     );
     let more = "file_match {\n enabled = true\n sync_period = \"50ms\"\n}";
     let configuration = render_config(&address, &targets, more, "loki.process.blocks.receiver");
+    let configuration = configuration.replace("\"1s\"", "\"1h\"\nmax_lines = 3");
     append_text(&path, "START\n");
     let gateway = ReceiverGateway::start(directory.path(), &configuration, free_port()).await;
     assert!(
