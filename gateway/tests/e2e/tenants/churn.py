@@ -47,6 +47,11 @@ def run_step(gateway: Gateway, step: int, transient_metric: str) -> int:
 
 
 def check_totals(gateway: Gateway, steps: int, spans: int) -> None:
+    # A long run has more live tenants than labels, and only the busiest get one.
+    with contextlib.closing(Client(gateway)) as client:
+        for _ in range(100):
+            client.send_span(f"preview-{steps - 1}", "GET /")
+            spans += 1
     time.sleep(20)
     series = gateway.list_series()
     assert not [line for line in series if 'tenant="preview-0"' in line], "the first tenant still has series"
