@@ -22,12 +22,11 @@ const MERGE_BYTES_MIN: u64 = 64 << 10;
 /// tenants would hold all permits, and metrics would not reach the uplink's scheduler.
 const RANK_PERMITS: usize = 4;
 
-/// A request that must be decompressed to more than this size needs an additional permit. Its records
-/// can be tiny, so nothing else limits how many are queued.
-const LARGE_REQUEST_BYTES: u64 = 4 << 20;
+/// A request above this size also waits for memory. The number of permits bounds the smaller ones.
+const LARGE_REQUEST_BYTES: u64 = 1 << 20;
 
-/// The number of those permits. One queue may hold half of them.
-const LARGE_PERMITS: usize = 4;
+/// Large requests share half of the memory budget, but at least this much.
+const LARGE_MEMORY_MIN: u64 = 16 << 20;
 
 /// The permits of one destination.
 #[derive(Debug)]
@@ -38,7 +37,9 @@ pub(crate) struct DestinationPermits {
     /// The memory for requests that wait for their queue's first permit, in KiB.
     waiting: Semaphore,
     by_rank: Mutex<BTreeMap<usize, Arc<Semaphore>>>,
-    large: Semaphore,
+    /// The memory for large requests in KiB, and the most that one is charged.
+    large: Arc<Semaphore>,
+    large_charge_max: u32,
     scan: Semaphore,
     extended: Once,
 }
@@ -49,7 +50,6 @@ pub(crate) struct QueuePermits {
     destination: Arc<DestinationPermits>,
     /// Free while the queue has no first request in flight.
     first: Arc<Semaphore>,
-    large: Arc<Semaphore>,
     next_request: Arc<NextRequest>,
 }
 
@@ -61,6 +61,7 @@ type NextRequest = Mutex<Option<oneshot::Sender<(OwnedSemaphorePermit, u32)>>>;
 pub(crate) struct RequestPermit {
     destination: Option<OwnedSemaphorePermit>,
     _first: Option<OwnedSemaphorePermit>,
+    _memory: Option<OwnedSemaphorePermit>,
     /// The number of further requests that may reuse the permit, and the way to reach them.
     rest_of_turn: Option<(u32, Arc<NextRequest>)>,
 }
@@ -82,6 +83,7 @@ impl DestinationPermits {
     pub(crate) fn new(requests: usize, budget_bytes: u64) -> Arc<Self> {
         let reserved_count =
             ((budget_bytes >> 20) as usize).clamp(RESERVED_PERMITS_MIN, RESERVED_PERMITS);
+        let large_kibibytes = to_kibibytes((budget_bytes / 2).max(LARGE_MEMORY_MIN));
         Arc::new(Self {
             shared: Arc::new(Semaphore::new(requests.max(1))),
             reserved: Arc::new(Semaphore::new(reserved_count)),
@@ -89,9 +91,19 @@ impl DestinationPermits {
             waiting: Semaphore::new((budget_bytes / 2 / 1024) as usize),
             by_rank: Mutex::default(),
             scan: Semaphore::new(1),
-            large: Semaphore::new(LARGE_PERMITS),
+            large: Arc::new(Semaphore::new(large_kibibytes as usize)),
+            // A request of any size gets its turn, and leaves memory for other queues if it hangs.
+            large_charge_max: large_kibibytes / 2,
             extended: Once::new(),
         })
+    }
+
+    async fn acquire_memory(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        if bytes <= LARGE_REQUEST_BYTES {
+            return None;
+        }
+        let charge = to_kibibytes(bytes).min(self.large_charge_max);
+        self.large.clone().acquire_many_owned(charge).await.ok()
     }
 
     async fn acquire_for_rank(&self, rank: Option<usize>) -> Option<OwnedSemaphorePermit> {
@@ -109,7 +121,6 @@ impl DestinationPermits {
         QueuePermits {
             destination: self.clone(),
             first: Arc::new(Semaphore::new(1)),
-            large: Arc::new(Semaphore::new(LARGE_PERMITS / 2)),
             next_request: Arc::default(),
         }
     }
@@ -127,28 +138,20 @@ impl QueuePermits {
     /// The size up to which a request may be merged, so that the backlogs of many tenants together
     /// take about a quarter of the memory budget. The dispatcher limits a single queue.
     pub(crate) fn merge_bytes(&self, budget_bytes: u64) -> u64 {
-        match self.destination.reserved_count - self.destination.reserved.available_permits() {
+        let destination = &self.destination;
+        let share = match destination.reserved_count - destination.reserved.available_permits() {
             0 | 1 => u64::MAX,
             queues => (budget_bytes / 4 / queues as u64).max(MERGE_BYTES_MIN),
-        }
+        };
+        // Merging must not make a request wait for the memory that slow queues hold.
+        let free = destination.large.available_permits() as u64 * 1024;
+        share.min(free.max(LARGE_REQUEST_BYTES))
     }
 
     /// Allows a request of this size to stay in memory while it waits for a permit.
     pub(crate) fn try_reserve_waiting(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
-        let kibibytes = u32::try_from(bytes / 1024).ok()?;
+        let kibibytes = to_kibibytes(bytes);
         self.destination.waiting.try_acquire_many(kibibytes).ok()
-    }
-
-    /// Waits until a request may be decompressed to `bytes`.
-    pub(crate) async fn acquire_decompressed(
-        &self,
-        bytes: u64,
-    ) -> Option<[SemaphorePermit<'_>; 2]> {
-        if bytes <= LARGE_REQUEST_BYTES {
-            return None;
-        }
-        let own = self.large.acquire().await.ok()?;
-        Some([own, self.destination.large.acquire().await.ok()?])
     }
 
     /// Waits until no other queue of the destination holds records to choose a probe from.
@@ -156,15 +159,21 @@ impl QueuePermits {
         self.destination.scan.acquire().await.ok()
     }
 
-    /// Waits for a shared permit, or for a reserved one if the queue holds none. Each queue has one
-    /// waiter and the semaphores are FIFO, so queues take turns.
-    pub(crate) async fn acquire(&self) -> RequestPermit {
-        self.acquire_weighted(1, None).await
+    /// Waits for `bytes` of memory, and then for a shared permit, or for a reserved one if the queue
+    /// holds none. Each queue has one waiter and the semaphores are FIFO, so queues take turns.
+    pub(crate) async fn acquire(&self, bytes: u64) -> RequestPermit {
+        self.acquire_weighted(bytes, 1, None).await
     }
 
     /// Like [`QueuePermits::acquire`], but a turn lasts for up to `weight` consecutive requests.
     /// `rank` is the queue's priority, if an uplink schedules its requests.
-    pub(crate) async fn acquire_weighted(&self, weight: u32, rank: Option<usize>) -> RequestPermit {
+    pub(crate) async fn acquire_weighted(
+        &self,
+        bytes: u64,
+        weight: u32,
+        rank: Option<usize>,
+    ) -> RequestPermit {
+        let memory = self.destination.acquire_memory(bytes).await;
         let DestinationPermits {
             shared, reserved, ..
         } = &*self.destination;
@@ -196,9 +205,14 @@ impl QueuePermits {
         RequestPermit {
             destination: permit,
             _first: first,
+            _memory: memory,
             rest_of_turn: (requests > 1).then(|| (requests - 1, self.next_request.clone())),
         }
     }
+}
+
+fn to_kibibytes(bytes: u64) -> u32 {
+    u32::try_from(bytes / 1024).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -208,7 +222,7 @@ mod tests {
     use super::*;
 
     fn acquire_all(queue: &QueuePermits) -> Vec<RequestPermit> {
-        std::iter::from_fn(|| queue.acquire().now_or_never()).collect()
+        std::iter::from_fn(|| queue.acquire(0).now_or_never()).collect()
     }
 
     #[test]
@@ -235,7 +249,7 @@ mod tests {
         let destination = DestinationPermits::new(10, 256 << 20);
         let acquire = |rank| {
             let queue = destination.for_queue();
-            queue.acquire_weighted(1, Some(rank)).now_or_never()
+            queue.acquire_weighted(0, 1, Some(rank)).now_or_never()
         };
         let held: Vec<_> = (0..1000).filter_map(|_| acquire(2)).collect();
         assert_eq!(held.len(), 10 + RESERVED_PERMITS + RANK_PERMITS);
@@ -250,7 +264,7 @@ mod tests {
         let acquire = |index: usize| {
             queues[index]
                 .0
-                .acquire_weighted(queues[index].1, None)
+                .acquire_weighted(0, queues[index].1, None)
                 .boxed()
         };
         let mut waiting = [acquire(0), acquire(1)];
@@ -280,6 +294,18 @@ mod tests {
             .collect();
         assert_eq!(queue.merge_bytes(32 << 20), 128 << 10);
         drop(others);
-        assert_eq!(queue.merge_bytes(32 << 20), u64::MAX);
+        assert_eq!(queue.merge_bytes(32 << 20), 128 << 20);
+    }
+
+    #[test]
+    fn large_requests_of_many_queues_take_turns_and_small_ones_pass() {
+        let destination = DestinationPermits::new(10, 16 << 20);
+        let acquire = |bytes| destination.for_queue().acquire(bytes).now_or_never();
+        for (bytes, at_once) in [(4 << 20, 4), (100 << 20, 2)] {
+            let held: Vec<_> = (0..100).filter_map(|_| acquire(bytes)).collect();
+            assert_eq!(held.len(), at_once);
+            let merged = destination.for_queue().merge_bytes(16 << 20);
+            assert!(acquire(merged).is_some());
+        }
     }
 }

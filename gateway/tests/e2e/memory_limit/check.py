@@ -20,12 +20,12 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
 from clients import MARKER, Burst, encode_spans
-from node import SMALL_PAGE, Backend, Node, request
+from node import LARGE_REQUEST_BYTES, SMALL_PAGE, Backend, Node, request
 from ports import free_ports
 
-ROWS = ("files", "burst", "explosion", "scrape", "bundle")
+ROWS = ("files", "burst", "explosion", "scrape", "bundle", "backlog")
 PROTOCOLS = ("http", "https", "grpc", "grpcs")
-FILES, LINES, SERIES, TARGETS = 300, 4300, 500_000, 5000
+FILES, LINES, SERIES, TARGETS, TENANTS = 300, 4300, 500_000, 5000, 40
 
 
 def block(name: str, *lines: str) -> str:
@@ -63,7 +63,7 @@ class Scenario:
             config += block('otelcol.connector.spanmetrics "all"', *settings)
             exporter += ", otelcol.connector.spanmetrics.all.input"
         output = block("output", f"traces = [{exporter}]")
-        config += block('otelcol.receiver.otlp "small"', block("http", f'endpoint = "127.0.0.1:{self.port}"'), output)
+        config += block('otelcol.receiver.otlp "small"', block("http", f'endpoint = "127.0.0.1:{self.port}"', "include_metadata = true"), output)
         config += block('otelcol.receiver.otlp "burst"', block(self.protocol[:4], f'endpoint = "127.0.0.1:{self.burst_port}"', self.configure_tls()), output)
 
         if "files" in self.rows:
@@ -96,9 +96,9 @@ class Scenario:
         self.tls.set_alpn_protocols(["h2" if self.protocol == "grpcs" else "http/1.1"])
         return block("tls", f'cert_file = "{self.directory}/cert"', f'key_file = "{self.directory}/key"')
 
-    def export(self, body: bytes) -> bool:
+    def export(self, body: bytes, tenant: str = "") -> bool:
         marker = b"request-%07d" % next(self.numbers)
-        status, _ = request(self.port, "/v1/traces", body.replace(MARKER, marker, 1))
+        status, _ = request(self.port, "/v1/traces", body.replace(MARKER, marker, 1), tenant)
         assert status in (0, 200, 429, 503), f"status {status} is not retryable"
         if status == 200:
             self.acknowledged.add(marker)
@@ -118,6 +118,16 @@ class Scenario:
         outcomes = asyncio.run(Burst(self.burst_port, self.protocol.startswith("grpc"), self.tls).send(self.acknowledged))
         assert outcomes["accepted"] and set(outcomes) <= {"accepted", "refused"}, dict(outcomes)
         return f"{outcomes['accepted']} requests accepted"
+
+    def build_backlog(self, node: Node) -> str:
+        """Many tenants send large requests, for which the backend hangs."""
+        body = encode_spans([b"x" * 4000] * (LARGE_REQUEST_BYTES // 4000))
+        for n in range(2 * TENANTS):
+            node.wait_until(functools.partial(self.export, body, f"team-{n % TENANTS}"), "a large request to be accepted")
+        node.wait_until(lambda: request(self.port, "/v1/traces", encode_spans([b"small"]).replace(MARKER, b"request-2000000"), "quiet")[0] == 200, "a quiet tenant's request")
+        node.wait_until(lambda: b"request-2000000" in self.backend.markers, "a quiet tenant's delivery", 15)
+        self.backend.accepts_large.set()
+        return f"backlog of {TENANTS} tenants"
 
     def read_files(self, node: Node) -> str:
         for file in (self.directory.parent / "logs").iterdir():
@@ -151,7 +161,14 @@ class Scenario:
         if "scrape" in self.rows:
             self.begin_large_scrapes(node)
 
-        loads = {"files": self.read_files, "burst": self.send_burst, "explosion": self.send_burst, "scrape": self.end_large_scrapes, "bundle": self.download_bundle}
+        loads = {
+            "files": self.read_files,
+            "burst": self.send_burst,
+            "explosion": self.send_burst,
+            "scrape": self.end_large_scrapes,
+            "bundle": self.download_bundle,
+            "backlog": self.build_backlog,
+        }
         with ThreadPoolExecutor(len(loads)) as pool:
             running = [pool.submit(load, node) for load in dict.fromkeys(loads[row] for row in self.rows)]
             while not all(load.done() for load in running):

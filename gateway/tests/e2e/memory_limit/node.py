@@ -15,6 +15,7 @@ from pathlib import Path
 from wire import unsnap
 
 SMALL_PAGE = b"orders_total 1\n"
+LARGE_REQUEST_BYTES = 4_000_000
 
 
 class Backend(ThreadingHTTPServer):
@@ -24,6 +25,7 @@ class Backend(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), BackendHandler)
         self.address = f"127.0.0.1:{self.server_port}"
         self.large_page = SMALL_PAGE
+        self.accepts_large = threading.Event()
         self.markers: set[bytes] = set()
         self.counts: collections.Counter[str] = collections.Counter()
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -45,6 +47,8 @@ class BackendHandler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         self.server.counts[self.path] += len(body)
         if self.path == "/v1/traces":
+            if len(body) >= LARGE_REQUEST_BYTES:
+                self.server.accepts_large.wait(180)
             self.server.markers.update(re.findall(rb"request-\d{7}", body))
         elif self.path == "/write/small":
             self.server.counts["small samples"] += unsnap(body).count(b"orders_total")
@@ -55,10 +59,11 @@ class BackendHandler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-def request(port: int, path: str, body: bytes | None = None) -> tuple[int, bytes]:
+def request(port: int, path: str, body: bytes | None = None, tenant: str = "") -> tuple[int, bytes]:
     """Returns status 0 if the connection fails."""
+    headers = {"Content-Type": "application/x-protobuf"} | ({"X-Scope-OrgID": tenant} if tenant else {})
     try:
-        with urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}{path}", body, {"Content-Type": "application/x-protobuf"}), timeout=60) as response:
+        with urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}{path}", body, headers), timeout=60) as response:
             return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, b""

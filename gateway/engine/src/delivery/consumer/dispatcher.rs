@@ -146,14 +146,20 @@ impl<'a> RequestDispatcher<'a> {
     fn has_room(&self) -> bool {
         let limit = &self.consumer.sender.limit;
         limit.in_use(self.in_flight.len());
-        self.ready.is_none() && self.in_flight.len() < self.consumer.concurrency()
+        self.ready.is_none()
+            && self.in_flight.len() < self.consumer.concurrency()
+            && self.in_flight_bytes < self.memory_bytes_max()
+    }
+
+    fn memory_bytes_max(&self) -> u64 {
+        let budget = self.consumer.ctx.services().memory().limit();
+        (budget / MEMORY_DIVISOR).max(IN_FLIGHT_BYTES_MIN)
     }
 
     /// Starts the ready request, if it is its turn.
     fn start_ready(&mut self, is_serial: bool) {
         let sender = &self.consumer.sender;
-        let budget = self.consumer.ctx.services().memory().limit();
-        let bytes_max = (budget / MEMORY_DIVISOR).max(IN_FLIGHT_BYTES_MIN);
+        let bytes_max = self.memory_bytes_max();
 
         let may_start = |(outgoing, _): &mut (OutgoingRequest, RequestPermit)| {
             let bytes = self.in_flight_bytes + outgoing.request.plain_bytes();

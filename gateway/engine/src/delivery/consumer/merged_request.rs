@@ -191,11 +191,12 @@ impl MergedRequest {
         self.records.push(next);
     }
 
-    /// The uncompressed size of the records that are stored with another compression than `codec`.
-    pub(super) fn decompressed_bytes(&self, codec: Codec) -> u64 {
-        let frames = self.records.iter().map(|record| &record.frame);
-        let others = frames.filter(|frame| ![Codec::Identity, codec].contains(&frame.codec));
-        others.map(|frame| frame.plain_length).sum()
+    /// The size of the records in memory while they are sent with `codec`.
+    pub(super) fn memory_bytes(&self, codec: Codec) -> u64 {
+        match self.records.as_slice() {
+            [only] if only.frame.codec == codec => only.frame.bytes.len() as u64,
+            _ => self.plain_bytes,
+        }
     }
 
     /// The uncompressed body.

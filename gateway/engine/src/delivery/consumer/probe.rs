@@ -260,7 +260,7 @@ impl QueueConsumer {
     ) -> Option<ProbeResult> {
         let sender = &self.sender;
         let format = sender.payload_format;
-        let _permit = sender.permits.acquire().await;
+        let _permit = sender.permits.acquire(candidate.request_bytes).await;
 
         let mut peeker = QueuePeeker::new(&self.queue, state.request_start(candidate.record));
         let first = peeker.next().await?;

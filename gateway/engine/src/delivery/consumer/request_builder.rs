@@ -87,7 +87,10 @@ impl RequestBuilder {
 
             let tenants = consumer.ctx.services().tenants();
             let weight = tenants.weight(&consumer.sender.key.tenant);
-            let mut turn = pin!(permits.acquire_weighted(weight, consumer.sender.uplink_rank()));
+            let partial = self.partial.as_ref().ok_or(wal::Error::Closed)?;
+            let bytes = partial.request.memory_bytes(consumer.sender.body_codec());
+            let rank = consumer.sender.uplink_rank();
+            let mut turn = pin!(permits.acquire_weighted(bytes, weight, rank));
             // The permits already limit the number of queues that have a request in flight.
             if !is_idle {
                 break turn.await;
@@ -95,10 +98,6 @@ impl RequestBuilder {
             if let Some(permit) = turn.as_mut().now_or_never() {
                 break permit;
             }
-            let bytes = self
-                .partial
-                .as_ref()
-                .map_or(0, |partial| partial.request.plain_bytes());
             if let Some(_memory) = permits.try_reserve_waiting(bytes) {
                 break turn.await;
             }

@@ -68,10 +68,8 @@ impl QueueConsumer {
         progress.since.get_or_insert_with(Instant::now);
         self.divert_held_origins(request, progress);
 
-        let bytes = request.decompressed_bytes(sender.body_codec());
-        let large = sender.permits.acquire_decompressed(bytes).await;
         let sent = sender.send(request, progress).boxed().await;
-        drop((permit, large));
+        drop(permit);
 
         if !progress.parking().is_empty() {
             self.commit_parked(request, progress).boxed().await?;

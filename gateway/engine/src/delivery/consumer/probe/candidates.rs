@@ -48,6 +48,8 @@ pub(super) struct ProbeCandidate {
     pub(super) record: wal::Position,
     /// The items, counted from the start of the record.
     pub(super) items: Range<u64>,
+    /// The uncompressed size of the request that must be read to send them.
+    pub(super) request_bytes: u64,
 }
 
 /// The candidates in the part of a queue that has been scanned, oldest first. They are tried in turn,
@@ -150,6 +152,7 @@ impl ProbeCandidates {
             let whole = ProbeCandidate {
                 record,
                 items: 0..end - span.start,
+                request_bytes: request.plain_bytes(),
             };
             let is_other_client = items
                 .iter()
@@ -196,6 +199,7 @@ impl ProbeCandidates {
                 .extend(single_items.into_iter().map(|item| ProbeCandidate {
                     record,
                     items: item..item + 1,
+                    request_bytes: request.plain_bytes(),
                 }));
         }
         self.scan_position = wal::Position::from_sequence(request.last().sequence() + 1);
