@@ -20,8 +20,8 @@ use tokio::{
 /// Idle time after which lingering ends.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// Lingering only starts if data arrived this recently, so that a reload does not wait for idle
-/// connections.
+/// Lingering only starts if data is unread or was read this recently, so that a reload does not wait
+/// for idle connections.
 const JUST_NOW: Duration = Duration::from_millis(50);
 
 /// Maximum lingering time, enough for 60 MB at 100 Mbit/s.
@@ -125,12 +125,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
         if self.end.is_none() {
             ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
             let now = Instant::now();
-            if now.duration_since(self.last_read_at) > JUST_NOW {
-                return Poll::Ready(Ok(()));
-            }
+            let is_sending = now.duration_since(self.last_read_at) <= JUST_NOW;
+            let silence = if is_sending { SILENCE } else { Duration::ZERO };
             self.end = Some(LingerDeadlines {
                 latest: now + LINGER_MAX,
-                silence: Box::pin(sleep_until(now + SILENCE)),
+                silence: Box::pin(sleep_until(now + silence)),
             });
         }
         self.poll_discard(context).map(Ok)
@@ -172,6 +171,19 @@ mod tests {
             (LINGER_MAX..LINGER_MAX + SILENCE).contains(&ended),
             "{ended:?}"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_body_is_discarded_after_a_slow_refusal() {
+        let (mut client, server) = duplex(1024);
+        let mut server = LingeringStream::new(server);
+        let refuses = async move {
+            tokio::time::sleep(JUST_NOW * 2).await;
+            server.shutdown().await.unwrap();
+            drop(server);
+        };
+        let (sent, ()) = tokio::join!(client.write_all(&[0; 4096]), refuses);
+        sent.unwrap();
     }
 
     #[tokio::test(start_paused = true)]
