@@ -16,6 +16,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     activity::ConnectionActivity,
+    client_errors::ClientErrors,
     connection_memory::{BufferSize, ConnectionCharge, ConnectionCost, ConnectionMemory},
     connection_metrics::ConnectionMetrics,
     listener::{AcceptedStream, Listener},
@@ -52,7 +53,11 @@ pub async fn accept_evicting<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     let tasks = TaskTracker::new();
-    let connections = ConnectionTracker::new(connections_max, listener.metrics());
+    let connections = ConnectionTracker::new(
+        connections_max,
+        listener.metrics(),
+        listener.client_errors(),
+    );
     let serve = Arc::new(serve);
     let mut is_full = false;
     loop {
@@ -118,6 +123,7 @@ pub async fn accept_evicting<F>(
 struct ConnectionTracker {
     limit: usize,
     metrics: ConnectionMetrics,
+    errors: ClientErrors,
     table: Mutex<ConnectionTable>,
     /// When memory is reclaimed next. The lock is fair, and queues the waiting connections.
     next_reclaim: tokio::sync::Mutex<Instant>,
@@ -151,11 +157,12 @@ struct ConnectionSlot {
 }
 
 impl ConnectionTracker {
-    fn new(limit: usize, metrics: ConnectionMetrics) -> Arc<Self> {
+    fn new(limit: usize, metrics: ConnectionMetrics, errors: ClientErrors) -> Arc<Self> {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
         Arc::new(Self {
             limit,
             metrics,
+            errors,
             table: Mutex::default(),
             next_reclaim: tokio::sync::Mutex::new(Instant::now()),
             closed: Notify::new(),
@@ -270,14 +277,13 @@ impl ConnectionSlot {
                 .get(&self.id)
                 .map(|connection| connection.activity.begin())
         };
+        let arrived = Instant::now();
         let mut next_reclaim = connections.next_reclaim.lock().await;
-        let mut was_short = false;
         let charge = loop {
             let admitted = connections.table().admitted;
             if let Some(charge) = memory.charge_small(cost, admitted) {
                 break charge;
             }
-            was_short = true;
             if timeout_at(*next_reclaim, connections.closed.notified())
                 .await
                 .is_err()
@@ -289,6 +295,10 @@ impl ConnectionSlot {
                          --memory.limit"
                     );
                 });
+                connections.errors.report(
+                    "memory",
+                    "is waiting for memory for its connection; raise --memory.limit",
+                );
                 if cost.can_take_turns {
                     connections.reclaim_memory();
                 }
@@ -299,6 +309,8 @@ impl ConnectionSlot {
 
         let mut activity = ConnectionActivity::new();
         activity.buffers = BufferSize::Small;
+        // The shortage may have met an earlier connection in the queue.
+        let was_short = *next_reclaim > arrived;
         activity.is_single_use = was_short && connections.table().waiting > 0;
         self.admit(charge, activity)
     }
@@ -343,11 +355,19 @@ mod tests {
         super::{ListenAddress, connection_metrics::ConnectionFamilies},
         *,
     };
-    use crate::batch::MemoryBudget;
+    use crate::{batch::MemoryBudget, states::StateList};
 
     fn limited(limit: usize) -> Arc<ConnectionTracker> {
+        publishing(limit, StateList::default())
+    }
+
+    fn publishing(limit: usize, states: StateList) -> Arc<ConnectionTracker> {
         let address = ListenAddress::Tcp(":0".to_owned());
-        ConnectionTracker::new(limit, ConnectionFamilies::default().for_listener(&address))
+        ConnectionTracker::new(
+            limit,
+            ConnectionFamilies::default().for_listener(&address),
+            ClientErrors::new(states, &address),
+        )
     }
 
     fn open(
@@ -415,7 +435,8 @@ mod tests {
         let budget = MemoryBudget::new(0);
         budget.set_spare(0);
         let memory = ConnectionMemory::new(budget.clone());
-        let connections = limited(257);
+        let states = StateList::default();
+        let connections = publishing(257, states.clone());
         let served: Vec<_> = (0..256).map(|_| open(&connections)).collect();
 
         let mut slot = connections.insert(CancellationToken::new());
@@ -427,8 +448,32 @@ mod tests {
             .collect();
         assert!(!connections.make_space(), "the waiting one is not idle");
         assert_eq!(connections.metrics.evicted.get(), 0);
+        assert!(states.input_errors()[0].message.contains("--memory.limit"));
 
         budget.set_spare(1 << 20);
         assert!(timeout(IDLE_MIN, waiting).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_serve_one_request_while_others_are_waiting() {
+        let budget = MemoryBudget::new(0);
+        budget.set_spare(0);
+        let memory = ConnectionMemory::new(budget);
+        let connections = limited(1000);
+        let served: Vec<_> = (0..64).map(|_| open(&connections)).collect();
+
+        let mut slots = [(); 3].map(|()| connections.insert(CancellationToken::new()));
+        let waits = slots
+            .iter_mut()
+            .map(|slot| slot.wait_for_memory(&memory, ConnectionCost::GRPC));
+        let mut waiting = futures::future::join_all(waits);
+        assert!(timeout(IDLE_MIN, &mut waiting).await.is_err());
+        drop(served);
+        let admitted = waiting.await;
+        let single_use: Vec<_> = admitted
+            .iter()
+            .map(|activity| activity.is_single_use)
+            .collect();
+        assert_eq!(single_use, [true, true, false]);
     }
 }
