@@ -117,17 +117,22 @@ pub struct TailContext {
     pauses: [Duration; 2],
     turns: Semaphore,
     reads: ReadThreads,
+    /// Limits the files whose lines are being read or are waiting for a runtime thread. Otherwise,
+    /// every other task would wait behind the lines of all files each time it wakes.
+    read_permits: Semaphore,
     unreserved_readers: Semaphore,
     ctx: ComponentContext,
 }
 
 impl TailContext {
     pub fn new(positions: FilePositions, pauses: [Duration; 2], ctx: ComponentContext) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, Into::into);
         Self {
             positions,
             pauses,
             turns: Semaphore::new(TURNS),
             reads: ReadThreads::new(),
+            read_permits: Semaphore::new(read_threads::THREADS_MAX.max(cores)),
             unreserved_readers: Semaphore::new(UNRESERVED_READERS),
             ctx,
         }

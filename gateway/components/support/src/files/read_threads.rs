@@ -10,7 +10,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-const THREADS_MAX: usize = 4;
+pub(super) const THREADS_MAX: usize = 4;
 
 /// An idle thread exits after this time, which releases its memory. It is shorter than the default
 /// polling interval, so that only a component that is catching up keeps threads.

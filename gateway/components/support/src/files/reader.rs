@@ -161,6 +161,7 @@ impl<L: LineForwarder> TailedFile<L> {
     }
 
     async fn read(&mut self, work: &TailContext, size: ReadSize) -> Vec<TailedLine> {
+        let _permit = work.read_permits.acquire().await;
         let Some(mut tailer) = self.tailer.take() else {
             return Vec::new();
         };
