@@ -72,7 +72,7 @@ use engine::{
 };
 use limit::BlockingLimit;
 use line::PipelineLine;
-use support::tenant_assignment::TenantAssigner;
+use support::{rounds::ActiveRounds, tenant_assignment::TenantAssigner};
 use tokio_util::sync::CancellationToken;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
@@ -289,6 +289,7 @@ pub struct Component {
     joining: JoinScope,
     /// Queued lines that may be joined with later ones.
     backlog: InputBacklog,
+    rounds: ActiveRounds,
     /// Rate limits that apply backpressure.
     blocking_limits: Vec<Arc<BlockingLimit>>,
     custom: Arc<CustomMetrics>,
@@ -315,6 +316,7 @@ impl graph::Component for Component {
             pipeline,
             joining: JoinScope::from_stages(&arguments.stages, &mut true),
             backlog: InputBacklog::new(ctx.clone()),
+            rounds: ActiveRounds::new(ctx.services().memory()),
             blocking_limits: builder.blocking_limits,
             custom: builder.custom,
             metrics: builder.metrics,

@@ -24,6 +24,7 @@ pub mod rate_limited_log;
 pub mod receivers;
 pub mod relabeller;
 pub mod response_memory;
+pub mod rounds;
 pub mod scrape;
 pub mod sharding;
 pub mod socket_listener;

@@ -20,7 +20,7 @@ use engine::{
     graph::ComponentError,
     ingest::Intake,
 };
-use support::source_output::split_in_half;
+use support::{rounds::RoundShare, source_output::split_in_half};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -34,9 +34,6 @@ use super::{
     stage::{PipelinePass, StageMemory},
     stored::{self, RecordProgress, StoredLines},
 };
-
-/// Maximum memory of the lines in a round. Each round is one commit.
-const ROUND_BYTES: usize = 2 << 20;
 
 /// Minimum wait for more records before a due block is flushed, because its continuation may still
 /// be loading from disk.
@@ -130,9 +127,9 @@ impl TenantWorker {
         let reader = self.queue.reader();
         let mut reader = reader.map_err(|error| error.to_string())?;
         loop {
-            let entries = tokio::select! {
+            let (entries, _share) = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                entries = self.read(&mut reader) => entries?,
+                read = self.read(&mut reader) => read?,
             };
             let is_idle = entries.is_empty();
             let mut rounds = self.rounds(entries);
@@ -187,10 +184,11 @@ impl TenantWorker {
     async fn read(
         &mut self,
         reader: &mut wal::Reader,
-    ) -> Result<Vec<DecodedRecord>, ComponentError> {
+    ) -> Result<(Vec<DecodedRecord>, Option<RoundShare>), ComponentError> {
         let mut entries = Vec::new();
         let mut bytes = 0;
-        while bytes < ROUND_BYTES {
+        let mut share: Option<RoundShare> = None;
+        while share.as_ref().is_none_or(|share| bytes < share.bytes_max) {
             let entry = match reader.try_next()? {
                 Some(entry) => entry,
                 None if !entries.is_empty() => break,
@@ -208,6 +206,7 @@ impl TenantWorker {
                 },
             };
 
+            share.get_or_insert_with(|| self.component.rounds.begin());
             let (context, body) = body_of(&self.key, &entry.record)?;
             let lines = StoredLines::read(&body)?;
             let id = identify_record(entry.position, &body);
@@ -227,7 +226,7 @@ impl TenantWorker {
         }
 
         self.open += entries.len() as u64;
-        Ok(entries)
+        Ok((entries, share))
     }
 
     /// Groups the records that have lines into rounds.

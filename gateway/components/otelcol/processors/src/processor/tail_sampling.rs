@@ -65,7 +65,10 @@ use otelcol_shared::{
 };
 use parking_lot::Mutex;
 use protos::Signal;
-use support::ArgumentError;
+use support::{
+    ArgumentError,
+    rounds::{ActiveRounds, ROUND_BYTES_MAX},
+};
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -333,8 +336,9 @@ impl Component {
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
             read_bytes: tokio::sync::Semaphore::new(
-                worker::READ_BYTES_MAX.max((ctx.services().memory().limit() / 4) as usize),
+                ROUND_BYTES_MAX.max((ctx.services().memory().limit() / 4) as usize),
             ),
+            rounds: ActiveRounds::new(ctx.services().memory()),
             read_permits: tokio::sync::Semaphore::new(
                 std::thread::available_parallelism().map_or(1, Into::into),
             ),

@@ -27,6 +27,7 @@ use otelcol_shared::sharding::ShardRouter;
 use parking_lot::Mutex;
 use protos::{Signal, Span, SplitGranularity, SplitPart};
 use ring::RingKey;
+use support::rounds::{ActiveRounds, ROUND_BYTES_MAX};
 use tokio::{
     sync::{Semaphore, watch},
     time::{Instant, sleep},
@@ -52,9 +53,6 @@ use crate::{span_backlog::SpanBacklog, span_transfer::SpanTransfer, ticker::Work
 
 /// How often due traces are decided. Matches the Collector.
 const TICK: Duration = Duration::from_secs(1);
-
-/// Maximum bytes of records to reread at once.
-pub(super) const READ_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum size of a forwarded batch.
 const BATCH_BYTES: usize = 1 << 20;
@@ -102,6 +100,7 @@ pub(super) struct SharedState {
     pub(super) read_permits: Semaphore,
     /// Limits the spans that all tenants have reread and not yet forwarded, in bytes.
     pub(super) read_bytes: Semaphore,
+    pub(super) rounds: ActiveRounds,
 }
 
 /// The worker was cancelled.
@@ -450,14 +449,15 @@ impl SamplingWorker {
         while !records.is_empty() {
             let mut read_batch = BTreeMap::new();
             let mut bytes = 0;
-            while bytes < READ_BYTES_MAX
+            let share = self.common.rounds.begin();
+            while bytes < share.bytes_max
                 && let Some((position, (number, length))) = records.pop_first()
             {
                 bytes += length;
                 read_batch.insert(position, number);
             }
 
-            let charged = bytes.min(READ_BYTES_MAX) as u32;
+            let charged = bytes.min(ROUND_BYTES_MAX) as u32;
             let mut memory = self.common.read_bytes.acquire_many(charged).await.ok();
             let span_batches = self
                 .gather(read_batch, selection.clone(), &mut failures)
