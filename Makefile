@@ -1,5 +1,5 @@
 # make demo            runs a cluster under load, stops a backend, kills a node and verifies that nothing was lost
-# make test            runs the Rust tests, except the long ones in modules named nightly
+# make test            runs the Rust tests, except the long ones of slow-tests and long-tests
 # make check           checks formatting, lints, rustdoc and the dependency policy
 # make build           builds the optimised binary, target/release/corten
 # make run             runs the gateway with its default configuration
@@ -63,8 +63,12 @@ demo: tools
 	$(CARGO) build --locked --profile $(PROFILE) --package corten $(DEMO_FLAGS)
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
 
+SLOW_TESTS := $(shell grep '^[a-z]' .ci/slow-tests)
+
+# Many tests wait for a timer or a process, so one thread per core would leave the cores half idle.
+test: export RUST_TEST_THREADS ?= $(shell expr "$$(nproc)" + 2)
 test: tools
-	$(CARGO) test $(WORKSPACE) --no-fail-fast -- --skip nightly::
+	$(CARGO) test $(WORKSPACE) --no-fail-fast -- --skip nightly:: $(SLOW_TESTS:%=--skip %)
 
 check: tools
 	.ci/toolchain --check
@@ -166,6 +170,7 @@ memory-limit:       build  ; $(PYTHON) $(E2E)/memory_limit/check.py $(CORTEN) $(
 prometheus:         tested ; $(E2E)/prometheus/run $(TESTED)
 sdk:                tested ; $(E2E)/sdk/run $(TESTED)
 sick-node:          tested ; $(E2E)/prometheus/run $(TESTED) sick-node $(ARGS)
+slow-tests:         tools  ; $(CARGO) test $(WORKSPACE) --no-fail-fast --tests -- --skip nightly:: $(SLOW_TESTS)
 stores:             tested ; $(E2E)/stores/run $(TESTED) $(TOOLS) $(ARGS)
 syslog:             tested ; $(E2E)/syslog/run $(TESTED)
 tenant-churn:       build  ; $(PYTHON) $(E2E)/tenants/churn.py $(CORTEN) $(ARGS)
@@ -215,7 +220,7 @@ alloy-mixin: tested
 	$(E2E)/prometheus/run $(TESTED) alloy-mixin $(abspath $(MIXIN)) $(ARGS)
 
 compare: build
-	$(if $(PROGRAMS),,$(error PROGRAMS is the folder with alloy, cortex, loki, tempo and pyroscope))
+	$(if $(PROGRAMS),,$(error PROGRAMS is the directory with alloy, cortex, loki, tempo and pyroscope))
 	$(PYTHON) $(E2E)/alloy/compare.py $(CORTEN) $(PROGRAMS) $(ARGS)
 
 exporters: tested
