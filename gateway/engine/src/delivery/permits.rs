@@ -36,12 +36,40 @@ pub(crate) struct DestinationPermits {
     reserved_count: usize,
     /// The memory for requests that wait for their queue's first permit, in KiB.
     waiting: Semaphore,
-    by_rank: Mutex<BTreeMap<usize, Arc<Semaphore>>>,
-    /// The memory for large requests in KiB, and the most that one is charged.
+    by_rank: RankPermits,
+    /// The memory for large requests in KiB, and the most that one queue may hold.
     large: Arc<Semaphore>,
     large_charge_max: u32,
+    large_by_rank: RankPermits,
     scan: Semaphore,
     extended: Once,
+}
+
+/// The same number of permits for each priority on an uplink.
+#[derive(Debug)]
+struct RankPermits {
+    count: usize,
+    semaphores: Mutex<BTreeMap<usize, Arc<Semaphore>>>,
+}
+
+impl RankPermits {
+    fn new(count: usize) -> Self {
+        Self {
+            count,
+            semaphores: Mutex::default(),
+        }
+    }
+
+    async fn acquire(&self, rank: Option<usize>) -> Option<OwnedSemaphorePermit> {
+        let rank = rank?;
+        let permits = self
+            .semaphores
+            .lock()
+            .entry(rank)
+            .or_insert_with(|| Arc::new(Semaphore::new(self.count)))
+            .clone();
+        permits.acquire_owned().await.ok()
+    }
 }
 
 /// One queue's access to the permits of its destination.
@@ -50,6 +78,7 @@ pub(crate) struct QueuePermits {
     destination: Arc<DestinationPermits>,
     /// Free while the queue has no first request in flight.
     first: Arc<Semaphore>,
+    large: Arc<Semaphore>,
     next_request: Arc<NextRequest>,
 }
 
@@ -61,7 +90,7 @@ type NextRequest = Mutex<Option<oneshot::Sender<(OwnedSemaphorePermit, u32)>>>;
 pub(crate) struct RequestPermit {
     destination: Option<OwnedSemaphorePermit>,
     _first: Option<OwnedSemaphorePermit>,
-    _memory: Option<OwnedSemaphorePermit>,
+    _memory: Option<[OwnedSemaphorePermit; 2]>,
     /// The number of further requests that may reuse the permit, and the way to reach them.
     rest_of_turn: Option<(u32, Arc<NextRequest>)>,
 }
@@ -89,38 +118,21 @@ impl DestinationPermits {
             reserved: Arc::new(Semaphore::new(reserved_count)),
             reserved_count,
             waiting: Semaphore::new((budget_bytes / 2 / 1024) as usize),
-            by_rank: Mutex::default(),
+            by_rank: RankPermits::new(RANK_PERMITS),
             scan: Semaphore::new(1),
             large: Arc::new(Semaphore::new(large_kibibytes as usize)),
             // A request of any size gets its turn, and leaves memory for other queues if it hangs.
             large_charge_max: large_kibibytes / 2,
+            large_by_rank: RankPermits::new(1),
             extended: Once::new(),
         })
-    }
-
-    async fn acquire_memory(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
-        if bytes <= LARGE_REQUEST_BYTES {
-            return None;
-        }
-        let charge = to_kibibytes(bytes).min(self.large_charge_max);
-        self.large.clone().acquire_many_owned(charge).await.ok()
-    }
-
-    async fn acquire_for_rank(&self, rank: Option<usize>) -> Option<OwnedSemaphorePermit> {
-        let rank = rank?;
-        let permits = self
-            .by_rank
-            .lock()
-            .entry(rank)
-            .or_insert_with(|| Arc::new(Semaphore::new(RANK_PERMITS)))
-            .clone();
-        permits.acquire_owned().await.ok()
     }
 
     pub(crate) fn for_queue(self: &Arc<Self>) -> QueuePermits {
         QueuePermits {
             destination: self.clone(),
             first: Arc::new(Semaphore::new(1)),
+            large: Arc::new(Semaphore::new(self.large_charge_max as usize)),
             next_request: Arc::default(),
         }
     }
@@ -143,7 +155,7 @@ impl QueuePermits {
             0 | 1 => u64::MAX,
             queues => (budget_bytes / 4 / queues as u64).max(MERGE_BYTES_MIN),
         };
-        // Merging must not make a request wait for the memory that slow queues hold.
+        // A larger request would have to wait for the memory that slow queues hold.
         let free = destination.large.available_permits() as u64 * 1024;
         share.min(free.max(LARGE_REQUEST_BYTES))
     }
@@ -152,6 +164,25 @@ impl QueuePermits {
     pub(crate) fn try_reserve_waiting(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
         let kibibytes = to_kibibytes(bytes);
         self.destination.waiting.try_acquire_many(kibibytes).ok()
+    }
+
+    async fn acquire_memory(
+        &self,
+        bytes: u64,
+        rank: Option<usize>,
+    ) -> Option<[OwnedSemaphorePermit; 2]> {
+        if bytes <= LARGE_REQUEST_BYTES {
+            return None;
+        }
+        let destination = &self.destination;
+        let charge = to_kibibytes(bytes).min(destination.large_charge_max);
+        let own = self.large.clone().acquire_many_owned(charge).await.ok()?;
+        let shared = tokio::select! {
+            biased;
+            permit = destination.large.clone().acquire_many_owned(charge) => permit.ok()?,
+            Some(permit) = destination.large_by_rank.acquire(rank) => permit,
+        };
+        Some([own, shared])
     }
 
     /// Waits until no other queue of the destination holds records to choose a probe from.
@@ -173,7 +204,7 @@ impl QueuePermits {
         weight: u32,
         rank: Option<usize>,
     ) -> RequestPermit {
-        let memory = self.destination.acquire_memory(bytes).await;
+        let memory = self.acquire_memory(bytes, rank).await;
         let DestinationPermits {
             shared, reserved, ..
         } = &*self.destination;
@@ -185,7 +216,7 @@ impl QueuePermits {
             tokio::select! {
                 biased;
                 permit = reserved.clone().acquire_owned() => permit,
-                Some(permit) = self.destination.acquire_for_rank(rank) => Ok(permit),
+                Some(permit) = self.destination.by_rank.acquire(rank) => Ok(permit),
             }
         };
 
@@ -295,6 +326,23 @@ mod tests {
         assert_eq!(queue.merge_bytes(32 << 20), 128 << 10);
         drop(others);
         assert_eq!(queue.merge_bytes(32 << 20), 128 << 20);
+    }
+
+    #[test]
+    fn hung_queue_or_priority_leaves_memory_for_a_large_request() {
+        let destination = DestinationPermits::new(10, 16 << 20);
+        let acquire = |rank| {
+            destination
+                .for_queue()
+                .acquire_weighted(100 << 20, 1, rank)
+                .now_or_never()
+        };
+        let hung = destination.for_queue();
+        let _held = [3 << 20, 8 << 20].map(|bytes| hung.acquire(bytes).now_or_never());
+        assert!(acquire(None).is_some());
+
+        let _logs: Vec<_> = (0..100).map(|_| acquire(Some(2))).collect();
+        assert!(acquire(None).is_none() && acquire(Some(0)).is_some());
     }
 
     #[test]
