@@ -146,9 +146,11 @@ impl<'a> RequestDispatcher<'a> {
     fn has_room(&self) -> bool {
         let limit = &self.consumer.sender.limit;
         limit.in_use(self.in_flight.len());
+        // A request that cannot start would wait in memory. Its size is unknown until it is read.
+        let expected_bytes = self.in_flight_bytes / self.in_flight.len().max(1) as u64;
         self.ready.is_none()
             && self.in_flight.len() < self.consumer.concurrency()
-            && self.in_flight_bytes < self.memory_bytes_max()
+            && self.in_flight_bytes + expected_bytes <= self.memory_bytes_max()
     }
 
     fn memory_bytes_max(&self) -> u64 {
