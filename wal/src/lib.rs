@@ -27,6 +27,7 @@ mod lockstep;
 mod log;
 pub mod offline;
 mod options;
+mod park_hook;
 mod recovery;
 mod store;
 #[cfg(test)]
@@ -50,5 +51,6 @@ pub use options::{
     COMMIT_BYTES_MAX, Options, PROGRESS_DELAY, Policy, QueueLimits, READ_CHUNK_BYTES,
     READ_CHUNK_BYTES_MIN,
 };
+pub use park_hook::on_thread_park;
 pub use recovery::Recovery;
 pub use recovery::corruption::Corruption;

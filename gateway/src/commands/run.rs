@@ -79,12 +79,13 @@ pub fn run(options: RunOptions, warnings: &[String]) -> ExitCode {
     }
 
     raise_open_file_limit();
+    wal::on_thread_park(allocator::purge_thread_after_burst);
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         // Blocking threads take turns, so with tokio's default of 10 s, periodic polls would keep
         // all threads of a burst alive, each with its freed memory.
         .thread_keep_alive(Duration::from_millis(500))
-        .on_thread_park(super::allocator::purge_thread_after_burst)
+        .on_thread_park(allocator::purge_thread_after_burst)
         .build()
     {
         Ok(runtime) => runtime,

@@ -13,6 +13,7 @@ use crate::format::record::to_millis;
 use crate::log::shared::SharedState;
 use crate::log::writer::WriterJob;
 use crate::options::Policy;
+use crate::park_hook::run_park_hook;
 use crate::recovery;
 use crate::store::disk;
 use crate::store::metadata_backup::{self, MetadataBackup};
@@ -89,6 +90,7 @@ fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
         if let Err(error) = flusher.flush_if_needed(&shared) {
             tracing::debug!(%error, "failed to flush the WAL's memtables");
         }
+        run_park_hook();
     }
 }
 

@@ -17,6 +17,7 @@ use crate::index::dispatch::ReadRange;
 use crate::log::metrics::WalMetrics;
 use crate::log::reservation::MemoryReservation;
 use crate::log::shared::SharedState;
+use crate::park_hook::{PARK_INTERVAL, run_park_hook};
 use crate::recovery::corruption::Corruption;
 use crate::store::scan::RecordScan;
 use crate::store::{RocksStore, StoreError};
@@ -89,9 +90,12 @@ fn spawn_read_threads(shared: &Arc<SharedState>) -> mpsc::Sender<Request> {
         let thread = std::thread::Builder::new().name(format!("wal-read-{number}"));
         let body = move || {
             loop {
-                let request = receiver.lock().recv();
-                let Ok((range, reply)) = request else {
-                    return;
+                run_park_hook();
+                let request = receiver.lock().recv_timeout(PARK_INTERVAL);
+                let (range, reply) = match request {
+                    Ok(request) => request,
+                    Err(mpsc::RecvTimeoutError::Timeout) => continue,
+                    Err(mpsc::RecvTimeoutError::Disconnected) => return,
                 };
                 let Some(shared) = shared.upgrade() else {
                     return;

@@ -7,9 +7,9 @@
 //! is reopened.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
@@ -28,6 +28,7 @@ use crate::log::reopen::ReopenState;
 use crate::log::shared::SharedState;
 use crate::log::stats::QueueStats;
 use crate::options::{FULL_DELAY, PROGRESS_DELAY, QueueLimits};
+use crate::park_hook::{PARK_INTERVAL, run_park_hook};
 use crate::store::StoreError;
 use crate::store::disk::DiskSpace;
 use crate::store::high_watermark::HighWatermark;
@@ -186,6 +187,7 @@ impl WalWriter {
             return Ok(job);
         }
 
+        run_park_hook();
         // Linger before receiving, so that the first returning caller does not wake the writer
         // needlessly.
         if let Some(linger) = self.linger.take() {
@@ -200,10 +202,12 @@ impl WalWriter {
             Some(due) => self
                 .inbox
                 .recv_timeout(due.saturating_duration_since(Instant::now())),
-            None => self
-                .inbox
-                .recv()
-                .map_err(|mpsc::RecvError| RecvTimeoutError::Disconnected),
+            None => loop {
+                match self.inbox.recv_timeout(PARK_INTERVAL) {
+                    Err(RecvTimeoutError::Timeout) => run_park_hook(),
+                    received => return received,
+                }
+            },
         }
     }
 
