@@ -15,11 +15,12 @@ use std::{
 use engine::graph::{self, ComponentContext, ComponentError};
 use kafka::{IDLE_TIMEOUT, sasl::SaslMechanism};
 use kafka_log::{KafkaLog, KafkaLogSettings, MESSAGE_BYTES_MIN, WRITE_TIMEOUT_MAX, is_topic_name};
-use otelcol_shared::{
-    blocks::ClientTlsBlock,
-    kafka::{AuthenticationBlock, access, tls_warnings},
+use kafka_support::{
+    blocks::{AuthenticationBlock, access, tls_warnings},
+    check_brokers,
 };
-use support::{ArgumentError, ArgumentWarning, kafka::check_brokers};
+use otelcol_shared::blocks::ClientTlsBlock;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::ByteSize;
 use tokio_util::sync::CancellationToken;
 

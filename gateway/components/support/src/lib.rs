@@ -15,8 +15,6 @@ pub mod handler;
 pub mod identity;
 pub mod journal_files;
 pub mod json_size;
-#[cfg(feature = "kafka")]
-pub mod kafka;
 pub mod labels;
 pub mod positions;
 pub mod push_ingest;

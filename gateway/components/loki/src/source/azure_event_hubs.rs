@@ -41,12 +41,10 @@ use kafka::{
     ClusterSettings, consumer,
     sasl::{SaslMechanism, TokenProvider},
 };
+use kafka_support::{keep_reading, strategy_warning, tls_provider, wanted, with_password};
 use resource_logs::MessageSplitter;
 use support::{
-    ArgumentError, ArgumentWarning,
-    blocks::http_client::TlsConfig,
-    component_metrics::counter,
-    kafka::{keep_reading, strategy_warning, tls_provider, wanted, with_password},
+    ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig, component_metrics::counter,
 };
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;

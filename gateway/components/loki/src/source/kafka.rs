@@ -34,15 +34,13 @@ use kafka::{
     consumer::{self, AssignmentStrategy, ConsumerOptions, FetchLimits},
     sasl::SaslMechanism,
 };
+use kafka_support::{
+    check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings, wanted,
+    with_password,
+};
 use records::{ConverterSettings, RecordConverter, RecordLine};
 use support::{
-    ArgumentError, ArgumentWarning,
-    blocks::http_client::TlsConfig,
-    component_metrics::counter,
-    kafka::{
-        check_brokers, keep_reading, strategy_warning, tls_provider, tls_warnings, wanted,
-        with_password,
-    },
+    ArgumentError, ArgumentWarning, blocks::http_client::TlsConfig, component_metrics::counter,
 };
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;

@@ -4,8 +4,6 @@ pub mod blocks;
 pub mod debug_metrics;
 pub mod decoded;
 pub mod host_env;
-#[cfg(feature = "kafka")]
-pub mod kafka;
 pub mod logfmt;
 pub mod output;
 pub mod read_only_server;

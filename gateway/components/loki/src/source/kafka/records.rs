@@ -11,9 +11,9 @@ use kafka::{
     KafkaError, PartitionId,
     consumer::{ConsumedRecord, FetchedRecords, RecordHandler},
 };
+use kafka_support::record_tenant;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use support::kafka::record_tenant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::source::{

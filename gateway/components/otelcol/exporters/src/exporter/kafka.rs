@@ -31,16 +31,19 @@ use kafka::{
         RequiredAcks,
     },
 };
+use kafka_support::{
+    blocks::{AuthenticationBlock, MetadataBlock, access, add_default_ports, tls_warnings},
+    check_brokers,
+};
 use messages::{MessageEncoding, RecordEncoder, SignalRoute};
 use otelcol_shared::{
     DebugMetrics,
     blocks::{ClientTlsBlock, RetryOnFailure, SendingQueue},
-    kafka::{AuthenticationBlock, MetadataBlock, access, add_default_ports, tls_warnings},
     storage::queue_import::QueueImporter,
 };
 use protos::Signal;
 use spans::SpanEncoding;
-use support::{ArgumentError, ArgumentWarning, kafka::check_brokers};
+use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 use tokio_util::sync::CancellationToken;
 

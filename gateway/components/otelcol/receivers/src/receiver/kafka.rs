@@ -52,20 +52,16 @@ use kafka::{
         RecordHandler, TopicSubscription,
     },
 };
-use otelcol_shared::{
-    DebugMetrics, OutputBlock,
-    blocks::ClientTlsBlock,
-    kafka::{AuthenticationBlock, MetadataBlock, access, add_default_ports, tls_warnings},
+use kafka_support::{
+    blocks::{AuthenticationBlock, MetadataBlock, access, add_default_ports, tls_warnings},
+    check_brokers, keep_reading, record_tenant, strategy_warning, wanted,
 };
+use otelcol_shared::{DebugMetrics, OutputBlock, blocks::ClientTlsBlock};
 use protos::{
     Budget, Signal,
     edit::{Encoded, edit},
 };
-use support::{
-    ArgumentError, ArgumentWarning,
-    identity::ClientIdentity,
-    kafka::{check_brokers, keep_reading, record_tenant, strategy_warning, wanted},
-};
+use support::{ArgumentError, ArgumentWarning, identity::ClientIdentity};
 use tokio_util::sync::CancellationToken;
 
 use super::admission::{BodyFormat, INVALID, IncomingRequest, RequestAdmission};

@@ -28,10 +28,8 @@ use kafka::{
     ClusterClient, IDLE_TIMEOUT, PartitionEnd, PartitionId,
     cluster::{ClusterMetadata, ConsumerGroup},
 };
-use otelcol_shared::{
-    blocks::ClientTlsBlock,
-    kafka::{AuthenticationBlock, access, tls_warnings},
-};
+use kafka_support::blocks::{AuthenticationBlock, access, tls_warnings};
+use otelcol_shared::blocks::ClientTlsBlock;
 use protos::otlp::common::v1::KeyValue;
 use regex::Regex;
 use support::{ArgumentWarning, sharding::ClusteringBlock};

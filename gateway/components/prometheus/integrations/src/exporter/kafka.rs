@@ -31,13 +31,10 @@ use engine::{
     telemetry::ScrapeQuery,
 };
 use kafka::ClusterSettings;
+use kafka_support::{check_brokers, tls_provider, with_password};
 use protos::prometheus::exposition::Exposition;
 use regex::Regex;
-use support::{
-    ArgumentError,
-    blocks::http_client::TlsConfig,
-    kafka::{check_brokers, tls_provider, with_password},
-};
+use support::{ArgumentError, blocks::http_client::TlsConfig};
 use syntax::Secret;
 
 use super::MetricsSource;

@@ -101,9 +101,9 @@ impl<C: Consumer> Consumer for RecordBatchSplitter<C> {
 mod tests {
 
     use engine::batch::Tenant;
+    use kafka_support::record_tenant;
     use parking_lot::Mutex;
     use protos::Signal;
-    use support::kafka::record_tenant;
 
     use super::*;
 

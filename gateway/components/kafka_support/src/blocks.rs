@@ -11,13 +11,11 @@ use kafka::{
     ClusterSettings,
     sasl::{SaslMechanism, TokenProvider},
 };
-use support::{
-    ArgumentError, ArgumentWarning,
-    kafka::{tls_provider, with_password},
-};
+use otelcol_shared::blocks::ClientTlsBlock;
+use support::{ArgumentError, ArgumentWarning};
 use syntax::Secret;
 
-use crate::blocks::ClientTlsBlock;
+use crate::{tls_provider, with_password};
 
 /// Authentication with the brokers.
 #[derive(syntax::Arguments, Clone, Debug, Default, PartialEq)]
@@ -268,6 +266,6 @@ pub fn tls_warnings(
 
     let tls = tls.filter(|tls| !tls.insecure);
     tls.map_or_else(Vec::new, |tls| {
-        support::kafka::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
+        crate::tls_warnings(block, &tls.server_name, &tls.min_version, &tls.max_version)
     })
 }

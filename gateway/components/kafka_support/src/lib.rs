@@ -1,5 +1,6 @@
 //! Kafka connection settings and helpers shared by components.
 
+pub mod blocks;
 mod tls;
 
 use std::{sync::Arc, time::Duration};
@@ -15,12 +16,11 @@ use kafka::{
     sasl::SaslMechanism,
 };
 use regex::Regex;
+use support::ArgumentWarning;
 pub use tls::{tls_provider, tls_warnings};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use transport::backoff::Backoff;
-
-use crate::ArgumentWarning;
 
 /// An invalid argument of a Kafka component. The message reads on from the argument's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -16,8 +16,7 @@ use kafka::{
 use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
-
-use crate::ArgumentWarning;
+use support::ArgumentWarning;
 
 /// The TLS 1.2 cipher suites that other components offer too.
 const SECURE_SUITES: &str = "ECDHE+AESGCM:ECDHE+CHACHA20";
