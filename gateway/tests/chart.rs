@@ -440,7 +440,7 @@ fn defaults_of_released_charts_render() {
 
     let released = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/tests/consistency/compatibility/baseline/values"
+        "/tests/conformance/consistency/compatibility/baseline/values"
     );
     for entry in std::fs::read_dir(released).unwrap() {
         std::fs::copy(entry.unwrap().path(), format!("{chart}/values.yaml")).unwrap();

@@ -1,4 +1,4 @@
-"""Records the WAL and the Kafka messages of a release, for the tests in gateway/tests/storage/releases.rs.
+"""Records the WAL and the Kafka messages of a release, for the tests in gateway/tests/runtime/storage/releases.rs.
 
 Each tenant is brought into one state of delivery, and the process is then killed. An item is named
 TENANT/PROTOCOL-CONDITION/NUMBER, and its tenant and condition determine how the backend responds.

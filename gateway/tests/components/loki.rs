@@ -1,0 +1,19 @@
+//! Sends logs through the `corten` binary to a mock Loki.
+
+mod alloy;
+mod beats;
+mod docker;
+mod filelog;
+mod files;
+mod invalid_items;
+mod k8sattributes;
+#[cfg(feature = "kafka")]
+mod kafka;
+#[cfg(feature = "kafka")]
+mod kafka_log;
+mod kubernetes;
+mod process;
+mod pushed;
+mod rules;
+mod syslog;
+mod write;

@@ -1,0 +1,12 @@
+//! Tests of the components, against clients and mock backends on loopback.
+
+#![cfg(test)]
+
+mod connectors;
+mod discovery;
+mod exporters;
+mod loki;
+mod pyroscope;
+mod receiver;
+mod remote_write;
+mod scrape;

@@ -1,0 +1,23 @@
+//! Tests of `corten convert`, `corten test` and `corten validate`.
+
+mod aggregation;
+mod collector;
+mod collector_flags;
+mod collector_output;
+mod collector_settings;
+mod container;
+mod convert;
+mod convert_behaviour;
+mod converted_pipelines;
+mod converted_series;
+mod deployments;
+mod failover;
+mod filebeat;
+mod fluentd;
+mod go_syntax;
+mod log_agents;
+mod metricstransform;
+mod prometheus_pull;
+mod receiver_templates;
+mod testing;
+mod validate;

@@ -1,0 +1,8 @@
+//! Checks that the documentation and the module structure match the code.
+
+mod arguments;
+mod compatibility;
+mod docs;
+mod durability;
+mod layering;
+mod reference;

@@ -1,0 +1,17 @@
+//! Tests of the configuration blocks, through the admin server and pipelines.
+
+mod backoff;
+mod certificates;
+mod endpoint;
+mod fleet;
+mod gateway;
+mod http;
+mod listeners;
+mod live;
+mod metrics;
+mod remote;
+mod self_telemetry;
+mod server_certificates;
+mod source_maps;
+mod status;
+mod tenancy;

@@ -1,0 +1,15 @@
+//! Tests clusters of Corten processes on loopback.
+
+mod aggregation;
+mod logs;
+mod lookup;
+mod net;
+mod nodes;
+mod otlp;
+mod push;
+mod quorum;
+mod scraping;
+mod state;
+mod targets;
+mod tenants;
+mod traces;

@@ -1,0 +1,10 @@
+//! Tests of queues, dead letters and the WAL in the `corten` binary.
+
+mod acknowledgement;
+mod dead_letters;
+mod forwarding;
+mod modules;
+mod queues;
+mod releases;
+mod stores;
+mod wal;
