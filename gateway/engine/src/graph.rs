@@ -29,6 +29,7 @@ mod supervise;
 mod temporality_order;
 mod tenant_flow;
 mod test_mode;
+mod update;
 mod upstream;
 
 pub use crate::error::{ComponentError, ErrorContext};
@@ -52,3 +53,4 @@ pub use processor::{Processor, ProcessorComponent};
 pub use registry::{AlloyComponent, ComponentRegistry, STRUCTURAL};
 pub use tenant_flow::TenantRole;
 pub use test_mode::{TestMode, TestRole};
+pub use update::{ArgumentChange, ComponentUpdate, UpdateResult};

@@ -11,7 +11,10 @@ mod foreach;
 mod import;
 mod test_mode;
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use syntax::{Arguments, Diagnostics, Schema, SourceFile, Value};
 
@@ -19,6 +22,8 @@ pub(super) use custom::exports_of;
 pub(super) use fetch::{FetchedById, PendingFetch};
 
 use super::{
+    ComponentUpdate,
+    definition::ErasedArguments,
     engine::Nodes,
     export::ExportPublisher,
     metrics::EngineMetrics,
@@ -51,6 +56,8 @@ pub(super) struct GraphBuilder<'a> {
     pub(super) diagnostics: Diagnostics,
     /// Each node's exports by ID. A node that failed is unknown, which suppresses follow-up errors.
     exports: HashMap<Arc<str>, Value>,
+    /// The nodes whose exports may lack targets that are not discovered yet.
+    pending_nodes: HashSet<Arc<str>>,
     pub(super) prepared: Vec<PreparedNode>,
     /// Nodes built in an earlier pass, while fetches were outstanding.
     pub(super) ready: Ready,
@@ -103,7 +110,9 @@ pub(super) type Ready = HashMap<Arc<str>, Box<GraphNode>>;
 pub(super) enum PreparedNode {
     /// Unchanged, although its block may have moved and an import may have new content.
     Kept(PlannedNode, Option<Value>),
-    /// A new node, or one whose arguments changed.
+    /// A component that keeps running with new arguments.
+    Updated(PlannedNode, Box<dyn ErasedArguments>, ComponentUpdate),
+    /// A new node, or one that replaces a running component.
     New(Box<GraphNode>),
     /// A value without a running component.
     Value(PlannedNode, Value),
@@ -113,7 +122,9 @@ impl PreparedNode {
     fn planned(&self) -> &PlannedNode {
         match self {
             Self::New(node) => &node.planned,
-            Self::Kept(planned, _) | Self::Value(planned, _) => planned,
+            Self::Kept(planned, _) | Self::Updated(planned, ..) | Self::Value(planned, _) => {
+                planned
+            }
         }
     }
 
@@ -121,7 +132,7 @@ impl PreparedNode {
     pub(super) fn into_new(self) -> Option<Box<GraphNode>> {
         match self {
             Self::New(node) => Some(node),
-            Self::Kept(..) | Self::Value(..) => None,
+            Self::Kept(..) | Self::Updated(..) | Self::Value(..) => None,
         }
     }
 }
@@ -137,6 +148,7 @@ impl<'a> GraphBuilder<'a> {
             live: environment,
             diagnostics: Diagnostics::default(),
             exports: HashMap::new(),
+            pending_nodes: HashSet::new(),
             prepared: Vec::new(),
             ready: Ready::new(),
             pending_fetches: Vec::new(),
@@ -223,6 +235,7 @@ impl<'a> GraphBuilder<'a> {
                 }
                 BlockKind::Declare | BlockKind::Unusable => {}
             }
+            self.record_pending_node();
         }
 
         // A module's declarations may be used by its importer.
@@ -230,6 +243,31 @@ impl<'a> GraphBuilder<'a> {
             self.check_unused(&module_scope.id, &catalogue, module_scope.depth);
         }
         catalogue
+    }
+
+    /// Whether a node references one whose exports may lack targets.
+    fn needs_pending_node(&self, node: &PlannedNode) -> bool {
+        node.needs().any(|id| self.pending_nodes.contains(id))
+    }
+
+    /// Records whether the exports of the last prepared node may lack targets.
+    fn record_pending_node(&mut self) {
+        let (Some(prepared), Some(environment)) = (self.prepared.last(), self.live) else {
+            return;
+        };
+        let planned = prepared.planned();
+        let has_pending_arguments = self.needs_pending_node(planned);
+        let is_pending = match prepared {
+            PreparedNode::New(node) => node.is_pending_with(has_pending_arguments),
+            PreparedNode::Kept(..) | PreparedNode::Updated(..) => environment
+                .running
+                .get(&planned.id)
+                .is_some_and(|node| node.is_pending_with(has_pending_arguments)),
+            PreparedNode::Value(..) => has_pending_arguments,
+        };
+        if is_pending {
+            self.pending_nodes.insert(planned.id.clone());
+        }
     }
 
     /// The names visible to a node's expressions.

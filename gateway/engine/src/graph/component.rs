@@ -7,8 +7,8 @@ use syntax::{Object, Schema, Value};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ComponentError, ComponentPort, Health, HealthReport, HealthState, StateKind, StateList,
-    TenantRole, export::ExportPublisher,
+    ArgumentChange, ComponentError, ComponentPort, Health, HealthReport, HealthState, StateKind,
+    StateList, TenantRole, UpdateResult, export::ExportPublisher,
 };
 use crate::{
     batch::{Batch, Consumer, Signal, Tenant, WorkingMemory},
@@ -54,6 +54,19 @@ pub trait Component: Sized + Send + Sync + 'static {
     /// If the arguments are invalid. The message should say how to fix them.
     fn build(arguments: Self::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError>;
 
+    /// Prepares to apply new arguments while the component keeps running. Like [`Self::build`], it
+    /// must have no side effects. By default, the component is replaced instead.
+    ///
+    /// A component that takes targets must accept new targets here. An update cannot change the
+    /// component's consumer or listen addresses.
+    ///
+    /// # Errors
+    ///
+    /// If the new arguments are invalid. The component keeps the old ones.
+    fn update(&self, _change: ArgumentChange<'_, Self::Arguments>) -> UpdateResult {
+        Ok(None)
+    }
+
     /// What the component does with tenants, for the warning about tenants that are never sent.
     /// An exporter is assumed to omit the tenant unless it declares otherwise.
     fn tenant_role(_arguments: &Self::Arguments) -> TenantRole {
@@ -64,6 +77,12 @@ pub trait Component: Sized + Send + Sync + 'static {
 
     /// The current exports.
     fn exports(&self) -> Self::Exports;
+
+    /// Whether the exports of a new instance may lack targets that are not discovered yet. They are
+    /// then pending until it calls [`ComponentContext::publish`].
+    fn has_pending_exports(&self) -> bool {
+        false
+    }
 
     /// Named blocks of debug information for the UI and API. They must not contain secrets.
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
@@ -121,6 +140,7 @@ pub struct ComponentContext {
     pub(super) health: HealthReport,
     /// A hash of the block's module, type and body, which a change of its label leaves the same.
     pub(crate) block_hash: Option<u64>,
+    pub(super) was_discovery_pending: bool,
 }
 
 impl ComponentContext {
@@ -154,6 +174,7 @@ impl ComponentContext {
             publisher,
             health,
             block_hash: None,
+            was_discovery_pending: false,
         }
     }
 
@@ -216,7 +237,18 @@ impl ComponentContext {
 
     /// Publishes new exports, which causes dependents to be re-evaluated.
     pub fn publish(&self, exports: &impl syntax::Exports) {
-        self.publisher.publish(&self.id, exports.to_object());
+        self.publisher.publish(&self.id, exports.to_object(), false);
+    }
+
+    /// Publishes exports that may lack targets that are not discovered yet.
+    pub fn publish_pending(&self, exports: &impl syntax::Exports) {
+        self.publisher.publish(&self.id, exports.to_object(), true);
+    }
+
+    /// Whether the arguments of [`Component::build`] depended on discovery that had no result yet.
+    /// Later values arrive with their arguments, in [`Component::update`].
+    pub fn was_discovery_pending(&self) -> bool {
+        self.was_discovery_pending
     }
 
     /// Reports the component's own health, which is combined with what the engine observes.

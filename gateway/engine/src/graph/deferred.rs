@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ComponentContext, ComponentError, Health,
+    ComponentContext, ComponentError, Health, UpdateResult,
     definition::{ComponentInstance, ErasedArguments},
 };
 use crate::{batch::Consumer, net::ListenAddress, panic::RESTART_BACKOFF};
@@ -101,6 +101,18 @@ impl ComponentInstance for DeferredComponent {
                 None => Ok(()),
             }
         })
+    }
+
+    fn update(
+        &self,
+        old: &dyn ErasedArguments,
+        new: &dyn ErasedArguments,
+        is_discovery_pending: bool,
+    ) -> UpdateResult {
+        match self.0.built.get() {
+            Some(component) => component.update(old, new, is_discovery_pending),
+            None => Ok(None),
+        }
     }
 
     fn listen_addresses(&self) -> Vec<ListenAddress> {

@@ -6,7 +6,8 @@ use syntax::{Decoder, Field, Object, Schema, Value, ast::Body};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Component, ComponentContext, ComponentError, FetchExports, ModuleSource, TenantRole, TestRole,
+    ArgumentChange, Component, ComponentContext, ComponentError, FetchExports, ModuleSource,
+    TenantRole, TestRole, UpdateResult,
     deferred::DeferredComponent,
     import::{self, Read},
 };
@@ -291,6 +292,19 @@ pub(super) trait ComponentInstance: Send + Sync {
         stop: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = Result<(), ComponentError>> + Send>>;
 
+    fn update(
+        &self,
+        _old: &dyn ErasedArguments,
+        _new: &dyn ErasedArguments,
+        _is_discovery_pending: bool,
+    ) -> UpdateResult {
+        Ok(None)
+    }
+
+    fn has_pending_exports(&self) -> bool {
+        false
+    }
+
     fn install(&self) {}
 
     fn listen_addresses(&self) -> Vec<ListenAddress> {
@@ -316,6 +330,26 @@ impl<C: Component> ComponentInstance for BuiltComponent<C> {
 
     fn consumer(&self) -> Option<Arc<dyn Consumer>> {
         self.0.consumer()
+    }
+
+    fn update(
+        &self,
+        old: &dyn ErasedArguments,
+        new: &dyn ErasedArguments,
+        is_discovery_pending: bool,
+    ) -> UpdateResult {
+        match (downcast_arguments::<C>(old), downcast_arguments::<C>(new)) {
+            (Some(old), Some(new)) => self.0.update(ArgumentChange {
+                old,
+                new,
+                is_discovery_pending,
+            }),
+            _ => Ok(None),
+        }
+    }
+
+    fn has_pending_exports(&self) -> bool {
+        self.0.has_pending_exports()
     }
 
     fn install(&self) {

@@ -18,6 +18,8 @@ pub(super) struct PublishedExports {
     /// The instance that published them.
     pub(super) instance: u64,
     pub(super) exports: Value,
+    /// Whether they may lack targets that are not discovered yet.
+    pub(super) is_pending: bool,
     /// When they were published.
     pub(super) at: Instant,
 }
@@ -62,13 +64,14 @@ impl ExportPublisher {
         self.instance
     }
 
-    pub(super) fn publish(&self, id: &Arc<str>, exports: Value) {
+    pub(super) fn publish(&self, id: &Arc<str>, exports: Value, is_pending: bool) {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         // If the engine is gone, so are the dependents.
         let _ = self.sender.send(PublishedExports {
             id: id.clone(),
             instance: self.instance,
             exports,
+            is_pending,
             at: Instant::now(),
         });
     }

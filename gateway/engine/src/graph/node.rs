@@ -9,8 +9,9 @@ use syntax::{
 use tokio::sync::watch;
 
 use super::{
-    ComponentContext, ComponentPort, Definition, Health, HealthReport,
+    ComponentContext, ComponentPort, ComponentUpdate, Definition, Health, HealthReport,
     definition::{ComponentInstance, ErasedArguments},
+    engine::Nodes,
     export::ExportPublisher,
     plan::{BlockKind, PlannedNode},
     supervise::{ComponentTask, StartState},
@@ -28,6 +29,17 @@ pub(super) struct GraphNode {
     pub(super) stale: bool,
     /// An import's new content that has not been applied yet.
     pub(super) candidate: Option<Value>,
+    /// Whether its arguments depend on discovery that has no result yet.
+    pub(super) has_pending_arguments: bool,
+    /// Whether its own discovery has no result yet.
+    pub(super) has_pending_exports: bool,
+}
+
+/// The effect of newly evaluated arguments on a running component.
+pub(super) enum NodeChange {
+    Keep,
+    Update(ComponentUpdate),
+    Replace,
 }
 
 /// A node's component instance and task.
@@ -85,6 +97,7 @@ impl ComponentSlot {
             publisher: publisher.of_next_instance(),
             health: self.health.clone(),
             block_hash: hash_block(node),
+            was_discovery_pending: false,
         }
     }
 }
@@ -199,6 +212,12 @@ impl PlannedNode {
             .map_err(|error| self.error(format!("failed to build {}: {error}", self.id)))
     }
 
+    /// Whether it references a node whose exports may lack targets.
+    pub(super) fn needs_pending_node(&self, nodes: &Nodes) -> bool {
+        self.needs()
+            .any(|id| nodes.get(id).is_some_and(GraphNode::is_pending))
+    }
+
     /// Its registry entry, if it has one.
     pub(super) fn definition(&self) -> Option<&'static Definition> {
         match self.kind {
@@ -220,6 +239,8 @@ impl GraphNode {
             planned,
             exports,
             health,
+            has_pending_arguments: false,
+            has_pending_exports: work.instance.has_pending_exports(),
             work: Some(work),
             stale: false,
             candidate: None,
@@ -237,6 +258,8 @@ impl GraphNode {
             planned,
             exports,
             health,
+            has_pending_arguments: false,
+            has_pending_exports: false,
             work: None,
             stale: false,
             candidate: None,
@@ -254,14 +277,80 @@ impl GraphNode {
         other: &PlannedNode,
         arguments: &dyn ErasedArguments,
     ) -> bool {
-        let same_kind = match (self.planned.definition(), other.definition()) {
-            (Some(one), Some(other)) => std::ptr::eq(one, other),
-            _ => false,
+        self.runtime_for(other)
+            .is_some_and(|work| work.arguments.equals(arguments))
+    }
+
+    /// The running component, if it has the type of `other`.
+    fn runtime_for(&self, other: &PlannedNode) -> Option<&NodeRuntime> {
+        let is_same_type = std::ptr::eq(self.planned.definition()?, other.definition()?);
+        self.work
+            .as_ref()
+            .filter(|_| is_same_type && self.planned.measured == other.measured)
+    }
+
+    /// Whether its exports may lack targets that are not discovered yet.
+    pub(super) fn is_pending(&self) -> bool {
+        self.is_pending_with(self.has_pending_arguments)
+    }
+
+    /// Like [`Self::is_pending`], for arguments that are not applied yet. A component with an input
+    /// is referenced as an output, so its targets do not affect its dependents.
+    pub(super) fn is_pending_with(&self, has_pending_arguments: bool) -> bool {
+        self.has_pending_exports || has_pending_arguments && !self.takes_data()
+    }
+
+    /// Decides how to apply newly evaluated arguments, without side effects.
+    pub(super) fn prepare_change(
+        &self,
+        planned: &PlannedNode,
+        arguments: &dyn ErasedArguments,
+        is_discovery_pending: bool,
+    ) -> Result<NodeChange, Diagnostic> {
+        let Some(work) = self.runtime_for(planned) else {
+            return Ok(NodeChange::Replace);
         };
-        let work = self.work.as_ref();
-        same_kind
-            && self.planned.measured == other.measured
-            && work.is_some_and(|work| work.arguments.equals(arguments))
+        let is_unchanged = work.arguments.equals(arguments);
+        if is_unchanged && self.has_pending_arguments == is_discovery_pending {
+            return Ok(NodeChange::Keep);
+        }
+        if self.is_deferred() {
+            return Ok(NodeChange::Replace);
+        }
+
+        match work
+            .instance
+            .update(&*work.arguments, arguments, is_discovery_pending)
+        {
+            Ok(Some(update)) => Ok(NodeChange::Update(update)),
+            Ok(None) if is_unchanged => Ok(NodeChange::Keep),
+            Ok(None) => Ok(NodeChange::Replace),
+            Err(error) => Err(planned.error(format!("failed to build {}: {error}", planned.id))),
+        }
+    }
+
+    /// Gives new arguments to the running component. Returns whether its exports changed.
+    pub(super) fn apply_update(
+        &mut self,
+        arguments: Box<dyn ErasedArguments>,
+        mut update: ComponentUpdate,
+    ) -> bool {
+        let exports = update.exports.take();
+        update.apply();
+        if let Some(work) = &mut self.work {
+            work.arguments = arguments;
+        }
+        self.stale = false;
+        self.health
+            .evaluated(Health::healthy("component evaluated"));
+
+        match exports {
+            Some(exports) if exports != self.exports => {
+                self.exports = exports;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Starts the component. Traffic goes to it at once, and its task runs when the predecessor has

@@ -4,7 +4,9 @@ use std::{future::Future, sync::Arc};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Component, ComponentContext, ComponentError, ComponentPort};
+use super::{
+    ArgumentChange, Component, ComponentContext, ComponentError, ComponentPort, UpdateResult,
+};
 use crate::batch::{Batch, CommitEffects, ConsumeFuture, Consumer, Refusal, StagedWrites};
 
 /// Transforms one batch into another of the same family.
@@ -30,6 +32,15 @@ pub trait Processor: Sized + Send + Sync + 'static {
     ///
     /// If the arguments are invalid.
     fn new(arguments: Self::Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError>;
+
+    /// Prepares to apply new arguments, like [`Component::update`]. The outputs cannot change.
+    ///
+    /// # Errors
+    ///
+    /// If the new arguments are invalid.
+    fn update(&self, _change: ArgumentChange<'_, Self::Arguments>) -> UpdateResult {
+        Ok(None)
+    }
 
     /// The exports, which include the input.
     fn exports(&self, input: Arc<ComponentPort>) -> Self::Exports;
@@ -80,6 +91,10 @@ impl<P: Processor> Component for ProcessorComponent<P> {
             processor: P::new(arguments, &ctx)?,
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, P::Arguments>) -> UpdateResult {
+        self.processor.update(change)
     }
 
     fn exports(&self) -> P::Exports {

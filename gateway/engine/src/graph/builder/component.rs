@@ -6,13 +6,13 @@ use super::{GraphBuilder, PreparedNode, RuntimeEnvironment};
 use crate::graph::{
     Definition,
     definition::ErasedArguments,
-    node::{ComponentSlot, EvaluatedBlock, GraphNode, NodeRuntime},
+    node::{ComponentSlot, EvaluatedBlock, GraphNode, NodeChange, NodeRuntime},
     plan::PlannedNode,
 };
 
 impl GraphBuilder<'_> {
-    /// Evaluates a component. Keeps the running instance if its arguments are unchanged, and
-    /// otherwise builds a new one.
+    /// Evaluates a component. Keeps the running instance if its arguments are unchanged or it
+    /// accepts them as an update, and otherwise builds a new one.
     pub(super) fn component(&mut self, node: PlannedNode, definition: &'static Definition) {
         let scope = self.scope(&node);
         let library = &self.settings.library;
@@ -31,12 +31,25 @@ impl GraphBuilder<'_> {
         };
 
         let existing = environment.running.get(&node.id);
-        if let Some(existing) =
-            existing.filter(|existing| existing.is_equivalent_to(&node, &*arguments))
-        {
-            let exports = existing.exports.clone();
-            self.exports.insert(node.id.clone(), exports);
-            return self.prepared.push(PreparedNode::Kept(node, None));
+        let is_discovery_pending = self.needs_pending_node(&node);
+        if let Some(existing) = existing {
+            let change = existing.prepare_change(&node, &*arguments, is_discovery_pending);
+            match change {
+                Ok(NodeChange::Keep) => {
+                    self.exports
+                        .insert(node.id.clone(), existing.exports.clone());
+                    return self.prepared.push(PreparedNode::Kept(node, None));
+                }
+                Ok(NodeChange::Update(update)) => {
+                    let exports = update.exports.as_ref().unwrap_or(&existing.exports);
+                    self.exports.insert(node.id.clone(), exports.clone());
+                    return self
+                        .prepared
+                        .push(PreparedNode::Updated(node, arguments, update));
+                }
+                Ok(NodeChange::Replace) => {}
+                Err(diagnostic) => return self.diagnostics.push(diagnostic),
+            }
         }
 
         if !environment.may_fetch(definition.name) && definition.open.is_some() {
@@ -51,6 +64,7 @@ impl GraphBuilder<'_> {
 
         if let Some(mut ready) = self.ready.remove(&node.id)
             && ready.is_equivalent_to(&node, &*arguments)
+            && ready.has_pending_arguments == is_discovery_pending
         {
             self.exports.insert(node.id.clone(), ready.exports.clone());
             ready.planned = node;
@@ -60,7 +74,8 @@ impl GraphBuilder<'_> {
         let slot = existing.and_then(|existing| ComponentSlot::reuse_from(existing, &node));
         let slot = slot.unwrap_or_else(|| ComponentSlot::new(&node, environment.services));
         let RuntimeEnvironment { publisher, .. } = environment;
-        let ctx = slot.ctx(&node, environment.services, publisher);
+        let mut ctx = slot.ctx(&node, environment.services, publisher);
+        ctx.was_discovery_pending = is_discovery_pending;
         let instance_id = ctx.publisher.instance();
         // Never replace a working instance with a placeholder.
         let may_wait = definition.is_deferrable && existing.is_none_or(GraphNode::is_deferred);
@@ -88,7 +103,8 @@ impl GraphBuilder<'_> {
             port: slot.port,
             task: None,
         };
-        let node = GraphNode::working(node, runtime, exports, slot.health);
+        let mut node = GraphNode::working(node, runtime, exports, slot.health);
+        node.has_pending_arguments = is_discovery_pending;
         self.prepared.push(PreparedNode::New(Box::new(node)));
     }
 

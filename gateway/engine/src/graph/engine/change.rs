@@ -49,6 +49,7 @@ impl Engine {
                     tracing::info!(
                         component = %id,
                         started = changed.started.len(),
+                        updated = changed.updated.len(),
                         replaced = changed.replaced.len(),
                         stopped = changed.stopped.len(),
                         kept = changed.unchanged,

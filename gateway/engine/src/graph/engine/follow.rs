@@ -10,7 +10,7 @@ use crate::graph::{
     Definition, Health,
     builder::exports_of,
     export::PublishedExports,
-    node::{ComponentSlot, GraphNode},
+    node::{ComponentSlot, GraphNode, NodeChange},
     plan::{BlockKind, NodeReference},
     scope::NodeScope,
 };
@@ -34,6 +34,7 @@ impl Engine {
             id,
             instance,
             exports,
+            is_pending,
             at: published_at,
         } = published;
         let nodes = &mut self.state.lock().await.nodes;
@@ -49,7 +50,8 @@ impl Engine {
 
         if matches!(node.planned.kind, BlockKind::Import(_)) {
             self.stage_module(node, exports);
-        } else if node.exports != exports {
+        } else if node.exports != exports || node.has_pending_exports != is_pending {
+            node.has_pending_exports = is_pending;
             node.exports = exports;
             self.reevaluate(nodes, &id);
         }
@@ -76,9 +78,16 @@ impl Engine {
             if !planned.needs().any(|id| dirty.contains(id)) {
                 continue;
             }
+            let has_pending_arguments = planned.needs_pending_node(nodes);
+            let was_pending = nodes[index].is_pending();
             match self.evaluate(nodes, index) {
-                Ok(true) => drop(dirty.insert(nodes[index].planned.id.clone())),
-                Ok(false) => {}
+                Ok(has_new_exports) => {
+                    let node = &mut nodes[index];
+                    node.has_pending_arguments = has_pending_arguments;
+                    if has_new_exports || node.is_pending() != was_pending {
+                        dirty.insert(node.planned.id.clone());
+                    }
+                }
                 Err(reason) => {
                     let node = &nodes[index];
                     tracing::error!(component = %node.planned.id, "failed to evaluate the \
@@ -99,7 +108,7 @@ impl Engine {
 
         let value = match &planned.kind {
             BlockKind::Component(definition) if definition.open.is_none() => {
-                return self.rebuild(nodes, index, definition, &scope);
+                return self.evaluate_component(nodes, index, definition, &scope);
             }
             BlockKind::Argument(instance_arguments) => {
                 let caller_scope = match instance_arguments {
@@ -159,14 +168,15 @@ impl Engine {
         false
     }
 
-    /// Re-evaluates a component, and rebuilds it if its arguments changed.
-    fn rebuild(
+    /// Re-evaluates a component, and updates or replaces it if its arguments changed.
+    fn evaluate_component(
         &self,
         nodes: &mut Nodes,
         index: usize,
         definition: &Definition,
         scope: &NodeScope,
     ) -> Result<bool, String> {
+        let is_discovery_pending = nodes[index].planned.needs_pending_node(nodes);
         let node = &mut nodes[index];
         let planned = &node.planned;
         let mut diagnostics = Diagnostics::default();
@@ -177,18 +187,25 @@ impl Engine {
             return Err(diagnostics.render());
         };
 
-        if node.is_equivalent_to(planned, &*arguments) {
-            return Ok(self.record_change(node, false));
+        let change = node.prepare_change(planned, &*arguments, is_discovery_pending);
+        match change.map_err(|diagnostic| diagnostic.message)? {
+            NodeChange::Keep => return Ok(self.record_change(node, false)),
+            NodeChange::Update(update) => return Ok(node.apply_update(arguments, update)),
+            NodeChange::Replace => {}
         }
 
         let Some(slot) = ComponentSlot::reuse_from(node, planned) else {
             return Ok(false);
         };
-        let ctx = slot.ctx(planned, &self.services, &self.publisher);
+        let mut ctx = slot.ctx(planned, &self.services, &self.publisher);
+        ctx.was_discovery_pending = is_discovery_pending;
         let instance_id = ctx.publisher.instance();
-        let instance = planned
-            .build(&*arguments, ctx)
-            .map_err(|diagnostic| diagnostic.message)?;
+        let instance = match planned.build(&*arguments, ctx.clone()) {
+            Ok(instance) => instance,
+            // It must start with the latest arguments once its files exist.
+            Err(_) if node.is_deferred() => arguments.defer(ctx),
+            Err(diagnostic) => return Err(diagnostic.message),
+        };
 
         // A graph change binds the new address before it stops the running listener.
         if instance.listen_addresses() != node.listen_addresses() {
@@ -196,6 +213,7 @@ impl Engine {
         }
         node.stale = false;
 
+        node.has_pending_exports = instance.has_pending_exports();
         let exports = instance.exports();
         let changed = node.exports != exports;
         node.exports = exports;

@@ -57,7 +57,7 @@ impl ListenerChanges {
                         changes.added.push((node.planned.id.clone(), address));
                     }
                 }
-                PreparedNode::Kept(planned, _) => {
+                PreparedNode::Kept(planned, _) | PreparedNode::Updated(planned, ..) => {
                     kept_ids.insert(&planned.id);
                 }
                 PreparedNode::Value(..) => {}

@@ -23,7 +23,9 @@ const PASSES_MAX: usize = 32;
 pub struct ReloadSummary {
     /// Components that were added.
     pub started: Vec<Arc<str>>,
-    /// Components whose arguments changed.
+    /// Components that keep running with new arguments.
+    pub updated: Vec<Arc<str>>,
+    /// Components that were restarted with new arguments.
     pub replaced: Vec<Arc<str>>,
     /// Components that were removed.
     pub stopped: Vec<Arc<str>>,
@@ -180,7 +182,7 @@ impl Engine {
         }
 
         for prepared in prepared {
-            let node = match prepared {
+            let mut node = match prepared {
                 PreparedNode::Kept(planned, content) => {
                     let Some(mut node) = old.swap_remove(&planned.id) else {
                         continue;
@@ -194,6 +196,15 @@ impl Engine {
                         node.health.evaluated(health);
                     }
                     summary.unchanged += 1;
+                    node
+                }
+                PreparedNode::Updated(planned, arguments, update) => {
+                    let Some(mut node) = old.swap_remove(&planned.id) else {
+                        continue;
+                    };
+                    summary.updated.push(planned.id.clone());
+                    node.planned = planned;
+                    node.apply_update(arguments, update);
                     node
                 }
                 PreparedNode::New(mut node) => {
@@ -224,6 +235,7 @@ impl Engine {
                     GraphNode::value(planned, exports, health)
                 }
             };
+            node.has_pending_arguments = node.planned.needs_pending_node(&state.nodes);
             state.nodes.insert(node.planned.id.clone(), node);
         }
 

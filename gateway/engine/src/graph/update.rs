@@ -1,0 +1,78 @@
+//! Gives new arguments to a running component, instead of replacing it.
+//!
+//! An update has two steps, so that a failed reload changes nothing. The component prepares it
+//! without side effects, and the engine applies it once the whole configuration is valid.
+
+use std::fmt;
+
+use syntax::Value;
+use tokio::sync::watch;
+
+use super::ComponentError;
+
+/// A prepared update, or `None` if the change needs a new instance of the component.
+pub type UpdateResult = Result<Option<ComponentUpdate>, ComponentError>;
+
+/// A change of a running component's arguments.
+#[derive(Debug)]
+pub struct ArgumentChange<'a, A> {
+    /// The arguments in effect.
+    pub old: &'a A,
+    /// The new arguments. They equal `old` if only `is_discovery_pending` has changed.
+    pub new: &'a A,
+    /// Whether `new` depends on discovery that has no result yet, so that targets may be missing.
+    pub is_discovery_pending: bool,
+}
+
+impl<A: Clone + PartialEq> ArgumentChange<'_, A> {
+    /// Whether all arguments other than `field` are unchanged.
+    pub fn is_limited_to<T>(&self, field: impl Fn(&mut A) -> &mut T) -> bool {
+        let mut old = A::clone(self.old);
+        let mut new = A::clone(self.new);
+        std::mem::swap(field(&mut old), field(&mut new));
+        old == *self.new
+    }
+}
+
+/// An update that is ready to be applied. Dropping it has no effect.
+#[must_use]
+pub struct ComponentUpdate {
+    pub(super) exports: Option<Value>,
+    action: Box<dyn FnOnce() + Send>,
+}
+
+impl ComponentUpdate {
+    /// Creates an update that calls `action`, which must not block.
+    pub fn new(action: impl FnOnce() + Send + 'static) -> Self {
+        Self {
+            exports: None,
+            action: Box::new(action),
+        }
+    }
+
+    /// Creates an update that stores `value` in a channel, even if that has no receiver yet.
+    pub fn send<T: Send + Sync + 'static>(channel: &watch::Sender<T>, value: T) -> Self {
+        let channel = channel.clone();
+        Self::new(move || {
+            channel.send_replace(value);
+        })
+    }
+
+    /// Also replaces the exports. A component that publishes its exports must not use this,
+    /// because exports that it published earlier could be applied later.
+    pub fn with_exports(mut self, exports: &impl syntax::Exports) -> Self {
+        self.exports = Some(exports.to_object());
+        self
+    }
+
+    /// Applies the update to the component.
+    pub fn apply(self) {
+        (self.action)();
+    }
+}
+
+impl fmt::Debug for ComponentUpdate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("ComponentUpdate")
+    }
+}
