@@ -1,6 +1,7 @@
 //! The process-wide services that components use: the WAL, the memory budget, listeners and
 //! metrics.
 
+mod configured;
 mod outage_log;
 mod queue_memory;
 mod queue_registry;
@@ -12,6 +13,7 @@ mod tenant_lifetime;
 mod tolerance;
 
 use std::{
+    any::Any,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
@@ -22,12 +24,13 @@ pub use self::tolerance::{OutageTolerance, outage_tolerance};
 pub use crate::batch::shared_log::{
     BacklogFence, SharedEndpoint, SharedLog, SharedLogSlot, UnreadData,
 };
+pub use configured::ConfiguredComponents;
 pub use outage_log::OutageLog;
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
 pub use remote_graph::{RemoteComponent, RemoteEngine, RemoteGraph, RemoteGraphHandle, RemoteLoad};
-pub use shutdown::ShutdownState;
+pub use shutdown::{DrainLimits, ShutdownState};
 pub use state_budget::StateBudget;
 
 use crate::{
@@ -77,6 +80,8 @@ struct ServicesInner {
     readiness: ReadinessProbe,
     shared_log: Arc<SharedLogSlot>,
     shutdown: ShutdownState,
+    configured: ConfiguredComponents,
+    shared_states: parking_lot::Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
     live_debugging: LiveDebugging,
     metrics_endpoints: MetricsEndpoints,
     /// The process's registry, even if `Services::metrics` is a discarded one.
@@ -133,6 +138,8 @@ impl Services {
             outage_log: OutageLog::default(),
             readiness: ReadinessProbe::default(),
             shutdown: ShutdownState::default(),
+            configured: ConfiguredComponents::default(),
+            shared_states: parking_lot::Mutex::default(),
             live_debugging: LiveDebugging::default(),
             metrics_endpoints: MetricsEndpoints::default(),
             metrics: metrics.clone(),
@@ -317,6 +324,24 @@ impl Services {
     /// The drain state of the process.
     pub fn shutdown(&self) -> &ShutdownState {
         &self.shared.shutdown
+    }
+
+    /// The IDs in the running configurations.
+    pub fn configured(&self) -> &ConfiguredComponents {
+        &self.shared.configured
+    }
+
+    /// State that all components share. There is one value per type, which starts as the default.
+    pub fn shared_state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        let mut states = self.shared.shared_states.lock();
+        for state in states.iter() {
+            if let Ok(state) = Arc::clone(state).downcast::<T>() {
+                return state;
+            }
+        }
+        let state = Arc::new(T::default());
+        states.push(state.clone());
+        state
     }
 
     /// Whether live debugging is enabled.

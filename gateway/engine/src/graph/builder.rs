@@ -119,7 +119,7 @@ pub(super) enum PreparedNode {
 }
 
 impl PreparedNode {
-    fn planned(&self) -> &PlannedNode {
+    pub(super) fn planned(&self) -> &PlannedNode {
         match self {
             Self::New(node) => &node.planned,
             Self::Kept(planned, _) | Self::Updated(planned, ..) | Self::Value(planned, _) => {

@@ -38,7 +38,11 @@ use super::{
     plan::PlanSettings,
     supervise::StartState,
 };
-use crate::{batch::Consumer, boxed, services::Services};
+use crate::{
+    batch::Consumer,
+    boxed,
+    services::{DrainLimits, Services},
+};
 use draining::{DrainingComponents, in_turn, pending_queues};
 
 /// How long a load waits for its components to start. A listener opens or fails well within this
@@ -245,6 +249,11 @@ impl Engine {
         // Sources still write to the shared log after its block has stopped.
         let _shared_log = self.services.shared_log().get();
         let started_at = Instant::now();
+        self.services.shutdown().begin(DrainLimits {
+            started_at,
+            timeout: self.drain_timeout,
+            stall_timeout: self.stall_timeout,
+        });
         let EngineState {
             mut nodes, leaving, ..
         } = std::mem::take(&mut *self.state.lock().await);

@@ -1,6 +1,10 @@
 //! Coordinates the flush of queued data when the process shuts down.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -8,14 +12,36 @@ use tokio_util::sync::CancellationToken;
 /// How long a stateful component's input must be quiet during a drain before it flushes.
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
 
+/// How long components may keep working at shutdown.
+#[derive(Clone, Copy, Debug)]
+pub struct DrainLimits {
+    /// When the shutdown started.
+    pub started_at: tokio::time::Instant,
+    /// The drain timeout.
+    pub timeout: Duration,
+    /// How long to wait for a component that makes no progress.
+    pub stall_timeout: Option<Duration>,
+}
+
 /// The drain state of the process.
 #[derive(Debug, Default)]
 pub struct ShutdownState {
     draining: CancellationToken,
+    limits: OnceLock<DrainLimits>,
     timeouts: Mutex<HashMap<Arc<str>, Duration>>,
 }
 
 impl ShutdownState {
+    /// Records that the process shuts down. Only the first call takes effect.
+    pub fn begin(&self, limits: DrainLimits) {
+        self.limits.get_or_init(|| limits);
+    }
+
+    /// The limits of the shutdown, once it has started. Until then, only reloads stop components.
+    pub fn limits(&self) -> Option<DrainLimits> {
+        self.limits.get().copied()
+    }
+
     /// Starts the drain: exporters cancel their backoff and batch waits, and stateful components
     /// flush.
     pub fn begin_drain(&self) {

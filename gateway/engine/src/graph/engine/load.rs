@@ -173,6 +173,11 @@ impl Engine {
         let mut summary = ReloadSummary::default();
         state.nodes.reserve(prepared.len());
 
+        let ids = prepared.iter().map(|node| node.planned().id.clone());
+        self.services
+            .configured()
+            .replace(&self.prefix, ids.collect());
+
         for prepared in &prepared {
             if let PreparedNode::New(node) = prepared
                 && let Some(runtime) = &node.work
