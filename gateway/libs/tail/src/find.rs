@@ -15,8 +15,9 @@ use crate::{
     lines::{encoding_of, last_end},
     log::{EofAction, file_version},
     log_file::{LogFile, begins_with, match_fingerprint},
-    names::{self, RotatedName},
+    names,
     position::{HEAD_BYTES, hashed_lengths, head_sum},
+    rotated::{RotatedFile, RotationOrder, gzip_name, in_rotation_order},
 };
 
 /// Maximum number of directory entries searched for a renamed file.
@@ -35,26 +36,11 @@ const CHUNK_BYTES: u64 = 64 << 10;
 /// Chunk size for counting lines.
 const COUNTED_BYTES: usize = 256 << 10;
 
-/// A rotated file of a log, found by its name.
-struct RotatedFile {
-    /// The path relative to the log's directory. It may be in a subdirectory.
-    name: PathBuf,
-    stat: FileStat,
-    rotated: RotatedName,
-}
-
 /// A rotated file that was not read to its end.
 struct UnreadFile<D: FileSystem> {
     part: LogFile<D>,
     /// Whether it continues the contents that were read last.
     is_continuation: bool,
-}
-
-impl RotatedFile {
-    /// A sort key that puts the oldest file first.
-    fn order(&self) -> (u64, i64) {
-        (self.stat.modified, self.rotated.rank)
-    }
 }
 
 impl<D: FileSystem> Tailer<D> {
@@ -79,6 +65,9 @@ impl<D: FileSystem> Tailer<D> {
                     if self.start == TailStart::Beginning && error.kind() == ErrorKind::NotFound {
                         self.start = TailStart::New { since: now };
                     }
+                    if error.kind() == ErrorKind::NotFound {
+                        self.report_unread_bytes(now);
+                    }
                     self.report_error(&error);
                     return false;
                 };
@@ -86,6 +75,11 @@ impl<D: FileSystem> Tailer<D> {
                 return true;
             }
         };
+
+        // A symlink cannot be resolved while its target is missing, as it is during a rotation.
+        if self.searched_version == Some(None) {
+            self.resolve();
+        }
 
         if let Some(older) = self.begun_before(&stat, now) {
             self.start = TailStart::Beginning;
@@ -104,14 +98,42 @@ impl<D: FileSystem> Tailer<D> {
         }
     }
 
+    /// Reports the loss if a file that was not held open has disappeared before it was fully read.
+    fn report_unread_bytes(&mut self, now: u64) {
+        if let TailStart::At(position) = self.start
+            && std::mem::take(&mut self.left_unread_bytes)
+            && self
+                .copy(&position, position.time..=u64::MAX, now)
+                .is_none()
+        {
+            let path = self.path.to_path_buf();
+            let offset = position.offset;
+            self.notices.push(TailNotice::Gone { path, offset });
+        }
+    }
+
     /// Returns the first file of a new log that was rotated after it appeared.
     fn begun_before(&self, current: &FileStat, now: u64) -> Option<LogFile<D>> {
-        let TailStart::New { since } = self.start else {
+        let (TailStart::New { since } | TailStart::End { before: since }) = self.start else {
             return None;
         };
-        let older = self.between((since, i64::MAX), None, current.id, now)?;
-        let is_new = older.part.stat.born.is_none_or(|born| born > since);
-        is_new.then_some(older.part)
+        let is_new = |stat: &FileStat| stat.born.is_none_or(|born| born > since);
+        if !is_new(current) {
+            return None;
+        }
+
+        // A new archive may have old contents, so the log's other files must be new too. Only
+        // outside pods can earlier files be left from a previous log at this path.
+        let rotated = self.older();
+        let is_new_log = rotated
+            .iter()
+            .filter(|file| file.has_kubelet_name || file.order.0 > since)
+            .all(|file| file.stat.modified > since && is_new(&file.stat));
+        if !is_new_log {
+            return None;
+        }
+        let first = self.between(&rotated, (since, i64::MAX), None, current.id, now)?;
+        Some(first.part)
     }
 
     /// Resumes at a saved position.
@@ -183,7 +205,7 @@ impl<D: FileSystem> Tailer<D> {
 
         // Files rotated since then have not been read.
         let after = (position.time, i64::MAX);
-        let unread = self.between(after, None, stat.id, now);
+        let unread = self.between(&self.older(), after, None, stat.id, now);
         if let Some(unread) = unread.filter(|_| position.time > 0) {
             self.enter(unread.part, false);
             return true;
@@ -292,6 +314,9 @@ impl<D: FileSystem> Tailer<D> {
     /// compression.
     fn is_archive(&mut self, text: &mut DecompressingReader<D>, stat: FileStat) -> bool {
         let name = self.real.file_name().unwrap_or_default().to_string_lossy();
+        if names::is_unfinished_archive(&name) {
+            return true;
+        }
         let (_, format) = names::split_compression(&name);
         let head = text.read(0, 4).unwrap_or_default();
         let is_archive =
@@ -382,8 +407,8 @@ impl<D: FileSystem> Tailer<D> {
         found
     }
 
-    /// Lists the log's rotated files. The path may be a symlink to today's file, named after the
-    /// link plus a date.
+    /// Lists the log's rotated files, oldest first. The path may be a symlink to today's file, named
+    /// after the link plus a date.
     fn older(&self) -> Vec<RotatedFile> {
         let (Some(directory), Some(log)) = (self.real.parent(), self.real.file_name()) else {
             return Vec::new();
@@ -396,17 +421,62 @@ impl<D: FileSystem> Tailer<D> {
                 .flatten()
         };
         let log = log.to_string_lossy();
-        let found = self.names().into_iter().filter_map(|name| {
+        let inspect = |name: &Path| {
             let last = name.file_name()?.to_str()?;
             let rotated = names::parse_rotated(&log, last).or_else(|| by_link(last))?;
-            let stat = self.disk.stat(&directory.join(&name)).ok()?;
-            Some(RotatedFile {
-                name,
-                stat,
-                rotated,
-            })
+            let stat = self.disk.stat(&directory.join(name));
+            Some(stat.map(|stat| RotatedFile::new(name.to_owned(), stat, rotated)))
+        };
+        let found = self.names().into_iter().filter_map(|name| {
+            // It may have been compressed since the listing.
+            inspect(&name)?
+                .ok()
+                .or_else(|| inspect(&gzip_name(&name))?.ok())
         });
-        found.collect()
+        in_rotation_order(found.collect())
+    }
+
+    /// Finds the archive that has replaced a deleted file, among those that cannot be placed by
+    /// their modification time.
+    fn find_archive(
+        &self,
+        older: &[RotatedFile],
+        text: &mut DecompressingReader<D>,
+        stat: &FileStat,
+    ) -> Option<RotationOrder> {
+        let mut archives = older
+            .iter()
+            .filter(|file| file.has_compression_time() && file.stat.modified >= stat.modified);
+        // Comparing the first bytes first avoids decompressing the other archives.
+        let sizes = [stat.size.min(HEAD_BYTES as u64), stat.size];
+        let archive = archives.find(|file| {
+            self.open_older(&file.name, file.rotated.format)
+                .is_some_and(|(mut archive, _)| {
+                    sizes
+                        .iter()
+                        .all(|size| begins_with(&mut archive, text, *size))
+                })
+        });
+        archive.map(|file| file.order)
+    }
+
+    /// Returns the order after which the successors of `part` are found.
+    fn order_of(&self, part: &mut LogFile<D>, older: &[RotatedFile]) -> RotationOrder {
+        let modified = part.stat.modified;
+        if let Some(itself) = older.iter().find(|file| file.stat.id == part.stat.id) {
+            return itself.order;
+        }
+        if part.text.is_compressed() {
+            // The kubelet compresses every older file first.
+            let successors = older
+                .iter()
+                .filter(|file| file.has_kubelet_name && file.rotated.format.is_none());
+            let time = successors.map(|file| file.order.0).fold(modified, u64::min);
+            return (time, i64::MIN);
+        }
+        // The archive itself counts as a successor, because it may have more lines.
+        self.find_archive(older, &mut part.text, &part.stat)
+            .map_or((modified, i64::MIN), |(time, rank)| (time, rank - 1))
     }
 
     fn open_older(
@@ -464,9 +534,10 @@ impl<D: FileSystem> Tailer<D> {
         let mut older = self.older();
         older.retain(|older| {
             let is_free = self.known.reader(older.stat.id).is_none();
-            is_free && times.contains(&older.stat.modified)
+            // A bounded range asks for a copy made before a truncation, which the kubelet never does.
+            let may_be_copy = *times.end() == u64::MAX || !older.is_kubelet_archive();
+            is_free && may_be_copy && times.contains(&older.stat.modified)
         });
-        older.sort_by_key(RotatedFile::order);
         let read = Some((*position, *position));
         let mut found = older
             .iter()
@@ -497,7 +568,7 @@ impl<D: FileSystem> Tailer<D> {
 
     /// Returns the file to read after the current one.
     pub(crate) fn next(&mut self, found: Option<FileStat>, now: u64) -> EofAction<D> {
-        let Some(part) = &self.part else {
+        let Some(mut part) = self.part.take() else {
             return EofAction::Nothing;
         };
         let end = part.end();
@@ -505,20 +576,21 @@ impl<D: FileSystem> Tailer<D> {
         let is_removed = part.stat.links == 0;
 
         let older = self.older();
+        let after = self.order_of(&mut part, &older);
+        self.part = Some(part);
+
         let itself = older.iter().find(|older| older.stat.id == end.file);
-        let rank = itself.map_or(i64::MIN, |older| older.rotated.rank);
         // Files can start with identical headers, so a short match with a separately named file
         // counts as a different file.
         let may_be_copied = itself.is_none() || !end.is_weak();
         let read = Some((end, position)).filter(|_| may_be_copied && end.offset > 0);
-        let after = (part.stat.modified, rank);
         let current = found.map_or(0, |stat| stat.id);
-        let mut between = self.between(after, read, current, now);
+        let mut between = self.between(&older, after, read, current, now);
 
         // Held files that have rotated names are found by name.
         self.held
             .retain(|(_, stat)| older.iter().all(|older| older.stat.id != stat.id));
-        let held = self.next_held(current, read, &mut between, now);
+        let held = self.next_held(&older, current, read, &mut between, now);
         if let Some(UnreadFile {
             part,
             is_continuation,
@@ -575,6 +647,7 @@ impl<D: FileSystem> Tailer<D> {
     /// `between` is older.
     fn next_held(
         &mut self,
+        older: &[RotatedFile],
         current: u64,
         read: Option<(ReadPosition, ReadPosition)>,
         between: &mut Option<UnreadFile<D>>,
@@ -601,10 +674,10 @@ impl<D: FileSystem> Tailer<D> {
                 continue;
             }
 
-            if between
-                .as_ref()
-                .is_some_and(|unread| unread.part.stat.modified < stat.modified)
-            {
+            if between.as_ref().is_some_and(|unread| {
+                unread.part.stat.modified < stat.modified
+                    || self.find_archive(older, &mut text, &stat).is_some()
+            }) {
                 self.held.push_front((text, stat));
                 return None;
             }
@@ -622,7 +695,8 @@ impl<D: FileSystem> Tailer<D> {
     /// Returns the oldest rotated file that is newer than `after` and has unread data.
     fn between(
         &self,
-        after: (u64, i64),
+        older: &[RotatedFile],
+        after: RotationOrder,
         read: Option<(ReadPosition, ReadPosition)>,
         current: u64,
         now: u64,
@@ -631,14 +705,12 @@ impl<D: FileSystem> Tailer<D> {
         if self.newer().next().is_some() {
             return None;
         }
-        let mut older = self.older();
-        older.retain(|older| {
-            let id = older.stat.id;
-            older.order() > after && id != current && self.known.reader(id).is_none()
-        });
-        older.sort_by_key(RotatedFile::order);
         let mut found = older
             .iter()
+            .filter(|older| {
+                let id = older.stat.id;
+                older.order > after && id != current && self.known.reader(id).is_none()
+            })
             .filter_map(|older| self.unread(older, read, now));
         found.find_map(|mut unread| {
             let offset = unread.part.position().offset;
@@ -657,7 +729,10 @@ impl<D: FileSystem> Tailer<D> {
         now: u64,
     ) -> Option<UnreadFile<D>> {
         let format = older.rotated.format.or(self.options.format);
-        let (mut text, stat) = self.open_older(&older.name, format)?;
+        let (mut text, stat) = self.open_older(&older.name, format).or_else(|| {
+            // It may have been compressed since the listing.
+            self.open_older(&gzip_name(&older.name), Some(ArchiveFormat::Gzip))
+        })?;
         let known = self.read_in_any_file(&mut text, &stat, false);
         let same = read.and_then(|(end, position)| resume_after(&mut text, &stat, &end, &position));
         let is_continuation = same.is_some();

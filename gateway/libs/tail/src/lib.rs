@@ -21,6 +21,7 @@ mod log_file;
 mod names;
 mod position;
 mod registry;
+mod rotated;
 
 pub use archive::ArchiveFormat;
 pub use disk::{FileHandle, FileStat, FileSystem, HostFileSystem, nanoseconds};

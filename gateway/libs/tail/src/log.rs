@@ -30,7 +30,7 @@ const LATE_MAX: usize = 2;
 const INCOMPLETE_LINE_GRACE: Duration = Duration::from_secs(2);
 
 /// Options for reading logs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TailOptions {
     /// The encoding of files without a byte order mark.
     pub encoding: &'static Encoding,
@@ -58,8 +58,8 @@ pub enum TailStart {
     /// At the beginning of a log that did not exist at `since`, even if that is in a rotated file
     /// by now.
     New { since: u64 },
-    /// After the last complete line if the file was created before `before`, otherwise at the
-    /// beginning.
+    /// After the last complete line if the file was created before `before`, otherwise as for
+    /// [`Self::New`].
     End { before: u64 },
 }
 
@@ -131,6 +131,8 @@ pub struct Tailer<D: FileSystem> {
     is_over: bool,
     /// Whether the file that was closed last has been deleted.
     left_deleted_file: bool,
+    /// Whether the file that was closed last had more data.
+    pub(crate) left_unread_bytes: bool,
     /// The time of the last poll.
     polled_at: u64,
     left: Vec<ReadPosition>,
@@ -163,6 +165,7 @@ impl<D: FileSystem> Tailer<D> {
             directory: None,
             is_over: false,
             left_deleted_file: false,
+            left_unread_bytes: false,
             polled_at: 0,
             left: Vec::new(),
             last_error: None,
@@ -227,6 +230,27 @@ impl<D: FileSystem> Tailer<D> {
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         self.part.is_none() && self.left_deleted_file
+    }
+
+    /// Whether the file being read, or else the last one, was deleted as of the last poll or read.
+    #[must_use]
+    pub fn is_unlinked(&self) -> bool {
+        self.part
+            .as_ref()
+            .map_or(self.left_deleted_file, |part| part.stat.links == 0)
+    }
+
+    /// Applies new options to the open files. Returns false and changes nothing if the encoding or
+    /// the compression differs, which needs a new tailer.
+    pub fn set_options(&mut self, options: TailOptions) -> bool {
+        if options.encoding != self.options.encoding || options.format != self.options.format {
+            return false;
+        }
+        self.options = options;
+        for part in self.part.iter_mut().chain(&mut self.late) {
+            part.lines.cut_at(options.line_bytes_max);
+        }
+        true
     }
 
     /// Returns the size of the file being read.
@@ -510,6 +534,8 @@ impl<D: FileSystem> Tailer<D> {
         let position = part.position();
         let exists = part.stat.links > 0;
         self.left_deleted_file = !exists;
+        self.left_unread_bytes =
+            part.stat.size > position.offset || part.text.is_compressed() && !part.is_done();
         if self.known.leave(position, &self.path, exists) {
             self.left.push(position);
         }

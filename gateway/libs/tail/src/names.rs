@@ -33,6 +33,28 @@ pub(crate) struct RotatedName {
     pub(crate) format: Option<ArchiveFormat>,
 }
 
+impl RotatedName {
+    /// Whether the rank is a date rather than a sequence number.
+    pub(crate) fn is_dated(self) -> bool {
+        self.rank > 0
+    }
+}
+
+/// Whether `name` ends with the kubelet's rotation time, as `0.log.20260107-100001` does.
+pub(crate) fn has_kubelet_suffix(name: &str) -> bool {
+    let is_number = |text: &str, digits: usize| {
+        text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit())
+    };
+    name.rsplit_once(".log.")
+        .and_then(|(_, suffix)| suffix.split_once('-'))
+        .is_some_and(|(date, time)| is_number(date, 8) && is_number(time, 6))
+}
+
+/// Whether `name` is an archive that the kubelet has not finished writing.
+pub(crate) fn is_unfinished_archive(name: &str) -> bool {
+    name.strip_suffix(".tmp").is_some_and(has_kubelet_suffix)
+}
+
 /// Parses `name` as a rotated file of `log`.
 pub(crate) fn parse_rotated(log: &str, name: &str) -> Option<RotatedName> {
     let (plain, format) = split_compression(name);

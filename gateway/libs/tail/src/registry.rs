@@ -157,7 +157,7 @@ impl FileRegistry {
     }
 
     /// Records the position in a file that its tailer has moved on from.
-    pub(crate) fn remember(&self, position: ReadPosition) {
+    pub fn remember(&self, position: ReadPosition) {
         self.0.lock().remember(position);
     }
 
