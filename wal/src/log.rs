@@ -17,6 +17,7 @@ pub(crate) mod reopen;
 pub(crate) mod reservation;
 pub(crate) mod shared;
 pub(crate) mod stats;
+pub(crate) mod sync_schedule;
 mod watermark_writer;
 pub(crate) mod writer;
 
@@ -160,6 +161,11 @@ impl Wal {
     /// Whether commits with a key are deduplicated.
     pub fn remembers_requests(&self) -> bool {
         self.inner.shared.options.request_age > Duration::ZERO
+    }
+
+    /// The limit on pending bytes, if there is one.
+    pub fn budget_bytes(&self) -> Option<u64> {
+        self.inner.shared.options.budget_bytes
     }
 
     /// The approximate maximum memory use.

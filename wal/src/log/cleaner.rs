@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::format::record::to_millis;
 use crate::log::shared::SharedState;
+use crate::log::sync_schedule::SyncSchedule;
 use crate::log::writer::WriterJob;
 use crate::options::Policy;
 use crate::park_hook::run_park_hook;
@@ -20,6 +21,13 @@ use crate::store::metadata_backup::{self, MetadataBackup};
 
 /// The interval between housekeeping rounds.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The interval between fsyncs of the watermarks under light load. With the wait for the next round,
+/// they lag by less than ten seconds.
+const WATERMARK_INTERVAL: Duration = Duration::from_secs(9);
+
+/// The amount of data that counts as one more write, so that a few large groups are a heavy load.
+const BYTES_PER_WRITE: u64 = 4 << 10;
 
 /// The size of RocksDB's files below which reclaiming is not attempted.
 const FILES_BYTES: u64 = 32 << 20;
@@ -65,7 +73,7 @@ impl Drop for CleanerThread {
 }
 
 fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
-    let mut groups = 0;
+    let mut watermarks = SyncSchedule::new(WATERMARK_INTERVAL, Instant::now());
     let mut backup = MetadataBackup::new();
     let mut flusher = MemtableFlusher::default();
     while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
@@ -73,14 +81,7 @@ fn run_maintenance(shared: &Weak<SharedState>, stopped: &mpsc::Receiver<()>) {
             return;
         };
 
-        let written = shared.metrics.groups.load(Ordering::Relaxed);
-        if std::mem::replace(&mut groups, written) != written {
-            sync_high_watermark(&shared);
-        }
-        if let Err(error) = shared.read_watermark.sync() {
-            tracing::debug!(%error, "failed to fsync the WAL's read watermark");
-        }
-
+        sync_watermarks(&shared, &mut watermarks);
         shared.index().prune_backlogged();
         expire_old_records(&shared);
         back_up_metadata(&shared, &mut backup);
@@ -137,8 +138,24 @@ impl MemtableFlusher {
     }
 }
 
-/// Bounds how far the high watermark can lag behind the WAL after a power cut.
-fn sync_high_watermark(shared: &SharedState) {
+/// A running total that measures the WAL's load.
+fn count_writes(shared: &SharedState) -> u64 {
+    let metrics = &shared.metrics;
+    metrics.groups.load(Ordering::Relaxed) + metrics.bytes.load(Ordering::Relaxed) / BYTES_PER_WRITE
+}
+
+/// Bounds how far the watermarks can lag behind the WAL after a power cut.
+fn sync_watermarks(shared: &SharedState, schedule: &mut SyncSchedule) {
+    let writes = count_writes(shared) + shared.read_watermark.writes();
+    let now = Instant::now();
+    if !schedule.is_due(writes, now) {
+        return;
+    }
+    schedule.record_sync(writes, now);
+
+    if let Err(error) = shared.read_watermark.sync() {
+        tracing::debug!(%error, "failed to fsync the WAL's read watermark");
+    }
     let file = File::open(recovery::high_watermark_path(&shared.options.path));
     if let Err(error) = file.and_then(|file| file.sync_data()) {
         tracing::debug!(%error, "failed to fsync the WAL's high watermark");
@@ -147,8 +164,7 @@ fn sync_high_watermark(shared: &SharedState) {
 
 /// Refreshes the metadata backup.
 fn back_up_metadata(shared: &SharedState, backup: &mut MetadataBackup) {
-    let groups = shared.metrics.groups.load(Ordering::Relaxed);
-    let Some(metadata) = backup.encode_if_due(&shared.index(), groups) else {
+    let Some(metadata) = backup.encode_if_due(&shared.index(), count_writes(shared)) else {
         return;
     };
     if let Err(error) = metadata_backup::write(&shared.options.path, &metadata) {

@@ -379,13 +379,15 @@ impl WalWriter {
             reader.notify_one();
         }
 
+        // Before the metrics, whose change schedules the watermark's fsync.
+        self.high_watermark.set(durable, group.records.len() as u64);
+
         let metrics = &self.shared.metrics;
         WalMetrics::add(&metrics.groups, 1);
         WalMetrics::add(&metrics.commits, group.commits);
         WalMetrics::add(&metrics.records, group.records.len() as u64);
         WalMetrics::add(&metrics.bytes, group.bytes);
 
-        self.high_watermark.set(durable, group.records.len() as u64);
         self.space.wrote(group.bytes);
         Ok(())
     }

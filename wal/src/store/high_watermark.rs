@@ -1,7 +1,7 @@
 //! The high watermark: the last acknowledged sequence, stored outside RocksDB.
 //!
 //! After corruption in the middle of its log, RocksDB silently opens without the rest; the
-//! watermark reveals this. It is written after each group and synced twice a second by the
+//! watermark reveals this. It is written after each group and synced within ten seconds by the
 //! background thread. It survives a process crash, and after a power failure it may lag the WAL but
 //! never lead it. Writes alternate between two slots in different sectors, so a torn write leaves
 //! one intact.

@@ -1,7 +1,7 @@
 //! A backup of the metadata, for use when the store's copy is corrupt.
 //!
 //! The metadata is a few kilobytes, and without it records cannot be assigned to queues. The backup
-//! may be a few seconds old: stream heads are then recovered from their last records, and records
+//! may be a minute old: stream heads are then recovered from their last records, and records
 //! acknowledged since are dispatched again.
 
 use std::fs::{self, File};
@@ -15,9 +15,13 @@ use tokio::time::Instant;
 use crate::format::fields::{FieldReader, FieldWriter};
 use crate::format::metadata::MetadataKey;
 use crate::index::WalIndex;
+use crate::log::sync_schedule::SyncSchedule;
 
-/// The maximum age of the backup while queues progress. New queues and streams are backed up sooner.
+/// The maximum age of the backup under heavy load. New queues and streams are backed up sooner.
 const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The maximum age under light load, when few records would be dispatched again.
+const LIGHT_LOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Spaces out the backups of thousands of queues, because commits wait while they are encoded.
 const GAP_PER_QUEUE: Duration = Duration::from_micros(200);
@@ -91,7 +95,7 @@ pub(crate) struct MetadataBackup {
     written_at: Option<Instant>,
     /// The numbers of queues, streams and counters, and the next IDs, at the last backup.
     shape: [usize; 5],
-    groups: u64,
+    schedule: SyncSchedule,
 }
 
 impl MetadataBackup {
@@ -99,12 +103,12 @@ impl MetadataBackup {
         Self {
             written_at: None,
             shape: [0; 5],
-            groups: 0,
+            schedule: SyncSchedule::new(LIGHT_LOAD_INTERVAL, Instant::now()),
         }
     }
 
     /// The encoded metadata to back up now, if a backup is due.
-    pub(crate) fn encode_if_due(&mut self, index: &WalIndex, groups: u64) -> Option<Vec<Vec<u8>>> {
+    pub(crate) fn encode_if_due(&mut self, index: &WalIndex, writes: u64) -> Option<Vec<Vec<u8>>> {
         let shape = [
             index.queues.len(),
             index.streams.len(),
@@ -113,7 +117,7 @@ impl MetadataBackup {
             index.next_ids.stream as usize,
         ];
 
-        let is_stale = groups != self.groups
+        let is_stale = self.schedule.is_due(writes, Instant::now())
             && self
                 .written_at
                 .is_none_or(|written_at| written_at.elapsed() >= INTERVAL);
@@ -126,7 +130,7 @@ impl MetadataBackup {
         }
 
         self.shape = shape;
-        self.groups = groups;
+        self.schedule.record_sync(writes, Instant::now());
         self.written_at = Some(Instant::now());
         Some(encode(index.encode_metadata()))
     }

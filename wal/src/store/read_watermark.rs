@@ -3,13 +3,13 @@
 //! A dispatched record may have reached its destination, so it may be a duplicate after a crash.
 //! The metadata has the same position, but is written up to a few milliseconds later, which a fast
 //! request can beat. This file is written before the record is sent, so it survives a kill. It is
-//! fsynced with the high watermark, so after a power cut it may be half a second behind.
+//! fsynced with the high watermark, so after a power cut it may be ten seconds behind.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 
@@ -23,8 +23,7 @@ const FILE: &str = "handed";
 #[derive(Debug)]
 pub(crate) struct ReadWatermark {
     file: RwLock<File>,
-    /// Whether there are writes that have not been fsynced.
-    is_dirty: AtomicBool,
+    writes: AtomicU64,
     /// Whether a failure has been logged.
     has_logged_failure: AtomicBool,
 }
@@ -33,7 +32,7 @@ impl ReadWatermark {
     pub(crate) fn open(wal_path: &Path) -> io::Result<Self> {
         Ok(Self {
             file: RwLock::new(open_file(wal_path)?),
-            is_dirty: AtomicBool::new(false),
+            writes: AtomicU64::new(0),
             has_logged_failure: AtomicBool::new(false),
         })
     }
@@ -77,7 +76,7 @@ impl ReadWatermark {
         let written = self
             .file()
             .write_all_at(&encode_slot(queue, sequence), slot_offset(queue));
-        self.is_dirty.store(true, Ordering::Relaxed);
+        self.writes.fetch_add(1, Ordering::Relaxed);
         // The watermark only identifies possible duplicates, so a failure loses no data.
         if let Err(error) = written
             && !self.has_logged_failure.swap(true, Ordering::Relaxed)
@@ -86,13 +85,13 @@ impl ReadWatermark {
         }
     }
 
-    /// Fsyncs the file if it has changed.
+    /// The number of writes since the WAL was opened.
+    pub(crate) fn writes(&self) -> u64 {
+        self.writes.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn sync(&self) -> io::Result<()> {
-        if self.is_dirty.swap(false, Ordering::Relaxed) {
-            self.file().sync_data()
-        } else {
-            Ok(())
-        }
+        self.file().sync_data()
     }
 }
 

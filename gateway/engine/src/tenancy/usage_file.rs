@@ -17,6 +17,9 @@ const RECENT_FILE: &str = "tenant-usage-recent.json";
 /// Up to this many unchanged tenants are simply written again.
 const UNCHANGED_MAX: usize = 100;
 
+/// Up to this many tenants are encoded in memory, so that the file can be updated in place.
+const BUFFERED_MAX: usize = 8;
+
 /// The tenants that a save must include.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SaveScope {
@@ -96,9 +99,16 @@ impl TenantRegistry {
             (!is_partial || state.is_changed).then(|| (tenant.as_str(), state.snapshot()))
         });
         let name = if is_partial { RECENT_FILE } else { USAGE_FILE };
-        state_file::replace(&storage.join(name), |file| {
-            serde_json::Serializer::new(file).collect_map(usage)
-        })?;
+        let path = storage.join(name);
+        if states.len() <= BUFFERED_MAX {
+            let mut content = Vec::new();
+            serde_json::Serializer::new(&mut content).collect_map(usage)?;
+            state_file::update(&path, &content)?;
+        } else {
+            state_file::replace(&path, |file| {
+                serde_json::Serializer::new(file).collect_map(usage)
+            })?;
+        }
 
         let recent = storage.join(RECENT_FILE);
         if !is_partial && recent.exists() {
