@@ -3,9 +3,12 @@
 //! The component ([`TailSource`]) decides which files to read, where to start and what to do with the
 //! lines. Polling and reading are shared.
 
+mod budget_warning;
+mod directory_cache;
 mod file_positions;
 mod glob;
 mod logs;
+mod name_pattern;
 mod pacing;
 mod pattern;
 mod read_threads;
@@ -17,6 +20,7 @@ use std::{future::Future, time::Duration};
 use tail::{ReadPosition, TailStart, TailedLine};
 use tokio::sync::Semaphore;
 
+pub use directory_cache::DirectoryCache;
 pub use file_positions::{FilePositions, numbers};
 pub use glob::{Glob, GlobMatches};
 pub use gocompat::glob::GlobError;
@@ -126,6 +130,7 @@ pub struct TailContext {
 
 impl TailContext {
     pub fn new(positions: FilePositions, pauses: [Duration; 2], ctx: ComponentContext) -> Self {
+        budget_warning::warn_if_unlimited(&ctx);
         let cores = std::thread::available_parallelism().map_or(1, Into::into);
         Self {
             positions,

@@ -9,11 +9,12 @@ use std::{
     sync::Arc,
 };
 
-use gocompat::glob::{GlobDialect, GlobError};
-use regex::Regex;
+use gocompat::glob::GlobError;
 
-/// Maximum directory entries visited per pattern, so that a mistyped pattern still terminates.
-const ENTRIES_MAX: usize = 1_000_000;
+use super::{
+    directory_cache::{DirectoryCache, DirectoryListing, ENTRIES_MAX, EntryKind},
+    name_pattern::{NamePattern, matches_sequence},
+};
 
 /// Maximum directory depth for `**`.
 const DEPTH_MAX: usize = 64;
@@ -59,11 +60,9 @@ impl GlobMatches {
     }
 }
 
-/// A compiled glob pattern.
+/// A parsed glob pattern.
 #[derive(Clone, Debug)]
 pub struct Glob {
-    /// Matches a whole path.
-    regex: Regex,
     /// The root directory and path segments of each brace expansion.
     expansions: Arc<[(&'static str, Vec<GlobSegment>)]>,
     /// Whether the pattern is a literal path.
@@ -73,63 +72,63 @@ pub struct Glob {
 /// One path segment of a pattern.
 #[derive(Clone, Debug)]
 enum GlobSegment {
-    /// A literal name, which needs no directory listing.
+    /// A literal name, which needs no directory listing. It is empty before a leading slash.
     Name(String),
-    Match(Regex),
+    Match(NamePattern),
     /// `**`: any number of directories.
     Folders,
 }
 
 /// The state of a directory walk.
-#[derive(Default)]
-struct DirectoryWalk {
+struct DirectoryWalk<'a> {
+    cache: &'a mut DirectoryCache,
     seen: usize,
     found: GlobMatches,
     /// Device and inode of the ancestors matched by `**`, to detect symlink cycles.
     above: Vec<(u64, u64)>,
 }
 
-/// A directory entry.
-struct DirectoryEntry {
-    name: String,
-    path: PathBuf,
-    kind: EntryKind,
-}
+impl GlobSegment {
+    fn new(pattern: NamePattern) -> Self {
+        match pattern.to_literal() {
+            Some(name) => Self::Name(name),
+            None if pattern.is_double_star() => Self::Folders,
+            None => Self::Match(pattern),
+        }
+    }
 
-/// The type of an entry, after following symlinks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum EntryKind {
-    File,
-    Folder,
-    /// Includes symlinks that cannot be followed.
-    Other,
+    fn is_recursive(&self) -> bool {
+        matches!(self, Self::Folders)
+    }
+
+    fn is_match(&self, name: &str) -> bool {
+        match self {
+            Self::Name(expected) => expected == name,
+            Self::Match(pattern) => pattern.is_match(name),
+            Self::Folders => true,
+        }
+    }
 }
 
 impl Glob {
-    /// Compiles a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
     /// Fails if the pattern is invalid, such as with an unclosed bracket or brace.
     pub fn new(pattern: &str) -> Result<Self, GlobError> {
         let invalid = || GlobError::Invalid(pattern.to_owned());
-        let compile = |pattern: &str| GlobDialect::Doublestar.compile(pattern);
-        let regex = compile(pattern)?;
         let mut expansions = Vec::new();
         for expansion in expand_braces(pattern).ok_or_else(invalid)? {
-            let steps = expansion.split('/').filter(|step| !step.is_empty()).map(
-                |step| -> Result<GlobSegment, GlobError> {
-                    Ok(match step {
-                        "**" => GlobSegment::Folders,
-                        _ if step.contains(is_special) => GlobSegment::Match(compile(step)?),
-                        _ => GlobSegment::Name(step.to_owned()),
-                    })
-                },
-            );
+            let mut names = NamePattern::parse_path(&expansion, pattern)?;
+            // A final `**` matches the files in those directories.
+            if names.last().is_some_and(NamePattern::is_double_star) {
+                names.extend(NamePattern::parse_path("*", pattern)?);
+            }
+            let segments: Vec<GlobSegment> = names.into_iter().map(GlobSegment::new).collect();
             let root = if expansion.starts_with('/') { "/" } else { "." };
-            expansions.push((root, steps.collect::<Result<Vec<GlobSegment>, _>>()?));
+            expansions.push((root, segments));
         }
         Ok(Self {
-            regex,
             expansions: expansions.into(),
             is_path: !pattern.contains(is_special),
         })
@@ -137,7 +136,14 @@ impl Glob {
 
     /// Whether `path` matches the pattern.
     pub fn is_match(&self, path: &str) -> bool {
-        self.regex.is_match(path)
+        self.expansions.iter().any(|(_, segments)| {
+            matches_sequence(
+                segments,
+                path.split('/'),
+                GlobSegment::is_recursive,
+                GlobSegment::is_match,
+            )
+        })
     }
 
     /// Returns the matching files, sorted. Follows symlinks and skips unreadable entries. This does
@@ -153,10 +159,27 @@ impl Glob {
 
     /// Like [`Glob::files`], and also returns what could not be read.
     pub fn search(&self) -> GlobMatches {
-        let mut walk = DirectoryWalk::default();
+        self.search_in(&mut DirectoryCache::default())
+    }
+
+    /// Like [`Glob::search`], and shares directory listings with the other patterns of a search.
+    pub fn search_in(&self, cache: &mut DirectoryCache) -> GlobMatches {
+        let mut walk = DirectoryWalk {
+            cache,
+            seen: 0,
+            found: GlobMatches::default(),
+            above: Vec::new(),
+        };
         if !self.is_path {
-            let expansions = self.expansions.iter();
-            expansions.for_each(|(root, steps)| walk.visit(root.as_ref(), steps));
+            for (root, segments) in &*self.expansions {
+                let steps: Vec<&GlobSegment> = segments
+                    .iter()
+                    .filter(
+                        |segment| !matches!(segment, GlobSegment::Name(name) if name.is_empty()),
+                    )
+                    .collect();
+                walk.visit(Path::new(root), &steps);
+            }
         }
         walk.found
     }
@@ -166,9 +189,9 @@ fn is_special(letter: char) -> bool {
     matches!(letter, '*' | '?' | '[' | '{' | '\\')
 }
 
-impl DirectoryWalk {
+impl DirectoryWalk<'_> {
     /// Collects the files under a directory that match `steps`.
-    fn visit(&mut self, directory: &Path, steps: &[GlobSegment]) {
+    fn visit(&mut self, directory: &Path, steps: &[&GlobSegment]) {
         let Some((step, rest)) = steps.split_first() else {
             return;
         };
@@ -180,10 +203,10 @@ impl DirectoryWalk {
                 // walk.
                 self.enter(path, EntryKind::Other, rest);
             }
-            GlobSegment::Match(regex) => {
-                for entry in self.entries(directory) {
-                    if regex.is_match(&entry.name) {
-                        self.enter(entry.path, entry.kind, rest);
+            GlobSegment::Match(pattern) => {
+                for (name, kind) in &self.list(directory).entries {
+                    if pattern.is_match(name) {
+                        self.enter(directory.join(name), *kind, rest);
                     }
                 }
             }
@@ -199,11 +222,11 @@ impl DirectoryWalk {
 
                 self.above.push(id);
                 self.visit(directory, rest);
-                for entry in self.entries(directory) {
-                    if entry.kind == EntryKind::Folder {
-                        self.visit(&entry.path, steps);
+                for (name, kind) in &self.list(directory).entries {
+                    if *kind == EntryKind::Directory {
+                        self.visit(&directory.join(name), steps);
                     } else if rest.is_empty() {
-                        self.enter(entry.path, entry.kind, rest);
+                        self.enter(directory.join(name), *kind, rest);
                     }
                 }
                 self.above.pop();
@@ -212,7 +235,7 @@ impl DirectoryWalk {
     }
 
     /// Records a file at the last segment, or descends into a directory before it.
-    fn enter(&mut self, path: PathBuf, kind: EntryKind, rest: &[GlobSegment]) {
+    fn enter(&mut self, path: PathBuf, kind: EntryKind, rest: &[&GlobSegment]) {
         match (kind, rest) {
             (EntryKind::File, []) => {
                 self.found.files.insert(path);
@@ -223,47 +246,23 @@ impl DirectoryWalk {
         }
     }
 
-    fn entries(&mut self, directory: &Path) -> Vec<DirectoryEntry> {
-        let remaining = ENTRIES_MAX.saturating_sub(self.seen);
-        let listed =
-            fs::read_dir(directory).map_err(|error| self.found.add_error(directory, error));
-        let entries = listed.into_iter().flatten().take(remaining);
-        let named = entries.filter_map(|entry| {
-            let entry = entry
-                .map_err(|error| self.found.add_error(directory, error))
-                .ok()?;
-            let name = entry.file_name().into_string().ok()?;
-            let path = entry.path();
-            let kind = match entry.file_type() {
-                Ok(found) if !found.is_symlink() => EntryKind::from_file_type(found),
-                _ => EntryKind::at(&path),
-            };
-            Some(DirectoryEntry { name, path, kind })
-        });
-        let found: Vec<DirectoryEntry> = named.collect();
-        self.seen += found.len();
-        if found.len() == remaining {
+    fn list(&mut self, directory: &Path) -> Arc<DirectoryListing> {
+        if self.seen >= ENTRIES_MAX {
+            return Arc::default();
+        }
+        let listing = self.cache.list(directory);
+        if let Some(error) = &listing.error {
+            self.found
+                .add_error(directory, io::Error::new(error.kind(), error.to_string()));
+        }
+
+        self.seen += listing.entries.len();
+        if self.seen >= ENTRIES_MAX {
             let message =
                 format!("the search stopped after {ENTRIES_MAX} entries; use a narrower pattern");
             self.found.add_error(directory, io::Error::other(message));
         }
-        found
-    }
-}
-
-impl EntryKind {
-    fn at(path: &Path) -> Self {
-        fs::metadata(path).map_or(Self::Other, |about| Self::from_file_type(about.file_type()))
-    }
-
-    fn from_file_type(found: fs::FileType) -> Self {
-        if found.is_file() {
-            Self::File
-        } else if found.is_dir() {
-            Self::Folder
-        } else {
-            Self::Other
-        }
+        listing
     }
 }
 
@@ -272,6 +271,7 @@ fn expand_braces(pattern: &str) -> Option<Vec<String>> {
     let mut open = None;
     let mut depth = 0;
     let mut is_escaped = false;
+    let mut is_in_class = false;
     let mut cuts = Vec::new();
 
     for (at, letter) in pattern.char_indices() {
@@ -280,6 +280,8 @@ fn expand_braces(pattern: &str) -> Option<Vec<String>> {
         }
         match letter {
             '\\' => is_escaped = true,
+            '[' | ']' => is_in_class = letter == '[',
+            _ if is_in_class => {}
             '{' => {
                 depth += 1;
                 open.get_or_insert(at);
@@ -337,6 +339,62 @@ mod tests {
         }
         assert!(Glob::new("/tmp/[a").is_err());
         assert!(Glob::new("/tmp/{a").is_err());
+    }
+
+    #[test]
+    fn agrees_with_the_regular_expression() {
+        let names = [
+            "a",
+            "*",
+            "**",
+            "*a*b",
+            "?ä",
+            "[a-b-]*",
+            "{a,b{,ä}}",
+            r"[{\]]",
+        ];
+        let texts = ["", "a", "b", "aab", "bä", "-", "{", "]", "a/b", "a/a/ab"];
+        let paths = |names: &[&str]| {
+            let mut paths = Vec::new();
+            for first in names {
+                for second in names {
+                    paths.extend([format!("{first}/{second}"), format!("/{first}/a/{second}")]);
+                }
+            }
+            paths
+        };
+
+        let texts = paths(&texts);
+        for pattern in paths(&names) {
+            let regex = gocompat::glob::GlobDialect::Doublestar
+                .compile(&pattern)
+                .unwrap();
+            let glob = Glob::new(&pattern).unwrap();
+            for text in &texts {
+                assert_eq!(
+                    glob.is_match(text),
+                    regex.is_match(text),
+                    "{pattern} {text}"
+                );
+            }
+        }
+        for invalid in ["[]", "[b-a]", "[a-", "a\\", "{a,{b}"] {
+            assert!(Glob::new(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn patterns_of_one_search_share_listings() {
+        let directory = tempfile::tempdir().unwrap();
+        let glob =
+            |name: &str| Glob::new(&format!("{}/{name}", directory.path().display())).unwrap();
+        let mut cache = DirectoryCache::default();
+
+        fs::write(directory.path().join("a.log"), "").unwrap();
+        assert_eq!(glob("a*").search_in(&mut cache).files.len(), 1);
+        fs::write(directory.path().join("b.log"), "").unwrap();
+        assert_eq!(glob("**/*.log").search_in(&mut cache).files.len(), 1);
+        assert_eq!(glob("**/*.log").files().len(), 2);
     }
 
     #[test]

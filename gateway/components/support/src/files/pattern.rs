@@ -11,7 +11,7 @@ use engine::{
     graph::{StateKind, TargetState},
 };
 
-use super::{Glob, GlobError};
+use super::{DirectoryCache, Glob, GlobError};
 
 /// A glob pattern with the labels for its matches.
 #[derive(Clone, Debug)]
@@ -52,9 +52,10 @@ impl LabeledPattern {
 
     /// Returns a target for each matching file. This does blocking I/O.
     pub fn find(patterns: &[Self], ignore_older_than: Duration) -> Vec<Target> {
-        let patterns = patterns.iter();
+        let mut cache = DirectoryCache::default();
         patterns
-            .flat_map(|pattern| pattern.search(ignore_older_than).0)
+            .iter()
+            .flat_map(|pattern| pattern.search(ignore_older_than, &mut cache).0)
             .collect()
     }
 
@@ -70,9 +71,13 @@ impl LabeledPattern {
     }
 
     /// Returns a target for each matching file, and the state of the pattern.
-    pub(super) fn search(&self, ignore_older_than: Duration) -> (Vec<Target>, TargetState) {
+    pub(super) fn search(
+        &self,
+        ignore_older_than: Duration,
+        cache: &mut DirectoryCache,
+    ) -> (Vec<Target>, TargetState) {
         let pattern = &self.path;
-        let mut found = self.glob.search();
+        let mut found = self.glob.search_in(cache);
         if self.glob.is_path() || Path::new(pattern).is_file() {
             found.add_path(PathBuf::from(pattern));
         }
@@ -207,8 +212,8 @@ mod tests {
                 ("__path__", format!("{}/{pattern}", root.display())),
                 ("__path_exclude__", format!("{}/skip*", root.display())),
             ]);
-            let (_, state) =
-                LabeledPattern::all(&[target]).unwrap()[0].search(Duration::from_secs(3600));
+            let (_, state) = LabeledPattern::all(&[target]).unwrap()[0]
+                .search(Duration::from_secs(3600), &mut DirectoryCache::default());
             assert!(
                 state.kind == kind && state.message.contains(cause),
                 "{state:?}"

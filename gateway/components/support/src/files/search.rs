@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{Glob, GlobError, LabeledPattern};
+use super::{DirectoryCache, Glob, GlobError, LabeledPattern};
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
@@ -73,7 +73,11 @@ impl GlobSearch {
         let age = self.ignore_older_than;
         let begin = || {
             let find = move || -> SearchResults {
-                patterns.iter().map(|pattern| pattern.search(age)).collect()
+                let mut cache = DirectoryCache::default();
+                patterns
+                    .iter()
+                    .map(|pattern| pattern.search(age, &mut cache))
+                    .collect()
             };
             (Instant::now(), tokio::task::spawn_blocking(find))
         };
