@@ -10,6 +10,7 @@ mod inputs;
 mod outputs;
 pub(crate) mod record_model;
 mod records;
+mod stock_parsers;
 
 use std::collections::BTreeSet;
 

@@ -514,7 +514,11 @@ fn find_parser<'a>(pipeline: &FluentBitPipeline<'a>, name: &str) -> Option<&'a Y
 
 /// Returns a parser's regular expression with Go's syntax for named groups.
 pub(super) fn parser_regex(pipeline: &FluentBitPipeline<'_>, name: &str) -> Option<String> {
-    let regex = find_parser(pipeline, name)?.get("regex")?.text()?;
+    go_regex(find_parser(pipeline, name)?)
+}
+
+fn go_regex(parser: &YamlNode) -> Option<String> {
+    let regex = parser.get("regex")?.text()?;
     let regex = regex.trim_matches('/');
     let named = regex.replace("(?<", "(?P<");
     // Restore lookbehind assertions.
@@ -529,7 +533,14 @@ pub(super) fn add_parser_stages(
     name: &str,
     stages: &mut BlockBody,
 ) {
-    let definition = find_parser(pipeline, name);
+    let own = find_parser(pipeline, name);
+    let stock = super::stock_parsers::definition(name, line).filter(|_| own.is_none());
+    if stock.is_some() {
+        let message = "the parser is not defined in this file, so the definition that ships with \
+             Fluent Bit applies; inline its `[PARSER]` section if you have changed it";
+        converter.report.inexact(line, message);
+    }
+    let definition = own.or(stock.as_ref());
     let format = definition
         .map_or(name, |parser| parser.text_of("format"))
         .to_lowercase();
@@ -554,7 +565,7 @@ pub(super) fn add_parser_stages(
                 add_labels_stage(&names, stages);
             }
         }
-        "regex" => match parser_regex(pipeline, name) {
+        "regex" => match definition.and_then(go_regex) {
             Some(pattern) => {
                 let mut stage = BlockBody::default();
                 stage.set("expression", quote(&pattern));

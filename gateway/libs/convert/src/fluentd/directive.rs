@@ -165,6 +165,26 @@ impl Directive {
         }
     }
 
+    /// The expression for whether a boolean parameter is set to `value`, or `None` if it never is.
+    pub(crate) fn flag_condition(&self, key: &str, value: bool) -> Option<String> {
+        let text = self.text(key)?;
+        if !is_dynamic(text) {
+            return (self.flag(key, !value) == value).then(|| "true".to_owned());
+        }
+
+        let variable = alloy_expression(text);
+        let spellings = if value {
+            ["true", "yes"]
+        } else {
+            ["false", "no"]
+        };
+        Some(
+            spellings
+                .map(|it| format!("{variable} == {}", quote(it)))
+                .join(" || "),
+        )
+    }
+
     /// Reports a value other than the only one that is supported.
     pub(crate) fn require(&self, key: &str, supported: &str) {
         if self

@@ -202,8 +202,8 @@ fn convert_connection(output: &Directive) -> BlockBody {
         ("client_cert", "cert_file"),
         ("client_key", "key_file"),
     ]);
-    if !output.flag("ssl_verify", true) {
-        tls.set("insecure_skip_verify", "true");
+    if let Some(is_insecure) = output.flag_condition("ssl_verify", false) {
+        tls.set("insecure_skip_verify", is_insecure);
     }
     client.block("tls", tls);
     body.block("client", client);

@@ -69,7 +69,9 @@ pub(super) fn convert(output: &Directive, components: &mut ComponentList) -> Nex
         ]);
         tls.set(
             "insecure_skip_verify",
-            output.flag("tls_insecure_mode", false).to_string(),
+            output
+                .flag_condition("tls_insecure_mode", true)
+                .unwrap_or_else(|| "false".to_owned()),
         );
         body.block("tls", tls);
     }

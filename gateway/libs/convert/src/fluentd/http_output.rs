@@ -1,8 +1,10 @@
 //! Converts the `http` output.
 
 use super::{
-    ComponentList, NextInputs, directive::Directive, statements::StatementGroup,
-    strings::alloy_expression,
+    ComponentList, NextInputs,
+    directive::Directive,
+    statements::StatementGroup,
+    strings::{alloy_expression, is_dynamic},
 };
 use crate::{
     body::{BlockBody, quote},
@@ -82,8 +84,15 @@ fn build_client(output: &Directive) -> BlockBody {
         ("tls_client_cert_path", "cert_file"),
         ("tls_private_key_path", "key_file"),
     ]);
-    if output.constant("tls_verify_mode") == Some("none") {
-        tls.set("insecure_skip_verify", "true");
+    match output.text("tls_verify_mode") {
+        Some("none") => tls.set("insecure_skip_verify", "true"),
+        Some(mode) if is_dynamic(mode) => {
+            tls.set(
+                "insecure_skip_verify",
+                format!(r#"{} == "none""#, alloy_expression(mode)),
+            );
+        }
+        _ => {}
     }
     client.block("tls", tls);
     client

@@ -58,9 +58,9 @@ fn build_client(output: &Directive, precision: &str) -> BlockBody {
     let mut client = BlockBody::default();
     client.set("endpoint", alloy_expression(&url));
     client.set("compression", quote("none"));
-    if !output.flag("verify_ssl", true) {
+    if let Some(is_insecure) = output.flag_condition("verify_ssl", false) {
         let mut tls = BlockBody::default();
-        tls.set("insecure_skip_verify", "true");
+        tls.set("insecure_skip_verify", is_insecure);
         client.block("tls", tls);
     }
     client

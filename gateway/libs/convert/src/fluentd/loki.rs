@@ -156,8 +156,8 @@ fn build_writer(output: &Directive) -> BlockBody {
         ("cert", "cert_file"),
         ("key", "key_file"),
     ]);
-    if output.flag("insecure_tls", false) {
-        tls.set("insecure_skip_verify", "true");
+    if let Some(is_insecure) = output.flag_condition("insecure_tls", true) {
+        tls.set("insecure_skip_verify", is_insecure);
     }
     endpoint.block("tls_config", tls);
     body.block("endpoint", endpoint);

@@ -57,8 +57,8 @@ fn build_client(output: &Directive) -> BlockBody {
         ("client_cert", "cert_file"),
         ("client_key", "key_file"),
     ]);
-    if output.flag("insecure_ssl", false) {
-        tls.set("insecure_skip_verify", "true");
+    if let Some(is_insecure) = output.flag_condition("insecure_ssl", true) {
+        tls.set("insecure_skip_verify", is_insecure);
     }
 
     let mut client = BlockBody::default();

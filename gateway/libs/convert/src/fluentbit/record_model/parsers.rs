@@ -2,6 +2,7 @@
 
 use super::settings::{is_on, plugin_name, split_words};
 use crate::{
+    fluentbit::stock_parsers,
     fluentd::{
         directive::Directive,
         parse_call::{PARSE_RESULT, PARSED, PARSED_TIME, ParseCall},
@@ -57,21 +58,8 @@ pub(super) fn add_parse_statements(
 }
 
 fn stock_parser(name: &str) -> Option<Directive> {
-    let (format, time_format, time_keep) = match name {
-        "json" => ("json", "%d/%b/%Y:%T %z", "off"),
-        "docker" => ("json", "%FT%T.%L", "on"),
-        "cri" => ("regex", "%FT%T.%L%z", "on"),
-        _ => return None,
-    };
-    let cri_line = r"^(?<time>\S+) (?<stream>std(?:out|err)) (?<logtag>\S*) (?<message>.*)";
-
     let mut parser = Directive::default();
-    for (key, value) in [
-        ("format", format),
-        ("regex", cri_line),
-        ("time_format", time_format),
-        ("time_keep", time_keep),
-    ] {
+    for (key, value) in stock_parsers::settings(name)? {
         parser.push_parameter(key.to_owned(), value.to_owned(), 0);
     }
     Some(parser)
