@@ -29,7 +29,8 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 /// The number of failures that a health message names. The rest are counted.
 const NAMED_FAILURES_MAX: usize = 3;
 
-/// The kind of a state, from best to worst. Only [`StateKind::Failed`] affects health.
+/// The kind of a state, from best to worst. A component is unhealthy if a state is
+/// [`StateKind::Failed`] and nothing works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StateKind {
     /// Reading, scraping or listening.
@@ -104,6 +105,8 @@ struct StateTable {
     targets: BTreeMap<(u64, String), TargetState>,
     /// By name.
     input_errors: BTreeMap<String, InputErrorEntry>,
+    /// See [`StatePublisher::set_working`].
+    working_overrides: BTreeMap<u64, bool>,
     publishers: u64,
 }
 
@@ -242,6 +245,15 @@ impl StateList {
         Some((messages.join("; "), since))
     }
 
+    /// Whether some part of the component does its work.
+    pub(crate) fn is_any_working(&self) -> bool {
+        let table = self.0.lock();
+        table.targets.iter().any(|((publisher, _), state)| {
+            let is_working = table.working_overrides.get(publisher).copied();
+            is_working.unwrap_or(state.kind == StateKind::Working)
+        })
+    }
+
     pub(crate) fn clear(&self) {
         let mut table = self.0.lock();
         table.targets.clear();
@@ -263,6 +275,13 @@ impl StatePublisher {
         let mut table = self.list.0.lock();
         let previous = table.targets.remove(&(self.id, name.to_owned()));
         table.insert(self.id, state, previous)
+    }
+
+    /// Sets whether this part of the component works, which keeps the component healthy beside a
+    /// failure. By default, it works while one of its states is [`StateKind::Working`].
+    pub fn set_working(&self, is_working: bool) {
+        let mut table = self.list.0.lock();
+        table.working_overrides.insert(self.id, is_working);
     }
 
     /// Whether this publisher has a state for the target.
@@ -296,7 +315,9 @@ impl StatePublisher {
 
 impl Drop for StatePublisher {
     fn drop(&mut self) {
-        self.list.0.lock().remove_published_by(self.id);
+        let mut table = self.list.0.lock();
+        table.remove_published_by(self.id);
+        table.working_overrides.remove(&self.id);
     }
 }
 

@@ -8,7 +8,7 @@ use syntax::SourceFile;
 use super::{REMOTE, log_reload, summarize_diagnostics};
 use crate::{
     alloy,
-    graph::{BindPolicy, ComponentError, Engine, HealthState, NodeView, restart_on_panic},
+    graph::{BindPolicy, ComponentError, Engine, NodeView, restart_on_panic},
     services::{RemoteComponent, RemoteEngine, RemoteLoad, Services},
 };
 
@@ -70,7 +70,7 @@ fn describe(view: NodeView) -> RemoteComponent {
     RemoteComponent {
         id: view.id,
         forwards_data: view.forwards_data,
-        failure: (view.health.state >= HealthState::Unhealthy).then_some(view.health.message),
+        failure: view.failure,
         notice: worst.map(|summary| summary.first.message),
     }
 }

@@ -56,7 +56,7 @@ impl ModuleSlot {
             Err(reason) => {
                 tracing::error!(component = %self.ctx.id(), "{reason}");
                 let message = format!("{reason}; the previous version of the module keeps running");
-                self.ctx.report(Health::unhealthy(message));
+                self.ctx.report_failure(message, true);
             }
         }
     }

@@ -98,7 +98,8 @@ impl TargetSink for DiscoveryState {
             *last_error = Some(message.clone());
         }
         drop(last_error);
-        self.ctx.report(Health::unhealthy(message));
+        self.ctx
+            .report_failure(message, !self.refresh.targets().is_empty());
     }
 }
 

@@ -256,6 +256,12 @@ impl ComponentContext {
         self.health.set(health);
     }
 
+    /// Reports a failure of a source. It stays healthy if the rest of it works, or if it has an
+    /// earlier result to work with. The next report replaces it.
+    pub fn report_failure(&self, error: impl std::fmt::Display, is_rest_working: bool) {
+        self.health.set_failure(&error, is_rest_working);
+    }
+
     /// Reports that the component works, but has nothing to read. The next report replaces it.
     pub fn report_no_match(&self, message: impl Into<String>) {
         self.health

@@ -91,10 +91,18 @@ struct ReportedHealth {
 
 impl ReportedHealth {
     fn worst(&self) -> Health {
-        let failure = self.states.failure().map(|(message, updated)| Health {
-            state: HealthState::Unhealthy,
-            message,
-            updated,
+        let failure = self.states.failure().map(|(message, updated)| {
+            // Health checks restart unhealthy nodes, which would interrupt the parts that work.
+            let (state, message) = if self.states.is_any_working() {
+                (HealthState::Healthy, format!("partly failing: {message}"))
+            } else {
+                (HealthState::Unhealthy, message)
+            };
+            Health {
+                state,
+                message,
+                updated,
+            }
         });
         let all = [
             Some(&self.evaluated),
@@ -153,8 +161,27 @@ impl HealthReport {
     pub(super) fn set_overall(&self, kind: StateKind, health: Health) {
         self.with(|sources| {
             sources.overall.set("", kind, &health.message);
+            // A summary such as "started" does not show that any target works.
+            sources.overall.set_working(false);
             sources.reported = (kind != StateKind::Failed).then_some(health);
         });
+    }
+
+    pub(super) fn set_failure(&self, error: &dyn fmt::Display, is_rest_working: bool) {
+        self.with(|sources| {
+            sources.overall.set("", StateKind::Failed, error);
+            sources.overall.set_working(is_rest_working);
+            sources.reported = None;
+        });
+    }
+
+    /// Describes the current failures, including those that leave the component healthy.
+    pub fn failure(&self) -> Option<String> {
+        let health = self.get();
+        if health.state >= HealthState::Unhealthy {
+            return Some(health.message);
+        }
+        self.states.failure().map(|(message, _)| message)
     }
 
     /// The states of the component's targets.

@@ -344,6 +344,8 @@ impl Listener {
         let is_udp = self.datagrams().is_some();
         let name = format!("{}{}", self.address, if is_udp { " (UDP)" } else { "" });
         let listening = states.publisher();
+        // An open port does not show that data gets through.
+        listening.set_working(false);
         listening.set(
             &name,
             StateKind::Working,

@@ -1,17 +1,20 @@
-//! Presents the components' lists of states. Failures are omitted from the overview's entries,
-//! because they are already part of a component's health.
+//! Presents the components' lists of states. The overview's entries omit the failures of an
+//! unhealthy component, because they are already part of its health.
 
 use ui::{DisplayState, HealthProblem};
 
 use crate::{
     admin::redact,
     app::App,
-    graph::{NodeKind, NodeView, StateKind, TargetState},
+    graph::{HealthState, NodeKind, NodeView, StateKind, TargetState},
     ledger::{Incident, LedgerAccount},
 };
 
 /// The most patterns and files without a match that one component lists on the overview.
 const UNMATCHED_MAX: usize = 3;
+
+/// The most failures that one healthy component lists on the overview.
+const FAILURES_MAX: usize = 20;
 
 /// The most warnings that one node lists.
 const WARNINGS_MAX: usize = 100;
@@ -77,11 +80,7 @@ pub(super) fn warnings(
                 .any(|(refusal, _)| *refusal.component == *view.id && refusal.reason == state.name)
         });
 
-        let (mut unmatched, count) = view.states.of_kind(StateKind::NoMatch, UNMATCHED_MAX);
-        if let Some(last) = unmatched.last_mut().filter(|_| count > UNMATCHED_MAX) {
-            last.message = format!("{} (and {} more)", last.message, count - UNMATCHED_MAX);
-        }
-        states.extend(unmatched);
+        states.extend(first_states(view, StateKind::NoMatch, UNMATCHED_MAX));
 
         let dead_end = if is_unconnected(view) {
             Some("no other component refers to it, so it is not part of a pipeline")
@@ -101,11 +100,28 @@ pub(super) fn warnings(
             .chain(dead_end)
             .collect()
     };
-    views
+    let partial_failures = views
         .iter()
-        .flat_map(of_component)
+        .filter(|view| view.health.state == HealthState::Healthy)
+        .flat_map(|view| {
+            let failures = first_states(view, StateKind::Failed, FAILURES_MAX);
+            failures
+                .into_iter()
+                .map(move |state| to_problem(view, &state))
+        });
+    partial_failures
+        .chain(views.iter().flat_map(of_component))
         .take(WARNINGS_MAX)
         .collect()
+}
+
+/// Returns up to `limit` states of a kind. The last message counts the omitted ones.
+fn first_states(view: &NodeView, kind: StateKind, limit: usize) -> Vec<TargetState> {
+    let (mut states, count) = view.states.of_kind(kind, limit);
+    if let Some(last) = states.last_mut().filter(|_| count > limit) {
+        last.message = format!("{} (and {} more)", last.message, count - limit);
+    }
+    states
 }
 
 /// A tail sampler decides after it has accepted the spans, so only its queues have the outcomes.

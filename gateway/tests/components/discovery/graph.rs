@@ -119,13 +119,13 @@ impl TestGraph {
         loaded.expect_err(text).render()
     }
 
-    /// Whether a component is healthy, and its health message.
+    /// Whether a component works without any failure, and its health message.
     pub(crate) async fn health(&self, id: &str) -> (bool, String) {
         let view = self.engine.view().await;
         let node = view.into_iter().find(|node| *node.id == *id).unwrap();
         (
-            node.health.state == HealthState::Healthy,
-            node.health.message,
+            node.health.state == HealthState::Healthy && node.failure.is_none(),
+            node.failure.unwrap_or(node.health.message),
         )
     }
 

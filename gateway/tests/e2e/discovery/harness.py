@@ -62,9 +62,9 @@ class Component:
         return {name.removeprefix(prefix): value for name, value in self.targets()[0].items() if name.startswith(prefix)}
 
     def error(self) -> str:
-        """Returns the health message if the component is unhealthy."""
+        """Returns the health message if the component has a failure."""
         health = json.loads(get(self.url))["health"]
-        return health["message"] if health["state"] == "unhealthy" else ""
+        return health["message"] if health["state"] == "unhealthy" or health["message"].startswith("partly failing") else ""
 
 
 class DiscoveryTest(ProcessTest):

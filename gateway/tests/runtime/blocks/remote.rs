@@ -281,8 +281,8 @@ async fn remote_configuration_runs_alongside_local_one() {
     assert!(reason.contains("\"logging\" is not allowed"), "{reason}");
     send_log(receiver, "still there").await;
     assert_eq!(gateway.get("/-/ready", &[]).await.0, 200);
-    let (status, healthy) = gateway.get("/-/healthy", &[]).await;
-    assert!(status == 500 && healthy.contains("remotecfg"), "{healthy}");
+    wait_for_text(&gateway, BLOCK, "partly failing").await;
+    assert_eq!(gateway.get("/-/healthy", &[]).await.0, 200);
 
     // It also keeps running if the server rejects the credentials.
     gateway
@@ -290,6 +290,7 @@ async fn remote_configuration_runs_alongside_local_one() {
         .await
         .unwrap();
     wait_for_text(&gateway, BLOCK, "who are you?").await;
+    eventually(async || gateway.get("/-/healthy", &[]).await.0 == 200).await;
     send_log(receiver, "still there").await;
     let left = server.state.lock().unregistered.clone();
     assert!(left.is_empty(), "a reload must not unregister");

@@ -324,3 +324,34 @@ fn validate_names_the_converter_between_families() {
     let (_, output) = capture(corten().arg("validate").arg(file.path()));
     assert!(output.contains("through otelcol.exporter.loki"), "{output}");
 }
+
+#[tokio::test]
+async fn source_is_unhealthy_only_while_nothing_works() {
+    let directory = tempfile::tempdir().unwrap();
+    let logs = directory.path().join("logs");
+    fs::create_dir(&logs).unwrap();
+    // Unlike a missing permission, a cycle also stops root.
+    std::os::unix::fs::symlink("cycle", logs.join("cycle")).unwrap();
+    let pattern = format!("{}/{{app,cycle}}/*.log", logs.display());
+    let configuration = format!(
+        r#"local.file_match "a" {{
+            path_targets = [{{__path__ = "{pattern}"}}]
+            sync_period  = "100ms"
+        }}
+        otelcol.receiver.filelog "a" {{
+            include = ["{pattern}"]
+            output {{ logs = [otelcol.exporter.debug.a.input] }}
+        }}
+        otelcol.exporter.debug "a" {{ }}"#
+    );
+    let gateway = start(directory.path(), &configuration).await;
+    let failures = [
+        "file_match.a: failed to search",
+        "filelog.a: failed to search",
+    ];
+    expect_status(&gateway, 1, &failures).await;
+
+    fs::create_dir(logs.join("app")).unwrap();
+    fs::write(logs.join("app/idle.log"), "").unwrap();
+    expect_status(&gateway, 0, &failures).await;
+}

@@ -20,7 +20,7 @@ mod web;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use data_encoding::HEXLOWER;
-use engine::graph::{self, ComponentContext, ComponentError, Health, ModuleContent};
+use engine::graph::{self, ComponentContext, ComponentError, ModuleContent};
 use gix::bstr::ByteSlice;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -205,7 +205,7 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         if let Some(reason) = self.stale().take() {
-            self.held.ctx.report(Health::unhealthy(reason));
+            self.held.ctx.report_failure(reason, true);
         }
         let frequency = self.arguments.pull_frequency;
         if frequency.is_zero() {

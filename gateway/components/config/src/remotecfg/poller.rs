@@ -209,15 +209,19 @@ impl ConfigPoller {
             ));
         }
         let message = parts.join("; ");
+        if is_healthy {
+            self.ctx.report(Health::healthy(&message));
+        } else {
+            self.ctx.report_failure(&message, running.is_some());
+        }
+
         if message == self.health_message {
             return;
         }
         if is_healthy {
             tracing::info!(block = "remotecfg", "{message}");
-            self.ctx.report(Health::healthy(&message));
         } else {
             tracing::error!(block = "remotecfg", "{message}");
-            self.ctx.report(Health::unhealthy(&message));
         }
         self.health_message = message;
     }

@@ -102,6 +102,7 @@ impl graph::Component for Component {
             arguments.ignore_older_than,
             arguments.sync_period,
         )?;
+        search.is_whole_work = true;
         loop {
             let Some(found) = stop.run_until_cancelled(search.find(&self.ctx)).await else {
                 return Ok(());

@@ -261,5 +261,6 @@ impl<L: LineForwarder> TailedFile<L> {
             }
         };
         self.states.set(path, kind, message);
+        self.states.set_working(error.is_none());
     }
 }

@@ -30,6 +30,8 @@ pub struct GlobSearch {
     period: Duration,
     next: Instant,
     states: Option<StatePublisher>,
+    /// Whether a match shows that the component works. A reader must also be able to open the file.
+    pub is_whole_work: bool,
     /// The search in progress and its start time.
     search: Option<(Instant, JoinHandle<SearchResults>)>,
 }
@@ -48,6 +50,7 @@ impl GlobSearch {
             period,
             next: Instant::now(),
             states: None,
+            is_whole_work: false,
             search: None,
         })
     }
@@ -87,8 +90,9 @@ impl GlobSearch {
         self.search = None;
         self.next = Instant::now() + self.period.max((took * SHARE).min(PAUSE_MAX));
 
-        let (targets, states): (Vec<_>, Vec<_>) = found?.into_iter().unzip();
+        let (targets, states): (Vec<Vec<Target>>, Vec<_>) = found?.into_iter().unzip();
         let publisher = self.states.get_or_insert_with(|| ctx.states().publisher());
+        publisher.set_working(self.is_whole_work && targets.iter().any(|files| !files.is_empty()));
         for state in publisher.replace(states) {
             if state.kind == StateKind::Failed {
                 tracing::warn!(component = %ctx.id(), "{}", state.message);

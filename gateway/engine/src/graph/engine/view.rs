@@ -70,6 +70,8 @@ pub struct NodeView {
     pub modules: Vec<Arc<str>>,
     /// The current health.
     pub health: Health,
+    /// The current failures, including those that leave it healthy.
+    pub failure: Option<String>,
     /// When it entered the current health state.
     pub since: SystemTime,
     /// The current states of its targets.
@@ -143,6 +145,7 @@ impl Engine {
                 .unwrap_or_default(),
             modules: child_modules(node, &module_ids),
             health: node.health.get(),
+            failure: node.health.failure(),
             since: node.health.since(),
             states: node.health.states().clone(),
         };

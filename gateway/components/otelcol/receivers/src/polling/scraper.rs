@@ -250,7 +250,9 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             let mut errors = scrape.errors;
             errors.extend(result.err());
             let mut is_refused = false;
+            let mut has_metrics = false;
             for payload in encode_batches(scrape.resources, S::SCOPE, start) {
+                has_metrics = true;
                 let batch = Batch {
                     context: BatchContext::default(),
                     payload,
@@ -277,7 +279,7 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             } else if S::MONITORS_SERVICE && !is_refused {
                 self.ctx.report_down(message);
             } else {
-                self.ctx.report(Health::unhealthy(message));
+                self.ctx.report_failure(message, has_metrics && !is_refused);
             }
         }
     }

@@ -33,7 +33,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use engine::graph::{self, ComponentContext, ComponentError, Fanout, Health};
 use futures::{FutureExt, future::join_all};
 use otelcol_shared::OutputBlock;
-use parking_lot::Mutex;
 use protos::Signal;
 use support::{ArgumentError, positions::PositionStore, source_output::SourceOutput};
 use tokio_util::sync::CancellationToken;
@@ -228,7 +227,7 @@ impl Component {
             output: SourceOutput::to(&self.ctx, self.outputs.clone()),
             includes_initial_state: self.arguments.include_initial_state,
             format: self.format,
-            errors: Mutex::default(),
+            states: self.ctx.states().publisher(),
             ctx: self.ctx.clone(),
         });
         let positions =

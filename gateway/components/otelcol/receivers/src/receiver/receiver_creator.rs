@@ -145,6 +145,7 @@ impl Component {
                 _ = ticks.tick() => {
                     receivers.release_drained();
                     states.replace(receivers.states());
+                    states.set_working(receivers.is_any_working());
                     self.ctx.report(match &failure {
                         Some((at, health)) if at.elapsed() < FAILURE_LIFETIME => health.clone(),
                         _ => receivers.health(),

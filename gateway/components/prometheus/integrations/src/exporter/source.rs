@@ -112,6 +112,8 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
             last: Mutex::default(),
             states: ctx.states().publisher(),
         });
+        // The health is that of the last collection, whatever earlier ones returned.
+        shared.states.set_working(false);
         Ok(Self { ctx, shared })
     }
 

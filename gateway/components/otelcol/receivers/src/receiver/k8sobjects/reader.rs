@@ -1,12 +1,11 @@
 //! Reads the objects of one kind and namespace.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc};
 
-use engine::graph::{ComponentContext, Health};
+use engine::graph::{ComponentContext, Health, StateKind, StatePublisher};
 use futures::StreamExt;
 use http::StatusCode;
 use kube::{Client, runtime::watcher::DefaultBackoff};
-use parking_lot::Mutex;
 use support::{
     positions::TargetPosition,
     source_output::{AttachedState, SourceOutput},
@@ -28,8 +27,7 @@ pub(super) struct ReaderContext {
     pub(super) output: SourceOutput,
     pub(super) format: RecordFormat,
     pub(super) includes_initial_state: bool,
-    /// The current error of each failing reader.
-    pub(super) errors: Mutex<BTreeMap<u64, String>>,
+    pub(super) states: StatePublisher,
     pub(super) ctx: ComponentContext,
 }
 
@@ -68,24 +66,23 @@ impl ObjectReader {
     }
 
     fn report(&self, error: Option<ApiError>) {
-        let mut errors = self.shared.errors.lock();
-        match error {
-            Some(error) => {
-                let message = format!("failed to read {}: {error}", self.block.name);
-                if errors.get(&self.key) != Some(&message) {
-                    let component = &**self.shared.ctx.id();
-                    tracing::warn!(component, "{message}");
-                }
-                errors.insert(self.key, message)
-            }
-            None => errors.remove(&self.key),
+        let ReaderContext { states, ctx, .. } = &*self.shared;
+        let resource = &self.block.name;
+        // Several readers can select the same resource.
+        let name = format!("{resource}/{:x}", self.key);
+        let Some(error) = error else {
+            states.set(
+                &name,
+                StateKind::Working,
+                format_args!("reading {resource}"),
+            );
+            return ctx.report(Health::healthy("reading objects"));
         };
-        self.shared.ctx.report(
-            errors
-                .values()
-                .next()
-                .map_or_else(|| Health::healthy("reading objects"), Health::unhealthy),
-        );
+
+        let message = format!("failed to read {resource}: {error}");
+        if states.set(&name, StateKind::Failed, &message) {
+            tracing::warn!(component = &**ctx.id(), "{message}");
+        }
     }
 
     async fn read(&self, version: &mut Option<String>) -> Result<Infallible, ApiError> {

@@ -206,17 +206,20 @@ impl PodReceivers {
         states
     }
 
+    pub(super) fn is_any_working(&self) -> bool {
+        let mut children = self.by_pod.values().flatten();
+        children.any(|child| child.health.get().state < HealthState::Unhealthy)
+    }
+
     pub(super) fn health(&self) -> Health {
         let children = self.by_pod.values().flatten();
         let count = children.clone().count();
-        let mut failing = children
-            .map(|child| (&child.request.name, child.health.get()))
-            .filter(|(_, health)| health.state == HealthState::Unhealthy);
+        let mut failing =
+            children.filter_map(|child| Some((&child.request.name, child.health.failure()?)));
         match failing.next() {
-            Some((name, health)) => Health::unhealthy(format!(
-                "{} of {count} receivers are failing; {name}: {}",
-                failing.count() + 1,
-                health.message
+            Some((name, failure)) => Health::unhealthy(format!(
+                "{} of {count} receivers are failing; {name}: {failure}",
+                failing.count() + 1
             )),
             None => Health::healthy(format!("running {count} receivers")),
         }
