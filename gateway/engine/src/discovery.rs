@@ -2,12 +2,14 @@
 //! values.
 
 mod group;
+mod in_process;
 mod name;
 mod refresh;
 mod string_map;
 mod target;
 
 pub use group::{SourceLabel, TargetGroupError, parse_json, parse_yaml};
+pub use in_process::{ReservedAddressError, assembles_reserved_address};
 pub use name::{join_host_port, sanitize};
 pub use refresh::DiscoveredTargets;
 pub use string_map::StringMap;

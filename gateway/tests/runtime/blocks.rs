@@ -3,6 +3,7 @@
 mod backoff;
 mod certificates;
 mod endpoint;
+mod exporter_credentials;
 mod fleet;
 mod gateway;
 mod http;

@@ -171,7 +171,7 @@ impl graph::Component for Component {
                 errors,
                 ctx.services().api_memory().request_max(),
             )?),
-            finder: DiscoveryState::new(ctx),
+            finder: DiscoveryState::for_local_files(ctx),
         })
     }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     cluster::PendingDiscovery,
-    discovery::{DiscoveredTargets, TARGETS_MAX, Target},
+    discovery::{DiscoveredTargets, ReservedAddressError, TARGETS_MAX, Target},
     graph::{ComponentContext, Health, StateKind, StatePublisher, TargetState},
 };
 use futures::future::BoxFuture;
@@ -37,6 +37,8 @@ pub(super) struct DiscoveryState {
     /// Keeps this node from owning targets that only other nodes know.
     pending: Mutex<Option<PendingDiscovery>>,
     unmatched: StatePublisher,
+    /// Whether targets may have the address of in-process exporters.
+    is_trusted: bool,
     ctx: ComponentContext,
 }
 
@@ -49,7 +51,16 @@ impl DiscoveryState {
             refresh,
             last_error: Mutex::default(),
             unmatched: ctx.states().publisher(),
+            is_trusted: false,
             ctx,
+        }
+    }
+
+    /// The state for targets in local files, which count as part of the configuration.
+    pub(super) fn for_local_files(ctx: ComponentContext) -> Self {
+        Self {
+            is_trusted: true,
+            ..Self::new(ctx)
         }
     }
 
@@ -62,13 +73,22 @@ impl DiscoveryState {
 }
 
 impl TargetSink for DiscoveryState {
-    fn update(&self, targets: Vec<Target>, problem: Option<String>) {
+    fn update(&self, mut targets: Vec<Target>, problem: Option<String>) {
         let count = targets.len();
         if count > TARGETS_MAX {
             return self.failed(format!(
                 "more than {TARGETS_MAX} targets; split them across several components"
             ));
         }
+        for target in &mut targets {
+            if !self.is_trusted && target.has_reserved_address() {
+                *target = target.without_reserved_address();
+                self.ctx
+                    .states()
+                    .bad_input("reserved_address", ReservedAddressError);
+            }
+        }
+
         if self.refresh.update(targets) {
             self.ctx.publish(&self.exports());
         }

@@ -14,7 +14,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use engine::{
-    discovery::Target,
+    discovery::{Target, assembles_reserved_address},
     graph::{self, ComponentContext, ComponentError},
     relabel::{RelabelRules, RelabelScratch},
 };
@@ -120,7 +120,12 @@ fn relabel_targets(
     let mut relabel = |target: &Target| {
         target.fill(&mut set);
         let stays = rules.apply(&mut set, &mut scratch);
-        stays.then(|| Target::from_set(&set))
+        let result = stays.then(|| Target::from_set(&set))?;
+        if result.has_reserved_address() && assembles_reserved_address(rules, target) {
+            // A scraper then reports the target, because it has no address.
+            return Some(result.without_reserved_address());
+        }
+        Some(result)
     };
     let mut previous = std::mem::take(cache);
     let mut output = Vec::new();

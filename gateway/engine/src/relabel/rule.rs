@@ -148,6 +148,10 @@ impl RelabelRule {
         })
     }
 
+    pub(crate) fn settings(&self) -> &RuleSettings {
+        &self.settings
+    }
+
     /// Applies the rule, and returns whether to keep the label set.
     pub fn apply(&self, labels: &mut LabelSet, scratch: &mut RelabelScratch) -> bool {
         self.apply_to(labels, scratch)

@@ -101,6 +101,8 @@ struct EndpointTable {
     /// Handlers by path. The number distinguishes an instance from its replacement.
     endpoints: RwLock<HashMap<String, (u64, Show)>>,
     number: AtomicU64,
+    /// Each component that runs untrusted jobs holds a clone.
+    untrusted_jobs: Arc<()>,
 }
 
 impl MetricsEndpoints {
@@ -138,6 +140,17 @@ impl MetricsEndpoints {
             .map(|(_, handler)| handler.clone());
         drop(endpoints);
         handler.map(|handler| handler(&ScrapeQuery::from_request(url, headers)))
+    }
+
+    /// Records that scrape jobs from outside the configuration run, until the result is dropped.
+    #[must_use]
+    pub fn register_untrusted_jobs(&self) -> Arc<()> {
+        self.shared.untrusted_jobs.clone()
+    }
+
+    /// Whether a component runs scrape jobs from cluster resources or a target allocator.
+    pub fn has_untrusted_jobs(&self) -> bool {
+        Arc::strong_count(&self.shared.untrusted_jobs) > 1
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut HashMap<String, (u64, Show)>) -> T) -> T {

@@ -10,6 +10,7 @@ pub mod consul;
 mod dial;
 pub mod dnsmasq;
 pub mod elasticsearch;
+mod exposure;
 pub mod gcp;
 pub mod github;
 #[cfg(feature = "kafka")]

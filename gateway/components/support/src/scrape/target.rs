@@ -124,7 +124,7 @@ pub fn non_empty_label<'t>(target: &'t Target, name: &str) -> Option<&'t str> {
 pub fn target_address(target: &Target) -> Result<&str, TargetError> {
     let address = non_empty_label(target, "__address__")
         .ok_or_else(|| TargetError::NoAddress(target.clone()))?;
-    if address.contains('/') {
+    if address.contains(['/', '?', '#']) {
         Err(TargetError::AddressHasPath(address.to_owned()))
     } else {
         Ok(address)
@@ -137,6 +137,10 @@ pub fn target_address(target: &Target) -> Result<&str, TargetError> {
 /// Fails unless the result is a valid HTTP or HTTPS URL.
 pub fn build_url(scheme: &str, address: &str, path: &str) -> Result<Uri, TargetError> {
     let slash = if path.starts_with('/') { "" } else { "/" };
+    // A scheme such as `http://other/path#` would replace the address.
+    if !scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        return Err(TargetError::Scheme(address.to_owned()));
+    }
     let url = format!("{scheme}://{address}{slash}{path}");
     let url: Uri = url.parse().map_err(|source| TargetError::InvalidUrl {
         address: address.to_owned(),

@@ -63,7 +63,7 @@ pub(super) struct GrpcSettings {
     ip_protocol_fallback: bool,
     preferred_ip_protocol: String,
     #[serde(deserialize_with = "null_as_default")]
-    metadata: BTreeMap<String, Vec<String>>,
+    pub(super) metadata: BTreeMap<String, Vec<String>>,
 }
 
 impl Default for GrpcSettings {

@@ -55,6 +55,19 @@ impl ProbeModules {
         })
     }
 
+    /// Whether a module sends something to its target that can be a credential.
+    pub fn has_credentials(&self) -> bool {
+        self.modules.values().any(|module| {
+            module.http.has_credentials()
+                || !module.grpc.metadata.is_empty()
+                || module
+                    .tcp
+                    .query_response
+                    .iter()
+                    .any(|step| !step.send.is_empty())
+        })
+    }
+
     /// Parses a configuration.
     ///
     /// # Errors

@@ -58,7 +58,7 @@ pub(super) struct QueryResponse {
     expect_bytes: String,
     #[serde(deserialize_with = "null_as_default")]
     labels: Vec<CaptureLabel>,
-    send: String,
+    pub(super) send: String,
     starttls: bool,
 }
 

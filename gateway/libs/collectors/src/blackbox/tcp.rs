@@ -55,7 +55,7 @@ pub(super) struct TcpSettings {
     ip_protocol_fallback: bool,
     source_ip_address: String,
     #[serde(deserialize_with = "null_as_default")]
-    query_response: Vec<QueryResponse>,
+    pub(super) query_response: Vec<QueryResponse>,
     tls: bool,
     #[serde(deserialize_with = "null_as_default")]
     pub(super) tls_config: TlsSettings,

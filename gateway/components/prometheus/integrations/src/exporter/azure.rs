@@ -99,6 +99,10 @@ impl MetricsSource for AzureSource {
         self.instance.clone()
     }
 
+    async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
+        match super::exposure::warn_while_exposed(ctx, || true).await {}
+    }
+
     async fn collect(
         &self,
         query: &ScrapeQuery,

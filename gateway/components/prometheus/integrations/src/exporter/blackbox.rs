@@ -297,6 +297,13 @@ impl MetricsSource for BlackboxSource {
         self.arguments.targets(&own)
     }
 
+    async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
+        match super::exposure::warn_while_exposed(ctx, || {
+            self.loaded.lock().modules.has_credentials()
+        })
+        .await {}
+    }
+
     async fn collect(
         &self,
         query: &ScrapeQuery,

@@ -401,6 +401,10 @@ impl MetricsSource for SnmpSource {
         targets.collect()
     }
 
+    async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
+        match super::exposure::warn_while_exposed(ctx, || true).await {}
+    }
+
     async fn collect(
         &self,
         query: &ScrapeQuery,

@@ -88,6 +88,11 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let _untrusted = self
+            .ctx
+            .services()
+            .metrics_endpoints()
+            .register_untrusted_jobs();
         let common = M::common(&self.arguments);
         let state: Arc<ReloadState> = self.ctx.reload_state();
         let watch_status = Arc::new(WatchStatus::default());

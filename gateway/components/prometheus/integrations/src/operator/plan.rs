@@ -7,7 +7,7 @@ use std::{
 
 use discovery::kubernetes::ClusterObjects;
 use engine::{
-    discovery::Target,
+    discovery::{ReservedAddressError, Target},
     graph::{ComponentContext, ComponentError},
     relabel::RelabelScratch,
 };
@@ -130,7 +130,12 @@ pub(super) fn resolve_target(
             .iter()
             .any(|mark| is_meta(name) && name.contains(mark))
     });
-    let resolved = resolve_one(scrape, None, &Target::from_set(set));
+    let target = Target::from_set(set);
+    // The job's rules come from the resource too, so not even a literal address is trusted.
+    if target.is_in_process() {
+        return Some(Err(ReservedAddressError.into()));
+    }
+    let resolved = resolve_one(scrape, None, &target);
     Some(resolved.map(|resolved| ResolvedTarget {
         job: Some(job.name.clone()),
         ..resolved

@@ -144,6 +144,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let _untrusted = self
+            .ctx
+            .services()
+            .metrics_endpoints()
+            .register_untrusted_jobs();
         let state: Arc<ReloadState> = self.ctx.reload_state();
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let settings = scrape::Arguments {

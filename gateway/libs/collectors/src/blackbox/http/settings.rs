@@ -212,6 +212,22 @@ impl ValidateSettings for HttpSettings {
 }
 
 impl HttpSettings {
+    /// Custom headers and a body count too, because they often hold an API key.
+    pub(in super::super) fn has_credentials(&self) -> bool {
+        let texts = [
+            self.bearer_token.expose(),
+            &self.bearer_token_file,
+            &self.body,
+            &self.body_file,
+        ];
+        self.basic_auth.is_some()
+            || self.authorization.is_some()
+            || self.oauth2.is_some()
+            || !self.headers.is_empty()
+            || !self.http_headers.is_empty()
+            || texts.iter().any(|text| !text.is_empty())
+    }
+
     fn check_credentials(&self) -> Result<(), SettingsError> {
         let violation = |rule| Err(SettingsError::Constraint(rule));
         let both = |text: &str, file: &str| !text.is_empty() && !file.is_empty();

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use engine::{
-    discovery::Target,
+    discovery::{ReservedAddressError, Target},
     graph::{Component, ComponentContext, ComponentError},
     relabel::RelabelScratch,
 };
@@ -84,6 +84,10 @@ impl TemplateJob {
             if rules.apply(&mut labels, &mut scratch) {
                 targets.push(Target::from_set(&labels));
             }
+        }
+        // A template's values can come from a pod's annotations.
+        if targets.iter().any(Target::is_in_process) {
+            return Err(ReservedAddressError.into());
         }
         Ok(targets)
     }
