@@ -54,7 +54,7 @@ pub use handoff::{
 pub use operations::{
     QueueAdmin, QueueContents, QueueOperation, QueueOperationError, QueueSelector,
 };
-pub use partitioning::{first_sample_time, partition_record};
+pub use partitioning::{first_log_time, first_sample_time, partition_record};
 pub use payload_format::{PayloadFamily, PayloadFormat};
 pub use record::{RecordError, describe};
 pub use sender::QueueSender;

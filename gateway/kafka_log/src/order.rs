@@ -5,6 +5,8 @@
 //! A message waits while another partition has a front that was written earlier, and that either has
 //! much older samples or was split over another number of partitions. The earliest front never
 //! waits, so there is no deadlock.
+//!
+//! Loki has the same limit within a stream, and the OTLP logs of one stream are in every partition.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -13,7 +15,7 @@ use std::{
 
 use engine::{
     batch::{QueueKey, Signal},
-    delivery::{PayloadFamily, first_sample_time},
+    delivery::{PayloadFamily, first_log_time, first_sample_time},
 };
 use kafka::{PartitionId, consumer::ConsumedRecord};
 use tokio::time::Instant;
@@ -33,8 +35,8 @@ pub(crate) const RESUME_LEAD: i64 = 20 * 60_000;
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Whether the data of a signal has series or streams whose order matters.
-pub(crate) fn is_ordered(family: PayloadFamily, signal: Signal) -> bool {
-    signal == Signal::Metrics || family == PayloadFamily::Loki
+pub(crate) fn is_ordered(signal: Signal) -> bool {
+    matches!(signal, Signal::Metrics | Signal::Logs)
 }
 
 /// The place of a message in the order. The default stands for a message that was not read yet, and
@@ -47,30 +49,38 @@ pub(crate) struct MessageTime {
     pub(crate) sampled: i64,
     /// See [`Envelope::partitions`].
     pub(crate) partitions: u32,
+    /// Whether it holds old logs, of which hours can be written between two fetches.
+    pub(crate) is_import: bool,
 }
 
 impl MessageTime {
+    /// The timestamps of logs cost a decompression, so they are read only for a sequential
+    /// destination. For the others, logs count as being as old as their message.
     pub(crate) fn from_message(
         family: PayloadFamily,
+        is_sequential: bool,
         key: &QueueKey,
         envelope: &Envelope,
         message: &ConsumedRecord,
     ) -> Self {
         let written = message.timestamp.max(1);
-        let sampled = match &message.value {
-            _ if family == PayloadFamily::Loki => Some(0),
-            Some(payload) if key.signal == Signal::Metrics && envelope.chunk.is_none() => {
-                first_sample_time(
-                    family,
-                    &envelope.clone().into_record(payload.clone(), written),
-                )
-            }
+        let record = || {
+            let payload = message.value.clone().filter(|_| envelope.chunk.is_none())?;
+            Some(envelope.clone().into_record(payload, written))
+        };
+        let is_otlp_logs = key.signal == Signal::Logs && family != PayloadFamily::Loki;
+        let sampled = match key.signal {
+            Signal::Metrics => record().and_then(|record| first_sample_time(family, &record)),
+            Signal::Logs if !is_otlp_logs => Some(0),
+            Signal::Logs if is_sequential => record().as_ref().and_then(first_log_time),
             _ => None,
         };
+        let sampled = sampled.unwrap_or(written).clamp(0, written);
         Self {
             written,
-            sampled: sampled.unwrap_or(written).clamp(0, written),
+            sampled,
             partitions: envelope.partitions,
+            is_import: is_otlp_logs && written - sampled > LEAD_MAX,
         }
     }
 
@@ -159,6 +169,18 @@ impl GroupOrder {
         self.progress = Some(progress);
     }
 
+    /// Whether the snapshot includes a message, and so also those written before it elsewhere.
+    pub(crate) fn has_seen(&self, partition: i32, offset: i64) -> bool {
+        self.progress.as_ref().is_some_and(|progress| {
+            // A snapshot without ends stands in for those that keep failing.
+            progress.ends.is_empty()
+                || progress
+                    .ends
+                    .iter()
+                    .any(|(id, end)| id.number == partition && offset < *end)
+        })
+    }
+
     /// Whether a message waits for a partition that this node does not own.
     pub(crate) fn must_wait(&self, queue: QueueHash, time: MessageTime, lead: i64) -> bool {
         let Some(progress) = &self.progress else {
@@ -183,6 +205,7 @@ mod tests {
             written,
             sampled: minute * 60_000,
             partitions,
+            is_import: false,
         }
     }
 

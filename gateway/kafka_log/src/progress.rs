@@ -178,6 +178,7 @@ impl ProgressPoller<'_> {
         }
 
         let family = self.reader.family;
+        let is_sequential = self.reader.is_sequential();
         loop {
             let from: BTreeMap<_, _> = wanted
                 .iter()
@@ -205,7 +206,13 @@ impl ProgressPoller<'_> {
                         .filter(|message| message.offset >= offset);
                     let time = messages.find_map(|message| {
                         let (key, envelope) = Envelope::read(message, family).ok()?;
-                        Some(MessageTime::from_message(family, &key, &envelope, message))
+                        Some(MessageTime::from_message(
+                            family,
+                            is_sequential,
+                            &key,
+                            &envelope,
+                            message,
+                        ))
                     });
                     self.times.insert((id.number, offset), time);
                     offsets.pop_first();

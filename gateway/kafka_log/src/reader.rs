@@ -326,19 +326,32 @@ impl TopicReader {
         Ok(())
     }
 
+    /// Whether the destination sends one request at a time. That is assumed while it restarts.
+    pub(crate) fn is_sequential(&self) -> bool {
+        let limits = self.log.ctx.services().queues().limits(&self.destination);
+        limits.is_none_or(|limits| limits.is_sequential)
+    }
+
     fn decode(
         &self,
         partition: PartitionId,
         fetched: FetchedRecords,
         pass: ReadPass,
     ) -> Result<PartitionBatch, EnvelopeError> {
+        let is_sequential = self.is_sequential();
         let mut messages = Vec::with_capacity(fetched.records.len());
         for message in fetched.records {
             match Envelope::read(&message, self.family) {
                 Ok((key, envelope)) => messages.push(LogMessage {
                     queue: QueueHash::from_key(&key),
-                    time: MessageTime::from_message(self.family, &key, &envelope, &message),
-                    is_ordered: is_ordered(self.family, key.signal),
+                    time: MessageTime::from_message(
+                        self.family,
+                        is_sequential,
+                        &key,
+                        &envelope,
+                        &message,
+                    ),
+                    is_ordered: is_ordered(key.signal),
                     offset: message.offset,
                     timestamp: message.timestamp,
                     payload: message.value.unwrap_or_default(),

@@ -18,7 +18,6 @@ use crate::{
     copies::CopyOrigin,
     envelope::Envelope,
     log::family_of,
-    order::is_ordered,
     topic::{LogTopic, TopicError, TopicLayout},
 };
 
@@ -151,7 +150,8 @@ impl KafkaLog {
         let family = group.family;
         let mut messages = Vec::new();
         for (key, _, record) in &group.records {
-            let parts = if is_ordered(family, key.signal)
+            let parts = if key.signal == Signal::Metrics
+                || family == PayloadFamily::Loki
                 || topic.feeds_sampler
                 || self.settings.splits_unordered
             {

@@ -17,7 +17,7 @@ pub(super) mod health;
 mod isolation;
 mod itemized;
 pub(super) mod link;
-mod log_times;
+pub(super) mod log_times;
 pub(super) mod merged_request;
 mod order;
 mod park;

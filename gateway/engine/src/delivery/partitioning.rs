@@ -5,10 +5,13 @@
 use std::{collections::BTreeMap, num::NonZeroU32};
 
 use bytes::Bytes;
-use protos::{Fields, Resource, Span, SplitGranularity, loki, prometheus};
+use protos::{Fields, LogRecord, Resource, Span, SplitGranularity, loki, prometheus};
 use xxhash_rust::xxh64::xxh64;
 
-use super::{PayloadFamily, RecordError, payload_format::PayloadFormat, record};
+use super::{
+    PayloadFamily, RecordError, consumer::log_times::record_timestamp,
+    payload_format::PayloadFormat, record,
+};
 use crate::batch::{BatchContext, Codec, OtlpFrame, PrometheusPayload, Signal, otlp_series};
 
 /// The partition, item count and body of a part of a request.
@@ -68,6 +71,14 @@ pub fn first_sample_time(family: PayloadFamily, record: &wal::Record) -> Option<
 
     let (_, point) = otlp_series::points(&body).next()?;
     Some((point.time_unix_nano() / 1_000_000) as i64)
+}
+
+/// The first timestamp in a record of OTLP logs, in Unix milliseconds.
+pub fn first_log_time(record: &wal::Record) -> Option<i64> {
+    let body = record::decode(record).ok()?.plain().ok()?;
+    let scopes = protos::resources(&body).flat_map(|resource| resource.scopes());
+    let mut lines = scopes.flat_map(|scope| scope.entries()).map(LogRecord::new);
+    Some((lines.find_map(record_timestamp)? / 1_000_000) as i64)
 }
 
 fn split_otlp(signal: protos::Signal, body: &Bytes, count: u64) -> Vec<PartitionBody> {

@@ -168,6 +168,11 @@ impl QueueSender {
                 .as_ref()
                 .map(QueueSettings::limits)
                 .unwrap_or_default(),
+            is_sequential: self
+                .settings
+                .queue
+                .as_ref()
+                .is_some_and(|queue| queue.consumers == 1),
             accepts_out_of_order: self
                 .settings
                 .queue

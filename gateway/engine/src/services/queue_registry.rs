@@ -40,6 +40,8 @@ pub struct DestinationLimits {
     pub retry_time: Option<Duration>,
     /// Whether its backend accepts samples that another node has overtaken.
     pub accepts_out_of_order: bool,
+    /// Whether it sends one request at a time.
+    pub is_sequential: bool,
 }
 
 /// The right to read one queue.

@@ -60,6 +60,10 @@ impl WindowState {
             return true;
         };
 
+        if time.is_import && !self.order.has_seen(partition, offset) {
+            return false;
+        }
+
         // Other nodes rely on this bound, because copies are sent without a further check.
         let copies = self.queues.get(&queue).map(|queued| &queued.messages);
         let oldest_copy = copies.and_then(VecDeque::front);
@@ -77,7 +81,7 @@ impl WindowState {
             .partitions
             .values()
             .any(|assigned| assigned.unread.contains_key(&queue));
-        if !has_backlog && self.order.changed_at.is_none() {
+        if !has_backlog && !time.is_import && self.order.changed_at.is_none() {
             return true;
         }
 
@@ -311,6 +315,7 @@ mod tests {
                 written: 2,
                 sampled: 1,
                 partitions,
+                is_import: false,
             };
             state.admits(queue, 1, 0, Some(time), LEAD_MAX)
         };
@@ -327,5 +332,35 @@ mod tests {
         assert!(admits(&state, 2));
         // Earlier versions do not record the count.
         assert!(admits(&state, 0));
+    }
+
+    #[test]
+    fn imported_logs_wait_for_older_ones_that_are_not_fetched_yet() {
+        let id = |number| PartitionId {
+            topic: "topic".into(),
+            number,
+        };
+        let time = MessageTime {
+            written: 9 * LEAD_MAX,
+            sampled: 4 * LEAD_MAX,
+            partitions: 2,
+            is_import: true,
+        };
+        let admits = |state: &WindowState, offset| {
+            state.admits(QueueHash(1), 0, offset, Some(time), LEAD_MAX)
+        };
+        let mut state = WindowState::default();
+        state.partitions.entry(id(1)).or_default();
+        assert!(!admits(&state, 0), "the other partition's end is unknown");
+
+        state.order.progress = Some(GroupProgress {
+            foreign: Vec::new(),
+            ends: [(id(0), 1), (id(1), 1)].into(),
+        });
+        assert!(!admits(&state, 0), "the other partition is unread");
+
+        state.partitions.entry(id(1)).or_default().cursor.head = 1;
+        assert!(admits(&state, 0));
+        assert!(!admits(&state, 1), "it is newer than the snapshot");
     }
 }

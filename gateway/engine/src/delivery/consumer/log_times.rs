@@ -64,7 +64,7 @@ pub(super) fn line_timestamps(request: &MergedRequest) -> Vec<Option<u64>> {
 }
 
 /// A record without either timestamp gets the backend's current time, so it is never late.
-fn record_timestamp(record: LogRecord<'_>) -> Option<u64> {
+pub(in crate::delivery) fn record_timestamp(record: LogRecord<'_>) -> Option<u64> {
     match record.time_unix_nano() {
         0 => Some(record.observed_time_unix_nano()).filter(|time| *time > 0),
         time => Some(time),
