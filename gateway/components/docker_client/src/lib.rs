@@ -1,12 +1,13 @@
 //! Connections to a Docker daemon.
 
 mod client;
+mod host;
 pub mod models;
 
 use std::{io, time::Duration};
 
 use bytes::Bytes;
-use engine::{boxed, net::client::PooledBody};
+use engine::net::client::PooledBody;
 use http::{HeaderMap, Request, Response, StatusCode, Uri, header::HOST};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
@@ -18,14 +19,17 @@ use tokio::{
 };
 use tokio_util::either::Either;
 
-pub use self::client::{ContainerQuery, DockerClient};
+pub use self::{
+    client::{ContainerQuery, DockerClient},
+    host::DockerHost,
+};
 
 /// Returns warnings for HTTP client arguments that do not apply to `host`.
 pub fn unused(
     host: &str,
     given: impl IntoIterator<Item = &'static str>,
 ) -> Vec<(&'static str, &'static str)> {
-    if let Ok(DockerHost::Http(_)) = DockerHost::parse(host) {
+    if let Ok(DockerAddress::Http(_)) = DockerAddress::parse(host) {
         return Vec::new();
     }
     let why = "has no effect unless host starts with http:// or https://";
@@ -34,7 +38,7 @@ pub fn unused(
 
 /// The address of a Docker daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DockerHost {
+pub enum DockerAddress {
     /// The path of a Unix socket.
     Unix(String),
     /// A `host:port` reached without credentials.
@@ -98,7 +102,7 @@ pub enum DockerError {
     Timeout(Duration),
 }
 
-impl DockerHost {
+impl DockerAddress {
     /// Parses an address with a scheme.
     pub fn parse(text: &str) -> Result<Self, HostError> {
         let Some((protocol, rest)) = text.split_once("://") else {
@@ -129,8 +133,7 @@ impl DockerHost {
     }
 
     /// Sends a GET request and returns a streaming response.
-    #[boxed]
-    pub async fn open(
+    async fn open(
         &self,
         client: &HttpClient,
         path: &str,

@@ -22,7 +22,15 @@ fn container_json(id: &str, ip: &str) -> String {
 /// The engine's status and body for the container list. Its networks do not change.
 type Containers = Arc<Mutex<(u16, String)>>;
 
+/// Responds like an engine behind a socket proxy that requires an API version.
 fn respond_to(path: &str, containers: &Containers) -> Response<Body> {
+    if path == "/_ping" {
+        let response = Response::builder().header("Api-Version", "1.51");
+        return response.body(Body::empty()).unwrap();
+    }
+    let Some(path) = path.strip_prefix("/v1.51") else {
+        return status(403);
+    };
     if path.starts_with("/networks") {
         return json(r#"[{"Id": "i", "Name": "n", "Scope": "local"}]"#);
     }
@@ -147,7 +155,7 @@ async fn http_engine_gets_credentials_and_filters() {
     until_given("docker_http", "__address__", &["[fd00::1]:9100"]).await;
 
     let requests = server.requests();
-    let path = percent_encoding::percent_decode_str(&requests[0].path);
+    let path = percent_encoding::percent_decode_str(&requests[1].path);
     let path = path.decode_utf8_lossy();
     assert!(path.contains(r#"{"label":["x=y","z"]}"#), "{path}");
 

@@ -1,5 +1,6 @@
 //! Tests with container lists in the Docker API's format.
 
+use docker_client::DockerAddress;
 use engine::graph;
 use serde_json::{Value, json};
 use support::testing::warnings;
@@ -140,18 +141,18 @@ fn containers_without_ports_or_own_network_get_an_address() {
 
 #[test]
 fn host_needs_a_supported_scheme() {
-    let unix = DockerHost::Unix("/var/run/docker.sock".to_owned());
+    let unix = DockerAddress::Unix("/var/run/docker.sock".to_owned());
     assert_eq!(
-        DockerHost::parse("unix:///var/run/docker.sock").unwrap(),
+        DockerAddress::parse("unix:///var/run/docker.sock").unwrap(),
         unix
     );
     assert_eq!(
-        DockerHost::parse("tcp://h:2375/").unwrap(),
-        DockerHost::Tcp("h:2375".to_owned())
+        DockerAddress::parse("tcp://h:2375/").unwrap(),
+        DockerAddress::Tcp("h:2375".to_owned())
     );
     assert!(matches!(
-        DockerHost::parse("https://h"),
-        Ok(DockerHost::Http(_))
+        DockerAddress::parse("https://h"),
+        Ok(DockerAddress::Http(_))
     ));
 
     for (text, expected) in [
@@ -167,7 +168,7 @@ fn host_needs_a_supported_scheme() {
         ("tcp://", "is not a valid URL"),
         ("http://u:p@h", "basic_auth"),
     ] {
-        let error = DockerHost::parse(text).unwrap_err().to_string();
+        let error = DockerAddress::parse(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }
@@ -189,7 +190,14 @@ async fn values_outside_dockers_schema_are_accepted() {
     }]);
     let details = json!({ "State": { "Status": "stopped", "Running": false } });
     let error = json!({ "message": "storage is locked" });
-    let responses = [(200, list), (200, details), (404, json!({})), (500, error)];
+    let ping = (404, json!({}));
+    let responses = [
+        ping,
+        (200, list),
+        (200, details),
+        (404, json!({})),
+        (500, error),
+    ];
     let responses = responses.map(|(status, body)| (status, body.to_string()));
     let address = support::testing::mock_server(responses.to_vec()).await;
     let variable = |name: &str| (name == "DOCKER_HOST").then(|| format!("tcp://{address}"));

@@ -135,7 +135,9 @@ impl MetricsScraper for DockerScraper {
             .iter()
             .map(|entry| ImagePattern::new(entry));
         Ok(Self {
-            host: DockerHost::parse(&arguments.endpoint).context("endpoint")?,
+            host: DockerHost::parse(&arguments.endpoint)
+                .context("endpoint")?
+                .with_version(arguments.api_version.clone()),
             client: HttpClient::new(&arguments.client)?,
             excluded: excluded.collect::<Result<Vec<_>, _>>()?,
             arguments,
@@ -186,10 +188,7 @@ impl DockerScraper {
 
     /// Requests a path below `/containers`. Returns null for a container that was removed.
     async fn get(&self, path: &str, timeout: Duration) -> Result<Value, ComponentError> {
-        let path = match &self.arguments.api_version {
-            Some(version) => format!("/v{version}/containers/{path}"),
-            None => format!("/containers/{path}"),
-        };
+        let path = format!("/containers/{path}");
         let response = self.host.open(&self.client, &path, timeout).await?;
         match response.status() {
             StatusCode::OK => {}
@@ -226,7 +225,9 @@ mod tests {
             "State": {"Status": "running"},
             "Config": {"Env": ["TIER=a=b", "TOKEN=sesame"]},
         });
+        let ping = (200, "OK".to_owned());
         let responses = vec![
+            ping,
             (200, json!([{"Id": "1"}]).to_string()),
             (200, details.to_string()),
             (status, stats.to_string()),
