@@ -66,7 +66,7 @@ impl<T: Clone + Default + PartialEq> CachedValue<T> {
                 Err(why) => {
                     tracing::error!(component = %self.ctx.id(), "cannot fetch the remote value: \
                         {why}; keeping the previous value");
-                    self.ctx.report_failure(why, true);
+                    self.ctx.report_failure(why, self.get() != T::default());
                     polls.reset_after(polls.period().min(AGAIN));
                 }
             }

@@ -285,4 +285,19 @@ mod tests {
         drop(states);
         assert_eq!(report.get().state, HealthState::Healthy);
     }
+
+    #[test]
+    fn failure_beside_a_working_target_is_healthy_and_still_reported() {
+        let report = HealthReport::new();
+        report.evaluated(Health::healthy("evaluated"));
+        report.running(Health::healthy("started"));
+        let states = report.states().publisher();
+        states.set("a", StateKind::Failed, "denied");
+        states.set("b", StateKind::Working, "reading");
+        assert_eq!(report.get().state, HealthState::Healthy);
+        assert_eq!(report.failure().as_deref(), Some("denied"));
+
+        states.set_working(false);
+        assert_eq!(report.get().state, HealthState::Unhealthy);
+    }
 }

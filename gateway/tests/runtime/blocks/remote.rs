@@ -16,7 +16,7 @@ use config::remotecfg::messages::{
 };
 use parking_lot::Mutex;
 use prost::Message;
-use test_support::{TIMEOUT, free_address};
+use test_support::{TIMEOUT, eventually, free_address};
 use tokio::{net::TcpListener, task::JoinHandle, time::Duration};
 
 use crate::blocks::{gateway::Gateway, live::send_log};

@@ -60,7 +60,7 @@ async fn follows_local_repository() {
 
     // A deleted file does not stop the running module either.
     repository.commit("main", &[("other", "")]);
-    becomes(&engine, import, unhealthy, "cannot read").await;
+    becomes(&engine, import, HealthState::Healthy, "cannot read").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen(id).stopped, 1);
 
@@ -162,11 +162,10 @@ async fn unreachable_repository_keeps_cached_module() {
     let moved = directory.path().join("away");
     fs::rename(&path, &moved).unwrap();
     let import = "import.git.lib";
-    let unhealthy = HealthState::Unhealthy;
     becomes(
         &engine,
         import,
-        unhealthy,
+        HealthState::Healthy,
         "the previous version of the module keeps running",
     )
     .await;
@@ -184,7 +183,7 @@ async fn unreachable_repository_keeps_cached_module() {
     becomes(
         &engine,
         import,
-        unhealthy,
+        HealthState::Healthy,
         "using the files from the last successful pull",
     )
     .await;

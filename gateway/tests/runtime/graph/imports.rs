@@ -124,8 +124,7 @@ async fn invalid_module_is_reported_and_not_applied() {
     assert_eq!(loaded.unchanged, 3);
 
     fs::remove_file(&path).unwrap();
-    let gone = wait_for_health(&engine, import, HealthState::Unhealthy).await;
-    assert!(!gone.is_empty());
+    super::remote::becomes(&engine, import, HealthState::Healthy, "cannot read").await;
 
     fs::write(&path, module("three")).unwrap();
     eventually(async || seen("lib.pipe.i2/test.sink.s").running == 2).await;

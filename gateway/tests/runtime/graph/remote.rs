@@ -72,7 +72,7 @@ async fn http_module_is_polled() {
     assert_eq!(seen(id).notes, ["one"]);
 
     *content.lock() = (503, "away".to_owned());
-    becomes(&engine, import, HealthState::Unhealthy, "returned 503").await;
+    becomes(&engine, import, HealthState::Healthy, "returned 503").await;
 
     *content.lock() = (200, "declare \"pipe\" {".to_owned());
     becomes(

@@ -45,7 +45,7 @@ async fn dependents_wait_for_remote_value_and_follow_it() {
     assert_eq!(seen(user).notes, ["one\n/a"]);
 
     *response.lock() = (503, "");
-    becomes(&engine, source, HealthState::Unhealthy, "returned 503").await;
+    becomes(&engine, source, HealthState::Healthy, "returned 503").await;
     assert_eq!(seen(user).built, 1);
 
     *response.lock() = (200, "two");
