@@ -440,15 +440,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_by_label_from_the_watch_cache() {
-        let selector = WatchSelector {
-            label: "app=shop".to_owned(),
-            field: String::new(),
-        };
-        assert_eq!(selector.config().list_semantic, ListSemantic::Any);
-    }
-
-    #[test]
     fn lists_one_node_from_the_watch_cache() {
         for (field, is_cached) in [
             ("spec.nodeName=a", true),

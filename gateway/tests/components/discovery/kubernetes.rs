@@ -396,3 +396,17 @@ async fn forbidden_namespace_affects_only_its_own_targets() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn lists_by_label_from_the_watch_cache() {
+    let by_label = "selectors {\n role = \"pod\"\n label = \"!app\"\n}";
+    for (sink, selectors, is_cached) in [("k8s_cached", by_label, true), ("k8s_paged", "", false)] {
+        let api = MockApiServer::start().await;
+        let _graph = TestGraph::run(&config(sink, &api, selectors)).await;
+        eventually(async || !api.requests(false).is_empty()).await;
+
+        let (_, query, _) = api.requests(false).remove(0);
+        assert_eq!(query.contains("resourceVersion=0"), is_cached, "{query}");
+        assert_eq!(query.contains("limit="), !is_cached, "{query}");
+    }
+}

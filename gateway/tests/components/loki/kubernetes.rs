@@ -139,11 +139,13 @@ async fn pod_lines_are_read_once_across_failures() {
     assert_eq!(received_lines(&loki, labels), expected);
 
     // Deleting the pod ends its reader.
+    let page = format!("/component/{IN}");
+    let ended = "has ended or does not exist";
+    assert!(!gateway.page(&page).await.contains(ended));
     api.set("/api/v1/namespaces/shop/pods", "web", None);
     api.stop().await;
     api.restart().await;
-    let page = format!("/api/v0/web/components/{IN}");
-    assert!(gateway.page(&page).await.contains("shop/web:main"));
+    assert!(gateway.wait_for_text(&page, ended).await);
 }
 
 fn error_response(code: u16) -> Response<Body> {

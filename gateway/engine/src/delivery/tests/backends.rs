@@ -835,9 +835,8 @@ fn one_percent_rejected_items_barely_slow_a_backend_that_stores_the_rest_or_name
             let without = time_backlog_delivery(kind, 0).await;
             let with = time_backlog_delivery(kind, 2).await;
             println!("{kind:?}: {with:?}, and {without:?} without");
-            // It usually takes a tenth longer.
             assert!(
-                with < without * 4,
+                with < without * 5 / 4,
                 "{kind:?}: {with:?}, and {without:?} without"
             );
         }
