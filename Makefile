@@ -57,8 +57,6 @@ PACKAGED := $(if $(IS_NAMED),$(CORTEN),$$(gateway/package/portable))
 # The demo and the quickstart need no Kafka or database client, and no profiler.
 DEMO_FLAGS := $(if $(filter dev,$(PROFILE)),--no-default-features)
 
-# Incremental compilation slows down a first build.
-demo: export CARGO_INCREMENTAL ?= 0
 demo: tools
 	$(CARGO) build --locked --profile $(PROFILE) --package corten $(DEMO_FLAGS)
 	$(TESTED) demo --duration $(DURATION) $(ARGS)
