@@ -587,9 +587,13 @@ impl<D: FileSystem> Tailer<D> {
         let current = found.map_or(0, |stat| stat.id);
         let mut between = self.between(&older, after, read, current, now);
 
-        // Held files that have rotated names are found by name.
-        self.held
-            .retain(|(_, stat)| older.iter().all(|older| older.stat.id != stat.id));
+        // Held files that have rotated names are found by name, but the kubelet may delete its
+        // files before their turn.
+        self.held.retain(|(_, stat)| {
+            older
+                .iter()
+                .all(|older| older.has_kubelet_name || older.stat.id != stat.id)
+        });
         let held = self.next_held(&older, current, read, &mut between, now);
         if let Some(UnreadFile {
             part,
@@ -676,6 +680,7 @@ impl<D: FileSystem> Tailer<D> {
 
             if between.as_ref().is_some_and(|unread| {
                 unread.part.stat.modified < stat.modified
+                    || older.iter().any(|older| older.stat.id == stat.id)
                     || self.find_archive(older, &mut text, &stat).is_some()
             }) {
                 self.held.push_front((text, stat));
