@@ -11,6 +11,7 @@ mod effects;
 pub mod index_cache;
 mod labels;
 mod loki;
+mod memory_plan;
 mod offload;
 mod otlp;
 mod otlp_profiles;
@@ -34,6 +35,7 @@ pub use consumer::{
 pub use effects::{CommitEffects, CommitEffectsConsumer, DroppedItems};
 pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{LokiEntry, LokiPayload, LokiStream, TENANT_LABEL};
+pub use memory_plan::{MeasuredMemory, MemoryPlan};
 pub use offload::{copy_cost, offload};
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;

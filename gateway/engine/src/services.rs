@@ -44,9 +44,6 @@ use crate::{
     trace_tracker::TraceTracker,
 };
 
-/// The largest response that discovery accepts must fit, even if the budget for requests is small.
-const API_MEMORY_MIN: u64 = 64 << 20;
-
 /// The WAL creates one queue at a time, so more threads would only wait.
 const CONCURRENT_OPENS: usize = 4;
 
@@ -109,7 +106,8 @@ impl Services {
         metrics.collect(logs.spans().collector());
 
         let state_budget = StateBudget::default();
-        let tenants = TenantRegistry::new(memory.limit());
+        let plan = memory.plan();
+        let tenants = TenantRegistry::new(plan.tenant_series);
         tenants.set_state_accounts(state_budget.clone());
         memory.set_weights(tenants.weights());
         metrics.collect(Box::new(tenants.clone()));
@@ -119,14 +117,14 @@ impl Services {
         let shared = ServicesInner {
             queue_memory: QueueMemory::new(state_budget.clone()),
             state_budget,
-            source_memory: MemoryBudget::new(memory.limit() / 4),
+            source_memory: MemoryBudget::new(plan.source_batches),
             tenants,
             scrape_connections: OnceLock::new(),
             wal: OnceLock::new(),
             cluster: OnceLock::new(),
             storage: OnceLock::new(),
             requires_request_ids: OnceLock::new(),
-            api_memory: MemoryBudget::new(memory.request_max().max(API_MEMORY_MIN)),
+            api_memory: MemoryBudget::new(plan.api_responses),
             listeners: ListenerRegistry::new(&metrics).with_memory(memory.clone()),
             memory,
             admin_auth: AdminAuth::default(),
@@ -264,13 +262,12 @@ impl Services {
         &self.shared.listeners
     }
 
-    /// One permit for each connection that may stay open between scrapes. Together they take at most
-    /// an eighth of the memory limit.
+    /// One permit for each connection that may stay open between scrapes.
     pub fn scrape_connections(&self) -> Arc<tokio::sync::Semaphore> {
         /// The HTTP and TLS buffers of a connection that has received a large response.
         const CONNECTION_BYTES: u64 = 96 << 10;
-        let (half_limit, _) = self.state_budget().queue_capacity();
-        let permits = (half_limit / 4 / CONNECTION_BYTES).min(1 << 20) as usize;
+        let bytes = self.memory().plan().scrape_connections;
+        let permits = (bytes / CONNECTION_BYTES).min(1 << 20) as usize;
         let create = || Arc::new(tokio::sync::Semaphore::new(permits));
         self.shared.scrape_connections.get_or_init(create).clone()
     }

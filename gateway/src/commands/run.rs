@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CommandError, admin_password, allocator, cluster::node_options, critical_tasks,
-    ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit::MemoryPlan,
+    ephemeral_storage::warn_if_ephemeral, fail, huge_pages, log_settings, memory_limit,
     sources::ConfigSources,
 };
 use crate::{
@@ -122,16 +122,22 @@ async fn run_gateway(
 ) -> Result<(), CommandError> {
     // Install the handlers first, because an unhandled SIGHUP terminates the process.
     let mut signals = SignalStreams::install()?;
-    let plan = MemoryPlan::new(&options);
-    let memory = plan.create_budget();
+    let plan = memory_limit::plan_memory(&options);
+    let memory = MemoryBudget::from_plan(&plan);
     engine::task::spawn(huge_pages::enable_under_load(memory.clone(), plan.limit));
     let services = Services::new(memory, logs);
     if let Some(credentials) = admin_password::read_credentials(&options)? {
         services.admin_auth().set_default(credentials);
     }
-    plan.extend_api_budget(services.api_memory());
-    let report = plan.follow_resident(services.memory().clone(), services.state_budget().clone());
-    allocator::purge_under_pressure(plan.purge_budget(), plan.limit, report);
+    services
+        .api_memory()
+        .set_limit(plan.api_responses.max(plan.inventories));
+    let report = memory_limit::follow_resident(
+        &options,
+        services.memory().clone(),
+        services.state_budget().clone(),
+    );
+    allocator::purge_under_pressure(plan.purge_budget, plan.limit, report);
 
     let wal = tokio::select! {
         wal = open_wal(&options, services.memory()) => wal?,

@@ -33,7 +33,7 @@ impl ActiveRounds {
     pub fn new(budget: &MemoryBudget) -> Self {
         Self {
             count: Arc::default(),
-            shared_bytes: usize::try_from(budget.limit() / 8).unwrap_or(usize::MAX),
+            shared_bytes: usize::try_from(budget.plan().worker_rounds).unwrap_or(usize::MAX),
         }
     }
 

@@ -18,7 +18,7 @@ use std::{
 pub use compression::BudgetExhausted;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Tenant, TenantWeights};
+use super::{MemoryPlan, Tenant, TenantWeights};
 
 /// A tenant may hold this multiple of the memory that is still free: three quarters of the budget
 /// if it is alone.
@@ -44,7 +44,9 @@ struct BudgetState {
     /// Bytes reserved by each tenant. Tenants without a reservation have no entry.
     tenants: Mutex<HashMap<Tenant, u64>>,
     weights: OnceLock<TenantWeights>,
+    process_limit: AtomicU64,
     request_max: u64,
+    held_data: u64,
     spare: AtomicU64,
     headroom: AtomicU64,
     /// The bytes that large requests hold outside the budget.
@@ -63,12 +65,29 @@ impl MemoryBudget {
 
     /// Creates a budget that large requests may exceed, together by up to `request_max` bytes.
     pub fn with_request_max(limit_bytes: u64, request_max: u64) -> Self {
+        Self::from_plan(&MemoryPlan::divide(
+            u64::MAX,
+            limit_bytes,
+            request_max,
+            limit_bytes,
+        ))
+    }
+
+    /// Creates the budget for requests of a plan.
+    pub fn from_plan(plan: &MemoryPlan) -> Self {
         let shared = BudgetState {
-            limit: AtomicU64::new(limit_bytes),
+            limit: AtomicU64::new(plan.budget),
             used: AtomicU64::new(0),
             tenants: Mutex::default(),
             weights: OnceLock::new(),
-            request_max,
+            process_limit: AtomicU64::new(plan.limit),
+            // Without an overdraft, the maximum follows a change of the budget.
+            request_max: if plan.request_max > plan.budget {
+                plan.request_max
+            } else {
+                0
+            },
+            held_data: plan.held_data,
             spare: AtomicU64::new(u64::MAX),
             headroom: AtomicU64::new(0),
             overdraft: AtomicU64::new(0),
@@ -98,6 +117,19 @@ impl MemoryBudget {
             overdrawn: 0,
             request_bytes: Arc::default(),
         }
+    }
+
+    /// The bounds of all uses of memory.
+    #[inline]
+    pub fn plan(&self) -> MemoryPlan {
+        let shared = &self.shared;
+        let limit = shared.process_limit.load(Ordering::Relaxed);
+        MemoryPlan::divide(limit, self.limit(), shared.request_max, shared.held_data)
+    }
+
+    /// Records the memory limit of a resized container. The budget keeps its size.
+    pub fn set_process_limit(&self, bytes: u64) {
+        self.shared.process_limit.store(bytes, Ordering::Relaxed);
     }
 
     /// The size of the budget, in bytes.

@@ -8,6 +8,8 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 
+use crate::batch::MemoryPlan;
+
 /// Queues that can each have one request in flight while slow ones hold all shared permits. It
 /// bounds the memory of request bodies when thousands of tenants retry at once.
 const RESERVED_PERMITS: usize = 64;
@@ -24,9 +26,6 @@ const RANK_PERMITS: usize = 4;
 
 /// A request above this size also waits for memory. The number of permits bounds the smaller ones.
 const LARGE_REQUEST_BYTES: u64 = 1 << 20;
-
-/// Large requests share half of the memory budget, but at least this much.
-const LARGE_MEMORY_MIN: u64 = 16 << 20;
 
 /// The permits of one destination.
 #[derive(Debug)]
@@ -109,15 +108,15 @@ impl Drop for RequestPermit {
 
 impl DestinationPermits {
     /// Permits for `requests` concurrent requests, which all queues share.
-    pub(crate) fn new(requests: usize, budget_bytes: u64) -> Arc<Self> {
+    pub(crate) fn new(requests: usize, plan: &MemoryPlan) -> Arc<Self> {
         let reserved_count =
-            ((budget_bytes >> 20) as usize).clamp(RESERVED_PERMITS_MIN, RESERVED_PERMITS);
-        let large_kibibytes = to_kibibytes((budget_bytes / 2).max(LARGE_MEMORY_MIN));
+            ((plan.budget >> 20) as usize).clamp(RESERVED_PERMITS_MIN, RESERVED_PERMITS);
+        let large_kibibytes = to_kibibytes(plan.large_requests);
         Arc::new(Self {
             shared: Arc::new(Semaphore::new(requests.max(1))),
             reserved: Arc::new(Semaphore::new(reserved_count)),
             reserved_count,
-            waiting: Semaphore::new((budget_bytes / 2 / 1024) as usize),
+            waiting: Semaphore::new((plan.waiting_requests / 1024) as usize),
             by_rank: RankPermits::new(RANK_PERMITS),
             scan: Semaphore::new(1),
             large: Arc::new(Semaphore::new(large_kibibytes as usize)),
@@ -148,12 +147,12 @@ impl QueuePermits {
     }
 
     /// The size up to which a request may be merged, so that the backlogs of many tenants together
-    /// take about a quarter of the memory budget. The dispatcher limits a single queue.
-    pub(crate) fn merge_bytes(&self, budget_bytes: u64) -> u64 {
+    /// take about `shared_bytes`. The dispatcher limits a single queue.
+    pub(crate) fn merge_bytes(&self, shared_bytes: u64) -> u64 {
         let destination = &self.destination;
         let share = match destination.reserved_count - destination.reserved.available_permits() {
             0 | 1 => u64::MAX,
-            queues => (budget_bytes / 4 / queues as u64).max(MERGE_BYTES_MIN),
+            queues => (shared_bytes / queues as u64).max(MERGE_BYTES_MIN),
         };
         // A larger request would have to wait for the memory that slow queues hold.
         let free = destination.large.available_permits() as u64 * 1024;
@@ -252,13 +251,17 @@ mod tests {
 
     use super::*;
 
+    fn plan(budget: u64) -> MemoryPlan {
+        MemoryPlan::new(u64::MAX, Some(budget))
+    }
+
     fn acquire_all(queue: &QueuePermits) -> Vec<RequestPermit> {
         std::iter::from_fn(|| queue.acquire(0).now_or_never()).collect()
     }
 
     #[test]
     fn each_queue_gets_one_permit_while_a_slow_queue_holds_the_shared_ones() {
-        let destination = DestinationPermits::new(10, 256 << 20);
+        let destination = DestinationPermits::new(10, &plan(256 << 20));
         let slow = destination.for_queue();
         let quiet = destination.for_queue();
         let held = acquire_all(&slow);
@@ -269,7 +272,7 @@ mod tests {
 
     #[test]
     fn requests_in_flight_are_bounded_for_any_number_of_queues() {
-        let destination = DestinationPermits::new(10, 256 << 20);
+        let destination = DestinationPermits::new(10, &plan(256 << 20));
         let queues = (0..1000).map(|_| destination.for_queue());
         let held: Vec<_> = queues.flat_map(|queue| acquire_all(&queue)).collect();
         assert_eq!(held.len(), 10 + RESERVED_PERMITS);
@@ -277,7 +280,7 @@ mod tests {
 
     #[test]
     fn many_queues_of_low_priority_leave_permits_for_a_higher_one() {
-        let destination = DestinationPermits::new(10, 256 << 20);
+        let destination = DestinationPermits::new(10, &plan(256 << 20));
         let acquire = |rank| {
             let queue = destination.for_queue();
             queue.acquire_weighted(0, 1, Some(rank)).now_or_never()
@@ -289,7 +292,7 @@ mod tests {
 
     #[test]
     fn busy_queues_send_requests_in_proportion_to_their_weights() {
-        let destination = DestinationPermits::new(1, 256 << 20);
+        let destination = DestinationPermits::new(1, &plan(256 << 20));
         destination.reserved.forget_permits(RESERVED_PERMITS);
         let queues = [1, 4].map(|weight| (destination.for_queue(), weight));
         let acquire = |index: usize| {
@@ -317,20 +320,20 @@ mod tests {
 
     #[test]
     fn requests_shrink_while_many_queues_are_sending() {
-        let destination = DestinationPermits::new(1, 256 << 20);
+        let destination = DestinationPermits::new(1, &plan(256 << 20));
         let queue = destination.for_queue();
         let _own = acquire_all(&queue);
         let others: Vec<_> = (0..100)
             .flat_map(|_| acquire_all(&destination.for_queue()))
             .collect();
-        assert_eq!(queue.merge_bytes(32 << 20), 128 << 10);
+        assert_eq!(queue.merge_bytes(plan(32 << 20).merged_requests), 128 << 10);
         drop(others);
-        assert_eq!(queue.merge_bytes(32 << 20), 128 << 20);
+        assert_eq!(queue.merge_bytes(plan(32 << 20).merged_requests), 128 << 20);
     }
 
     #[test]
     fn hung_queue_or_priority_leaves_memory_for_a_large_request() {
-        let destination = DestinationPermits::new(10, 16 << 20);
+        let destination = DestinationPermits::new(10, &plan(16 << 20));
         let acquire = |rank| {
             destination
                 .for_queue()
@@ -347,12 +350,14 @@ mod tests {
 
     #[test]
     fn large_requests_of_many_queues_take_turns_and_small_ones_pass() {
-        let destination = DestinationPermits::new(10, 16 << 20);
+        let destination = DestinationPermits::new(10, &plan(16 << 20));
         let acquire = |bytes| destination.for_queue().acquire(bytes).now_or_never();
         for (bytes, at_once) in [(4 << 20, 4), (100 << 20, 2)] {
             let held: Vec<_> = (0..100).filter_map(|_| acquire(bytes)).collect();
             assert_eq!(held.len(), at_once);
-            let merged = destination.for_queue().merge_bytes(16 << 20);
+            let merged = destination
+                .for_queue()
+                .merge_bytes(plan(16 << 20).merged_requests);
             assert!(acquire(merged).is_some());
         }
     }

@@ -104,9 +104,9 @@ impl ConnectionMemory {
         }
     }
 
-    /// The size of the request budget.
-    pub(super) fn budget_bytes(&self) -> u64 {
-        self.budget.limit()
+    /// The memory for the large HTTP/2 frames of one server.
+    pub(super) fn large_frame_bytes(&self) -> u64 {
+        self.budget.plan().large_frames
     }
 
     /// Charges a connection with large buffers, if memory is plentiful.
@@ -132,13 +132,13 @@ impl ConnectionMemory {
         } else {
             // The wait can last until another sender disconnects, so it is the last resort.
             self.allowance()
-                .saturating_add(self.budget.request_max() / 2)
+                .saturating_add(self.budget.plan().lasting_connections)
         };
         self.charge(cost.bytes, limit)
     }
 
     fn allowance(&self) -> u64 {
-        self.budget.spare().max(self.budget.limit() / 4)
+        self.budget.spare().max(self.budget.plan().connections_min)
     }
 
     fn charge(&self, bytes: u64, limit: u64) -> Option<ConnectionCharge> {

@@ -12,8 +12,8 @@ use super::reading::ReadFilter;
 
 /// The number of connections per server whose large frames are not split. h2 may retain a frame's
 /// buffer until the connection closes.
-pub(super) fn whole_connections(budget_bytes: u64) -> usize {
-    (budget_bytes / 8 / u64::from(FRAME_MAX)).clamp(1, 32) as usize
+pub(super) fn whole_connections(bytes: u64) -> usize {
+    (bytes / u64::from(FRAME_MAX)).clamp(1, 32) as usize
 }
 
 impl ReadFilter for LargeFrameLimiter {

@@ -241,7 +241,7 @@ impl ServerConfig {
         let handler = RequestService::Grpc {
             service: Arc::new(service),
             whole_frames: Arc::new(Semaphore::new(whole_connections(
-                listener.memory().budget_bytes(),
+                listener.memory().large_frame_bytes(),
             ))),
         };
         self.serve_any(listener, handler, stop)

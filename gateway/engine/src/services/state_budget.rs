@@ -22,7 +22,7 @@ use protos::{StateCharge, StateMeter};
 use tokio::time::Instant;
 
 use crate::{
-    batch::{BatchContext, Refusal, RefusalKind, Tenant},
+    batch::{BatchContext, MemoryPlan, Refusal, RefusalKind, Tenant},
     tenancy::StateAccounts,
 };
 
@@ -41,17 +41,13 @@ const OTHERS_WEIGHT: f64 = 0.5;
 /// still grow when the large ones have stopped.
 const OTHERS_MULTIPLE_MAX: f64 = 32.0;
 
-/// This fraction (1/n) of the process's limit is left for its code and for kernel buffers.
-const RESERVED_DIVISOR: u64 = 16;
-
 /// An exact charge may hold this multiple of the memory that is still free, so that the largest one
 /// stops first.
 const EXACT_SHARE_OF_FREE: usize = 4;
 
-/// Exact charges up to this size can always use a fraction (1/n) of the limit between them, so that
+/// Exact charges up to this size can always share [`MemoryPlan::small_targets`], so that
 /// other work cannot keep small scrape targets from starting.
 const SMALL_BYTES: usize = 1 << 20;
-const SMALL_DIVISOR: usize = 32;
 
 /// A blocked input opens again when the tenant's state can grow by this fraction (1/n).
 const REOPEN_DIVISOR: usize = 16;
@@ -104,7 +100,7 @@ impl StateBudget {
     /// Derives the budget from the resident memory of the process and its limit. Sizes of state are
     /// upper estimates, so a limit on their sum would refuse series that fit.
     pub fn follow_process(&self, resident: u64, limit: u64) {
-        let free = (limit - limit / RESERVED_DIVISOR).saturating_sub(resident);
+        let free = (limit - MemoryPlan::new(limit, None).code_and_kernel).saturating_sub(resident);
         let mut usage = self.usage();
         usage.process_limit = Some(limit);
         usage.limit = usize::try_from(free.saturating_add(usage.used as u64)).ok();
@@ -120,7 +116,9 @@ impl StateBudget {
         let usage = self.usage();
         let fixed = usage.limit.map_or(u64::MAX, |limit| limit as u64);
         (
-            usage.process_limit.map_or(fixed, |limit| limit / 2),
+            usage
+                .process_limit
+                .map_or(fixed, |limit| MemoryPlan::new(limit, None).open_queues),
             usage.flag(),
         )
     }
@@ -272,7 +270,7 @@ impl StateUsage {
         let share = free
             .saturating_mul(EXACT_SHARE_OF_FREE)
             .saturating_sub(weight);
-        let guaranteed = (size / SMALL_DIVISOR)
+        let guaranteed = (MemoryPlan::new(size as u64, None).small_targets as usize)
             .max(2 * SMALL_BYTES)
             .saturating_sub(self.exact_small);
         (share / (EXACT_SHARE_OF_FREE + 1)).max(guaranteed.min(SMALL_BYTES.saturating_sub(held)))

@@ -97,8 +97,8 @@ impl RateCharge {
 }
 
 impl TenantRegistry {
-    /// Creates a registry without a policy. The memory budget bounds the series that it tracks.
-    pub fn new(memory_budget: u64) -> Self {
+    /// Creates a registry without a policy. It tracks `series_bytes` of series free of charge.
+    pub fn new(series_bytes: u64) -> Self {
         Self(Arc::new(RegistryState {
             policy: ArcSwapOption::empty(),
             is_sealed: AtomicBool::new(false),
@@ -107,7 +107,7 @@ impl TenantRegistry {
             tenants: RwLock::default(),
             labels: TenantLabels::default(),
             unlabelled: Mutex::default(),
-            series_capacity: SeriesCapacity::new(memory_budget),
+            series_capacity: SeriesCapacity::new(series_bytes),
             started: Instant::now(),
             is_dirty: AtomicBool::new(false),
             saving: Mutex::default(),

@@ -24,8 +24,8 @@ const SAMPLE_SERIES: u64 = 64;
 const SAMPLE_LABELS: usize = 64;
 const LABEL_NAME_MAX: usize = 128;
 
-/// Bytes of the memory budget per tracked series. A series uses 20 to 40 bytes.
-const BUDGET_BYTES_PER_SERIES: u64 = 128;
+/// The typical memory of a tracked series, which uses 20 to 40 bytes.
+const TYPICAL_SERIES_BYTES: u64 = 32;
 
 /// The state memory that a series is charged.
 const SERIES_BYTES: usize = 48;
@@ -47,9 +47,9 @@ pub(super) struct SeriesCapacity {
 }
 
 impl SeriesCapacity {
-    pub(super) fn new(memory_budget: u64) -> Arc<Self> {
+    pub(super) fn new(bytes: u64) -> Arc<Self> {
         Arc::new(Self {
-            max: memory_budget / BUDGET_BYTES_PER_SERIES,
+            max: bytes / TYPICAL_SERIES_BYTES,
             used: AtomicU64::new(0),
             has_warned: AtomicBool::new(false),
             accounts: OnceLock::new(),

@@ -64,7 +64,7 @@ fn policy_with(defaults: TenantLimits) -> Arc<TenantPolicy> {
 }
 
 fn new_registry(policy: &Arc<TenantPolicy>) -> TenantRegistry {
-    let registry = TenantRegistry::new(1 << 20);
+    let registry = TenantRegistry::new(256 << 10);
     registry.install(policy);
     registry
 }

@@ -424,14 +424,12 @@ impl TenantWorker {
     }
 }
 
-/// The limit for a worker's pending blocks. They can be one line, which cannot be split, and which
-/// the next component may copy four times.
+/// The limit for a worker's pending blocks.
 fn pending_bytes_max(component: &Component) -> usize {
-    let memory = component.ctx.services().memory();
-    (memory.limit() / 4).min(memory.request_max() / 8) as usize
+    component.ctx.services().memory().plan().pending_blocks as usize
 }
 
 /// The limit for the values that a worker's stages parse.
 fn scratch_bytes_max(component: &Component) -> usize {
-    (component.ctx.services().memory().request_max() / 4) as usize
+    component.ctx.services().memory().plan().parsed_values as usize
 }

@@ -269,7 +269,9 @@ impl Component {
             &arguments.assignor,
         )?;
         options.session_timeout = SESSION_TIMEOUT;
-        options.fetch.fit_budget(ctx.services().memory().limit());
+        options
+            .fetch
+            .fit_budget(ctx.services().memory().plan().kafka_fetch);
         let settings = arguments.converter_settings(ctx);
         let converter = RecordConverter::new(ctx, &options.group, settings).await?;
         Ok(consumer::run(&cluster, &options, &converter, stop).await?)

@@ -368,8 +368,8 @@ impl ZonePoller<'_> {
     /// Reads a response. Entries that exceed the worker's part of the memory budget are forwarded
     /// before the position moves, so a retry duplicates them.
     async fn read_lines(&self, mut body: PooledBody) -> Result<Vec<LokiEntry>, ComponentError> {
-        let budget = self.component.ctx.services().memory().limit();
-        let bytes_max = budget / 4 / u64::from(self.component.arguments.workers.max(1));
+        let budget = self.component.ctx.services().memory().plan().fetched_lines;
+        let bytes_max = budget / u64::from(self.component.arguments.workers.max(1));
         let mut buffer = Vec::new();
         let mut entries = Vec::new();
         let mut bytes = 0;

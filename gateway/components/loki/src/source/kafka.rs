@@ -335,7 +335,7 @@ impl Component {
         let mut options = self.arguments.options()?;
         options
             .fetch
-            .fit_budget(self.ctx.services().memory().limit());
+            .fit_budget(self.ctx.services().memory().plan().kafka_fetch);
         let Self { arguments, ctx } = self;
         let rules = arguments.relabel_rules.clone();
         let settings = ConverterSettings {

@@ -26,9 +26,6 @@ const MEMORY_DELAY: Duration = Duration::from_millis(20);
 /// its pending scrapes are then forwarded at once.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The batches of one output use at most this fraction (1/n) of the request budget.
-const BUDGET_DIVISOR: u64 = 4;
-
 /// Forwards scraped data with retries, since no client can resend it.
 #[derive(Debug)]
 pub struct ScrapeOutput {
@@ -46,7 +43,7 @@ impl ScrapeOutput {
     /// Creates the outlet of a component.
     pub fn new(ctx: &ComponentContext, fanout: Fanout) -> Self {
         let memory = ctx.services().memory().clone();
-        let in_flight_max = kibibytes(memory.limit() / BUDGET_DIVISOR);
+        let in_flight_max = kibibytes(memory.plan().scrape_output);
         Self {
             intake: Intake::new(ctx).without_backpressure(),
             fanout,

@@ -154,7 +154,8 @@ async fn read_messages<S: LineProtocol>(
         // of it, and the pipeline needs the rest to forward any batch.
         let memory = &service.context().memory;
         let reservation = memory.reserve((BATCH_BYTES * PARSED_GROWTH) as u64).ok();
-        let reservation = reservation.filter(|_| memory.used() <= memory.limit() / 3);
+        let reservation =
+            reservation.filter(|_| memory.used() <= memory.plan().full_read_threshold);
         if reservation.is_some() && has_more && !ends {
             ends = !read_more(&mut stream, reader.buffer(), BATCH_BYTES);
         }

@@ -39,7 +39,7 @@ pub(super) async fn receive_datagrams<S: LineProtocol>(
     let mut buffer = vec![0; datagrams.bytes_max()];
     let mut lost = KernelDropCounter::new(socket);
     let output = &service.context().output.without_backpressure();
-    let waiting_bytes_max = BATCH_BYTES.max(service.context().memory.limit() as usize / 32);
+    let waiting_bytes_max = BATCH_BYTES.max(service.context().memory.plan().datagrams as usize);
     let mut bytes = 0;
     let mut charge = output.buffer_charge();
 

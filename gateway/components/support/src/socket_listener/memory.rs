@@ -38,10 +38,10 @@ pub(super) struct IncompleteMessage<'a> {
 
 impl ListenerMemory {
     pub(super) fn new(process: &MemoryBudget) -> Self {
-        let parsed_max = u32::try_from(process.limit() / 4).unwrap_or(u32::MAX);
+        let parsed_max = u32::try_from(process.plan().parsed_messages).unwrap_or(u32::MAX);
         Self {
             process: process.clone(),
-            incomplete: MemoryBudget::new(process.limit() / 2),
+            incomplete: MemoryBudget::new(process.plan().incomplete_messages),
             overdraft: Semaphore::new(1),
             parsed: Semaphore::new(parsed_max as usize),
             parsed_max,

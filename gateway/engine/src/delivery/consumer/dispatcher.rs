@@ -24,11 +24,6 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 /// than comparing their series.
 const FAST_RESPONSE: Duration = Duration::from_millis(10);
 
-/// A queue's requests in flight may decompress to this fraction (1/n) of the memory budget, or to
-/// the minimum below. Records that are small on disk can be a thousand times larger in memory.
-const MEMORY_DIVISOR: u64 = 8;
-const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
-
 /// Why the send loop ended.
 pub(super) enum DispatchEnd {
     /// The consumer was stopped, and all requests have finished.
@@ -153,9 +148,9 @@ impl<'a> RequestDispatcher<'a> {
             && self.in_flight_bytes + expected_bytes <= self.memory_bytes_max()
     }
 
+    /// Records that are small on disk can be a thousand times larger in memory.
     fn memory_bytes_max(&self) -> u64 {
-        let budget = self.consumer.ctx.services().memory().limit();
-        (budget / MEMORY_DIVISOR).max(IN_FLIGHT_BYTES_MIN)
+        self.consumer.ctx.services().memory().plan().queue_requests
     }
 
     /// Starts the ready request, if it is its turn.

@@ -258,11 +258,11 @@ impl RequestBuilder {
 impl QueueConsumer {
     /// Starts a request with its first record.
     pub(super) fn start_request(&self, first: &wal::Entry) -> Result<MergedRequest, ReadError> {
-        let budget = self.ctx.services().memory().limit();
+        let shared_bytes = self.ctx.services().memory().plan().merged_requests;
         let bytes_max = self
             .settings
             .merge_bytes_max
-            .min(self.sender.permits.merge_bytes(budget))
+            .min(self.sender.permits.merge_bytes(shared_bytes))
             .min(self.sender.merge_bytes())
             .min(self.sender.limits.bytes_max().unwrap_or(u64::MAX));
         MergedRequest::new(self.sender.payload_format, bytes_max, first)

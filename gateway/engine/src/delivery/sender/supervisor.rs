@@ -139,7 +139,7 @@ impl<'a> ConsumerSupervisor<'a> {
             sender,
             permits: DestinationPermits::new(
                 settings.consumers,
-                sender.ctx.services().memory().limit(),
+                &sender.ctx.services().memory().plan(),
             ),
             settings,
             stop: stop.clone(),

@@ -15,9 +15,7 @@ const PREFETCH_RECORDS: u32 = 20_000;
 /// The upper limit for the size of a fetch response, a little above the brokers' default limit.
 const FETCH_BYTES_MAX: i32 = 64 << 20;
 
-/// A response is limited to this fraction (1/n) of the memory budget, if that is below the usual
-/// size. It allows for several brokers and a typical compression ratio.
-const BUDGET_DIVISOR: u64 = 64;
+/// The memory for a response limits it only below this size, which is the usual one.
 const SMALL_FETCH_BYTES: i32 = 1 << 20;
 
 /// Consumer options.
@@ -64,8 +62,8 @@ pub struct FetchLimits {
 impl FetchLimits {
     /// Shrinks responses for a small memory budget, because librdkafka decompresses each as a whole.
     /// Its only limit on the result, `receive.message.max.bytes`, would stall a partition instead.
-    pub fn fit_budget(&mut self, budget_bytes: u64) {
-        if let Ok(bytes @ ..SMALL_FETCH_BYTES) = i32::try_from(budget_bytes / BUDGET_DIVISOR) {
+    pub fn fit_budget(&mut self, response_bytes: u64) {
+        if let Ok(bytes @ ..SMALL_FETCH_BYTES) = i32::try_from(response_bytes) {
             self.bytes_max = self.bytes_max.min(bytes);
             self.bytes_min = self.bytes_min.min(bytes);
         }
@@ -225,8 +223,8 @@ mod tests {
     #[test]
     fn only_a_small_budget_shrinks_fetches() {
         for (budget, expected) in [
-            (16 << 20, 256 << 10),
-            (64 << 20, 8 << 20),
+            (256 << 10, 256 << 10),
+            (1 << 20, 8 << 20),
             (u64::MAX, 8 << 20),
         ] {
             let mut fetch = FetchLimits {

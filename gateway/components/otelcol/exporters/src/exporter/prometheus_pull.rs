@@ -65,10 +65,6 @@ use self::{scrape::ScrapeOptions, store::SeriesStore, translate::TranslationSett
 /// How often expired series are removed between scrapes.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// By default the series may use one part in this many of a request's maximum, so that a scrape of
-/// all of them fits.
-const BUDGET_PARTS: u64 = 4;
-
 /// Arguments of `otelcol.exporter.prometheus_pull`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 #[arguments(validate = Self::check)]
@@ -225,7 +221,7 @@ impl Component {
             let memory = ctx.services().memory();
             let limit = arguments
                 .max_memory
-                .map_or(memory.request_max() / BUDGET_PARTS, |size| size.bytes());
+                .map_or(memory.plan().exposed_series, |size| size.bytes());
             let mut store = store.lock();
             store.use_settings(&arguments.translation, &ctx);
             let dropped = store.apply(translated, limit);

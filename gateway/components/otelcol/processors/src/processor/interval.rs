@@ -5,7 +5,8 @@
 //! loses none of them.
 //!
 //! If the start time of a cumulative series changes, the last data point before the reset is
-//! forwarded too. A tenant's data points are forwarded early if they take a quarter of `--memory.budget`.
+//! forwarded too. A tenant's data points are forwarded early if they reach their
+//! memory limit, which is 64 MiB with a `--memory.limit` of 512 MiB or more.
 //!
 //! ```alloy
 //! otelcol.processor.interval "default" {
@@ -276,7 +277,7 @@ impl IntervalWorker {
                     if worker.is_full() {
                         let component = worker.shared.ctx.id();
                         let tenant = &key.tenant;
-                        tracing::warn!(%component, %tenant, "forwarding metrics early because they take a quarter of --memory.budget, or the tenant's state is at its memory limit");
+                        tracing::warn!(%component, %tenant, "forwarding metrics early because they have reached their memory limit; raise --memory.limit or --memory.budget");
                         worker.forward(&stop).await;
                     }
                 }
@@ -297,7 +298,7 @@ impl IntervalWorker {
     }
 
     fn is_full(&mut self) -> bool {
-        self.bytes > self.shared.ctx.services().memory().limit() / 4
+        self.bytes > self.shared.ctx.services().memory().plan().interval_points
             || !self.charge.resize(self.bytes as usize)
     }
 

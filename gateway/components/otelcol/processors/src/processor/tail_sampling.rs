@@ -336,7 +336,7 @@ impl Component {
             open_max: usize::try_from(arguments.num_traces).unwrap_or(usize::MAX),
             blocks: arguments.block_on_overflow,
             read_bytes: tokio::sync::Semaphore::new(
-                ROUND_BYTES_MAX.max((ctx.services().memory().limit() / 4) as usize),
+                ROUND_BYTES_MAX.max(ctx.services().memory().plan().sampled_spans as usize),
             ),
             rounds: ActiveRounds::new(ctx.services().memory()),
             read_permits: tokio::sync::Semaphore::new(

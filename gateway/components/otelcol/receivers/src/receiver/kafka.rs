@@ -521,7 +521,9 @@ impl Component {
             let admission = admission.clone();
             async move {
                 let mut options = component.arguments.options(signal, name, default_topic)?;
-                options.fetch.fit_budget(admission.memory.limit());
+                options
+                    .fetch
+                    .fit_budget(admission.memory.plan().kafka_fetch);
                 let intake = RecordForwarder::new(component, signal, admission, all.clone())?;
                 let ended = consumer::run(cluster, &options, &intake, all).await;
                 ended.context(name)
@@ -623,8 +625,7 @@ impl RecordForwarder {
         let sizes =
             extracted.map(|(name, value)| name.len() + String::from_utf8_lossy(value).len());
         let bytes = sizes.sum::<usize>() as u64 * u64::from(resources);
-        // About the default size limit of other receivers.
-        let bytes_max = self.admission.memory.request_max() / 12;
+        let bytes_max = self.admission.memory.plan().kafka_headers;
         if bytes <= bytes_max {
             return Ok(());
         }
@@ -733,7 +734,7 @@ impl RecordForwarder {
 
     /// Records can expand, so the partitions that run concurrently share a limit on translated bytes.
     async fn until_below_limit(&self) {
-        let bytes_max = self.admission.memory.limit() / 8;
+        let bytes_max = self.admission.memory.plan().kafka_records;
         while self.forwarding_bytes.load(Ordering::Relaxed) as u64 > bytes_max {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

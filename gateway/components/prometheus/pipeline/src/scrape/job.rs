@@ -46,13 +46,6 @@ use crate::fanout;
 /// How long to retry forwarding the staleness markers of removed targets.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A batch has at most this size, and this fraction (1/n) of the request budget.
-const BATCH_BYTES_MAX: u64 = 1 << 20;
-const BATCH_BUDGET_DIVISOR: u64 = 16;
-
-/// A batch and its conversion to OTLP need about this multiple of its size.
-const CONVERSION_GROWTH: u64 = 6;
-
 /// Per-target collectors, which survive a reload of the component.
 pub(crate) type Pool = schedule::ScrapePool<Box<ScrapeCollector>>;
 
@@ -175,15 +168,15 @@ impl JobContext {
 
     fn plan_batches(&self, collector: &ScrapeCollector) -> Vec<BatchPlan> {
         let is_otlp = |id: &str| id.rsplit('/').next().unwrap_or(id).starts_with("otelcol.");
-        let budget = self.ctx.services().memory().limit();
+        let memory = self.ctx.services().memory().plan();
         let bytes = collector.samples().encoded_size() as u64;
-        let bytes_max = (budget / BATCH_BUDGET_DIVISOR).min(BATCH_BYTES_MAX);
+        let bytes_max = memory.scrape_batch;
         if bytes <= bytes_max || !self.output.fanout().reaches(is_otlp) {
             return collector.plan_batches(bytes_max as usize, false);
         }
 
         // Some OTLP processors combine the points of a batch, so the scrape stays whole if it can.
-        if bytes * CONVERSION_GROWTH <= budget {
+        if bytes <= memory.converted_scrape {
             collector.plan_batches(usize::MAX, false)
         } else {
             collector.plan_batches(bytes_max as usize, true)

@@ -267,7 +267,7 @@ impl BeatsListener {
         batch: &mut EventBatch,
     ) -> Result<(), Refusal> {
         let held = batch.memory.bytes();
-        let memory_max = self.memory.request_max() / 2;
+        let memory_max = self.memory.plan().beats_event;
         let buffer_bytes = BUFFER_COPIES * length as u64;
         let size_max = self.arguments.max_event_size.bytes();
         let fits = length as u64 <= size_max && buffer_bytes <= memory_max;
