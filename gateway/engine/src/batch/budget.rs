@@ -18,7 +18,7 @@ use std::{
 pub use compression::BudgetExhausted;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{MemoryPlan, Tenant, TenantWeights};
+use super::{MemoryPlan, MemoryWaiters, Tenant, TenantWeights};
 
 /// A tenant may hold this multiple of the memory that is still free: three quarters of the budget
 /// if it is alone.
@@ -51,6 +51,7 @@ struct BudgetState {
     headroom: AtomicU64,
     /// The bytes that large requests hold outside the budget.
     overdraft: AtomicU64,
+    waiters: MemoryWaiters,
 }
 
 impl MemoryBudget {
@@ -91,6 +92,7 @@ impl MemoryBudget {
             spare: AtomicU64::new(u64::MAX),
             headroom: AtomicU64::new(0),
             overdraft: AtomicU64::new(0),
+            waiters: MemoryWaiters::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -105,6 +107,23 @@ impl MemoryBudget {
         let mut reservation = self.empty_reservation(None);
         reservation.grow(bytes)?;
         Ok(reservation)
+    }
+
+    /// Like [`MemoryBudget::reserve`], but waits for the memory until `deadline` completes.
+    ///
+    /// # Errors
+    /// If it is still not free then.
+    pub async fn reserve_until(
+        &self,
+        bytes: u64,
+        deadline: impl Future<Output = ()>,
+    ) -> Result<MemoryReservation, BudgetExhausted> {
+        let mut reservation = self.empty_reservation(None);
+        tokio::select! {
+            biased;
+            () = reservation.grow_to(bytes) => Ok(reservation),
+            () = deadline => self.reserve(bytes),
+        }
     }
 
     /// Returns an empty reservation. If it has a tenant, it can only grow within that tenant's fair
@@ -150,6 +169,7 @@ impl MemoryBudget {
     /// Records a measurement of the spare memory, which is unlimited before the first one.
     pub fn set_spare(&self, bytes: u64) {
         self.shared.spare.store(bytes, Ordering::Relaxed);
+        self.shared.waiters.wake();
     }
 
     /// The last measurement of the headroom in bytes, or 0 before the first one.
@@ -161,11 +181,13 @@ impl MemoryBudget {
     /// includes the reserves for bursts and flushes, which the state of components never fills.
     pub fn set_headroom(&self, bytes: u64) {
         self.shared.headroom.store(bytes, Ordering::Relaxed);
+        self.shared.waiters.wake();
     }
 
     /// Changes the size of the budget. Existing reservations are not affected.
     pub fn set_limit(&self, limit_bytes: u64) {
         self.shared.limit.store(limit_bytes, Ordering::Relaxed);
+        self.shared.waiters.wake();
     }
 
     /// Scales each tenant's share by its weight. Only the first call has an effect.
@@ -275,6 +297,7 @@ impl MemoryBudget {
             }
         }
         self.shared.used.fetch_sub(bytes, Ordering::Relaxed);
+        self.shared.waiters.wake();
     }
 
     fn tenants(&self) -> MutexGuard<'_, HashMap<Tenant, u64>> {
@@ -335,6 +358,16 @@ impl MemoryReservation {
         self.bytes += bytes;
         self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Waits until at least `bytes` are reserved. Cancel-safe.
+    pub async fn grow_to(&mut self, bytes: u64) {
+        let missing = bytes.saturating_sub(self.bytes);
+        if missing > 0 && self.grow(missing).is_err() {
+            let shared = self.budget.shared.clone();
+            // Boxed, because every connection has this future, and few of them wait.
+            Box::pin(shared.waiters.wait(bytes, || self.grow(missing).is_ok())).await;
+        }
     }
 
     /// Releases all but `bytes`.

@@ -22,7 +22,7 @@ use protos::{StateCharge, StateMeter};
 use tokio::time::Instant;
 
 use crate::{
-    batch::{BatchContext, MemoryPlan, Refusal, RefusalKind, Tenant},
+    batch::{BatchContext, MemoryPlan, MemoryWaiters, Refusal, RefusalKind, Tenant},
     tenancy::StateAccounts,
 };
 
@@ -60,7 +60,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The memory that the state of all components may use. It starts unlimited. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct StateBudget(Arc<Mutex<StateUsage>>);
+pub struct StateBudget(Arc<StateAccount>);
+
+#[derive(Debug, Default)]
+struct StateAccount {
+    usage: Mutex<StateUsage>,
+    waiters: MemoryWaiters,
+}
 
 // `StateMeter` requires these. The usage is an estimate, so it stays usable after a panic.
 impl UnwindSafe for StateBudget {}
@@ -95,6 +101,7 @@ impl StateBudget {
     /// Sets the size of the budget.
     pub fn set_limit(&self, bytes: u64) {
         self.usage().limit = usize::try_from(bytes).ok();
+        self.waiters().wake();
     }
 
     /// Derives the budget from the resident memory of the process and its limit. Sizes of state are
@@ -104,6 +111,13 @@ impl StateBudget {
         let mut usage = self.usage();
         usage.process_limit = Some(limit);
         usage.limit = usize::try_from(free.saturating_add(usage.used as u64)).ok();
+        drop(usage);
+        self.waiters().wake();
+    }
+
+    /// The tasks that wait until a charge can grow.
+    pub fn waiters(&self) -> &MemoryWaiters {
+        &self.0.waiters
     }
 
     /// The memory that must stay free for the next flush of all state, in bytes.
@@ -214,7 +228,7 @@ impl StateBudget {
     }
 
     fn usage(&self) -> MutexGuard<'_, StateUsage> {
-        self.0.lock()
+        self.0.usage.lock()
     }
 }
 
@@ -328,6 +342,9 @@ impl StateMeter for StateReservation {
         self.budget
             .usage()
             .replace(self.tenant.as_ref(), self.bytes, bytes);
+        if bytes < self.bytes {
+            self.budget.waiters().wake();
+        }
         self.bytes = bytes;
     }
 }

@@ -19,13 +19,13 @@ use support::{
     component_metrics::{counter, gauge},
     scrape::{
         admission::admit_scrape,
-        memory::{RETRY_DELAY, TargetMemory},
+        memory::TargetMemory,
         output::ScrapeOutput,
         schedule::{self, Scraper},
         target::ResolvedTarget,
     },
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::kinds::{Counted, cumulative_types};
@@ -144,6 +144,7 @@ impl ProfileScrapeJob {
     ) -> Result<Option<Bytes>, ComponentError> {
         let deadline = Instant::now() + MEMORY_WAIT;
         let length = profile.len();
+        let mut needed = length.max(1) as u64;
         loop {
             let budget = self.memory.clone();
             let profile = profile.clone();
@@ -164,7 +165,14 @@ impl ProfileScrapeJob {
             match processed {
                 Ok(profile) => return Ok(profile),
                 Err(refusal) if refusal.is_retryable() && Instant::now() < deadline => {
-                    sleep(RETRY_DELAY).await;
+                    // The decompressed size is unknown, so each attempt waits for twice as much. The next
+                    // one reserves the memory itself, and reports a shortage after the deadline.
+                    needed = needed.saturating_mul(2);
+                    drop(
+                        self.memory
+                            .reserve_until(needed, sleep_until(deadline))
+                            .await,
+                    );
                 }
                 Err(refusal) => return Err(refusal.to_string().into()),
             }

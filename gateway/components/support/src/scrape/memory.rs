@@ -1,13 +1,8 @@
 //! Charges the memory of a scrape target to the process's limit.
 
-use std::time::Duration;
-
 use engine::{graph::ComponentContext, services::StateBudget};
 use protos::StateCharge;
-use tokio::time::{Instant, sleep};
-
-/// Delay before another attempt to get memory.
-pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+use tokio::time::{Instant, timeout_at};
 
 /// A target may exceed the size that the budget last granted by this fraction (1/n), so that a full
 /// budget fails only new and growing targets.
@@ -52,16 +47,22 @@ impl TargetMemory {
         bytes: usize,
         deadline: Instant,
     ) -> Result<(), TargetMemoryError> {
-        while !self.try_grow_to(bytes) {
-            if Instant::now() + RETRY_DELAY > deadline {
-                // Other work needs the memory that the caller now frees.
-                self.granted = 0;
-                let flag = self.budget.flag();
-                return Err(TargetMemoryError { bytes, flag });
-            }
-            sleep(RETRY_DELAY).await;
+        if self.try_grow_to(bytes) {
+            return Ok(());
         }
-        Ok(())
+
+        let budget = self.budget.clone();
+        let grown = budget
+            .waiters()
+            .wait(bytes as u64, || self.try_grow_to(bytes));
+        if timeout_at(deadline, grown).await.is_ok() || self.try_grow_to(bytes) {
+            return Ok(());
+        }
+
+        // Other work needs the memory that the caller now frees.
+        self.granted = 0;
+        let flag = budget.flag();
+        Err(TargetMemoryError { bytes, flag })
     }
 
     /// Raises the charge to `bytes`, and returns whether the memory is available.
@@ -92,10 +93,14 @@ impl TargetMemory {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+    use tokio::time::sleep;
 
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
     const MIB: usize = 1 << 20;
     const LIMIT: u64 = 256 << 20;
 
@@ -117,14 +122,14 @@ mod tests {
         first.grow_to(120 * MIB, start).await.unwrap();
 
         let release = async {
-            sleep(5 * RETRY_DELAY).await;
+            sleep(5 * SECOND).await;
             first.end_scrape(0);
         };
-        let (result, ()) =
-            tokio::join!(second.grow_to(120 * MIB, start + 9 * RETRY_DELAY), release);
+        let (result, ()) = tokio::join!(second.grow_to(120 * MIB, start + 9 * SECOND), release);
         result.unwrap();
+        assert_eq!(start.elapsed(), 5 * SECOND);
 
-        let error = first.grow_to(120 * MIB, start + 20 * RETRY_DELAY).await;
+        let error = first.grow_to(120 * MIB, start + 20 * SECOND).await;
         assert!(
             error
                 .unwrap_err()

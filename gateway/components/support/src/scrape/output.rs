@@ -11,16 +11,13 @@ use engine::{
     ingest::Intake,
 };
 use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep},
+    sync::{Semaphore, SemaphorePermit},
+    time::{Instant, sleep, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
 /// Delay before retrying a rejected batch.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// Delay before another attempt to reserve memory. It is short, because clients compete for it.
-const MEMORY_DELAY: Duration = Duration::from_millis(20);
 
 /// How long a stopping component waits for memory. Every change of its targets restarts it, and all
 /// its pending scrapes are then forwarded at once.
@@ -35,6 +32,8 @@ pub struct ScrapeOutput {
     /// One permit per KiB. Many targets forward at the same moment, and wait here in order.
     in_flight: Semaphore,
     in_flight_max: u32,
+    /// Large batches take turns here instead, so that small ones do not wait behind them.
+    large_turn: Semaphore,
     /// Shared by all batches, so that their number does not prolong the stop.
     stop_deadline: OnceLock<Instant>,
 }
@@ -50,6 +49,7 @@ impl ScrapeOutput {
             memory,
             in_flight: Semaphore::new(in_flight_max as usize),
             in_flight_max,
+            large_turn: Semaphore::new(1),
             stop_deadline: OnceLock::new(),
         }
     }
@@ -90,8 +90,7 @@ impl ScrapeOutput {
         let deadline = Instant::now() + retry_timeout;
         loop {
             let attempt = async {
-                let permits = kibibytes(bytes).min(self.in_flight_max);
-                let _permits = self.in_flight.acquire_many(permits).await;
+                let _permits = self.wait_for_turn(bytes).await;
                 let reservation = self.reserve(bytes, deadline, stop).await?;
                 let mut batch = build();
                 batch.context.reservation = Some(Arc::new(reservation));
@@ -112,6 +111,15 @@ impl ScrapeOutput {
         }
     }
 
+    async fn wait_for_turn(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
+        let permits = kibibytes(bytes);
+        if permits > self.in_flight_max / 2 {
+            self.large_turn.acquire().await.ok()
+        } else {
+            self.in_flight.acquire_many(permits).await.ok()
+        }
+    }
+
     async fn reserve(
         &self,
         bytes: u64,
@@ -119,27 +127,30 @@ impl ScrapeOutput {
         stop: &CancellationToken,
     ) -> Result<MemoryReservation, Refusal> {
         if bytes > self.memory.request_max() {
-            let message = format!("a batch of {bytes} bytes is too large for --memory.budget");
+            let message = format!(
+                "a batch of {bytes} bytes is too large: {}",
+                MemoryBudget::RAISE_REQUEST_MAX
+            );
             return Err(Refusal {
                 kind: RefusalKind::TooLarge,
                 ..Refusal::out_of_memory(message)
             });
         }
-        let is_late = || {
-            let now = Instant::now();
-            now >= deadline
-                || stop.is_cancelled()
-                    && now >= *self.stop_deadline.get_or_init(|| now + STOP_TIMEOUT)
-        };
-        loop {
-            match self.memory.reserve(bytes) {
-                Ok(reservation) => return Ok(reservation),
-                Err(exhausted) if is_late() => {
-                    return Err(Refusal::out_of_memory(exhausted.to_string()));
-                }
-                Err(_) => sleep(MEMORY_DELAY).await,
+
+        let expired = async {
+            if stop
+                .run_until_cancelled(sleep_until(deadline))
+                .await
+                .is_none()
+            {
+                let stop_deadline = self
+                    .stop_deadline
+                    .get_or_init(|| Instant::now() + STOP_TIMEOUT);
+                sleep_until(deadline.min(*stop_deadline)).await;
             }
-        }
+        };
+        let reserved = self.memory.reserve_until(bytes, expired).await;
+        reserved.map_err(|exhausted| Refusal::out_of_memory(exhausted.to_string()))
     }
 }
 
@@ -150,6 +161,7 @@ fn kibibytes(bytes: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use engine::{services::Services, telemetry::LogHandle};
+    use futures::FutureExt;
 
     use super::*;
 
@@ -176,5 +188,16 @@ mod tests {
             assert!(reserve().await.unwrap_err().is_retryable());
         }
         assert!(start.elapsed() < 2 * STOP_TIMEOUT);
+    }
+
+    #[tokio::test]
+    async fn large_batch_does_not_block_small_ones() {
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        let ctx = ComponentContext::alone("prometheus.scrape.test", services);
+        let output = ScrapeOutput::new(&ctx, Fanout::default());
+
+        let _large = output.wait_for_turn(1 << 20).await;
+        assert!(output.wait_for_turn(1 << 20).now_or_never().is_none());
+        assert!(output.wait_for_turn(1024).now_or_never().is_some());
     }
 }

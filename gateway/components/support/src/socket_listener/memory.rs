@@ -2,19 +2,11 @@
 //!
 //! Senders cannot be told to retry, so a connection that lacks memory stops reading.
 
-use std::time::Duration;
-
 use engine::batch::{MemoryBudget, MemoryReservation};
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    time::{sleep, timeout},
-};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The size up to which an incomplete message is not charged, so that ordinary lines never wait.
 const FREE_BYTES: usize = 8 << 10;
-
-/// How often a connection checks whether memory has become free.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The memory that the connections of a listener share.
 pub(super) struct ListenerMemory {
@@ -77,17 +69,14 @@ impl IncompleteMessage<'_> {
     pub(super) async fn grow_to(&mut self, bytes: usize) {
         let shared = self.shared;
         let bytes = bytes.saturating_sub(FREE_BYTES) as u64;
-        let grow = |reservation: &mut MemoryReservation| {
-            let missing = bytes.saturating_sub(reservation.bytes());
-            missing == 0 || reservation.grow(missing).is_ok()
-        };
-        while self.overdraft.is_none() && !grow(&mut self.in_listener) {
-            let permit = timeout(RETRY_INTERVAL, shared.overdraft.acquire()).await;
-            self.overdraft = permit.ok().and_then(Result::ok);
+        if self.overdraft.is_none() {
+            tokio::select! {
+                biased;
+                () = self.in_listener.grow_to(bytes) => {}
+                permit = shared.overdraft.acquire() => self.overdraft = permit.ok(),
+            }
         }
-        while !grow(&mut self.in_process) {
-            sleep(RETRY_INTERVAL).await;
-        }
+        self.in_process.grow_to(bytes).await;
     }
 
     /// Releases all but `bytes`.

@@ -552,6 +552,7 @@ struct RecordForwarder {
     has_warned: AtomicBool,
     /// The size of the translated records that are being forwarded, for all partitions.
     forwarding_bytes: AtomicUsize,
+    forwarding_waiters: batch::MemoryWaiters,
 }
 
 impl RecordForwarder {
@@ -575,6 +576,7 @@ impl RecordForwarder {
             stop,
             has_warned: AtomicBool::new(false),
             forwarding_bytes: AtomicUsize::new(0),
+            forwarding_waiters: batch::MemoryWaiters::default(),
         })
     }
 
@@ -730,14 +732,14 @@ impl RecordForwarder {
         let groups = groups.into_iter();
         join_all(groups.map(|(tenant, group)| self.forward(tenant, group))).await;
         self.forwarding_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.forwarding_waiters.wake();
     }
 
     /// Records can expand, so the partitions that run concurrently share a limit on translated bytes.
     async fn until_below_limit(&self) {
         let bytes_max = self.admission.memory.plan().kafka_records;
-        while self.forwarding_bytes.load(Ordering::Relaxed) as u64 > bytes_max {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_below = || self.forwarding_bytes.load(Ordering::Relaxed) as u64 <= bytes_max;
+        self.forwarding_waiters.wait(0, is_below).await;
     }
 }
 
