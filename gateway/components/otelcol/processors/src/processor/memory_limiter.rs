@@ -1,7 +1,8 @@
 //! Refuses data with a retryable error while memory usage is above a limit.
 //!
-//! Corten reserves memory before it reads a request, so usage is always known. There is no periodic
-//! check and no garbage collection.
+//! Usage is the memory reserved for requests in flight, so there is no periodic check and no garbage
+//! collection. Percentages refer to `--memory.limit`, which defaults to the container's memory. With
+//! usual values, Corten's own budget for requests applies first, and gives each tenant a fair share.
 //!
 //! ```alloy
 //! otelcol.processor.memory_limiter "default" {
@@ -48,7 +49,7 @@ pub struct Arguments {
     /// Hard limit on memory usage.
     #[attr(default = "0MiB")]
     limit: ByteSize,
-    /// Hard limit as a percentage of the process's memory budget.
+    /// Hard limit as a percentage of `--memory.limit`.
     #[attr(default = 0)]
     limit_percentage: u32,
     /// Has no effect: Corten has no garbage collector.
@@ -67,7 +68,7 @@ pub struct Arguments {
     /// means 20% of `limit`.
     #[attr(default = "0MiB")]
     spike_limit: ByteSize,
-    /// Headroom below `limit_percentage`, as a percentage of the process's memory budget.
+    /// Headroom below `limit_percentage`, as a percentage of `--memory.limit`.
     #[attr(default = 0)]
     spike_limit_percentage: u32,
     /// Where to send the data.
@@ -166,7 +167,7 @@ impl Arguments {
     }
 
     /// The soft limit in bytes, above which batches are refused.
-    fn threshold(&self, budget: u64) -> u64 {
+    fn threshold(&self, process_limit: u64) -> u64 {
         let whole = |size: ByteSize| size.bytes() / MEBIBYTE * MEBIBYTE;
         if self.limit.bytes() > 0 {
             let limit = whole(self.limit);
@@ -174,7 +175,7 @@ impl Arguments {
             return limit - if spike == 0 { limit / 5 } else { spike };
         }
         let percentage = self.limit_percentage - self.spike_limit_percentage;
-        budget / 100 * u64::from(percentage)
+        process_limit / 100 * u64::from(percentage)
     }
 }
 
@@ -280,11 +281,11 @@ impl Consumer for Component {
 
 /// Admits or refuses a batch that accounts for `own` bytes of the current usage.
 fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result<(), Refusal> {
-    let own_max = arguments.threshold(memory.request_max());
-    if own > own_max {
+    let threshold = arguments.threshold(memory.plan().limit);
+    if own > threshold {
         // The batch alone exceeds the limit, so a retry could never succeed.
         let message = format!(
-            "memory limit exceeded: the request needs {own} bytes, and the limit is {own_max}"
+            "memory limit exceeded: the request needs {own} bytes, and the limit is {threshold}"
         );
         return Err(Refusal {
             kind: RefusalKind::TooLarge,
@@ -294,9 +295,7 @@ fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result
         });
     }
     let used = memory.used();
-    let threshold = arguments.threshold(memory.limit());
-    // The budget already makes larger requests take turns.
-    if used <= threshold || own > threshold {
+    if used <= threshold {
         return Ok(());
     }
     let retry_after = arguments.check_interval.max(Refusal::RETRY_AFTER);
@@ -313,6 +312,8 @@ fn admit_batch(arguments: &Arguments, memory: &MemoryBudget, own: u64) -> Result
 
 #[cfg(test)]
 mod tests {
+    use engine::batch::MemoryPlan;
+
     use super::*;
 
     fn limit_arguments(limit: u64, spike: u64, percentages: (u32, u32)) -> Arguments {
@@ -383,7 +384,7 @@ mod tests {
 
     #[test]
     fn refusal_is_retryable_until_memory_is_freed() {
-        let memory = MemoryBudget::new(1000);
+        let memory = MemoryBudget::from_plan(&MemoryPlan::new(1000, Some(1000)));
         let arguments = limit_arguments(0, 0, (80, 20));
         let mut held = memory.reserve(601).unwrap();
         let refusal = admit_batch(&arguments, &memory, 600).unwrap_err();
@@ -395,7 +396,7 @@ mod tests {
 
     #[test]
     fn oversized_batch_is_refused_permanently() {
-        let memory = MemoryBudget::new(1000);
+        let memory = MemoryBudget::from_plan(&MemoryPlan::new(1000, Some(1000)));
         let arguments = limit_arguments(0, 0, (80, 20));
         let _held = memory.reserve(601).unwrap();
         let refusal = admit_batch(&arguments, &memory, 601).unwrap_err();
@@ -405,9 +406,26 @@ mod tests {
 
     #[test]
     fn small_budget_does_not_refuse_a_batch_that_fits_the_process() {
-        let memory = MemoryBudget::with_request_max(1000, 4000);
+        let memory = MemoryBudget::from_plan(&MemoryPlan::new(8000, Some(1000)));
         let arguments = limit_arguments(0, 0, (80, 20));
         let _held = memory.reserve(900).unwrap();
         assert_eq!(admit_batch(&arguments, &memory, 900), Ok(()));
+    }
+
+    #[test]
+    fn percentages_refer_to_the_current_memory_limit() {
+        let memory = MemoryBudget::from_plan(&MemoryPlan::new(256 * MEBIBYTE, None));
+        let chart_defaults = limit_arguments(0, 0, (80, 25));
+        let _full = memory.reserve(memory.limit()).unwrap();
+        for own in [1, memory.request_max()] {
+            assert_eq!(admit_batch(&chart_defaults, &memory, own), Ok(()));
+        }
+
+        memory.set_process_limit(50 * MEBIBYTE);
+        assert!(
+            admit_batch(&chart_defaults, &memory, 1)
+                .unwrap_err()
+                .is_retryable()
+        );
     }
 }
