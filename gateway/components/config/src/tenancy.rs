@@ -90,7 +90,8 @@ pub struct Arguments {
     #[attr(default = LimitMode::Enforce)]
     mode: LimitMode,
     /// How long a tenant must send nothing before its empty queues, workers and metric labels are
-    /// released. Its usage is kept.
+    /// released. Its usage is kept, and its `corten_tenant_*` series stay until another tenant needs the
+    /// label.
     #[attr(default = "1h")]
     idle_timeout: Duration,
     /// How long a series or stream stays active after its last item.

@@ -1,5 +1,5 @@
 //! Bounds the values of the `tenant` label, because clients choose tenant names. The busiest tenants
-//! get their own value, and idle ones release it.
+//! get their own value.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -68,6 +68,23 @@ impl<const MAX: usize> TenantLabels<MAX> {
     /// Ends a round: evicts the `idle` tenants, and gives the labels to the busiest others. Returns
     /// the tenants that have gained or lost one.
     pub(crate) fn reassign(&self, idle: &HashSet<Tenant>) -> HashSet<Tenant> {
+        self.end_round(Duration::MAX, |tenant, _| idle.contains(tenant))
+    }
+
+    /// Like [`Self::reassign`], but a tenant that has been idle for `timeout` keeps its label until an
+    /// active one needs it. `increase()` would miss the first batch after a gap in its series.
+    pub(crate) fn reassign_on_demand(&self, timeout: Duration) {
+        self.end_round(timeout, |_, activity| {
+            !activity.has_label && activity.last_active.elapsed() >= timeout
+        });
+    }
+
+    /// Tenants that have been idle for `timeout` rank below all others.
+    fn end_round(
+        &self,
+        timeout: Duration,
+        evicts: impl Fn(&Tenant, &TenantActivity) -> bool,
+    ) -> HashSet<Tenant> {
         let now = Instant::now();
         let mut changed = HashSet::new();
         let mut tenants = self.0.write();
@@ -76,18 +93,19 @@ impl<const MAX: usize> TenantLabels<MAX> {
             activity.volume = DECAY * activity.volume + recent as f64;
             if recent > 0 {
                 activity.last_active = now;
-            } else if idle.contains(tenant) {
+            } else if evicts(tenant, activity) {
                 changed.extend(activity.has_label.then(|| tenant.clone()));
                 return false;
             }
             true
         });
 
+        let is_idle = |activity: &TenantActivity| now - activity.last_active >= timeout;
         let mut ranking: Vec<_> = tenants.iter_mut().collect();
         ranking.sort_unstable_by(|(_, left), (_, right)| {
-            right
-                .priority()
-                .total_cmp(&left.priority())
+            is_idle(left)
+                .cmp(&is_idle(right))
+                .then(right.priority().total_cmp(&left.priority()))
                 .then(right.has_label.cmp(&left.has_label))
         });
         let mut surplus = Vec::new();
@@ -178,5 +196,26 @@ mod tests {
         labels.record(&first, 1);
         labels.reassign(&labels.list_silent(timeout));
         assert!(labels.has_label(&first) && !labels.has_label(&second));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_tenant_keeps_its_label_until_an_active_one_needs_it() {
+        let labels = TenantLabels::<2>::default();
+        let tenants = ["large", "small", "gone", "new"].map(Tenant::sanitize);
+        let timeout = Duration::from_secs(60);
+        let reassign = || {
+            labels.reassign_on_demand(timeout);
+            tenants.each_ref().map(|tenant| labels.has_label(tenant))
+        };
+        for (tenant, volume) in tenants.iter().zip([9000, 1000, 2000]) {
+            labels.record(tenant, volume);
+        }
+        for _ in 0..3 {
+            assert_eq!(reassign(), [true, true, false, false]);
+            tokio::time::advance(timeout).await;
+        }
+
+        labels.record(&tenants[3], 1);
+        assert_eq!(reassign(), [true, false, false, true]);
     }
 }

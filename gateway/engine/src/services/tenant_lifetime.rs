@@ -1,5 +1,6 @@
 //! The lifetime of a tenant's resources. Each component removes a tenant's queue once it has been
-//! unused for the idle timeout. The tenant's metric labels are released after its last queue.
+//! unused for the idle timeout. The tenant's ledger label is released after its last queue, and its
+//! usage label only when another tenant needs it.
 
 use std::{collections::HashSet, path::Path, time::Duration};
 
@@ -45,35 +46,34 @@ impl Services {
             let services = self.clone();
             let storage = storage.to_owned();
             let maintain = move || {
-                let [usage, ledger] = if is_sweep {
+                let idle = if is_sweep {
                     services.sweep_tenants()
                 } else {
-                    Default::default()
+                    HashSet::new()
                 };
-                services.tenants().labels().reassign(&usage);
-                services.ledger().reassign_labels(&ledger);
-                services.tenants().maintain(&storage);
+                let tenants = services.tenants();
+                tenants.labels().reassign_on_demand(tenants.idle_timeout());
+                services.ledger().reassign_labels(&idle);
+                tenants.maintain(&storage);
             };
             // It is cancelled only when the runtime shuts down.
             let _ = wal::spawn_blocking(maintain).await;
         }
     }
 
-    /// Returns the idle tenants of the usage metrics and of the ledger.
-    fn sweep_tenants(&self) -> [HashSet<Tenant>; 2] {
+    /// Returns the idle tenants of the ledger.
+    fn sweep_tenants(&self) -> HashSet<Tenant> {
         self.tenants().detach_removed_queues();
 
         let timeout = self.tenants().idle_timeout();
-        let mut usage = self.tenants().labels().list_silent(timeout);
-        let mut ledger = self.ledger().labels().list_silent(timeout);
-        if !usage.is_empty() || !ledger.is_empty() {
+        let mut idle = self.ledger().labels().list_silent(timeout);
+        if !idle.is_empty() {
             for stats in self.wal().iter_queues() {
                 if let Some((_, key)) = QueueKey::parse(&stats.name) {
-                    usage.remove(&key.tenant);
-                    ledger.remove(&key.tenant);
+                    idle.remove(&key.tenant);
                 }
             }
         }
-        [usage, ledger]
+        idle
     }
 }

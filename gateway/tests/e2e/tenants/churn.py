@@ -17,6 +17,7 @@ STEPS_PER_MINUTE = 60 // STEP_SECONDS
 # Each step adds one tenant, target and file, which stay for this many steps.
 LIFETIME_STEPS = 4
 PERMANENT_TENANTS = ["shop", "payments"]
+USAGE_LABELS = 250
 
 # Minutes until the first tenant is released. Aggregates stay for twice baseline_expiry, which is at least ten minutes.
 WARM_UP, WARM_UP_WITH_AGGREGATES = 4, 24
@@ -46,6 +47,11 @@ def run_step(gateway: Gateway, step: int, transient_metric: str) -> int:
     return len(tenants)
 
 
+def without_usage(series: list[str]) -> list[str]:
+    """Usage series stay until another tenant needs their label."""
+    return [line for line in series if not line.startswith("corten_tenant_")]
+
+
 def check_totals(gateway: Gateway, steps: int, spans: int) -> None:
     # A long run has more live tenants than labels, and only the busiest get one.
     with contextlib.closing(Client(gateway)) as client:
@@ -54,7 +60,9 @@ def check_totals(gateway: Gateway, steps: int, spans: int) -> None:
             spans += 1
     time.sleep(20)
     series = gateway.list_series()
-    assert not [line for line in series if 'tenant="preview-0"' in line], "the first tenant still has series"
+    assert not [line for line in without_usage(series) if 'tenant="preview-0"' in line], "the first tenant still has series"
+    billed = {line.split('tenant="')[1].split('"')[0] for line in series if line.startswith("corten_tenant_accepted_items_total")}
+    assert len(billed - {"", "(other)"}) == min(steps + len(PERMANENT_TENANTS), USAGE_LABELS), f"{len(billed)} tenants have usage series"
     assert sum_series(series, "corten_tenant_accepted_items_total", f'"preview-{steps - 1}"'), "the last tenant has no usage series"
     for prefix, *parts in [("corten_ledger_", "otlphttp", '"traces"', '"delivered"'), ("otelcol_exporter_sent_spans_total",)]:
         assert sum_series(series, prefix, *parts) == spans, f"{prefix} does not add up to {spans} spans"
@@ -97,7 +105,7 @@ def main() -> None:
             now = gateway.read()
             written = (now.written_bytes - previous.written_bytes) / (now.seconds - previous.seconds) / 1000
             files = len(os.listdir(f"/proc/{gateway.pid}/fd"))
-            values = [now.mebibytes, now.threads, now.cpu_percent(previous), written, len(gateway.list_series()), files]
+            values = [now.mebibytes, now.threads, now.cpu_percent(previous), written, len(without_usage(gateway.list_series())), files]
             rows.append(dict(zip(TOLERANCES, values, strict=True)))
             print(f"{len(rows):6}", *(f"{value:12.1f}" for value in values), flush=True)
             previous = now
