@@ -13,6 +13,7 @@ mod labels;
 mod loki;
 mod memory_plan;
 mod memory_waiters;
+mod metric_unit;
 mod offload;
 mod otlp;
 mod otlp_profiles;
@@ -38,6 +39,7 @@ pub use labels::{Labels, SERVICE_NAME};
 pub use loki::{LokiEntry, LokiPayload, LokiStream, TENANT_LABEL};
 pub use memory_plan::{MeasuredMemory, MemoryPlan};
 pub use memory_waiters::MemoryWaiters;
+pub use metric_unit::MetricUnit;
 pub use offload::{copy_cost, offload};
 pub use otlp::{OtlpFrame, OtlpPayload};
 pub use otlp_profiles::OtlpProfilesPayload;
@@ -98,6 +100,8 @@ pub struct BatchContext {
     pub reservation: Option<Arc<MemoryReservation>>,
     /// The target from which the series were scraped, with its metric metadata.
     pub origin: Option<Arc<Origin>>,
+    /// Whether the batch is one of several parts of a scrape. It is not stored in the WAL.
+    pub is_partial_scrape: bool,
     /// Whether this is Corten's own telemetry. Processing it creates no spans, which would cause an
     /// endless loop.
     pub own: bool,

@@ -12,6 +12,7 @@ mod builder;
 mod component;
 mod deferred;
 mod definition;
+mod downstream;
 mod engine;
 mod export;
 mod fanout;
@@ -40,6 +41,7 @@ pub use crate::states::{
 pub use builder::structural;
 pub use component::{Component, ComponentContext, FetchExports, NoExports};
 pub use definition::{Definition, LabelRequirement, Stability, block, component};
+pub use downstream::MetricConsumers;
 pub use engine::{
     BindPolicy, BlockSource, ComponentValues, Engine, NodeDetail, NodeKind, NodeView,
     ReloadSummary, checking_library, standard_library,

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod combined_flushes;
 mod connectors;
 mod discovery;
 mod exporters;

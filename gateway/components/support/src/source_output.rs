@@ -168,7 +168,7 @@ impl SourceOutput {
                 continue;
             };
             if refusal.kind == RefusalKind::TooLarge
-                && let Some(halves) = split_in_half(&part)
+                && let Some(halves) = self.halve(&part)
             {
                 parts.extend(halves.into_iter().rev());
                 continue;
@@ -194,6 +194,16 @@ impl SourceOutput {
             });
         }
         Ok(())
+    }
+
+    fn halve(&self, payload: &Payload) -> Option<Vec<Payload>> {
+        match payload {
+            Payload::Otlp(metrics) if metrics.signal() == Signal::Metrics => {
+                let halves = self.outputs.metric_consumers().unit().halve(metrics)?;
+                Some(halves.into_iter().map(Payload::Otlp).collect())
+            }
+            other => split_in_half(other),
+        }
     }
 
     /// Submits one batch until it is durable or refused permanently.

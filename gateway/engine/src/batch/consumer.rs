@@ -7,7 +7,7 @@
 
 use std::{borrow::Cow, fmt, future::Future, ops::Range, pin::Pin, sync::Arc, time::Duration};
 
-use super::{Batch, CommitEffects, MemoryReservation, QueueKey};
+use super::{Batch, CommitEffects, MemoryReservation, MetricUnit, QueueKey};
 
 /// The policy of a full queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,16 @@ pub trait Consumer: Send + Sync + 'static {
     /// # Errors
     /// If any destination refuses it. Nothing is written in that case.
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_>;
+
+    /// The data points that this component itself must receive together.
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Point
+    }
+
+    /// Whether it can move the data points of different resources into one.
+    fn merges_resources(&self) -> bool {
+        false
+    }
 }
 
 /// The writes that must be durable before the client is acknowledged.

@@ -195,14 +195,14 @@ impl ComponentContext {
     /// input that leads to `consumer`.
     #[must_use]
     pub fn with_own_port(&self, consumer: Option<Arc<dyn Consumer>>) -> Self {
-        let port = Arc::new(ComponentPort::new(
-            self.id.clone(),
-            &self.services,
-            self.states(),
-        ));
+        let mut port = ComponentPort::new(self.id.clone(), &self.services, self.states());
+        if consumer.is_some() {
+            // The consumer forwards to this component's outputs.
+            port.downstream = self.port.downstream.clone();
+        }
         port.set_consumer(consumer);
         Self {
-            port,
+            port: Arc::new(port),
             ..self.clone()
         }
     }

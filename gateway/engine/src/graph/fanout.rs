@@ -1,12 +1,12 @@
 //! Sends a batch to several consumers concurrently. Either all accept it or none does.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use futures::future::join_all;
 
 use super::{
-    ComponentContext, ComponentPort,
-    upstream::{OutputOrigin, live_links, push_link},
+    ComponentContext, ComponentPort, MetricConsumers,
+    upstream::{OutputOrigin, push_link},
 };
 use crate::batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites};
 
@@ -48,26 +48,16 @@ impl Fanout {
         for port in self.ports.iter() {
             port.upstream.add_output(&origin);
         }
-        push_link(&ctx.port.downstream, Arc::downgrade(&self.ports));
+        if signal.is_none_or(|signal| signal == Signal::Metrics) {
+            push_link(&ctx.port.downstream, Arc::downgrade(&self.ports));
+        }
         self.origin = Some(origin);
         self
     }
 
-    /// Whether data from this output can reach a component whose ID satisfies `is_wanted`.
-    pub fn reaches(&self, is_wanted: fn(&str) -> bool) -> bool {
-        let mut visited = HashSet::new();
-        let mut pending = vec![self.ports.clone()];
-        while let Some(ports) = pending.pop() {
-            for port in ports.iter() {
-                if is_wanted(port.id()) {
-                    return true;
-                }
-                if visited.insert(Arc::as_ptr(port)) {
-                    pending.extend(live_links(&port.downstream));
-                }
-            }
-        }
-        false
+    /// The components that metrics from this output can reach now.
+    pub fn metric_consumers(&self) -> MetricConsumers {
+        MetricConsumers::find(vec![self.ports.clone()])
     }
 
     /// Whether there are no consumers.

@@ -24,7 +24,9 @@ use tracing::{Instrument, Span, debug_span, field::Empty};
 
 use super::{StateList, TotalFailure, upstream::UpstreamLinks};
 use crate::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, RefusalCause, Signal, StagedWrites},
+    batch::{
+        Batch, ConsumeFuture, Consumer, MetricUnit, Refusal, RefusalCause, Signal, StagedWrites,
+    },
     services::Services,
     telemetry::MetricsRegistry,
     trace_tracker::TraceTracker,
@@ -36,6 +38,8 @@ const TAP_CAPACITY: usize = 16;
 
 /// A live debugging subscription.
 pub type Tap = broadcast::Receiver<Batch>;
+
+type OutputLinks = Mutex<Vec<Weak<[Arc<ComponentPort>]>>>;
 
 /// A component's input, and the tap on its output.
 pub struct ComponentPort {
@@ -55,8 +59,8 @@ pub struct ComponentPort {
     /// Has one reference per uncommitted batch, plus one.
     in_flight: Arc<()>,
     pub(super) upstream: UpstreamLinks,
-    /// The consumers of each output, for as long as the output exists.
-    pub(super) downstream: Mutex<Vec<Weak<[Arc<Self>]>>>,
+    /// The consumers of each output that can carry metrics, for as long as the output exists.
+    pub(super) downstream: Arc<OutputLinks>,
     states: StateList,
 }
 
@@ -86,7 +90,7 @@ impl ComponentPort {
             reload_state: OnceLock::new(),
             in_flight: Arc::default(),
             upstream: UpstreamLinks::default(),
-            downstream: Mutex::default(),
+            downstream: Arc::default(),
             states: states.clone(),
         }
     }
@@ -303,6 +307,15 @@ impl Consumer for ComponentPort {
                 Refusal::unavailable("stopping", format!("{} is not running", self.id))
             })?;
 
+            if batch.context.is_partial_scrape && target.consumer.metric_unit() != MetricUnit::Point
+            {
+                let message = format!(
+                    "a reload added {}, which combines data points, after the scrape was split",
+                    self.id
+                );
+                return Err(Refusal::invalid("invalid", message));
+            }
+
             publish_batch(&self.input_tap, &batch);
             let signal = batch.signal();
             let items = batch.items();
@@ -331,6 +344,18 @@ impl Consumer for ComponentPort {
             result
         };
         Box::pin(consumed.instrument(span))
+    }
+
+    fn metric_unit(&self) -> MetricUnit {
+        self.target
+            .load_full()
+            .map_or(MetricUnit::Point, |target| target.consumer.metric_unit())
+    }
+
+    fn merges_resources(&self) -> bool {
+        self.target
+            .load_full()
+            .is_some_and(|target| target.consumer.merges_resources())
     }
 }
 

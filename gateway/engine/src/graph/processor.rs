@@ -7,7 +7,9 @@ use tokio_util::sync::CancellationToken;
 use super::{
     ArgumentChange, Component, ComponentContext, ComponentError, ComponentPort, UpdateResult,
 };
-use crate::batch::{Batch, CommitEffects, ConsumeFuture, Consumer, Refusal, StagedWrites};
+use crate::batch::{
+    Batch, CommitEffects, ConsumeFuture, Consumer, MetricUnit, Refusal, StagedWrites,
+};
 
 /// Transforms one batch into another of the same family.
 ///
@@ -22,6 +24,9 @@ pub trait Processor: Sized + Send + Sync + 'static {
 
     /// The ledger reason for removed items, unless the processor records another.
     const DROP_REASON: &'static str = "processed";
+
+    /// See [`Consumer::merges_resources`].
+    const MERGES_RESOURCES: bool = false;
 
     /// The consumer of processed batches.
     fn outputs(arguments: &Self::Arguments, ctx: &ComponentContext) -> Box<dyn Consumer>;
@@ -56,6 +61,11 @@ pub trait Processor: Sized + Send + Sync + 'static {
         ctx: &ComponentContext,
         effects: &mut CommitEffects,
     ) -> impl Future<Output = Result<(), Refusal>> + Send;
+
+    /// See [`Consumer::metric_unit`].
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Point
+    }
 
     /// Background work, like [`Component::run`].
     ///
@@ -132,6 +142,14 @@ impl<P: Processor> Consumer for ProcessorComponent<P> {
             staged.effects.merge(effects);
             Ok(staged)
         })
+    }
+
+    fn metric_unit(&self) -> MetricUnit {
+        self.processor.metric_unit()
+    }
+
+    fn merges_resources(&self) -> bool {
+        P::MERGES_RESOURCES
     }
 }
 

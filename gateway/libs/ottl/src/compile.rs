@@ -2,6 +2,7 @@
 //! once, at load time.
 
 mod arguments;
+mod combining;
 mod infer;
 
 use crate::context::{ContextLevel, EvalContext};
@@ -16,6 +17,7 @@ use crate::tree::{self, Expression, PathSegment, SyntaxNode};
 use crate::value::{OrderedMap, compare};
 use crate::{CompileError, EvalError, Value, math, parser};
 
+pub(crate) use combining::combines_points;
 pub(crate) use infer::{belongs, infer};
 
 /// An editor call and its `where` condition.

@@ -5,7 +5,7 @@ mod profiles;
 
 use protos::{BufferCharge, MemoryMeter, Signal, Unmetered};
 
-use crate::compile::{CompileTarget, CompiledStatement, belongs, infer};
+use crate::compile::{CompileTarget, CompiledStatement, belongs, combines_points, infer};
 use crate::context::{ClientInfo, ContextLevel, EvalContext};
 use crate::eval::{Condition, EvalScope};
 use crate::functions::{Compile, FunctionRegistry};
@@ -107,6 +107,14 @@ impl StatementSequence {
     /// The context that the statements run in.
     pub fn level(&self) -> ContextLevel {
         self.level
+    }
+
+    /// Whether the result for a data point can depend on other points of its resource. This parses
+    /// the statements again.
+    pub fn combines_points(&self) -> bool {
+        let statements = self.statements.iter().map(|statement| &*statement.text);
+        let conditions = self.conditions.iter().map(|(text, _)| &**text);
+        self.signal == Signal::Metrics && combines_points(self.level, statements, conditions)
     }
 
     /// Applies the statements to a request that has passed [`protos::check`]. Returns `None` if
@@ -410,6 +418,15 @@ impl ConditionFilter {
             mode,
             conditions,
         }
+    }
+
+    /// Like [`StatementSequence::combines_points`].
+    pub fn combines_points(&self) -> bool {
+        self.signal == Signal::Metrics
+            && self.conditions.iter().any(|sequence| {
+                let conditions = sequence.conditions.iter().map(|(text, _)| &**text);
+                combines_points(sequence.level, std::iter::empty(), conditions)
+            })
     }
 
     /// Removes matching items, and any metric, scope or resource that becomes empty. Returns `None`

@@ -10,6 +10,7 @@ use corten::{
     telemetry::LogHandle,
 };
 use otelcol_exporters::exporter::prometheus as from_otlp;
+use otelcol_processors::processor::transform;
 use otelcol_receivers::receiver::prometheus as to_otlp;
 use parking_lot::Mutex;
 use prometheus_integrations::{
@@ -23,6 +24,7 @@ use tokio::task::JoinSet;
 
 const TABLE: &[Definition] = &[
     Definition::component::<from_otlp::Component>("otelcol.exporter.prometheus", STABLE),
+    Definition::component::<transform::Component>("otelcol.processor.transform", STABLE),
     Definition::component::<to_otlp::Component>("otelcol.receiver.prometheus", STABLE),
     Definition::component::<ExporterComponent<exporter::redis::RedisSource>>(
         "prometheus.exporter.redis",

@@ -104,3 +104,76 @@ async fn scrape_too_large_to_convert_at_once_keeps_its_histograms() {
     let _graph = TestGraph::run_with(&text, create_services(1 << 20)).await;
     assert_eq!(count_buckets("converted").await, 1300);
 }
+
+const SUM: &str = r#"aggregate_on_attributes("sum", []) where metric.name == "pod""#;
+const DESCRIBE: &str = r#"set(metric.description, "a")"#;
+
+fn pods(count: usize) -> String {
+    let lines: Vec<_> = (0..count)
+        .map(|id| format!("pod{{id=\"{id}\"}} 1\n"))
+        .collect();
+    lines.concat()
+}
+
+/// Scrapes a target through a module that applies an OTTL statement.
+fn transforming_config(label: &str, target: &MockTarget, statement: &str) -> String {
+    let scrape =
+        slow_config(label, &[target.target("")]).replace(&format!("test.sink.{label}"), "edit.all");
+    format!(
+        r#"{scrape}
+        edit "all" {{ to = test.sink.{label}.receiver }}
+        declare "edit" {{
+            argument "to" {{ }}
+            export "receiver" {{ value = otelcol.receiver.prometheus.there.receiver }}
+            otelcol.receiver.prometheus "there" {{
+                output {{ metrics = [otelcol.processor.transform.all.input] }}
+            }}
+            otelcol.processor.transform "all" {{
+                statements {{ metric = [`{statement}`] }}
+                output {{ metrics = [otelcol.exporter.prometheus.back.input] }}
+            }}
+            otelcol.exporter.prometheus "back" {{ forward_to = [argument.to.value] }}
+        }}"#
+    )
+}
+
+#[tokio::test]
+async fn combined_scrape_stays_whole_or_fails() {
+    let (target, page) = MockTarget::changing(&pods(1000)).await;
+    let text = transforming_config("summed", &target, SUM);
+    let budget = MemoryBudget::with_request_max(128 << 10, 2 << 20);
+    let graph = TestGraph::run_with(&text, Services::new(budget, LogHandle::start())).await;
+    eventually(async || last("summed", "pod") == Some(Some(1000.0))).await;
+
+    *page.lock() = Some(pods(4000));
+    wait_for_error(&graph, "summed", "raise --memory.limit").await;
+    eventually(async || last("summed", "up") == Some(Some(0.0))).await;
+    assert_eq!(last("summed", "pod"), Some(None));
+
+    *page.lock() = Some(pods(1000));
+    eventually(async || last("summed", "up") == Some(Some(1.0))).await;
+    for sum in given("summed", "pod") {
+        assert!(sum.value.is_none() || sum.value == Some(1000.0), "{sum:?}");
+    }
+}
+
+#[tokio::test]
+async fn reload_decides_whether_a_large_scrape_is_split() {
+    let (target, _) = MockTarget::changing(&pods(2500)).await;
+    let [streaming, summing] =
+        [DESCRIBE, SUM].map(|statement| transforming_config("resummed", &target, statement));
+    let graph = TestGraph::run_with(&streaming, create_services(1 << 20)).await;
+    eventually(async || last("resummed", "up") == Some(Some(1.0))).await;
+
+    graph.load(&summing).await;
+    wait_for_error(&graph, "resummed", "transform.all combines data points").await;
+    eventually(async || last("resummed", "up") == Some(Some(0.0))).await;
+
+    graph.load(&streaming).await;
+    eventually(async || last("resummed", "up") == Some(Some(1.0))).await;
+    assert!(
+        given("resummed", "pod")
+            .iter()
+            .all(|pod| pod.labels.contains_key("id"))
+    );
+}

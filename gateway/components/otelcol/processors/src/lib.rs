@@ -6,3 +6,6 @@ mod span_backlog;
 mod span_transfer;
 pub mod table;
 mod ticker;
+
+#[cfg(test)]
+mod metric_unit_tests;

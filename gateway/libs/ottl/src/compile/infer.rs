@@ -9,7 +9,7 @@ use crate::context::ContextLevel;
 use crate::functions::{FunctionRegistry, available_functions};
 use crate::parser;
 use crate::path::{level_of, reach};
-use crate::tree::{Expression, SyntaxNode};
+use crate::tree::{Expression, PathSegment, SyntaxNode};
 use crate::{CompileError, StatementError};
 
 /// Contexts in order of priority. A statement that refers to several runs in the first of them.
@@ -26,10 +26,10 @@ const PRIORITY: [ContextLevel; 8] = [
 
 /// The contexts, functions and symbols that the statements use.
 #[derive(Default)]
-struct ContextHints<'t> {
+pub(super) struct ContextHints<'t> {
     levels: BTreeSet<ContextLevel>,
-    has_paths: bool,
-    functions: BTreeSet<&'t str>,
+    pub(super) paths: Vec<&'t [PathSegment]>,
+    pub(super) functions: BTreeSet<&'t str>,
     symbols: BTreeSet<&'t str>,
     locals: Vec<&'t [String]>,
 }
@@ -82,7 +82,7 @@ pub(crate) fn infer(
             .collect();
         hints.functions.is_subset(&known) && hints.symbols.is_subset(&symbols)
     };
-    if !hints.has_paths {
+    if hints.paths.is_empty() {
         let message = "cannot infer the context because there is no path; specify a context";
         return Err(invalid(first, CompileError::new(0, message)));
     }
@@ -120,12 +120,12 @@ pub(crate) const fn belongs(level: ContextLevel, signal: Signal) -> bool {
 }
 
 impl<'t> ContextHints<'t> {
-    fn gather(&mut self, expression: &'t Expression) {
+    pub(super) fn gather(&mut self, expression: &'t Expression) {
         match &expression.node {
             SyntaxNode::Path(segments) => {
                 let first = &segments[0];
                 if !self.locals.iter().any(|names| names.contains(&first.name)) {
-                    self.has_paths = true;
+                    self.paths.push(segments);
                     self.levels
                         .extend(level_of(&first.name).filter(|_| segments.len() > 1));
                 }

@@ -6,6 +6,7 @@
 //! memory and survive reloads.
 
 mod component;
+mod requests;
 mod transfer;
 
 use std::{
@@ -21,7 +22,7 @@ use std::{
 
 use connectors::SpanAggregator;
 use parking_lot::{Mutex, MutexGuard};
-use protos::{Signal, split_bytes};
+use protos::Signal;
 use support::{clock, uuid::uuid};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -34,12 +35,9 @@ use engine::{
         Batch, BatchContext, BatchRouting, ConsumeFuture, Consumer, OtlpPayload, Payload, QueueKey,
         QueueLocation, Refusal, RefusalKind, RequestMetadata, StagedWrites, Tenant, offload,
     },
-    graph::{ComponentContext, ComponentError},
+    graph::{ComponentContext, ComponentError, MetricConsumers},
     ingest::Intake,
 };
-
-/// Maximum size of a metrics request, within the default limits of backends.
-const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// Maximum bytes of stored spans to aggregate in one step.
 const BYTES_AT_ONCE: usize = 1 << 20;
@@ -269,7 +267,8 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 let new = A::new(settings.clone(), clock::nanoseconds());
                 let parts =
                     mem::replace(&mut counts.aggregate, new).flush_parts(clock::nanoseconds());
-                counts.unsent.extend(build_requests(parts));
+                let unit = MetricConsumers::of_component(&ctx).unit();
+                counts.unsent.extend(requests::build_requests(parts, unit));
                 counts.flushed = counts.counted;
                 counts.settings = settings;
             }
@@ -333,9 +332,11 @@ impl<A: SpanAggregator> AggregationWorker<A> {
     /// Flushes the current metrics, or retries an earlier flush. Refused metrics are kept for the
     /// next attempt.
     async fn forward(&mut self) -> Result<(), ComponentError> {
-        let flush = |counts: &mut TenantAggregate<A>| {
+        let unit = MetricConsumers::of_component(&self.shared.ctx).unit();
+        let flush = move |counts: &mut TenantAggregate<A>| {
             if counts.unsent.is_empty() {
-                counts.unsent = build_requests(counts.aggregate.flush_parts(clock::nanoseconds()));
+                let parts = counts.aggregate.flush_parts(clock::nanoseconds());
+                counts.unsent = requests::build_requests(parts, unit);
                 counts.flushed = counts.counted;
             }
         };
@@ -381,7 +382,7 @@ impl<A: SpanAggregator> AggregationWorker<A> {
                 }
                 Err(refusal) => {
                     if refusal.kind == RefusalKind::TooLarge
-                        && let Some(halves) = part.halves()
+                        && let Some(halves) = unit.halve(part)
                     {
                         counts.unsent.splice(..1, halves);
                         continue;
@@ -474,21 +475,6 @@ impl<A: SpanAggregator> ReloadState<A> {
 /// Returns the component's instance ID, which is stable for the life of the process.
 pub(super) fn instance_id<A: SpanAggregator>(ctx: &ComponentContext) -> String {
     ctx.reload_state::<ReloadState<A>>().instance.clone()
-}
-
-/// Joins small parts of a flush and splits large ones. Only one request is copied at a time.
-fn build_requests(parts: Vec<Vec<u8>>) -> Vec<OtlpPayload> {
-    let mut requests = Vec::new();
-    let mut parts = parts.into_iter().peekable();
-    while let Some(mut body) = parts.next() {
-        while let Some(next) = parts.next_if(|next| body.len() + next.len() <= REQUEST_BYTES_MAX) {
-            body.extend_from_slice(&next);
-        }
-        for part in split_bytes(Signal::Metrics, &body.into(), REQUEST_BYTES_MAX) {
-            requests.push(OtlpPayload::plain(Signal::Metrics, part.items, part.body));
-        }
-    }
-    requests
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc};
 
 use connectors::measured::{self, MeasureSettings, derive};
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites, offload},
+    batch::{Batch, ConsumeFuture, Consumer, MetricUnit, Refusal, StagedWrites, offload},
     graph::{self, ComponentContext, ComponentError},
     tenancy::TenantGuard,
 };
@@ -119,6 +119,14 @@ impl<A: MeasuredArguments> graph::Component for Component<A> {
 }
 
 impl<A: MeasuredArguments> Consumer for Component<A> {
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Batch.only_if(
+            !self.settings[Signal::Metrics as usize]
+                .definitions
+                .is_empty(),
+        )
+    }
+
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.accept(batch))
     }

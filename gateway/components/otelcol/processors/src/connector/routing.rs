@@ -32,7 +32,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, OtlpPayload, Refusal, StagedWrites, offload},
+    batch::{
+        Batch, ConsumeFuture, Consumer, MetricUnit, OtlpPayload, Refusal, StagedWrites, offload,
+    },
     graph::{self, ComponentContext, ComponentError},
 };
 use otelcol_shared::{
@@ -73,6 +75,7 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     table: Arc<RoutingTable>,
+    combines_points: bool,
 }
 
 impl graph::Component for Component {
@@ -88,6 +91,12 @@ impl graph::Component for Component {
                     .map_err(|error| error.to_string())?,
             );
         }
+        let combines_points = routes
+            .iter()
+            .any(|route: &CompiledRoute| match &route.condition {
+                RouteCondition::Ottl(filter) => filter.combines_points(),
+                RouteCondition::Always | RouteCondition::Header(_) => false,
+            });
         let table = RoutingTable {
             routes,
             default: arguments.output.outputs(&ctx),
@@ -96,6 +105,7 @@ impl graph::Component for Component {
         };
         Ok(Self {
             table: Arc::new(table),
+            combines_points,
         })
     }
 
@@ -111,6 +121,10 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Resource.only_if(self.combines_points)
+    }
+
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(async move {
             let items = batch.items();

@@ -29,7 +29,7 @@
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, offload},
+    batch::{Batch, CommitEffects, Consumer, MetricUnit, Refusal, Signal as BatchSignal, offload},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use otelcol_shared::{
@@ -313,6 +313,7 @@ pub type Component = ProcessorComponent<FilterProcessor>;
 #[derive(Debug)]
 pub struct FilterProcessor {
     rules: Arc<FilterRules>,
+    combines_points: bool,
     unparsed: Option<UnparsedAction>,
 }
 
@@ -331,6 +332,10 @@ impl Processor for FilterProcessor {
             FilterRules::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
         rules.failures = RateLimitedLog::for_component(ctx);
         Ok(Self {
+            combines_points: rules
+                .filters
+                .iter()
+                .any(|(_, filter)| filter.combines_points()),
             rules: Arc::new(rules),
             unparsed: arguments.unparsed,
         })
@@ -340,6 +345,10 @@ impl Processor for FilterProcessor {
         Exports {
             input: ConsumerHandle(input),
         }
+    }
+
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Resource.only_if(self.combines_points)
     }
 
     async fn process(

@@ -29,7 +29,7 @@ use engine::{
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock};
 use protos::count_items;
 
-use self::groups::regroup_request;
+pub(crate) use self::groups::regroup_request;
 use super::edited::{EditedRequest, rewrite};
 
 /// Arguments of `otelcol.processor.groupbyattrs`.
@@ -68,6 +68,8 @@ pub struct AttributeGrouper {
 impl Processor for AttributeGrouper {
     type Arguments = Arguments;
     type Exports = Exports;
+
+    const MERGES_RESOURCES: bool = true;
 
     fn outputs(arguments: &Arguments, ctx: &ComponentContext) -> Box<dyn Consumer> {
         Box::new(arguments.output.outputs(ctx))

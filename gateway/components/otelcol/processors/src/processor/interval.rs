@@ -33,13 +33,11 @@ use engine::{
         RefusalKind, StagedWrites,
     },
     delivery::body_of,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ComponentContext, ComponentError, MetricConsumers},
     ingest::{InputBacklog, Intake},
 };
 use otelcol_shared::{ConsumerHandle, DebugMetrics, OutputBlock, output::SignalRouter};
-use protos::{
-    LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit, split_bytes,
-};
+use protos::{LatestPoints, Metric, MetricKind, Signal, StateCharge, count_items, edit::edit};
 use support::ArgumentError;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -329,11 +327,9 @@ impl IntervalWorker {
     async fn forward(&mut self, stop: &CancellationToken) {
         let body = Bytes::from(self.latest.encode());
         let mut refused = None;
-        let mut parts: Vec<_> = split_bytes(Signal::Metrics, &body, REQUEST_BYTES_MAX)
-            .into_iter()
-            .rev()
-            .map(|part| OtlpPayload::plain(Signal::Metrics, part.items, part.body))
-            .collect();
+        let unit = MetricConsumers::of_component(&self.shared.ctx).unit();
+        let mut parts = unit.split(&body, REQUEST_BYTES_MAX);
+        parts.reverse();
 
         while let Some(part) = parts.pop() {
             let batch = Batch {
@@ -344,7 +340,7 @@ impl IntervalWorker {
             while let Err(refusal) = shared.intake.submit(&*shared.output, batch.clone()).await {
                 let component = shared.ctx.id();
                 if refusal.kind == RefusalKind::TooLarge
-                    && let Some(halves) = part.halves()
+                    && let Some(halves) = unit.halve(&part)
                 {
                     parts.extend(halves.into_iter().rev());
                     break;

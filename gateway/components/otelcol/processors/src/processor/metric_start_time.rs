@@ -24,7 +24,7 @@ use std::{
 };
 
 use engine::{
-    batch::{Batch, ConsumeFuture, Consumer, Refusal, StagedWrites},
+    batch::{Batch, ConsumeFuture, Consumer, MetricUnit, Refusal, StagedWrites},
     graph::{self, ComponentContext, ComponentError},
     relabel::search,
 };
@@ -135,6 +135,10 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Batch.only_if(matches!(self.strategy, StartTimeStrategy::StartTimeMetric))
+    }
+
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.accept(batch))
     }

@@ -34,7 +34,7 @@ mod rule;
 use std::sync::Arc;
 
 use engine::{
-    batch::{Batch, CommitEffects, Consumer, Refusal},
+    batch::{Batch, CommitEffects, Consumer, MetricUnit, Refusal},
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use otelcol_shared::{ConsumerHandle, OutputBlock};
@@ -103,6 +103,10 @@ impl Processor for MetricsTransformer {
         Exports {
             input: ConsumerHandle(input),
         }
+    }
+
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Resource.only_if(self.rules.iter().any(|rule| rule.block.combines_points()))
     }
 
     async fn process(

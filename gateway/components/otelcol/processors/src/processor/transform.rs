@@ -32,7 +32,10 @@ use std::sync::{
 };
 
 use engine::{
-    batch::{Batch, CommitEffects, Consumer, Refusal, Signal as BatchSignal, copy_cost, offload},
+    batch::{
+        Batch, CommitEffects, Consumer, MetricUnit, Refusal, Signal as BatchSignal, copy_cost,
+        offload,
+    },
     graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
 };
 use otelcol_shared::{
@@ -188,6 +191,7 @@ pub type Component = ProcessorComponent<TransformProcessor>;
 #[derive(Debug)]
 pub struct TransformProcessor {
     program: Arc<TransformProgram>,
+    combines_points: bool,
 }
 
 impl Processor for TransformProcessor {
@@ -204,8 +208,12 @@ impl Processor for TransformProcessor {
         let mut program =
             TransformProgram::new(&arguments, ctx.id()).map_err(|errors| join_errors(&errors))?;
         program.failures = RateLimitedLog::for_component(ctx);
+        let combines_points = program
+            .statements_for(BatchSignal::Metrics)
+            .any(StatementSequence::combines_points);
         Ok(Self {
             program: Arc::new(program),
+            combines_points,
         })
     }
 
@@ -213,6 +221,10 @@ impl Processor for TransformProcessor {
         Exports {
             input: ConsumerHandle(input),
         }
+    }
+
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Resource.only_if(self.combines_points)
     }
 
     async fn process(

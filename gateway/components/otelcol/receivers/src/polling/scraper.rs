@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, OtlpPayload, Payload, Refusal},
+    batch::{Batch, BatchContext, MetricUnit, OtlpPayload, Payload, Refusal},
     graph::{self, ComponentContext, ComponentError, Fanout, Health},
     ingest::Intake,
 };
@@ -251,7 +251,8 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             errors.extend(result.err());
             let mut is_refused = false;
             let mut has_metrics = false;
-            for payload in encode_batches(scrape.resources, S::SCOPE, start) {
+            let unit = self.outputs.metric_consumers().unit();
+            for payload in encode_batches(scrape.resources, S::SCOPE, start, unit) {
                 has_metrics = true;
                 let batch = Batch {
                     context: BatchContext::default(),
@@ -285,11 +286,13 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
     }
 }
 
-/// Encodes one batch at a time, so that a large scrape is never in memory as OTLP all at once.
+/// Encodes one batch at a time, so that a large scrape is in memory as OTLP all at once only if
+/// `unit` requires it.
 fn encode_batches(
     mut resources: Vec<ScrapedResource>,
     scope: &'static str,
     start: u64,
+    unit: MetricUnit,
 ) -> impl Iterator<Item = Payload> + Send {
     resources.retain(|resource| resource.point_count() > 0);
     resources.iter_mut().for_each(ScrapedResource::aggregate);
@@ -298,7 +301,7 @@ fn encode_batches(
     std::iter::from_fn(move || {
         let mut body = Vec::<u8>::new();
         let mut points = 0;
-        while body.len() < BATCH_BYTES
+        while (body.len() < BATCH_BYTES || unit == MetricUnit::Batch)
             && let Some(resource) = resources.next()
         {
             points += resource.point_count() as u64;
@@ -319,11 +322,19 @@ mod tests {
         let catalog = Arc::new(MetricCatalog::parse("up | on | int gauge | 1 | Up.").unwrap());
         let mut resource =
             ScrapedResource::new(&catalog, &[("id", "x".repeat(BATCH_BYTES / 2).as_str())]);
-        assert_eq!(encode_batches(vec![resource.clone()], "test", 0).count(), 0);
+        assert_eq!(
+            encode_batches(vec![resource.clone()], "test", 0, MetricUnit::Point).count(),
+            0
+        );
         resource.record("up", 1_i64, &[]);
-        let sizes: Vec<_> = encode_batches(vec![resource; 5], "test", 0)
-            .map(|payload| payload.items())
-            .collect();
-        assert_eq!(sizes, [2, 2, 1]);
+        for (unit, expected) in [
+            (MetricUnit::Point, &[2, 2, 1][..]),
+            (MetricUnit::Batch, &[5]),
+        ] {
+            let sizes: Vec<_> = encode_batches(vec![resource.clone(); 5], "test", 0, unit)
+                .map(|payload| payload.items())
+                .collect();
+            assert_eq!(sizes, expected);
+        }
     }
 }

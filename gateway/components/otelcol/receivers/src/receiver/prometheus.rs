@@ -86,6 +86,10 @@ impl graph::Component for Component {
 }
 
 impl Consumer for Component {
+    fn merges_resources(&self) -> bool {
+        true
+    }
+
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
         Box::pin(self.convert_batch(batch))
     }

@@ -112,7 +112,7 @@ struct StagedFlush {
     /// See [`BatchContext::owned_since`].
     owned_since: u64,
     output: PrometheusPayload,
-    state: (wal::Queue, wal::Record),
+    states: Vec<(wal::Queue, wal::Record)>,
 }
 
 impl GroupStore {
@@ -166,7 +166,7 @@ impl GroupStore {
             self.uncommitted.push_back(StagedFlush {
                 owned_since,
                 output: PrometheusPayload::new(body.into(), written),
-                state: self.journal.stage(flush.number, flush.state),
+                states: vec![self.journal.stage(flush.number, flush.state)],
             });
         }
     }
@@ -184,19 +184,53 @@ impl GroupStore {
             receiving_since: self.receiving_since,
         };
         self.commit(component).await?;
+        let is_combined = component
+            .outputs
+            .metric_consumers()
+            .find_combiner()
+            .is_some();
         loop {
             let flush = self.table.flush(&mut keys, clock, &component.timing);
             if let Some(series) = &flush.mixed_layouts {
                 self.warn_about_layouts(component, series);
             }
             self.stage_outputs(flush, owned_since);
-            self.commit(component).await?;
+            if keys.is_empty() || !is_combined {
+                self.join_uncommitted();
+                self.commit(component).await?;
+            }
 
             if keys.is_empty() {
                 return Ok(());
             }
             yield_now().await;
         }
+    }
+
+    /// Makes one batch of the staged flushes, for a downstream component that combines data points.
+    fn join_uncommitted(&mut self) {
+        let outputs = self
+            .uncommitted
+            .iter()
+            .filter(|flush| flush.output.items() > 0);
+        if outputs.count() < 2 {
+            return;
+        }
+
+        let (mut body, mut states) = (Vec::new(), Vec::new());
+        let mut written = Written::default();
+        let mut owned_since = 0;
+        for flush in self.uncommitted.drain(..) {
+            body.extend_from_slice(flush.output.body());
+            written += flush.output.written();
+            states.extend(flush.states);
+            owned_since = flush.owned_since.max(owned_since);
+        }
+        self.uncommitted.push_back(StagedFlush {
+            owned_since,
+            output: PrometheusPayload::new(body.into(), written),
+            states,
+        });
     }
 
     fn warn_about_layouts(&mut self, component: &Component, series: &str) {
@@ -230,7 +264,7 @@ impl GroupStore {
         while let Some(flush) = self.uncommitted.front_mut() {
             let consumer = CommitEffectsConsumer {
                 consumer: component.outputs.clone(),
-                appends: vec![flush.state.clone()],
+                appends: flush.states.clone(),
                 effects: CommitEffects::default(),
             };
             let batch = Batch {
@@ -254,7 +288,18 @@ impl GroupStore {
                         refusal.reason,
                         items,
                     );
-                    flush.output = PrometheusPayload::new(bytes::Bytes::new(), Written::default());
+
+                    // Joined states can be too large for one commit.
+                    let (owned_since, states) =
+                        (flush.owned_since, std::mem::take(&mut flush.states));
+                    self.uncommitted.pop_front();
+                    for state in states.into_iter().rev() {
+                        self.uncommitted.push_front(StagedFlush {
+                            owned_since,
+                            output: PrometheusPayload::new(bytes::Bytes::new(), Written::default()),
+                            states: vec![state],
+                        });
+                    }
                 }
             }
         }

@@ -88,6 +88,8 @@ pub struct ScrapeCollector {
     pub(super) memory: TargetMemory,
     /// Whether the current scrape has succeeded.
     pub(super) is_up: bool,
+    /// Whether the current scrape was forwarded before its result was reported.
+    pub(super) is_forwarded: bool,
     /// Number of the current scrape, starting at 1.
     scrape: u32,
     /// Number of the last successful, non-empty scrape.
@@ -161,6 +163,7 @@ impl ScrapeCollector {
             good_cache_size: 0,
             memory: TargetMemory::default(),
             is_up: false,
+            is_forwarded: false,
             scrape: 0,
             good: 0,
             time: 0,
@@ -258,6 +261,7 @@ impl ScrapeCollector {
         self.classic.end();
         self.native = None;
         self.starts.waiting.clear();
+        self.is_forwarded = false;
         self.is_up = false;
         self.samples.reset(&mut self.cache, time);
     }

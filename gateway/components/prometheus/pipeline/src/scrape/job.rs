@@ -1,9 +1,11 @@
 //! Scrapes a target when the scheduler calls for it, and forwards the result.
 
+mod forward;
+
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    batch::{Batch, BatchContext, BatchRouting, Payload},
+    batch::BatchRouting,
     cluster::PeerRequest,
     graph::{ComponentContext, ComponentError},
     relabel::RelabelRules,
@@ -32,8 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Arguments,
-    batches::BatchPlan,
-    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeReport},
+    collect::{CollectorSettings, ExtraMetrics, ScrapeCollector, ScrapeCounts, ScrapeReport},
     exchange::ScrapeClient,
     failures::FailureLog,
     limits::{ExceededLimit, ScrapeError},
@@ -166,85 +167,6 @@ impl JobContext {
         }
     }
 
-    fn plan_batches(&self, collector: &ScrapeCollector) -> Vec<BatchPlan> {
-        let is_otlp = |id: &str| id.rsplit('/').next().unwrap_or(id).starts_with("otelcol.");
-        let memory = self.ctx.services().memory().plan();
-        let bytes = collector.samples().encoded_size() as u64;
-        let bytes_max = memory.scrape_batch;
-        if bytes <= bytes_max || !self.output.fanout().reaches(is_otlp) {
-            return collector.plan_batches(bytes_max as usize, false);
-        }
-
-        // Some OTLP processors combine the points of a batch, so the scrape stays whole if it can.
-        if bytes <= memory.converted_scrape {
-            collector.plan_batches(usize::MAX, false)
-        } else {
-            collector.plan_batches(bytes_max as usize, true)
-        }
-    }
-
-    /// Forwards a scrape one batch at a time, and returns its size in bytes. Each batch is retried for
-    /// up to `max_wait`: with one deadline for all, a slow pipeline would always lose the same series.
-    async fn deliver(
-        &self,
-        collector: &mut ScrapeCollector,
-        routing: BatchRouting,
-        max_wait: Duration,
-        stop: &CancellationToken,
-    ) -> u64 {
-        let cluster = self.ctx.services().cluster();
-        let takeover = self.is_sharded.then(|| cluster.last_takeover());
-        let context = BatchContext {
-            origin: Some(collector.origin()),
-            takeover: takeover.unwrap_or_default(),
-            routing,
-            owned_since: match routing {
-                BatchRouting::Key(key) => cluster.owned_since(key),
-                _ => 0,
-            },
-            ..BatchContext::default()
-        };
-
-        let mut unsent = collector.samples().items();
-        let mut refused = 0;
-        let mut last_refusal = None;
-        for plan in self.plan_batches(collector) {
-            let mut batch_items = 0;
-            let build = || {
-                let payload = collector.build_batch(&plan);
-                batch_items = payload.items();
-                Batch {
-                    context: context.clone(),
-                    payload: Payload::Prometheus(payload),
-                }
-            };
-            let result = self
-                .output
-                .forward_with(build, plan.bytes as u64, max_wait, stop)
-                .await;
-            // Info series can be in several batches.
-            unsent = unsent.saturating_sub(batch_items);
-            let Err(refusal) = result else {
-                self.metrics.forwarded.inc_by(batch_items);
-                continue;
-            };
-            refused += batch_items;
-            // A permanent refusal concerns one batch. After a timeout, the next scrape is due.
-            if last_refusal.insert(refusal).is_retryable() {
-                break;
-            }
-        }
-        if let Some(refusal) = last_refusal {
-            let items = refused + unsent;
-            self.metrics.lost.inc_by(items);
-            tracing::error!(component = %self.ctx.id(), items, "dropping samples because no downstream component accepted them: {refusal}");
-        }
-
-        let bytes = collector.samples().encoded_size();
-        collector.finish();
-        bytes as u64
-    }
-
     async fn scrape(
         &self,
         target: &ResolvedTarget,
@@ -267,12 +189,17 @@ impl JobContext {
             Ok(result) => result,
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
-        let result = result.and_then(|()| collector.succeed());
+        let mut result = result.and_then(|()| collector.succeed());
+        let duration = started.elapsed();
 
-        let counts = match &result {
-            Ok(counts) => *counts,
-            Err(_) => collector.fail(),
-        };
+        let mut counts = self.add_report(target, collector, &result, duration);
+        if result.is_ok()
+            && let Err(error) = self.forward_if_combined(target, collector).await
+        {
+            result = Err(error);
+            counts = self.add_report(target, collector, &result, duration);
+        }
+
         self.metrics.count(&counts, result.as_ref().err());
         if result.is_ok() && counts.scraped == 0 {
             self.ctx.states().bad_input(
@@ -280,22 +207,36 @@ impl JobContext {
                 format_args!("{} returned no samples; check metrics_path", target.url),
             );
         }
+        result.map(drop)
+    }
 
+    /// Adds the report series. Those of a failed scrape replace its samples.
+    fn add_report(
+        &self,
+        target: &ResolvedTarget,
+        collector: &mut ScrapeCollector,
+        result: &Result<ScrapeCounts, ScrapeError>,
+        duration: Duration,
+    ) -> ScrapeCounts {
+        let counts = match result {
+            Ok(counts) => *counts,
+            Err(_) => collector.fail(),
+        };
         let extra = ExtraMetrics {
-            timeout_seconds: limit.as_secs_f64(),
+            timeout_seconds: target.timeout.as_secs_f64(),
             sample_limit: self.settings.limits.samples,
-            body_bytes: match &result {
+            body_bytes: match result {
                 Err(failure) if failure.exceeded == Some(ExceededLimit::Body) => -1.0,
                 _ => counts.bytes as f64,
             },
         };
         let report = ScrapeReport {
             is_up: result.is_ok(),
-            seconds: started.elapsed().as_secs_f64(),
+            seconds: duration.as_secs_f64(),
             extra: self.extra.then_some(extra),
         };
         collector.report(&report, &counts);
-        result.map(drop)
+        counts
     }
 }
 
@@ -348,11 +289,7 @@ impl Scraper for JobContext {
         collector: &mut Self::Memory,
         stop: &CancellationToken,
     ) -> u64 {
-        let routing = if self.is_sharded && !target.is_host_local() {
-            BatchRouting::Key(target.key(self.ctx.id()))
-        } else {
-            BatchRouting::Untracked
-        };
+        let routing = self.routing_of(target);
         self.deliver(collector, routing, target.interval, stop)
             .await
     }

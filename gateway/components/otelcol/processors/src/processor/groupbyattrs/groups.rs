@@ -21,7 +21,7 @@ const COPIES: usize = 4;
 const GROUP_BYTES: usize = 512;
 
 /// Moves the attributes `keys` from items to their resources. Returns `None` if nothing changes.
-pub(super) fn regroup_request(
+pub(crate) fn regroup_request(
     signal: Signal,
     body: &[u8],
     keys: &[String],

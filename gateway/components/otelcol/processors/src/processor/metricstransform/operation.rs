@@ -98,6 +98,13 @@ impl AggregationType {
 type PointFilter<'a> = &'a dyn Fn(&[KeyValue]) -> bool;
 
 impl OperationBlock {
+    pub(super) fn aggregates(&self) -> bool {
+        matches!(
+            self.action,
+            OperationAction::AggregateLabels | OperationAction::AggregateLabelValues
+        )
+    }
+
     fn check(&self) -> Result<(), ArgumentError> {
         let missing = match self.action {
             OperationAction::AddLabel if self.new_label.is_empty() => "new_label",

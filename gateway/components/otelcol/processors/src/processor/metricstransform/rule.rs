@@ -85,6 +85,19 @@ enum SubmatchCase {
 }
 
 impl TransformBlock {
+    /// Whether the result for a data point can depend on other points.
+    pub(super) fn combines_points(&self) -> bool {
+        self.operations.iter().any(OperationBlock::aggregates)
+            || match self.action {
+                TransformAction::Combine => true,
+                // These treat a metric differently if only some of its points match.
+                TransformAction::Update | TransformAction::Group => {
+                    !self.experimental_match_labels.is_empty()
+                }
+                TransformAction::Insert => false,
+            }
+    }
+
     fn warnings(&self) -> Vec<(&'static str, &'static str)> {
         let used: &[&str] = match self.action {
             TransformAction::Update | TransformAction::Insert => &[],

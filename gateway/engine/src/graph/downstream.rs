@@ -1,0 +1,60 @@
+//! Finds the components that an output's metrics reach. A reload can change them without restarting
+//! the source, so results must not be cached.
+
+use std::{collections::HashSet, sync::Arc};
+
+use super::{ComponentContext, ComponentPort, upstream::live_links};
+use crate::batch::{Consumer, MetricUnit};
+
+/// The components that can receive some metrics, directly or not.
+#[derive(Debug)]
+pub struct MetricConsumers(Vec<Arc<ComponentPort>>);
+
+impl MetricConsumers {
+    /// Follows all outputs of a component.
+    pub fn of_component(ctx: &ComponentContext) -> Self {
+        Self::find(live_links(&ctx.port.downstream))
+    }
+
+    pub(super) fn find(mut outputs: Vec<Arc<[Arc<ComponentPort>]>>) -> Self {
+        let mut visited = HashSet::new();
+        let mut found = Vec::new();
+        while let Some(ports) = outputs.pop() {
+            for port in ports.iter() {
+                if visited.insert(Arc::as_ptr(port)) {
+                    outputs.extend(live_links(&port.downstream));
+                    found.push(port.clone());
+                }
+            }
+        }
+        Self(found)
+    }
+
+    /// Whether the metrics are converted to OTLP, or already are OTLP.
+    pub fn includes_otlp(&self) -> bool {
+        let mut names = self
+            .0
+            .iter()
+            .filter_map(|port| port.id().rsplit('/').next());
+        names.any(|name| name.starts_with("otelcol."))
+    }
+
+    /// The ID of a component that combines data points, if there is one.
+    pub fn find_combiner(&self) -> Option<Arc<str>> {
+        let combiner = self
+            .0
+            .iter()
+            .find(|port| port.metric_unit() != MetricUnit::Point);
+        combiner.map(|port| port.id().clone())
+    }
+
+    /// The data points that the source must keep in one batch.
+    pub fn unit(&self) -> MetricUnit {
+        match self.0.iter().map(|port| port.metric_unit()).max() {
+            Some(MetricUnit::Resource) if self.0.iter().any(|port| port.merges_resources()) => {
+                MetricUnit::Batch
+            }
+            unit => unit.unwrap_or(MetricUnit::Point),
+        }
+    }
+}
