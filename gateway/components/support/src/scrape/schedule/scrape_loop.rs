@@ -1,0 +1,221 @@
+//! Scrapes one target at its offset in the interval.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use engine::{
+    cluster::LoadMeter,
+    graph::{ComponentContext, ComponentError, StateKind},
+};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{ScrapePool, Scraper};
+use crate::{
+    clock,
+    scrape::{
+        catch_up::CatchUp,
+        status::{LastScrape, TargetStatuses},
+        target::ResolvedTarget,
+    },
+};
+
+/// A scrape within this distance of its scheduled time uses that time as its timestamp, because
+/// evenly spaced timestamps compress better.
+const TOLERANCE_MILLISECONDS: i64 = 2;
+
+/// Results are forwarded together at the end of each such time slice, so that many targets share
+/// one WAL sync and one backend request.
+const SLICE: Duration = Duration::from_secs(1);
+
+/// Results are forwarded immediately if the interval has fewer slices than this.
+const SLICES_MIN: u32 = 10;
+
+/// The scrape loop of one target.
+pub(super) struct ScrapeLoop<W: Scraper> {
+    pub(super) ctx: ComponentContext,
+    pub(super) work: Arc<W>,
+    /// Measures the target's load.
+    pub(super) load_meter: LoadMeter,
+    pub(super) statuses: Arc<TargetStatuses>,
+    pub(super) target: ResolvedTarget,
+    pub(super) hash: u64,
+    /// The hash that determines the offset in the interval.
+    pub(super) offset_seed: u64,
+    pub(super) pool: Arc<ScrapePool<W::Memory>>,
+}
+
+impl<W: Scraper> ScrapeLoop<W> {
+    /// Scrapes until stopped or until the target is released. On release, a scrape in progress
+    /// completes first, because no other node repeats it. The first scrape is delayed until
+    /// `keys_released`, so that its samples are newer than those of the previous owner.
+    pub(super) async fn follow(
+        &self,
+        mut memory: W::Memory,
+        keys_released: impl Future<Output = ()>,
+        stop: &CancellationToken,
+        released: &CancellationToken,
+    ) -> W::Memory {
+        let interval = self.target.interval;
+        let offset = self.offset();
+        let base = clock::milliseconds() + offset.as_millis() as i64;
+        let mut timer = interval_at(Instant::now() + offset, interval);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut was_up = true;
+        let states = self.ctx.states().publisher();
+        let url = self.target.url.to_string();
+        states.set(
+            &url,
+            StateKind::Working,
+            format_args!("waiting for the first scrape of {url}"),
+        );
+        let mut keys_released = Some(Box::pin(keys_released));
+        let mut has_moved_here = self.pool.catch_up_candidates.lock().contains(&self.hash);
+        let mut catch_up = CatchUp::plan(interval, offset).filter(|_| has_moved_here);
+
+        loop {
+            let due = async {
+                if catch_up.is_none() {
+                    timer.tick().await;
+                }
+                if let Some(keys_released) = keys_released.take() {
+                    keys_released.await;
+                }
+                if let Some(catch_up) = &catch_up {
+                    catch_up.wait_for_turn().await;
+                }
+                self.ctx.services().cluster().wait_for_rejoin().await;
+            };
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return memory,
+                () = released.cancelled() => {
+                    // Pass any pending handover state on to the next owner.
+                    self.work.inherit(self.hash, &mut memory).await;
+                    return memory;
+                }
+                () = due => {}
+            }
+
+            self.work.inherit(self.hash, &mut memory).await;
+            if std::mem::take(&mut has_moved_here) {
+                self.pool.catch_up_candidates.lock().remove(&self.hash);
+            }
+            if let Some(catch_up) = catch_up.take()
+                && (catch_up.has_expired() || !self.work.needs_catch_up(&memory, catch_up.due))
+            {
+                continue;
+            }
+
+            let time = align_timestamp(clock::milliseconds(), base, interval);
+            let at = SystemTime::now();
+            let started = Instant::now();
+            // The large futures are boxed, so that they take no memory between scrapes.
+            let work = Box::pin(self.work.scrape(&self.target, &mut memory, time));
+            let result = tokio::select! {
+                biased;
+                () = stop.cancelled() => return memory,
+                result = work => result,
+            };
+
+            let id = self.ctx.id();
+            match &result {
+                Ok(()) if !was_up => {
+                    tracing::info!(component = %id, "{} is up again", self.target.url);
+                }
+                Err(message) if was_up => {
+                    tracing::warn!(component = %id, "failed to scrape {}: {message}", self.target.url);
+                }
+                _ => {}
+            }
+            match &result {
+                Ok(()) => states.set(&url, StateKind::Working, format_args!("scraping {url}")),
+                Err(error) => states.set(&url, StateKind::Down, format_args!("{url}: {error}")),
+            };
+            was_up = result.is_ok();
+            let took = started.elapsed();
+            let error = result.err().map(|error| error.to_string());
+            self.statuses
+                .record(self.hash, LastScrape { at, took, error });
+
+            if interval >= SLICE * SLICES_MIN {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = sleep(end_of_slice()) => {}
+                }
+            }
+            let bytes = Box::pin(self.work.forward(&self.target, &mut memory, stop)).await;
+            self.load_meter.add(bytes);
+        }
+    }
+
+    /// Reports the target as down, and returns new state for the loop that replaces this one.
+    pub(super) fn recover_from_panic(&self, error: &ComponentError) -> W::Memory {
+        tracing::error!(component = %self.ctx.id(), "restarting the scrape loop of {}: {error}", self.target.url);
+        self.ctx.states().bad_input(
+            "panic",
+            format_args!("failed to scrape {}: {error}", self.target.url),
+        );
+        let failure = LastScrape {
+            at: SystemTime::now(),
+            took: Duration::ZERO,
+            error: Some(error.to_string()),
+        };
+        self.statuses.record(self.hash, failure);
+        self.work.begin(&self.target, None).0
+    }
+
+    /// Delay before the first scrape. A target's offset is stable across restarts, and differs
+    /// between nodes unless they form a cluster.
+    fn offset(&self) -> Duration {
+        let interval = self.target.interval.as_nanos().max(1);
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let phase = u128::from(self.offset_seed) % interval;
+        let wait = (interval - now.as_nanos() % interval + phase) % interval;
+        Duration::from_nanos(u64::try_from(wait).unwrap_or_default())
+    }
+}
+
+/// Time until the end of the current slice.
+fn end_of_slice() -> Duration {
+    let slice = SLICE.as_millis() as u64;
+    let passed = clock::milliseconds().rem_euclid(slice as i64);
+    Duration::from_millis(slice - passed as u64)
+}
+
+/// Returns the timestamp for a scrape at `now`: the scheduled time if it is close enough.
+fn align_timestamp(now: i64, base: i64, interval: Duration) -> i64 {
+    let interval = (interval.as_millis() as i64).max(1);
+    let steps = (now - base + interval / 2).div_euclid(interval);
+    let due = base + steps * interval;
+    if (now - due).abs() <= TOLERANCE_MILLISECONDS.min(interval / 100) {
+        due
+    } else {
+        now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn aligns_timestamps_within_tolerance() {
+        let interval = Duration::from_secs(15);
+        for (now, expected) in [
+            (1000, 1000),
+            (16_001, 16_000),
+            (15_998, 16_000),
+            (16_003, 16_003),
+            (31_002, 31_000),
+            (999, 1000),
+        ] {
+            assert_eq!(align_timestamp(now, 1000, interval), expected, "{now}");
+        }
+        assert_eq!(align_timestamp(1051, 1000, Duration::from_millis(50)), 1051);
+    }
+}
