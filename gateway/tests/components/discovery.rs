@@ -5,6 +5,7 @@ mod client;
 mod docker;
 mod graph;
 mod kubernetes;
+mod pending;
 mod providers;
 mod sources;
 mod stories;

@@ -136,6 +136,10 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
+    fn has_pending_exports(&self) -> bool {
+        self.finder.starts_pending()
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.search.follow(&self.finder, stop).await;
         Ok(())

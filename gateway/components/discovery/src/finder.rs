@@ -1,7 +1,13 @@
 //! Behavior shared by all discovery components: refresh at an interval, keep the last good targets
 //! on failure, and publish only changes.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use engine::{
     cluster::PendingDiscovery,
@@ -27,11 +33,23 @@ pub trait TargetSink: Send + Sync {
     fn unmatched(&self, _messages: Vec<String>) {}
 }
 
+/// The latest result of any instance of a component.
+#[derive(Debug, Default)]
+struct LastDiscovery {
+    targets: DiscoveredTargets,
+    is_complete: AtomicBool,
+}
+
 /// Publishes a component's targets. They survive a reload, so scraping continues until the first
 /// refresh.
 #[derive(Debug)]
 pub(super) struct DiscoveryState {
-    refresh: Arc<DiscoveredTargets>,
+    last: Arc<LastDiscovery>,
+    starts_pending: bool,
+    /// Whether this instance has had a result without errors. Until then, a source that fails has no
+    /// previous targets to contribute.
+    has_succeeded: AtomicBool,
+    is_input_pending: AtomicBool,
     /// The last logged error, so that a repeated one is logged only once.
     last_error: Mutex<Option<String>>,
     /// Keeps this node from owning targets that only other nodes know.
@@ -44,11 +62,14 @@ pub(super) struct DiscoveryState {
 
 impl DiscoveryState {
     pub(super) fn new(ctx: ComponentContext) -> Self {
-        let refresh: Arc<DiscoveredTargets> = ctx.reload_state();
+        let last: Arc<LastDiscovery> = ctx.reload_state();
         let pending = ctx.services().cluster().await_discovery();
         Self {
-            pending: Mutex::new(pending.filter(|_| refresh.targets().is_empty())),
-            refresh,
+            pending: Mutex::new(pending.filter(|_| last.targets.targets().is_empty())),
+            starts_pending: !last.is_complete.load(Ordering::Acquire),
+            has_succeeded: AtomicBool::new(false),
+            is_input_pending: AtomicBool::new(false),
+            last,
             last_error: Mutex::default(),
             unmatched: ctx.states().publisher(),
             is_trusted: false,
@@ -64,10 +85,20 @@ impl DiscoveryState {
         }
     }
 
+    /// Whether the exports lacked a complete result when this instance was built.
+    pub(super) fn starts_pending(&self) -> bool {
+        self.starts_pending
+    }
+
+    /// Sets whether the next results derive from other discovery that has no result yet.
+    pub(super) fn set_input_pending(&self, is_pending: bool) {
+        self.is_input_pending.store(is_pending, Ordering::Relaxed);
+    }
+
     /// The component's current exports.
     pub(super) fn exports(&self) -> Exports {
         Exports {
-            targets: self.refresh.targets(),
+            targets: self.last.targets.targets(),
         }
     }
 }
@@ -89,9 +120,18 @@ impl TargetSink for DiscoveryState {
             }
         }
 
-        if self.refresh.update(targets) {
+        let has_changed = self.last.targets.update(targets);
+        let had_succeeded = self.has_succeeded.load(Ordering::Relaxed);
+        let is_complete =
+            (had_succeeded || problem.is_none()) && !self.is_input_pending.load(Ordering::Relaxed);
+        self.has_succeeded.store(is_complete, Ordering::Relaxed);
+        self.last.is_complete.store(is_complete, Ordering::Release);
+        if !is_complete {
+            self.ctx.publish_pending(&self.exports());
+        } else if has_changed || !had_succeeded {
             self.ctx.publish(&self.exports());
         }
+
         match problem {
             None => {
                 *self.pending.lock() = None;
@@ -119,7 +159,7 @@ impl TargetSink for DiscoveryState {
         }
         drop(last_error);
         self.ctx
-            .report_failure(message, !self.refresh.targets().is_empty());
+            .report_failure(message, !self.last.targets.targets().is_empty());
     }
 }
 

@@ -203,6 +203,10 @@ impl graph::Component for Component {
         self.finder.exports()
     }
 
+    fn has_pending_exports(&self) -> bool {
+        self.finder.starts_pending()
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let events = |kind| self.events(kind);
         let metrics = WatchMetrics {

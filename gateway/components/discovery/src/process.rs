@@ -21,7 +21,7 @@ use engine::{discovery::Target, graph::ComponentError};
 use regex::Regex;
 use support::ArgumentError;
 
-use super::source::{PollingDiscovery, TargetSource};
+use super::source::{PollingDiscovery, TargetSource, TargetsArgument};
 
 /// The procfs mount point.
 const PROCESSES: &str = "/proc";
@@ -102,6 +102,7 @@ pub type Component = PollingDiscovery<ProcessDiscovery>;
 impl TargetSource for ProcessDiscovery {
     type Arguments = Arguments;
     const FAILURES: &'static str = "prometheus_sd_process_failures";
+    const INPUT_TARGETS: Option<TargetsArgument<Arguments>> = Some(|arguments| &mut arguments.join);
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
         Ok(Self(arguments))

@@ -15,12 +15,15 @@ use std::{collections::HashMap, sync::Arc};
 
 use engine::{
     discovery::{Target, assembles_reserved_address},
-    graph::{self, ComponentContext, ComponentError},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health,
+        UpdateResult,
+    },
     relabel::{RelabelRules, RelabelScratch},
 };
-use parking_lot::Mutex;
 use protos::prometheus::LabelSet;
 use support::blocks::rule::{self, RuleBlock};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Arguments of `discovery.relabel`.
@@ -45,14 +48,12 @@ pub struct Exports {
     rules: RelabelRules,
 }
 
-/// The `discovery.relabel` component. It does its work when it is built, because new targets
-/// rebuild it.
+/// The `discovery.relabel` component.
 #[derive(Debug)]
 pub struct Component {
     ctx: ComponentContext,
-    input_count: usize,
-    output: Vec<Target>,
     rules: RelabelRules,
+    targets: watch::Sender<RelabeledTargets>,
 }
 
 impl graph::Component for Component {
@@ -61,83 +62,105 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let rules = rule::compile(&arguments.rules)?;
-        let memory = ctx.reload_state::<Mutex<TargetRelabelCache>>();
-        let mut memory = memory.lock();
-        if memory.rules != arguments.rules {
-            *memory = TargetRelabelCache {
-                rules: arguments.rules,
-                known: HashMap::new(),
-            };
-        }
+        let targets = RelabeledTargets::default().with_input(&rules, &arguments.targets);
         Ok(Self {
-            output: relabel_targets(&rules, &arguments.targets, &mut memory.known),
-            rules,
-            input_count: arguments.targets.len(),
             ctx,
+            rules,
+            targets: watch::Sender::new(targets),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        let targets = self
+            .targets
+            .borrow()
+            .with_input(&self.rules, &change.new.targets);
+        let exports = Exports {
+            output: targets.output.clone(),
+            rules: self.rules.clone(),
+        };
+        Ok(Some(
+            ComponentUpdate::send(&self.targets, targets).with_exports(&exports),
+        ))
     }
 
     fn exports(&self) -> Exports {
         Exports {
-            output: self.output.clone(),
+            output: self.targets.borrow().output.clone(),
             rules: self.rules.clone(),
         }
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let all = self.input_count;
-        if self.output.is_empty() && all > 0 {
-            self.ctx.report_no_match(format!(
-                "the rules drop all {all} targets; the \"Why missing?\" page names the rule"
-            ));
+        let mut targets = self.targets.subscribe();
+        loop {
+            targets.borrow_and_update().report(&self.ctx);
+            if stop.run_until_cancelled(targets.changed()).await.is_none() {
+                return Ok(());
+            }
         }
-        stop.cancelled().await;
-        Ok(())
     }
 }
 
-/// Caches results across rebuilds, because most targets do not change.
+/// The result of relabeling a list of targets.
 #[derive(Debug, Default)]
-struct TargetRelabelCache {
-    rules: Vec<RuleBlock>,
-    known: CachedResults,
+struct RelabeledTargets {
+    input_count: usize,
+    output: Vec<Target>,
+    /// Each input target and its result, keyed by the target's allocation.
+    by_input: HashMap<usize, (Target, Option<Target>)>,
 }
 
-/// Each input target and its result, keyed by the target's allocation.
-type CachedResults = HashMap<usize, (Target, Option<Target>)>;
-
-/// Relabels the targets and returns those that are kept.
-fn relabel_targets(
-    rules: &RelabelRules,
-    targets: &[Target],
-    cache: &mut CachedResults,
-) -> Vec<Target> {
-    if rules.is_empty() {
-        return targets.to_vec();
-    }
-    let mut set = LabelSet::new();
-    let mut scratch = RelabelScratch::default();
-    let mut relabel = |target: &Target| {
-        target.fill(&mut set);
-        let stays = rules.apply(&mut set, &mut scratch);
-        let result = stays.then(|| Target::from_set(&set))?;
-        if result.has_reserved_address() && assembles_reserved_address(rules, target) {
-            // A scraper then reports the target, because it has no address.
-            return Some(result.without_reserved_address());
+impl RelabeledTargets {
+    /// Relabels another list with the same rules, and reuses the results of unchanged targets.
+    fn with_input(&self, rules: &RelabelRules, targets: &[Target]) -> Self {
+        let mut next = Self {
+            input_count: targets.len(),
+            ..Self::default()
+        };
+        if rules.is_empty() {
+            next.output = targets.to_vec();
+            return next;
         }
-        Some(result)
-    };
-    let mut previous = std::mem::take(cache);
-    let mut output = Vec::new();
-    for target in targets {
-        let identity = target.allocation_id();
-        let entry = previous.remove(&identity);
-        let entry = entry.or_else(|| cache.get(&identity).cloned());
-        let entry = entry.unwrap_or_else(|| (target.clone(), relabel(target)));
-        output.extend(entry.1.clone());
-        cache.insert(identity, entry);
+
+        let mut set = LabelSet::new();
+        let mut scratch = RelabelScratch::default();
+        let mut relabel = |target: &Target| {
+            target.fill(&mut set);
+            let stays = rules.apply(&mut set, &mut scratch);
+            let result = stays.then(|| Target::from_set(&set))?;
+            if result.has_reserved_address() && assembles_reserved_address(rules, target) {
+                // A scraper then reports the target, because it has no address.
+                return Some(result.without_reserved_address());
+            }
+            Some(result)
+        };
+        for target in targets {
+            let id = target.allocation_id();
+            let result = match self.by_input.get(&id) {
+                Some((_, result)) => result.clone(),
+                None => relabel(target),
+            };
+            next.output.extend(result.clone());
+            next.by_input.insert(id, (target.clone(), result));
+        }
+        next
     }
-    output
+
+    fn report(&self, ctx: &ComponentContext) {
+        let all = self.input_count;
+        match self.output.len() {
+            0 if all > 0 => ctx.report_no_match(format!(
+                "the rules drop all {all} targets; the \"Why missing?\" page names the rule"
+            )),
+            kept => ctx.report(Health::healthy(format!(
+                "the rules keep {kept} of {all} targets"
+            ))),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -168,24 +191,17 @@ mod tests {
         let targets = [target("a", "shop"), target("b", "other")];
         let expected = Target::new([("__address__", "a"), ("app", "shop"), ("cluster", "eu")]);
 
-        let mut cache = CachedResults::new();
-        let first = relabel_targets(&rules, &targets, &mut cache);
-        assert_eq!(first, [expected]);
+        let first = RelabeledTargets::default().with_input(&rules, &targets);
+        assert_eq!(first.output, [expected]);
 
-        // An unchanged target comes from the cache.
-        let again = relabel_targets(
-            &rules,
-            &[targets[0].clone(), target("c", "other")],
-            &mut cache,
-        );
+        // An unchanged target keeps its result.
+        let again = first.with_input(&rules, &[targets[0].clone(), target("c", "other")]);
         assert_eq!(
-            (again.len(), again[0].allocation_id()),
-            (1, first[0].allocation_id())
+            (again.output.len(), again.output[0].allocation_id()),
+            (1, first.output[0].allocation_id())
         );
-        assert_eq!(cache.len(), 2);
-        assert_eq!(
-            relabel_targets(&RelabelRules::default(), &targets, &mut cache),
-            targets
-        );
+        assert_eq!(again.by_input.len(), 2);
+        let unchanged = RelabeledTargets::default().with_input(&RelabelRules::default(), &targets);
+        assert_eq!(unchanged.output, targets);
     }
 }

@@ -6,20 +6,29 @@ use cloud::api_request::with_timeout;
 use engine::{
     batch::MemoryBudget,
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, UpdateResult,
+    },
 };
 use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use support::{component_metrics::counter, response_memory};
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Exports,
-    finder::{DiscoveryState, TargetSink, refresh_periodically},
+    finder::{DiscoveryState, TargetSink},
 };
 
 /// Minimum timeout of a refresh. The next refresh waits for the previous one.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Selects an argument that holds targets.
+pub(crate) type TargetsArgument<A> = fn(&mut A) -> &mut Vec<Target>;
 
 /// A source of targets that is polled. If a refresh fails, the previous targets remain.
 pub trait TargetSource: Sized + Send + Sync + 'static {
@@ -28,6 +37,9 @@ pub trait TargetSource: Sized + Send + Sync + 'static {
 
     /// The name of the failure counter, without `_total`.
     const FAILURES: &'static str;
+
+    /// The argument with the targets of other discovery, if the source takes any.
+    const INPUT_TARGETS: Option<TargetsArgument<Self::Arguments>> = None;
 
     /// Creates a source without querying it.
     ///
@@ -69,7 +81,8 @@ async fn limit_refresh_time(
 /// A component that polls a [`TargetSource`].
 #[derive(Debug)]
 pub struct PollingDiscovery<S> {
-    source: S,
+    /// The source for the next refresh, and whether its input targets are pending.
+    source: watch::Sender<(Arc<S>, bool)>,
     refresher: TargetRefresher,
 }
 
@@ -85,8 +98,9 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
     type Exports = Exports;
 
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let is_pending = S::INPUT_TARGETS.is_some() && ctx.was_discovery_pending();
         Ok(Self {
-            source: S::new(arguments)?,
+            source: watch::Sender::new((Arc::new(S::new(arguments)?), is_pending)),
             refresher: TargetRefresher {
                 failures: counter(&ctx, S::FAILURES, "Target refreshes that failed"),
                 memory: ctx.services().api_memory().clone(),
@@ -95,15 +109,41 @@ impl<S: TargetSource> graph::Component for PollingDiscovery<S> {
         })
     }
 
+    fn update(&self, change: ArgumentChange<'_, S::Arguments>) -> UpdateResult {
+        if !S::INPUT_TARGETS.is_some_and(|targets| change.is_limited_to(targets)) {
+            return Ok(None);
+        }
+        let source = Arc::new(S::new(change.new.clone())?);
+        Ok(Some(ComponentUpdate::send(
+            &self.source,
+            (source, change.is_discovery_pending),
+        )))
+    }
+
     fn exports(&self) -> Exports {
         self.refresher.finder.exports()
     }
 
+    fn has_pending_exports(&self) -> bool {
+        self.refresher.finder.starts_pending()
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        refresh_periodically(self.source.refresh_interval(), stop, &|| {
-            Box::pin(self.refresher.refresh(Box::pin(self.source.list_targets())))
-        })
-        .await;
+        let mut sources = self.source.subscribe();
+        let mut timer = interval(sources.borrow().0.refresh_interval());
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                _ = timer.tick() => {}
+                _ = sources.changed() => {}
+            }
+            let (source, is_pending) = sources.borrow_and_update().clone();
+            self.refresher.finder.set_input_pending(is_pending);
+            let refresh = self.refresher.refresh(Box::pin(source.list_targets()));
+            stop.run_until_cancelled(refresh).await;
+        }
         Ok(())
     }
 }

@@ -11,8 +11,8 @@ use axum::{
 use corten::{
     batch::MemoryBudget,
     graph::{
-        Component, ComponentContext, ComponentError, Definition, Engine, HealthState, NoExports,
-        Stability,
+        ArgumentChange, Component, ComponentContext, ComponentError, ComponentUpdate, Definition,
+        Engine, HealthState, NoExports, Stability, UpdateResult,
     },
     services::Services,
     telemetry::LogHandle,
@@ -54,8 +54,25 @@ pub(crate) type Target = BTreeMap<String, String>;
 /// The latest targets of each sink, by ID. Tests use distinct IDs.
 static GIVEN: Mutex<BTreeMap<String, Vec<Target>>> = Mutex::new(BTreeMap::new());
 
+/// Each sink's updates, as the number of targets and whether discovery was pending.
+static UPDATES: Mutex<BTreeMap<String, Vec<(usize, bool)>>> = Mutex::new(BTreeMap::new());
+
 /// Records targets.
-struct TargetSink;
+struct TargetSink(String);
+
+fn record_targets(id: String, targets: Vec<Target>, is_pending: bool) {
+    UPDATES
+        .lock()
+        .entry(id.clone())
+        .or_default()
+        .push((targets.len(), is_pending));
+    GIVEN.lock().insert(id, targets);
+}
+
+/// A sink's updates so far, starting with its first arguments.
+pub(crate) fn updates(label: &str) -> Vec<(usize, bool)> {
+    UPDATES.lock()[&format!("test.sink.{label}")].clone()
+}
 
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
 struct SinkArguments {
@@ -69,9 +86,18 @@ impl Component for TargetSink {
     type Exports = NoExports;
 
     fn build(arguments: SinkArguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let mut given = GIVEN.lock();
-        given.insert(ctx.id().to_string(), arguments.targets);
-        Ok(Self)
+        let id = ctx.id().to_string();
+        record_targets(id.clone(), arguments.targets, ctx.was_discovery_pending());
+        Ok(Self(id))
+    }
+
+    fn update(&self, change: ArgumentChange<'_, SinkArguments>) -> UpdateResult {
+        let id = self.0.clone();
+        let targets = change.new.targets.clone();
+        let is_pending = change.is_discovery_pending;
+        Ok(Some(ComponentUpdate::new(move || {
+            record_targets(id, targets, is_pending)
+        })))
     }
 
     fn exports(&self) -> NoExports {
@@ -109,6 +135,12 @@ impl TestGraph {
         if let Err(diagnostics) = self.engine.load(&files).await {
             panic!("{}", diagnostics.render());
         }
+    }
+
+    /// Attempts a reload that must fail.
+    pub(crate) async fn fail_to_load(&self, text: &str) {
+        let files = [SourceFile::new("test.alloy", text)];
+        self.engine.load(&files).await.unwrap_err();
     }
 
     /// Returns the errors of an invalid configuration.
