@@ -409,6 +409,7 @@ fn log_reload(loaded: &ReloadSummary, message: &str) {
         replaced = loaded.replaced.len(),
         stopped = loaded.stopped.len(),
         kept = loaded.unchanged,
+        updated = loaded.updated.len(),
         "{message}"
     );
 }

@@ -20,6 +20,11 @@ pub struct ServerArguments {
 }
 
 impl ServerArguments {
+    /// Whether both select the same API server, whatever their credentials.
+    pub fn has_same_server(&self, other: &Self) -> bool {
+        self.api_server == other.api_server && self.kubeconfig_file == other.kubeconfig_file
+    }
+
     /// Creates arguments for the server at `api_server`.
     ///
     /// # Errors

@@ -19,9 +19,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Labels, LokiPayload, LokiStream, Payload, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
+    graph::{
+        ArgumentChange, ComponentContext, ComponentError, ComponentPort, ComponentUpdate,
+        Processor, ProcessorComponent, UpdateResult,
+    },
 };
 use support::enrich::TargetMatcher;
+use tokio::sync::watch;
 
 use super::{LogsReceiver, ReceiverExports, fanout};
 
@@ -51,7 +55,7 @@ pub type Component = ProcessorComponent<LogEnricher>;
 
 /// Looks up targets by the match label.
 pub struct LogEnricher {
-    matcher: TargetMatcher,
+    matcher: watch::Sender<TargetMatcher>,
     copies_all: bool,
 }
 
@@ -72,9 +76,21 @@ impl Processor for LogEnricher {
         let match_labels = BTreeMap::from([(arguments.target_match_label.clone(), name.clone())]);
         let copied = &arguments.labels_to_copy;
         Ok(Self {
-            matcher: TargetMatcher::new(&arguments.targets, &match_labels, copied),
+            matcher: watch::Sender::new(TargetMatcher::new(
+                &arguments.targets,
+                &match_labels,
+                copied,
+            )),
             copies_all: copied.is_empty(),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        let matcher = self.matcher.borrow().with_targets(&change.new.targets);
+        Ok(Some(ComponentUpdate::send(&self.matcher, matcher)))
     }
 
     fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
@@ -103,7 +119,8 @@ impl LogEnricher {
     /// Returns `labels` with the matching target's labels added.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
-        for (name, value) in self.matcher.labels(|name| labels.get(name)) {
+        let matcher = self.matcher.borrow();
+        for (name, value) in matcher.labels(|name| labels.get(name)) {
             if self.copies_all || !value.is_empty() {
                 enriched.set(name, value);
             }

@@ -31,9 +31,8 @@ use engine::{
         offload,
     },
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, Health, UpdateResult},
 };
-use parking_lot::Mutex;
 use profiler::{DemangleMode, ProfileSnapshot, Profiler, explain_start_error};
 use profiles::{EncodedProfile, RenderOptions};
 use prometheus_client::{
@@ -45,10 +44,14 @@ use support::{
     ArgumentError, clock,
     component_metrics::{counter, gauge},
     scrape::output::ScrapeOutput,
+    targets::TargetFeed,
 };
 use syntax::{Object, Value};
 use targets::TargetIndex;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{ProfilesReceiver, fanout, labels::SERVICE_NAME};
@@ -314,33 +317,27 @@ impl Arguments {
 #[derive(Debug)]
 pub struct Component {
     arguments: Arguments,
-    targets: TargetIndex,
+    feed: TargetFeed<()>,
+    targets: watch::Sender<Arc<TargetIndex>>,
     ctx: ComponentContext,
-}
-
-/// State kept across reloads, so that sampling continues when targets change.
-#[derive(Default)]
-struct ReloadState(Mutex<Option<SamplingSession>>);
-
-/// A running sampling session.
-struct SamplingSession {
-    profiler: Profiler,
-    rate: u32,
-    with_threads: bool,
-    /// When the last profiles were built.
-    since: Instant,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            targets: TargetIndex::new(&arguments.targets, !arguments.targets_only),
+            feed: TargetFeed::new((), std::mem::take(&mut arguments.targets), &ctx),
+            targets: watch::Sender::default(),
             arguments,
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        self.feed
+            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -348,7 +345,8 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let all = self.targets.labels().iter();
+        let targets = self.targets.borrow();
+        let all = targets.labels().iter();
         let all = all.map(|labels| {
             let labels = labels.iter();
             let labels = labels.map(|(name, value)| (name, Value::from(value)));
@@ -360,28 +358,59 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let id = self.ctx.id();
-        let useless = self.targets.useless;
-        if useless > 0 {
-            tracing::warn!(
-                component = %id,
-                "skipping {useless} targets that specify neither a process nor a container"
-            );
-        }
-
         let metrics = EbpfMetrics::new(&self.ctx);
-        metrics.targets.set(self.targets.labels().len() as i64);
-        self.ctx
-            .report(Health::healthy("waiting for the first samples"));
-        let state: Arc<ReloadState> = self.ctx.reload_state();
-        if self.targets.labels().is_empty() {
-            self.ctx
-                .report_no_match("no target names a process or a container");
-            state.put(None);
-            stop.cancelled().await;
-            return Ok(());
+        tokio::select! {
+            () = self.index_targets(&metrics) => Ok(()),
+            ended = self.profile(&metrics, &stop) => ended,
         }
+    }
+}
 
+impl Component {
+    /// Keeps the index of the targets up to date.
+    async fn index_targets(&self, metrics: &EbpfMetrics) {
+        let mut lists = self.feed.subscribe();
+        loop {
+            let targets = lists.next_list().await.all();
+            let index = TargetIndex::new(&targets, !self.arguments.targets_only);
+            let useless = index.useless;
+            if useless > self.targets.borrow().useless {
+                tracing::warn!(
+                    component = %self.ctx.id(),
+                    "skipping {useless} targets that specify neither a process nor a container"
+                );
+            }
+            metrics.targets.set(index.labels().len() as i64);
+            self.targets.send_replace(Arc::new(index));
+        }
+    }
+
+    /// Runs a sampling session whenever there are targets.
+    async fn profile(
+        self: &Arc<Self>,
+        metrics: &EbpfMetrics,
+        stop: &CancellationToken,
+    ) -> Result<(), ComponentError> {
+        let mut targets = self.targets.subscribe();
+        while !stop.is_cancelled() {
+            if targets.borrow_and_update().labels().is_empty() {
+                self.ctx
+                    .report_no_match("no target names a process or a container");
+                stop.run_until_cancelled(targets.changed()).await;
+            } else {
+                self.ctx
+                    .report(Health::healthy("waiting for the first samples"));
+                self.run_session(metrics, stop).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_session(
+        self: &Arc<Self>,
+        metrics: &EbpfMetrics,
+        stop: &CancellationToken,
+    ) -> Result<(), ComponentError> {
         let output = ScrapeOutput::new(
             &self.ctx,
             fanout(&self.arguments.forward_to).for_component(&self.ctx),
@@ -391,11 +420,9 @@ impl graph::Component for Component {
         let this = self.clone();
         let token = stop.clone();
         let dropped = metrics.dropped.clone();
-        let sampling =
-            tokio::task::spawn_blocking(move || this.sample(&state, &sender, &dropped, &token));
+        let sampling = tokio::task::spawn_blocking(move || this.sample(&sender, &dropped, &token));
         while let Some((snapshot, times)) = receiver.recv().await {
-            self.forward(snapshot, times, &output, &metrics, &stop)
-                .await;
+            self.forward(snapshot, times, &output, metrics, stop).await;
         }
 
         let ended = sampling.await.map_err(|error| error.to_string())?;
@@ -403,48 +430,30 @@ impl graph::Component for Component {
             metrics.failed.inc();
         })?)
     }
-}
 
-impl Component {
-    /// Reads samples until stopped. Runs on a dedicated thread.
+    /// Reads samples until stopped, or until no target is left. Runs on a dedicated thread.
     fn sample(
         &self,
-        state: &ReloadState,
         sender: &mpsc::Sender<(ProfileSnapshot, Times)>,
         dropped: &Counter,
         stop: &CancellationToken,
     ) -> Result<(), String> {
         let arguments = &self.arguments;
         let with_threads = !matches!(arguments.comm.as_str(), "" | "none");
-        let previous = state.put(None).filter(|previous| {
-            previous.rate == arguments.sample_rate && previous.with_threads == with_threads
-        });
-        let mut sampling = match previous {
-            Some(previous) => previous,
-            None => SamplingSession {
-                profiler: Profiler::start(arguments.sample_rate, with_threads)
-                    .map_err(|error| explain_start_error(&error))?,
-                rate: arguments.sample_rate,
-                with_threads,
-                since: Instant::now(),
-            },
-        };
+        let mut profiler = Profiler::start(arguments.sample_rate, with_threads)
+            .map_err(|error| explain_start_error(&error))?;
+        let mut since = Instant::now();
 
-        let pause = sampling.profiler.pause().min(PAUSE_MAX);
+        let pause = profiler.pause().min(PAUSE_MAX);
         loop {
-            let is_stopping = stop.is_cancelled();
-            // After a reload, the next instance continues the interval.
-            if is_stopping && !self.ctx.services().listeners().is_shutting_down() {
-                break;
-            }
-            sampling
-                .profiler
-                .read(|pid, container| self.targets.find(pid, container).is_some());
+            let targets = self.targets.borrow().clone();
+            let is_stopping = stop.is_cancelled() || targets.labels().is_empty();
+            profiler.read(|pid, container| targets.find(pid, container).is_some());
 
-            let duration = sampling.since.elapsed();
+            let duration = since.elapsed();
             if is_stopping || duration >= arguments.collect_interval {
-                sampling.since += duration;
-                let snapshot = sampling.profiler.take();
+                since += duration;
+                let snapshot = profiler.take();
                 let times = Times {
                     taken: clock::nanoseconds().saturating_sub(duration.as_nanos() as u64),
                     duration: duration.as_nanos() as u64,
@@ -461,9 +470,6 @@ impl Component {
             }
             std::thread::sleep(pause);
         }
-
-        state.put(Some(sampling));
-        Ok(())
     }
 
     async fn forward(
@@ -478,18 +484,19 @@ impl Component {
         self.ctx.report(snapshot_health(&snapshot));
 
         let this = self.clone();
+        let targets = self.targets.borrow().clone();
         let period = Duration::from_secs(1) / self.arguments.sample_rate;
         let work = move || {
             let encoded = profiles::encode_by_target(
                 &snapshot,
-                &this.targets,
+                &targets,
                 this.arguments.render_options(),
                 times,
                 period,
             );
             let compress = |encoded: EncodedProfile| {
                 (
-                    encoded.target,
+                    targets.labels()[encoded.target].clone(),
                     encoded.samples,
                     Codec::Gzip.compress(&encoded.profile),
                 )
@@ -511,8 +518,7 @@ impl Component {
 
         let mut profiles = Vec::with_capacity(encoded.len());
         let mut length = 0;
-        for (target, samples, bytes) in encoded {
-            let labels = self.targets.labels()[target].clone();
+        for (labels, samples, bytes) in encoded {
             metrics.count(labels.get(SERVICE_NAME), samples, &bytes);
             length += bytes.len() as u64;
             let id = String::new();
@@ -531,14 +537,6 @@ impl Component {
             let component = self.ctx.id();
             tracing::error!(%component, "dropping {count} profiles because no downstream component accepted them: {refusal}");
         }
-    }
-}
-
-impl ReloadState {
-    /// Stores a session and returns the previous one.
-    fn put(&self, sampling: Option<SamplingSession>) -> Option<SamplingSession> {
-        let mut state = self.0.lock();
-        std::mem::replace(&mut *state, sampling)
     }
 }
 

@@ -21,9 +21,13 @@ use engine::{
         Batch, CommitEffects, Consumer, LabeledProfile, Labels, Payload, PyroscopePayload, Refusal,
     },
     discovery::Target,
-    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
+    graph::{
+        ArgumentChange, ComponentContext, ComponentError, ComponentPort, ComponentUpdate,
+        Processor, ProcessorComponent, UpdateResult,
+    },
 };
 use support::enrich::TargetMatcher;
+use tokio::sync::watch;
 
 use super::{ProfilesReceiver, ReceiverExports, fanout};
 
@@ -52,7 +56,7 @@ pub type Component = ProcessorComponent<ProfileEnricher>;
 
 /// Matches profiles to targets by a label.
 pub struct ProfileEnricher {
-    matcher: TargetMatcher,
+    matcher: watch::Sender<TargetMatcher>,
 }
 
 impl Processor for ProfileEnricher {
@@ -71,12 +75,20 @@ impl Processor for ProfileEnricher {
         };
         let match_labels = BTreeMap::from([(arguments.target_match_label.clone(), name.clone())]);
         Ok(Self {
-            matcher: TargetMatcher::new(
+            matcher: watch::Sender::new(TargetMatcher::new(
                 &arguments.targets,
                 &match_labels,
                 &arguments.labels_to_copy,
-            ),
+            )),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        let matcher = self.matcher.borrow().with_targets(&change.new.targets);
+        Ok(Some(ComponentUpdate::send(&self.matcher, matcher)))
     }
 
     fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
@@ -105,7 +117,8 @@ impl ProfileEnricher {
     /// Returns the labels merged with those of the matching target.
     fn enriched(&self, labels: &Labels) -> Labels {
         let mut enriched = labels.clone();
-        let found = self.matcher.labels(|name| labels.get(name));
+        let matcher = self.matcher.borrow();
+        let found = matcher.labels(|name| labels.get(name));
         for (name, value) in found.filter(|(_, value)| !value.is_empty()) {
             enriched.set(name, value);
         }

@@ -34,6 +34,7 @@ mod files;
 mod profiler;
 
 use std::{
+    collections::BTreeMap,
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -46,13 +47,23 @@ use engine::{
         PyroscopePayload,
     },
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, ErrorContext, Health, StateKind},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ErrorContext, Health, StateKind,
+        UpdateResult,
+    },
 };
-use futures::future::join_all;
 use profiler::AsyncProfiler;
 use prometheus_client::metrics::counter::Counter;
-use support::{ArgumentError, component_metrics::counter, scrape::output::ScrapeOutput};
-use tokio::time::timeout;
+use support::{
+    ArgumentError,
+    component_metrics::counter,
+    scrape::output::ScrapeOutput,
+    targets::{TargetFeed, TargetTasks, report_unusable},
+};
+use tokio::{
+    sync::OnceCell,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -182,25 +193,28 @@ impl Arguments {
             Err(ArgumentError::new("dist", "must be an absolute path"))
         }
     }
+}
 
-    /// Returns the distinct process IDs with their targets.
-    fn processes(&self) -> Vec<(u32, &Target)> {
-        let mut processes: Vec<(u32, &Target)> = Vec::new();
-        for target in &self.targets {
-            let pid = target.get(PID).unwrap_or_default();
-            match pid.parse() {
-                Ok(pid) if processes.iter().any(|(known, _)| *known == pid) => {}
-                Ok(pid) => processes.push((pid, target)),
-                Err(_) => tracing::error!("a target has no valid process ID in {PID}: {pid:?}"),
+/// Returns the distinct process IDs, each with the labels of its first target.
+fn processes(targets: &[Target]) -> BTreeMap<u32, Labels> {
+    let mut processes = BTreeMap::new();
+    for target in targets {
+        let pid = target.get(PID).unwrap_or_default();
+        match pid.parse() {
+            Ok(pid) => {
+                processes
+                    .entry(pid)
+                    .or_insert_with(|| profile_labels(target));
             }
+            Err(_) => tracing::error!("a target has no valid process ID in {PID}: {pid:?}"),
         }
-        processes
     }
+    processes
 }
 
 /// Recordings of processes.
 pub struct Component {
-    arguments: Arguments,
+    feed: TargetFeed<Arguments>,
     ctx: ComponentContext,
 }
 
@@ -208,8 +222,15 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self { arguments, ctx })
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let targets = std::mem::take(&mut arguments.targets);
+        let feed = TargetFeed::new(arguments, targets, &ctx);
+        Ok(Self { feed, ctx })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        self.feed
+            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -217,21 +238,10 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let arguments = &self.arguments;
-        let processes = arguments.processes();
-        let profiler = if processes.is_empty() {
-            self.ctx
-                .report_no_match(format!("no target has a process ID in {PID}"));
-            None
-        } else {
-            self.profiler(&stop).await
-        };
-        let Some(profiler) = profiler else {
-            stop.cancelled().await;
-            return Ok(());
-        };
-        let recorder = JfrRecorder {
-            profiler,
+        let arguments = self.feed.settings();
+        let recorder = &JfrRecorder {
+            dist: &arguments.dist,
+            profiler: OnceCell::new(),
             config: &arguments.profiling_config,
             output: ScrapeOutput::new(&self.ctx, fanout(&arguments.forward_to)),
             forwarded: counter(
@@ -240,58 +250,76 @@ impl graph::Component for Component {
                 "Number of profiles forwarded",
             ),
             ctx: &self.ctx,
+            component_stop: &stop,
         };
-        let recordings = processes
-            .into_iter()
-            .map(|(pid, target)| recorder.follow(pid, profile_labels(target), &stop));
-        join_all(recordings).await;
-        stop.cancelled().await;
-        Ok(())
-    }
-}
+        let mut recordings = TargetTasks::new(|pid, labels, stop| {
+            Box::pin(async move {
+                recorder.follow(pid, labels, &stop).await;
+                Ok(())
+            })
+        });
 
-impl Component {
-    /// Waits until async-profiler is installed. Only profiling waits, so the rest of the
-    /// configuration works on hosts without it.
-    async fn profiler(&self, stop: &CancellationToken) -> Option<AsyncProfiler> {
-        let mut last_error = String::new();
+        let mut lists = self.feed.subscribe();
         loop {
-            match AsyncProfiler::find(&self.arguments.dist).map_err(|error| error.to_string()) {
-                Ok(profiler) => {
-                    self.ctx.report(Health::healthy("profiling processes"));
-                    support::targets::report_unusable(&self.ctx, &self.arguments.targets, PID);
-                    return Some(profiler);
-                }
-                Err(why) if why != last_error => {
-                    tracing::error!(component = %self.ctx.id(), "{why}");
-                    self.ctx.report(Health::unhealthy(why.clone()));
-                    last_error = why;
-                }
-                Err(_) => {}
+            let targets = tokio::select! {
+                () = stop.cancelled() => break,
+                error = recordings.run() => return Err(error),
+                list = lists.next_list() => list.all(),
+            };
+            let processes = processes(&targets);
+            if processes.is_empty() {
+                self.ctx
+                    .report_no_match(format!("no target has a process ID in {PID}"));
+            } else {
+                self.ctx.report(Health::healthy("profiling processes"));
+                report_unusable(&self.ctx, &targets, PID);
             }
-            if timeout(PAUSE, stop.cancelled()).await.is_ok() {
-                return None;
-            }
+            recordings.set(processes);
         }
+        recordings.stop().await
     }
 }
 
 /// Records processes.
 struct JfrRecorder<'r> {
-    profiler: AsyncProfiler,
+    dist: &'r str,
+    profiler: OnceCell<AsyncProfiler>,
     config: &'r ProfilingConfig,
     output: ScrapeOutput,
     forwarded: Counter,
     ctx: &'r ComponentContext,
+    /// Ends the retries of the output, which continue for a removed target's last recording.
+    component_stop: &'r CancellationToken,
 }
 
 impl JfrRecorder<'_> {
+    /// Waits until async-profiler is installed. Only profiling waits, so the rest of the
+    /// configuration works on hosts without it.
+    async fn find_profiler(&self) -> AsyncProfiler {
+        let states = self.ctx.states().publisher();
+        loop {
+            match AsyncProfiler::find(self.dist) {
+                Ok(profiler) => return profiler,
+                Err(error) => {
+                    if states.set("", StateKind::Failed, &error) {
+                        tracing::error!(component = %self.ctx.id(), "{error}");
+                    }
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
     /// Records repeatedly until the process exits.
     async fn follow(&self, pid: u32, labels: Labels, stop: &CancellationToken) {
+        let profiler = self.profiler.get_or_init(|| self.find_profiler());
+        let Some(profiler) = stop.run_until_cancelled(profiler).await else {
+            return;
+        };
         let states = self.ctx.states().publisher();
         let name = pid.to_string();
         while !stop.is_cancelled() {
-            let recorded = self.record(pid, &labels, stop).await;
+            let recorded = self.record(profiler, pid, &labels, stop).await;
             if !files::process_exists(pid) {
                 states.set(
                     &name,
@@ -324,6 +352,7 @@ impl JfrRecorder<'_> {
     /// Makes one recording. An interrupted recording is still forwarded.
     async fn record(
         &self,
+        profiler: &AsyncProfiler,
         pid: u32,
         labels: &Labels,
         stop: &CancellationToken,
@@ -331,7 +360,7 @@ impl JfrRecorder<'_> {
         let from = SystemTime::now();
         let interval = self.config.interval;
         let options = self.config.options();
-        let recording = self.profiler.start(pid, &options, interval).await?;
+        let recording = profiler.start(pid, &options, interval).await?;
         let _ = timeout(interval, stop.cancelled()).await;
         let bytes = recording.finish().await?;
         let seconds = |time: SystemTime| {
@@ -346,7 +375,10 @@ impl JfrRecorder<'_> {
             payload: Payload::Pyroscope(PyroscopePayload::new(vec![profile])),
         };
         // The next recording waits, because this one is not stored anywhere else.
-        let taken = self.output.forward(&batch, length, interval, stop).await;
+        let taken = self
+            .output
+            .forward(&batch, length, interval, self.component_stop)
+            .await;
         taken.context("dropping a recording because no downstream component accepted it")?;
         self.forwarded.inc();
         Ok(())
@@ -468,8 +500,8 @@ mod tests {
         let text = "forward_to = []\ntargets = [\
                     { __process_pid__ = \"7\" }, { __process_pid__ = \"7\", a = \"b\" }, { a = \"b\" }]";
         let arguments = decode::<Arguments>(text).unwrap();
-        let processes = arguments.processes();
+        let processes = processes(&arguments.targets);
         assert_eq!(processes.len(), 1);
-        assert_eq!(processes[0].0, 7);
+        assert_eq!(processes[&7].get("a"), None);
     }
 }

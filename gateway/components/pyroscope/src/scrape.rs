@@ -24,14 +24,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, StatePublisher, UpdateResult},
 };
 use job::{Pool, ProfileScrapeJob};
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{schedule, status::TargetStatuses},
+    scrape::{
+        planner::{ResolvedTargets, ScrapeSettings, scrape_targets},
+        status::TargetStatuses,
+    },
     sharding::ClusteringBlock,
+    targets::TargetFeed,
 };
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
@@ -122,27 +126,33 @@ impl Arguments {
 /// The `pyroscope.scrape` component.
 #[derive(Debug)]
 pub struct Component {
-    arguments: Arguments,
-    client: HttpClient,
+    feed: TargetFeed<JobSettings>,
     ctx: ComponentContext,
     statuses: Arc<TargetStatuses>,
-    /// Errors of the skipped targets.
-    faults: Vec<String>,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (targets, faults) = target::resolve_targets(&arguments);
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let targets = std::mem::take(&mut arguments.targets);
         Ok(Self {
-            client: HttpClient::new(&arguments.client)?,
-            arguments,
+            feed: TargetFeed::new(JobSettings::new(arguments, None)?, targets, &ctx),
             ctx,
-            statuses: Arc::new(TargetStatuses::new(targets)),
-            faults,
+            statuses: Arc::default(),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if change.old.clustering != change.new.clustering {
+            return Ok(None);
+        }
+        self.feed.prepare_update(
+            &change,
+            |arguments| &mut arguments.targets,
+            |arguments| JobSettings::new(arguments, Some(&self.feed.settings())).map(Some),
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -150,22 +160,56 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        self.statuses.debug_info(&self.arguments.job_name)
+        self.statuses
+            .debug_info(&self.feed.settings().arguments.job_name)
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let pool: Arc<Pool> = self.ctx.reload_state();
-        let outputs = fanout(&self.arguments.forward_to).for_component(&self.ctx);
-        let job = Arc::new(ProfileScrapeJob::new(
-            self.client.clone(),
-            outputs,
-            &self.ctx,
-        ));
-        schedule::report(&self.ctx, &self.faults);
-        let statuses = self.statuses.clone();
-        let clustering = self.arguments.clustering.as_ref();
-        schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
+        scrape_targets(&self.feed, &self.ctx, self.statuses.clone(), pool, stop).await;
         Ok(())
+    }
+}
+
+/// The arguments without their targets, and the client that is built from them.
+#[derive(Debug)]
+struct JobSettings {
+    arguments: Arguments,
+    client: HttpClient,
+}
+
+impl JobSettings {
+    /// Keeps the connections and tokens of `previous`, unless the client's arguments have changed.
+    fn new(arguments: Arguments, previous: Option<&Self>) -> Result<Self, ComponentError> {
+        let client = match previous {
+            Some(previous) if previous.arguments.client == arguments.client => {
+                previous.client.clone()
+            }
+            _ => HttpClient::new(&arguments.client)?,
+        };
+        Ok(Self { arguments, client })
+    }
+}
+
+impl ScrapeSettings for JobSettings {
+    type Job = ProfileScrapeJob;
+
+    fn clustering(&self) -> Option<ClusteringBlock> {
+        self.arguments.clustering.clone()
+    }
+
+    fn resolve(&self, target: &Target, _: &ComponentContext) -> ResolvedTargets {
+        target::expand_target(&self.arguments, target)
+    }
+
+    async fn create_job(
+        &self,
+        _: bool,
+        _: &StatePublisher,
+        ctx: &ComponentContext,
+    ) -> ProfileScrapeJob {
+        let outputs = fanout(&self.arguments.forward_to).for_component(ctx);
+        ProfileScrapeJob::new(self.client.clone(), outputs, ctx)
     }
 }
 

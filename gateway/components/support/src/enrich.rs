@@ -7,8 +7,8 @@ use engine::discovery::Target;
 /// Targets indexed by the values of their match labels.
 #[derive(Debug)]
 pub struct TargetMatcher {
-    /// The names of the match labels on the incoming data.
-    names: Vec<String>,
+    /// Maps target label names to label names on the incoming data.
+    match_labels: BTreeMap<String, String>,
     targets: HashMap<Vec<String>, Target>,
     /// The labels to copy. Empty means all.
     labels: Vec<String>,
@@ -27,10 +27,16 @@ impl TargetMatcher {
             Some((values, target.clone()))
         });
         Self {
-            names: match_labels.values().cloned().collect(),
+            match_labels: match_labels.clone(),
             targets: found.collect(),
             labels: labels.to_vec(),
         }
+    }
+
+    /// Returns the same matcher for other targets.
+    #[must_use]
+    pub fn with_targets(&self, targets: &[Target]) -> Self {
+        Self::new(targets, &self.match_labels, &self.labels)
     }
 
     /// Returns the labels to copy for an item whose labels `get` looks up.
@@ -38,8 +44,8 @@ impl TargetMatcher {
         &self,
         get: impl Fn(&str) -> Option<&'a str>,
     ) -> impl Iterator<Item = (&str, &str)> {
-        let target =
-            label_values(self.names.iter(), get).and_then(|values| self.targets.get(&values));
+        let target = label_values(self.match_labels.values(), get)
+            .and_then(|values| self.targets.get(&values));
         let labels = target.into_iter().flat_map(Target::iter);
         labels.filter(|(name, _)| {
             self.labels.is_empty() || self.labels.iter().any(|copied| copied == name)

@@ -4,6 +4,7 @@ pub mod admission;
 mod catch_up;
 pub mod memory;
 pub mod output;
+pub mod planner;
 pub mod schedule;
 pub mod status;
 pub mod target;

@@ -184,7 +184,17 @@ impl LocalShard {
         std::future::pending().await
     }
 
-    /// Runs `work` on exactly one node of the cluster, restarting it when ownership changes. The
+    /// Waits until this node no longer owns `key`.
+    async fn wait_until_lost(&mut self, key: RingKey) {
+        loop {
+            self.changed().await;
+            if !self.acquire(&[key]).await.contains(&true) {
+                return;
+            }
+        }
+    }
+
+    /// Runs `work` on exactly one node of the cluster, for as long as that node owns it. The
     /// other nodes report `elsewhere` as their health message.
     ///
     /// # Errors
@@ -211,7 +221,7 @@ impl LocalShard {
             }
             tokio::select! {
                 () = stop.cancelled() => break Ok(()),
-                () = shard.changed() => {}
+                () = shard.wait_until_lost(key) => {}
                 ended = work() => break ended,
             }
         };

@@ -1,6 +1,11 @@
-//! Reports a `targets` argument that gives a source nothing to read.
+//! Code shared by the components that take targets.
+
+mod feed;
+mod tasks;
 
 use engine::{discovery::Target, graph::ComponentContext};
+pub use feed::{TargetFeed, TargetList, TargetSubscription};
+pub use tasks::TargetTasks;
 
 /// Reports an empty list, or the targets that lack `label`.
 pub fn report_unusable(ctx: &ComponentContext, targets: &[Target], label: &str) {

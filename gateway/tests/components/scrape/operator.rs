@@ -213,3 +213,32 @@ async fn many_namespaces_share_a_cluster_wide_watch_if_allowed() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn new_api_credentials_interrupt_no_scrapes() {
+    let (exposer, _) = MockTarget::changing("a 1\n").await;
+    let mut api = MockApiServer::start().await;
+    create_services(&api, &exposer.address);
+    api.set(MONITORS, "a", Some(build_monitor("a", "/a", &json!({}))));
+    let config = config("rotated", &api);
+    let graph = TestGraph::run(&config).await;
+    eventually(async || !exposer.requests().is_empty()).await;
+
+    // The watches cannot sync with the new credentials yet.
+    api.stop().await;
+    graph
+        .load(&config.replace("client {", "client {\nbearer_token = \"new\""))
+        .await;
+    let before = exposer.requests().len();
+    eventually(async || exposer.requests().len() > before + 1).await;
+
+    api.set(MONITORS, "b", Some(build_monitor("b", "/b", &json!({}))));
+    api.restart().await;
+    eventually(async || {
+        exposer
+            .requests()
+            .iter()
+            .any(|request| request.path == "/b")
+    })
+    .await;
+}

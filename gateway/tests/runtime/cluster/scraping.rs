@@ -128,6 +128,52 @@ async fn targets_are_sharded_and_handed_off() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn new_node_restarts_no_receiver_that_keeps_its_owner() {
+    let targets = MockTargets::start(TARGETS).await;
+    let address = targets.address;
+    // Each receiver sends one request when it starts.
+    let receivers = (0..TARGETS).map(|number| {
+        format!(
+            r#"otelcol.receiver.httpcheck "r{number}" {{
+                collection_interval = "1h"
+                target {{
+                    endpoints    = ["http://{address}/{number}"]
+                    bearer_token = sys.env("NODE")
+                }}
+                clustering {{ enabled = true }}
+                output {{ }}
+            }}"#
+        )
+    });
+    let cluster = TestCluster::new(2, &receivers.collect::<Vec<_>>().join("\n"));
+    let mut nodes = vec![cluster.launch(0, "a", &[])];
+    after_scrapes(&targets, 1).await;
+
+    nodes.push(cluster.launch(1, "b", &[]));
+    nodes[1].ready().await;
+    until_active(&nodes).await;
+    let requests_of = |token: &str| {
+        targets
+            .scrapers()
+            .iter()
+            .flatten()
+            .filter(|it| *it == token)
+            .count()
+    };
+    until(
+        "the moved receivers have run, and none is about to",
+        async || {
+            let components = nodes[0].get("/api/v0/web/components").await;
+            requests_of("Bearer b") > 0
+                && components.contains("another node runs")
+                && !components.contains("waiting for the first scrape")
+        },
+    )
+    .await;
+    assert_eq!(requests_of("Bearer a"), TARGETS);
+}
+
 /// For each target, the number of output lines of the series `name` that contain `words`.
 fn lines_of(nodes: &[TestNode], name: &str, words: &str) -> Vec<usize> {
     let output: String = nodes.iter().map(TestNode::output).collect();

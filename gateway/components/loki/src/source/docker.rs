@@ -29,19 +29,19 @@ use std::{
     time::Duration,
 };
 
-use container::ContainerTailer;
+use container::{ContainerTailer, StreamLabels, position_keys, stream_labels};
 use docker_client::{DockerHost, unused};
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, Health, UpdateResult},
     relabel::RelabelRules,
 };
-use futures::future::join_all;
 use prometheus_client::metrics::counter::Counter;
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
     component_metrics::counter,
+    targets::{TargetFeed, TargetList, TargetTasks, report_unusable},
 };
 use syntax::{Object, Value};
 use tokio_util::sync::CancellationToken;
@@ -55,6 +55,9 @@ const CONTAINER_ID: &str = "__meta_docker_container_id";
 
 /// Number of removed containers whose positions are retained in case they return.
 const REMOVED_MAX: usize = 1000;
+
+/// The limit while discovery is pending, when any container may return.
+const UNDISCOVERED_MAX: usize = 100_000;
 
 /// Arguments of `loki.source.docker`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -110,28 +113,29 @@ impl Arguments {
     fn client(&self) -> HttpClientArguments {
         self.http_client_config.clone().unwrap_or_default()
     }
+}
 
-    /// Maps each container ID to its first target.
-    fn containers(&self) -> BTreeMap<&str, &Target> {
-        let mut containers = BTreeMap::new();
-        for target in self.targets.iter().collect::<BTreeSet<_>>() {
-            let id = target.get(CONTAINER_ID).unwrap_or_default();
-            // The ID becomes part of a URL path.
-            if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-                tracing::warn!(id, "skipping target without a valid {CONTAINER_ID} label");
-                continue;
-            }
-            containers.entry(id).or_insert(target);
+/// Maps each container ID to its first target.
+fn containers_by_id(targets: &[Target]) -> BTreeMap<&str, &Target> {
+    let mut containers = BTreeMap::new();
+    for target in targets.iter().collect::<BTreeSet<_>>() {
+        let id = target.get(CONTAINER_ID).unwrap_or_default();
+        // The ID becomes part of a URL path.
+        if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            tracing::warn!(id, "skipping target without a valid {CONTAINER_ID} label");
+            continue;
         }
-        containers
+        containers.entry(id).or_insert(target);
     }
+    containers
 }
 
 /// The `loki.source.docker` component.
 pub struct Component {
+    /// The arguments that cannot change while the component runs.
     arguments: Arguments,
     host: DockerHost,
-    client: HttpClient,
+    feed: TargetFeed<HttpClient>,
     ctx: ComponentContext,
 }
 
@@ -150,13 +154,31 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
             host: DockerHost::parse(&arguments.host).map_err(|why| format!("host {why}"))?,
-            client: HttpClient::for_log_streams(&arguments.client())?,
+            feed: TargetFeed::new(
+                HttpClient::for_log_streams(&arguments.client())?,
+                std::mem::take(&mut arguments.targets),
+                &ctx,
+            ),
             arguments,
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        self.feed.prepare_update(
+            &change,
+            |arguments| &mut arguments.targets,
+            |mut arguments| {
+                let client = HttpClient::for_log_streams(&arguments.client())?;
+                arguments
+                    .http_client_config
+                    .clone_from(&self.arguments.http_client_config);
+                Ok((arguments == self.arguments).then_some(client))
+            },
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -164,7 +186,8 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let containers = self.arguments.containers().into_iter();
+        let targets = self.feed.listed();
+        let containers = containers_by_id(&targets).into_iter();
         let info = |(id, target): (&str, &Target)| {
             let pairs = [("id", id.to_owned()), ("labels", format!("{target:?}"))];
             let pairs = pairs.map(|(name, value)| (name.to_owned(), Value::from(value.as_str())));
@@ -174,10 +197,9 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        support::targets::report_unusable(&self.ctx, &self.arguments.targets, CONTAINER_ID);
         let log = self.ctx.services().wal().clone();
         let metric = |name, help| counter(&self.ctx, name, help);
-        let shared = SharedState {
+        let shared = &SharedState {
             positions: PositionStore::open(&log, self.ctx.id(), ["time", "lines"]).await?,
             imported: self.imported().await?,
             output: SourceOutput::new(&self.ctx, &self.arguments.forward_to),
@@ -191,26 +213,41 @@ impl graph::Component for Component {
             ),
             component: self.clone(),
         };
-        let containers = self.arguments.containers();
-        let containers = containers.into_iter();
-        let containers = containers.map(|(id, target)| ContainerTailer::new(&shared, id, target));
-        let mut containers = containers.collect::<Result<Vec<_>, _>>()?;
-        shared.forget(&containers);
-        if containers.is_empty() && !self.arguments.targets.is_empty() {
-            self.ctx
-                .report_no_match(format!("no target has a container ID in {CONTAINER_ID}"));
+        let mut readers =
+            TargetTasks::new(|id, labels, stop| Box::pin(shared.read(id, labels, stop)));
+
+        let mut lists = self.feed.subscribe();
+        loop {
+            let list = tokio::select! {
+                () = stop.cancelled() => break,
+                error = readers.run() => return Err(error),
+                list = lists.next_list() => list,
+            };
+            readers.set(self.label_containers(&list));
+            shared.evict_positions(readers.keys(), list.is_pending);
         }
-        let follow = join_all(containers.iter_mut().map(ContainerTailer::follow));
-        tokio::select! {
-            () = stop.cancelled() => {}
-            // All containers are gone, or there were none.
-            _ = follow => stop.cancelled().await,
-        }
-        Ok(())
+        readers.stop().await
     }
 }
 
 impl Component {
+    /// Returns the labels of each container, and reports the targets that name none.
+    fn label_containers(&self, list: &TargetList<HttpClient>) -> BTreeMap<String, StreamLabels> {
+        let mut containers = containers_by_id(&list.retained);
+        containers.extend(containers_by_id(&list.listed));
+        if containers.is_empty() && !list.listed.is_empty() {
+            self.ctx
+                .report_no_match(format!("no target has a container ID in {CONTAINER_ID}"));
+        } else {
+            self.ctx.report(Health::healthy("tailing container logs"));
+            report_unusable(&self.ctx, &list.all(), CONTAINER_ID);
+        }
+        containers
+            .into_iter()
+            .map(|(id, target)| (id.to_owned(), stream_labels(&self.arguments, target)))
+            .collect()
+    }
+
     /// Imports positions from Alloy's storage directory, or else from `legacy_positions_file`.
     async fn imported(&self) -> Result<HashMap<String, String>, ComponentError> {
         let imported = positions_file::cursors_of_alloy(&self.ctx).await?;
@@ -224,12 +261,33 @@ impl Component {
 }
 
 impl SharedState {
-    /// Evicts the oldest positions of removed containers beyond [`REMOVED_MAX`].
-    fn forget(&self, containers: &[ContainerTailer<'_>]) {
-        let keys: BTreeSet<u64> = containers.iter().flat_map(ContainerTailer::keys).collect();
+    /// Reads a container until `stop` is cancelled.
+    async fn read(
+        &self,
+        id: String,
+        labels: StreamLabels,
+        stop: CancellationToken,
+    ) -> Result<(), ComponentError> {
+        let mut tailer = ContainerTailer::new(self, &id, labels)?;
+        stop.run_until_cancelled(tailer.follow()).await;
+        stop.cancelled().await;
+        // Entries in flight can still move the positions. An empty commit waits for them, even if it
+        // fails.
+        let _ = self.component.ctx.services().wal().commit(Vec::new()).await;
+        Ok(())
+    }
+
+    /// Evicts the oldest positions of removed containers beyond the limit.
+    fn evict_positions<'a>(&self, present: impl Iterator<Item = &'a String>, is_pending: bool) {
+        let keys: BTreeSet<u64> = present.flat_map(|id| position_keys(id)).collect();
+        let limit = if is_pending {
+            UNDISCOVERED_MAX
+        } else {
+            REMOVED_MAX
+        };
         // Each container has one position per stream.
         self.positions
-            .retain_latest(2 * REMOVED_MAX, |key| keys.contains(&key));
+            .retain_latest(2 * limit, |key| keys.contains(&key));
     }
 }
 
@@ -270,7 +328,7 @@ mod tests {
                 { job = "x" },
             ]"#;
         let arguments: Arguments = support::testing::decode(text).unwrap();
-        let containers = arguments.containers();
+        let containers = containers_by_id(&arguments.targets);
         assert_eq!(containers.len(), 1);
         assert_eq!(containers["b"].get("port"), Some("1"));
         for (text, words) in [

@@ -20,14 +20,18 @@
 //! }
 //! ```
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, Health, UpdateResult},
 };
 use kubernetes::ServerArguments;
-use support::sharding::ClusteringBlock;
+use parking_lot::Mutex;
+use support::{
+    sharding::ClusteringBlock,
+    targets::{TargetFeed, TargetList},
+};
 use syntax::Object;
 use tokio_util::sync::CancellationToken;
 
@@ -59,10 +63,8 @@ pub struct Arguments {
 
 /// The `loki.source.kubernetes` component.
 pub struct Component {
-    arguments: Arguments,
-    containers: Vec<NamedContainer>,
-    /// Error messages for the skipped targets.
-    faults: Vec<String>,
+    feed: TargetFeed<Arguments>,
+    containers: Mutex<Vec<NamedContainer>>,
     ctx: ComponentContext,
 }
 
@@ -70,23 +72,33 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         // Validate the credential files now. They are read again on start.
         arguments.client.access()?;
-        let mut containers = Vec::new();
-        let mut faults = Vec::new();
-        for target in &arguments.targets {
-            match Container::new(target, ctx.id(), false) {
-                Ok(container) => containers.push((container, target.clone())),
-                Err(why) => faults.push(format!("skipping invalid target: {why}: {target:?}")),
-            }
-        }
+        let targets = std::mem::take(&mut arguments.targets);
         Ok(Self {
-            containers: name_containers(containers),
-            arguments,
-            faults,
+            feed: TargetFeed::new(arguments, targets, &ctx),
+            containers: Mutex::default(),
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        let ArgumentChange { old, new, .. } = change;
+        if old.forward_to != new.forward_to
+            || old.clustering != new.clustering
+            || !old.client.has_same_server(&new.client)
+        {
+            return Ok(None);
+        }
+        self.feed.prepare_update(
+            &change,
+            |arguments| &mut arguments.targets,
+            |arguments| {
+                arguments.client.access()?;
+                Ok(Some(arguments))
+            },
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -96,26 +108,79 @@ impl graph::Component for Component {
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
         self.ctx
             .reload_state::<TailerState>()
-            .debug_info(&self.containers)
+            .debug_info(&self.containers.lock())
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        self.ctx.report(Health::healthy("tailing container logs"));
-        for fault in &self.faults {
-            tracing::error!(component = %self.ctx.id(), "{fault}");
-        }
-        if let Some(fault) = self.faults.first() {
-            self.ctx.report(Health::unhealthy(fault));
-        }
+        let mut arguments = self.feed.settings();
         let options = TailerOptions {
-            server: &self.arguments.client,
-            forward_to: &self.arguments.forward_to,
+            server: &arguments.client,
+            forward_to: &arguments.forward_to,
             from_end: false,
-            clustering: self.arguments.clustering.as_ref(),
+            clustering: arguments.clustering.as_ref(),
         };
         let state = self.ctx.reload_state::<TailerState>();
         let mut readers = state.readers(&self.ctx, options).await?;
-        readers.set(reader_targets(&self.containers)).await;
-        readers.run(&stop).await
+
+        let mut lists = self.feed.subscribe();
+        let mut logged_errors = HashSet::new();
+        let mut list = lists.next_list().await;
+        loop {
+            if list.settings.client != arguments.client {
+                arguments = list.settings.clone();
+                readers.source().replace_client(&arguments.client).await?;
+            }
+            let (containers, errors) = parse_containers(&list, self.ctx.id());
+            self.report_errors(errors, &mut logged_errors);
+            readers
+                .set(reader_targets(&containers), list.is_pending)
+                .await;
+            *self.containers.lock() = containers;
+
+            list = tokio::select! {
+                () = stop.cancelled() => break,
+                failed = readers.work() => return Err(failed.into()),
+                list = lists.next_list() => list,
+            };
+        }
+        readers.end().await;
+        Ok(())
     }
+}
+
+impl Component {
+    fn report_errors(&self, errors: Vec<String>, logged: &mut HashSet<String>) {
+        for error in errors.iter().filter(|error| !logged.contains(*error)) {
+            tracing::error!(component = %self.ctx.id(), "{error}");
+        }
+        self.ctx.report(match errors.first() {
+            Some(error) => Health::unhealthy(error),
+            None => Health::healthy("tailing container logs"),
+        });
+        *logged = errors.into_iter().collect();
+    }
+}
+
+/// Returns the containers to read, and an error message for each invalid target.
+fn parse_containers(list: &TargetList<Arguments>, job: &str) -> (Vec<NamedContainer>, Vec<String>) {
+    let mut errors = Vec::new();
+    let mut parse = |target: &Target| match Container::new(target, job, false) {
+        Ok(container) => Some((container, target.clone())),
+        Err(why) => {
+            errors.push(format!("skipping invalid target: {why}: {target:?}"));
+            None
+        }
+    };
+    let mut containers: Vec<_> = list.listed.iter().filter_map(&mut parse).collect();
+    if !list.retained.is_empty() {
+        // A container that is listed with new labels would otherwise be read twice.
+        let listed: HashSet<_> = containers
+            .iter()
+            .map(|(container, _)| container.identity())
+            .collect();
+        let retained = list.retained.iter().filter_map(parse);
+        containers
+            .extend(retained.filter(|(container, _)| !listed.contains(&container.identity())));
+    }
+    (name_containers(containers), errors)
 }

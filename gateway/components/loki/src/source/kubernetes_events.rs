@@ -195,7 +195,7 @@ impl graph::Component for Component {
             namespaces.push(String::new());
         }
         let targets = namespaces.into_iter().map(|name| (name.clone(), name));
-        readers.set(targets.collect()).await;
+        readers.set(targets.collect(), false).await;
         readers.run(&stop).await
     }
 }

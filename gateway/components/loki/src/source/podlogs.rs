@@ -245,7 +245,7 @@ impl Component {
             let mut errors = reports.iter().filter_map(ReconcileReport::problem);
             report_problem(&self.ctx, status.problem().or_else(|| errors.next_back()));
             let containers = name_containers(containers);
-            readers.set(reader_targets(&containers)).await;
+            readers.set(reader_targets(&containers), false).await;
             *self.found.lock() = (containers, reports);
             let changed = async {
                 sleep(PAUSE).await;

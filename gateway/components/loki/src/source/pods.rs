@@ -47,7 +47,7 @@ pub(super) struct TailerOptions<'a> {
 
 /// State shared by all tailers.
 pub(super) struct PodLogSource {
-    client: Client,
+    client: Mutex<Client>,
     output: SourceOutput,
     wal: wal::Wal,
     from_end: bool,
@@ -99,13 +99,12 @@ impl TailerState {
         ctx: &ComponentContext,
         options: TailerOptions<'_>,
     ) -> Result<ReaderManager<PodLogSource, 3>, ComponentError> {
-        let server = Some(options.server.clone());
-        let before = std::mem::replace(&mut *self.server.lock(), server.clone());
-        if before != server {
+        let before = self.server.lock().replace(options.server.clone());
+        if before.is_some_and(|before| !before.has_same_server(options.server)) {
             self.readers.clear_reusable_state();
         }
         let pods = PodLogSource {
-            client: options.server.access()?.connect_for_logs().await?,
+            client: Mutex::new(options.server.access()?.connect_for_logs().await?),
             output: SourceOutput::new(ctx, options.forward_to),
             wal: ctx.services().wal().clone(),
             from_end: options.from_end,
@@ -148,6 +147,19 @@ pub(super) fn labels_to_value<'a>(labels: impl Iterator<Item = (&'a str, &'a str
 }
 
 impl PodLogSource {
+    /// Uses new credentials from the next request. Open log streams continue.
+    ///
+    /// # Errors
+    /// Fails if the client cannot be created.
+    pub(super) async fn replace_client(
+        &self,
+        server: &ServerArguments,
+    ) -> Result<(), ComponentError> {
+        let client = server.access()?.connect_for_logs().await?;
+        *self.client.lock() = client;
+        Ok(())
+    }
+
     /// Returns the Unix time in nanoseconds at which to start a log that has no saved position.
     fn start(&self, container: &Container) -> u64 {
         let left = self.left.get(&container.identity());

@@ -197,8 +197,17 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
         })
     }
 
-    /// Replaces the targets. Each name must be the same on all nodes.
-    pub(super) async fn set(&mut self, targets: Vec<(String, S::Target)>) {
+    pub(super) fn source(&self) -> Arc<S> {
+        self.source.clone()
+    }
+
+    /// Replaces the targets. Each name must be the same on all nodes. If discovery is pending, the
+    /// missing targets keep their positions.
+    pub(super) async fn set(
+        &mut self,
+        targets: Vec<(String, S::Target)>,
+        is_discovery_pending: bool,
+    ) {
         self.states.replace(Vec::new());
         if targets.is_empty() {
             self.states.set("", StateKind::NoMatch, "has no targets");
@@ -231,9 +240,12 @@ impl<S: ReaderFactory<N>, const N: usize> ReaderManager<S, N> {
             .reusable
             .lock()
             .retain(|number, _| targets.contains_key(number));
-        let is_target = |number| targets.contains_key(&number);
-        self.state.checkpoints.retain(is_target);
-        self.positions.retain_latest(REMOVED_MAX, is_target);
+        let is_in_use =
+            |number| targets.contains_key(&number) || self.running.contains_key(&number);
+        self.state.checkpoints.retain(is_in_use);
+        let undiscovered_max = if is_discovery_pending { TARGETS_MAX } else { 0 };
+        self.positions
+            .retain_latest(REMOVED_MAX + undiscovered_max, is_in_use);
         self.settle().await;
     }
 

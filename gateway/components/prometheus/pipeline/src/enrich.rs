@@ -19,10 +19,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Payload, PrometheusPayload, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
+    graph::{
+        ArgumentChange, ComponentContext, ComponentError, ComponentPort, ComponentUpdate,
+        Processor, ProcessorComponent, UpdateResult,
+    },
 };
 use protos::prometheus::{Edit, LabelSet, Labels, edit};
 use support::enrich::TargetMatcher;
+use tokio::sync::watch;
 
 use super::{MetricsReceiver, ReceiverExports, fanout};
 
@@ -89,7 +93,7 @@ pub type Component = ProcessorComponent<SeriesEnricher>;
 
 /// Looks up the target of each series and copies its labels.
 pub struct SeriesEnricher {
-    matcher: TargetMatcher,
+    matcher: watch::Sender<TargetMatcher>,
 }
 
 impl Processor for SeriesEnricher {
@@ -102,8 +106,16 @@ impl Processor for SeriesEnricher {
 
     fn new(arguments: Arguments, _: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            matcher: arguments.matcher(),
+            matcher: watch::Sender::new(arguments.matcher()),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        let matcher = self.matcher.borrow().with_targets(&change.new.targets);
+        Ok(Some(ComponentUpdate::send(&self.matcher, matcher)))
     }
 
     fn exports(&self, input: Arc<ComponentPort>) -> ReceiverExports {
@@ -119,7 +131,8 @@ impl Processor for SeriesEnricher {
         _: &mut CommitEffects,
     ) -> Result<(), Refusal> {
         let series = batch.payload.prometheus()?;
-        let edited = edit(series.body(), |labels| enrich_labels(&self.matcher, labels));
+        let matcher = self.matcher.borrow();
+        let edited = edit(series.body(), |labels| enrich_labels(&matcher, labels));
         if let Some((body, written)) = edited {
             batch.payload = Payload::Prometheus(PrometheusPayload::new(body.into(), written));
         }

@@ -1,7 +1,7 @@
 //! Scrapes Prometheus metrics from targets at an interval, and forwards the series.
 //!
 //! Each target has its own scrape loop and series cache. When the target list changes, remaining
-//! targets keep their caches, so their series are not parsed again or marked stale.
+//! targets keep their schedule, connections, series and scrapes in progress.
 //!
 //! ```alloy
 //! prometheus.scrape "shop" {
@@ -29,6 +29,7 @@ mod limits;
 mod metrics;
 mod protocol;
 mod samples;
+mod settings;
 mod staleness_handoff;
 mod starts;
 mod target;
@@ -37,17 +38,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, UpdateResult},
 };
-use failures::FailureLog;
+use settings::JobSettings;
 use support::{
     ArgumentError,
-    blocks::{
-        http_client::{HttpClient, HttpClientArguments},
-        rule::{self, RuleBlock},
+    blocks::{http_client::HttpClientArguments, rule::RuleBlock},
+    scrape::{
+        planner::{ScrapeSettings, scrape_targets},
+        status::TargetStatuses,
     },
-    scrape::{schedule, status::TargetStatuses},
     sharding::{ClusteringBlock, HandoffInbox},
+    targets::TargetFeed,
 };
 use syntax::{ByteSize, Object};
 use tokio_util::sync::CancellationToken;
@@ -335,27 +337,33 @@ impl Arguments {
 /// The `prometheus.scrape` component.
 #[derive(Debug)]
 pub struct Component {
-    arguments: Arguments,
-    client: HttpClient,
+    feed: TargetFeed<JobSettings>,
     ctx: ComponentContext,
     statuses: Arc<TargetStatuses>,
-    /// Error messages for invalid targets, which are skipped.
-    faults: Vec<String>,
 }
 
 impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (targets, faults) = target::resolve_targets(&arguments, ctx.id());
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let targets = std::mem::take(&mut arguments.targets);
         Ok(Self {
-            client: HttpClient::new(&arguments.client)?,
-            arguments,
+            feed: TargetFeed::new(JobSettings::new(arguments, None)?, targets, &ctx),
             ctx,
-            statuses: Arc::new(TargetStatuses::new(targets)),
-            faults,
+            statuses: Arc::default(),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if change.old.clustering != change.new.clustering {
+            return Ok(None);
+        }
+        self.feed.prepare_update(
+            &change,
+            |arguments| &mut arguments.targets,
+            |arguments| JobSettings::new(arguments, Some(&self.feed.settings())).map(Some),
+        )
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -363,33 +371,13 @@ impl graph::Component for Component {
     }
 
     fn debug_info(&self) -> Vec<(&'static str, Object)> {
-        let job = match self.arguments.job_name.as_str() {
-            "" => self.ctx.id(),
-            name => name,
-        };
-        self.statuses.debug_info(job)
+        self.statuses
+            .debug_info(self.feed.settings().job_name(&self.ctx))
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let state: Arc<ReloadState> = self.ctx.reload_state();
-        let failures = self.failure_log().await;
-        let client = self.client.clone();
-        let rules = rule::compile(&self.arguments.metric_relabel_configs)?;
-        let job = JobContext::new(&self.arguments, client, rules, &self.ctx, &state);
-        let mut job = job.with_failures(failures);
-        schedule::report(&self.ctx, &self.faults);
-        let targets = self.statuses.targets().len();
-        let limit = self.arguments.target_limit;
-        if limit > 0 && targets as u64 > limit {
-            job = job.with_too_many();
-            self.ctx.report(Health::unhealthy(format!(
-                "{targets} targets exceed target_limit {limit}, so none is scraped"
-            )));
-        }
-        let job = Arc::new(job);
-        let clustering = self.arguments.clustering.as_ref();
-        let statuses = self.statuses.clone();
-        let pool = state.pool.clone();
+        let clustering = self.feed.settings().clustering();
         let _handoff_handler = clustering.filter(|it| it.enabled).map(|_| {
             let handoff_inbox = Arc::new(HandoffInbox(state.handoffs.clone()));
             self.ctx
@@ -397,31 +385,9 @@ impl graph::Component for Component {
                 .cluster()
                 .register_handler(self.ctx.id(), handoff_inbox)
         });
-        schedule::run(job, &self.ctx, statuses, pool, clustering, stop).await;
+        let statuses = self.statuses.clone();
+        scrape_targets(&self.feed, &self.ctx, statuses, state.pool.clone(), stop).await;
         Ok(())
-    }
-}
-
-impl Component {
-    /// Opens `scrape_failure_log_file`. If that fails, scraping continues without it.
-    async fn failure_log(&self) -> Option<FailureLog> {
-        let path = &self.arguments.scrape_failure_log_file;
-        let id = self.ctx.id();
-        if path.is_empty() {
-            return None;
-        }
-        let job = match self.arguments.job_name.as_str() {
-            "" => id,
-            name => name,
-        };
-        match FailureLog::open(path, job).await {
-            Ok(log) => Some(log),
-            Err(error) => {
-                tracing::error!(component = %id, "{error}");
-                self.ctx.report(Health::unhealthy(error));
-                None
-            }
-        }
     }
 }
 

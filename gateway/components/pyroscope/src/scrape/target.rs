@@ -3,9 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use engine::{discovery::Target, graph::ComponentError};
-use support::scrape::target::{
-    ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, partition_resolved,
-    target_address,
+use support::scrape::{
+    planner::ResolvedTargets,
+    target::{
+        ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, target_address,
+    },
 };
 
 use super::{
@@ -21,14 +23,13 @@ use crate::{
 const PATH: &str = "__profile_path__";
 const PATH_PREFIX: &str = "__profile_path_prefix__";
 
-/// Returns the deduplicated scrape targets and the errors of invalid ones.
-pub(super) fn resolve_targets(arguments: &Arguments) -> (Vec<ResolvedTarget>, Vec<String>) {
+/// Returns a scrape target for each enabled profile type.
+pub(super) fn expand_target(arguments: &Arguments, target: &Target) -> ResolvedTargets {
     let kinds = arguments.profiling_config.kinds();
-    let each = arguments.targets.iter().flat_map(|target| {
-        let kinds = kinds.iter();
-        kinds.map(move |kind| resolve_target(arguments, target, kind))
-    });
-    partition_resolved(each)
+    kinds
+        .iter()
+        .map(|kind| resolve_target(arguments, target, kind))
+        .collect()
 }
 
 fn resolve_target(
@@ -120,11 +121,19 @@ fn with_port(address: &str, scheme: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use support::scrape::target::partition_resolved;
+
     use super::*;
 
     fn resolve_text(targets: &str, more: &str) -> (Vec<ResolvedTarget>, Vec<String>) {
         let text = format!("targets = [{targets}]\nforward_to = []\n{more}");
-        resolve_targets(&support::testing::decode(&text).unwrap())
+        let arguments: Arguments = support::testing::decode(&text).unwrap();
+        partition_resolved(
+            arguments
+                .targets
+                .iter()
+                .flat_map(|target| expand_target(&arguments, target)),
+        )
     }
 
     fn scrape_urls(targets: &str, more: &str) -> Vec<String> {

@@ -19,8 +19,7 @@ use tokio_util::sync::CancellationToken;
 /// Delay before retrying a rejected batch.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long a stopping component waits for memory. Every change of its targets restarts it, and all
-/// its pending scrapes are then forwarded at once.
+/// How long a stopping component waits for memory. All its pending scrapes are forwarded at once.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Forwards scraped data with retries, since no client can resend it.

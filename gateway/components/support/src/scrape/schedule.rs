@@ -10,7 +10,7 @@ use std::{
 
 use engine::{
     cluster::{OwnershipLease, PeerRequest, RingKey, Workload},
-    graph::{ComponentContext, ComponentError, Health, StateKind, StatePublisher, catch_panic},
+    graph::{ComponentContext, ComponentError, StateKind, StatePublisher, catch_panic},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -20,7 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh64::xxh64;
 
-use self::scrape_loop::ScrapeLoop;
+use self::scrape_loop::{ScrapeLoop, TargetSchedule};
 use super::{status::TargetStatuses, target::ResolvedTarget};
 use crate::{
     clock,
@@ -41,7 +41,7 @@ pub trait Scraper: Send + Sync + 'static {
     ) -> (Self::Memory, Option<Self::Memory>);
 
     /// Scrapes a target. `time` is in Unix milliseconds. The future is dropped when the component
-    /// stops.
+    /// stops or the target is removed.
     fn scrape(
         &self,
         target: &ResolvedTarget,
@@ -115,38 +115,20 @@ impl<M> ScrapePool<M> {
     }
 }
 
-/// Logs invalid targets and marks the component unhealthy.
-pub fn report(ctx: &ComponentContext, faults: &[String]) {
-    for fault in faults {
-        tracing::error!(component = %ctx.id(), "skipping invalid target: {fault}");
-    }
-    if let Some(fault) = faults.first() {
-        ctx.report(Health::unhealthy(fault.clone()));
-    }
-}
-
 /// Targets, each with its scraper.
 pub type Plan<W> = Vec<(ResolvedTarget, Arc<W>)>;
 
-/// Scrapes a fixed set of targets until `stop` is cancelled.
-pub async fn run<W: Scraper>(
-    work: Arc<W>,
-    ctx: &ComponentContext,
-    statuses: Arc<TargetStatuses>,
-    pool: Arc<ScrapePool<W::Memory>>,
-    clustering: Option<&ClusteringBlock>,
-    stop: CancellationToken,
-) {
-    let targets = statuses.targets();
-    let plan = targets.iter().map(|target| (target.clone(), work.clone()));
-    let (_unchanged, plans) = watch::channel(plan.collect());
-    follow(work, plans, ctx, statuses, pool, clustering, stop).await;
+/// Whether two plans have the same targets and scrapers.
+pub fn is_same_plan<W>(last: &Plan<W>, next: &Plan<W>) -> bool {
+    let mut pairs = last.iter().zip(next);
+    last.len() == next.len()
+        && pairs.all(|(last, next)| last.0 == next.0 && Arc::ptr_eq(&last.1, &next.1))
 }
 
 /// Scrapes the targets of a changing plan until `stop` is cancelled. Loops of unchanged targets
 /// keep running. `common` finalizes and counts targets, which is the same for all scrapers.
 pub async fn follow<W: Scraper>(
-    common: Arc<W>,
+    common: watch::Receiver<Arc<W>>,
     mut plans: watch::Receiver<Plan<W>>,
     ctx: &ComponentContext,
     statuses: Arc<TargetStatuses>,
@@ -175,7 +157,7 @@ pub async fn follow<W: Scraper>(
     let plan = plans.borrow_and_update().clone();
     let mut gone = loops.apply_plan(plan).await;
     gone.extend(loops.left_over());
-    loops.common.end(gone, &stop).await;
+    loops.common().end(gone, &stop).await;
 
     loop {
         let gone = tokio::select! {
@@ -189,12 +171,12 @@ pub async fn follow<W: Scraper>(
             Some(ended) = loops.tasks.join_next() => loops.restart(ended),
             Some(_) = loops.leaving.join_next() => continue,
         };
-        loops.common.end(gone, &stop).await;
+        loops.common().end(gone, &stop).await;
     }
 
     while let Some(ended) = loops.tasks.join_next().await {
-        if let Some((hash, memory)) = loops.ended(ended) {
-            loops.keep(hash, memory);
+        if let Some(ended) = loops.ended(ended) {
+            loops.keep(ended.hash, ended.memory);
         }
     }
     while loops.leaving.join_next().await.is_some() {}
@@ -205,7 +187,7 @@ pub async fn follow<W: Scraper>(
 struct ScrapeLoops<W: Scraper> {
     states: StatePublisher,
     ctx: ComponentContext,
-    common: Arc<W>,
+    common: watch::Receiver<Arc<W>>,
     workload: Workload,
     shard: LocalShard,
     /// The lease on the ownership by which the loops were started.
@@ -217,7 +199,7 @@ struct ScrapeLoops<W: Scraper> {
     /// All configured targets, by hash.
     wanted: HashMap<u64, PlannedTarget<W>>,
     running: HashMap<u64, RunningTarget<W>>,
-    tasks: JoinSet<(u64, W::Memory)>,
+    tasks: JoinSet<EndedLoop<W::Memory>>,
     /// Handovers in progress.
     leaving: JoinSet<()>,
 }
@@ -230,9 +212,16 @@ struct PlannedTarget<W> {
     is_owned: bool,
 }
 
+struct EndedLoop<M> {
+    hash: u64,
+    memory: M,
+    schedule: TargetSchedule,
+}
+
 struct RunningTarget<W> {
     target: ResolvedTarget,
-    work: Arc<W>,
+    work: watch::Sender<Arc<W>>,
+    aborted: CancellationToken,
     released: CancellationToken,
     /// Set on release. It makes the next owner wait until the last scrape is in the WAL.
     lease: Option<OwnershipLease>,
@@ -241,11 +230,17 @@ struct RunningTarget<W> {
 impl<W> RunningTarget<W> {
     /// Whether the running loop matches the desired target.
     fn is(&self, wanted: &PlannedTarget<W>) -> bool {
-        wanted.is_owned && Arc::ptr_eq(&self.work, &wanted.work) && self.target == wanted.target
+        wanted.is_owned
+            && Arc::ptr_eq(&self.work.borrow(), &wanted.work)
+            && self.target == wanted.target
     }
 }
 
 impl<W: Scraper> ScrapeLoops<W> {
+    fn common(&self) -> Arc<W> {
+        self.common.borrow().clone()
+    }
+
     /// Applies a new plan. Returns the state that is no longer needed.
     async fn apply_plan(&mut self, plan: Plan<W>) -> Vec<W::Memory> {
         if plan.is_empty() {
@@ -255,18 +250,21 @@ impl<W: Scraper> ScrapeLoops<W> {
             self.states.remove("");
         }
 
-        let targets = plan.iter().map(|(target, _)| target.clone());
-        self.statuses.set(targets.collect());
+        let targets = plan.iter().map(|(target, _)| target.clone()).collect();
         let wanted = plan.into_iter().map(|(target, work)| {
+            let hash = target.hash();
+            let key = self.wanted.get(&hash).map(|known| known.key);
             let wanted = PlannedTarget {
-                key: target.key(self.ctx.id()),
+                key: key.unwrap_or_else(|| target.key(self.ctx.id())),
                 is_owned: false,
                 target,
                 work,
             };
-            (wanted.target.hash(), wanted)
+            (hash, wanted)
         });
         self.wanted = wanted.collect();
+        self.statuses
+            .set(targets, |hash| self.wanted.contains_key(hash));
         self.reconcile().await
     }
 
@@ -295,6 +293,11 @@ impl<W: Scraper> ScrapeLoops<W> {
             if !wanted.is_some_and(|wanted| running.is(wanted)) {
                 running.released.cancel();
                 running.lease.get_or_insert_with(|| previous.clone());
+                match wanted {
+                    Some(wanted) => drop(running.work.send_replace(wanted.work.clone())),
+                    // Late staleness markers could end the series of a successor with the same labels.
+                    None => running.aborted.cancel(),
+                }
             }
         }
 
@@ -303,32 +306,39 @@ impl<W: Scraper> ScrapeLoops<W> {
         let due: Vec<u64> = due
             .filter(|hash| !self.running.contains_key(hash))
             .collect();
-        let gone = due.into_iter().filter_map(|hash| self.start(hash));
+        let gone = due.into_iter().filter_map(|hash| self.start(hash, None));
         let gone = gone.collect();
-        self.common.count(self.running.len() as i64);
+        self.common().count(self.running.len() as i64);
         gone
     }
 
     /// Handles a finished loop. It is restarted if its target was re-added during the last scrape
     /// or its settings changed, or if it panicked.
-    fn restart(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Vec<W::Memory> {
+    fn restart(&mut self, ended: Result<EndedLoop<W::Memory>, JoinError>) -> Vec<W::Memory> {
         let gone = match self.ended(ended) {
-            Some((hash, memory)) if self.wanted.contains_key(&hash) => {
+            Some(EndedLoop {
+                hash,
+                memory,
+                schedule,
+            }) if self.wanted.contains_key(&hash) => {
                 self.keep(hash, memory);
                 let is_owned = self.wanted[&hash].is_owned;
-                is_owned.then(|| self.start(hash)).flatten()
+                is_owned.then(|| self.start(hash, Some(schedule))).flatten()
             }
-            ended => ended.map(|(_, memory)| memory),
+            ended => ended.map(|ended| ended.memory),
         };
-        self.common.count(self.running.len() as i64);
+        self.common().count(self.running.len() as i64);
         gone.into_iter().collect()
     }
 
-    fn start(&mut self, hash: u64) -> Option<W::Memory> {
+    fn start(&mut self, hash: u64, schedule: Option<TargetSchedule>) -> Option<W::Memory> {
         let PlannedTarget { target, work, .. } = self.wanted.get(&hash)?;
         let previous = self.pool.with(|memories| memories.remove(&hash));
         let (memory, gone) = work.begin(target, previous);
+        let (work_sender, latest_work) = watch::channel(work.clone());
         let scrape_loop = ScrapeLoop {
+            latest_work,
+            aborted: self.stop.child_token(),
             ctx: self.ctx.clone(),
             work: work.clone(),
             load_meter: self.workload.load_meter(target.key(self.ctx.id())),
@@ -343,20 +353,31 @@ impl<W: Scraper> ScrapeLoops<W> {
         let released = CancellationToken::new();
         let running = RunningTarget {
             target: target.clone(),
-            work: work.clone(),
+            work: work_sender,
+            aborted: scrape_loop.aborted.clone(),
             released: released.clone(),
             lease: None,
         };
         self.running.insert(hash, running);
 
         let keys_released = self.shard.keys_released();
+        // An overdue scrape must not overtake the staleness markers of the previous state.
+        let mut schedule = scrape_loop.schedule(schedule.filter(|_| gone.is_none()));
         self.tasks.spawn(async move {
-            let result =
-                catch_panic(scrape_loop.follow(memory, keys_released, &stop, &released)).await;
-            (
+            let result = catch_panic(scrape_loop.follow(
+                memory,
+                &mut schedule,
+                keys_released,
+                &stop,
+                &released,
+            ))
+            .await;
+            let memory = result.unwrap_or_else(|error| scrape_loop.recover_from_panic(&error));
+            EndedLoop {
                 hash,
-                result.unwrap_or_else(|error| scrape_loop.recover_from_panic(&error)),
-            )
+                memory,
+                schedule,
+            }
         });
         gone
     }
@@ -375,8 +396,11 @@ impl<W: Scraper> ScrapeLoops<W> {
     }
 
     /// Returns a finished loop's state, unless it is handed over to the target's new owner.
-    fn ended(&mut self, ended: Result<(u64, W::Memory), JoinError>) -> Option<(u64, W::Memory)> {
-        let (hash, memory) = match ended {
+    fn ended(
+        &mut self,
+        ended: Result<EndedLoop<W::Memory>, JoinError>,
+    ) -> Option<EndedLoop<W::Memory>> {
+        let ended = match ended {
             Ok(ended) => ended,
             Err(error) => {
                 let id = self.ctx.id();
@@ -384,11 +408,13 @@ impl<W: Scraper> ScrapeLoops<W> {
                 return None;
             }
         };
+        let hash = ended.hash;
         let released = self.running.remove(&hash).map(|running| running.released);
         let wanted = self.wanted.get(&hash).filter(|wanted| !wanted.is_owned);
         let (Some(wanted), Some(true)) = (wanted, released.map(|it| it.is_cancelled())) else {
-            return Some((hash, memory));
+            return Some(ended);
         };
+        let memory = ended.memory;
         let work = wanted.work.clone();
         let series_state = async move { work.hand_off(hash, memory).await };
         let left = self.shard.hand_off(wanted.key, series_state);
@@ -407,70 +433,4 @@ impl<W: Scraper> ScrapeLoops<W> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{
-        sync::atomic::{AtomicU32, Ordering},
-        time::Duration,
-    };
-
-    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
-
-    use super::*;
-
-    /// Panics in its first scrape, and stops the component after the next.
-    struct PanickingScraper(AtomicU32);
-
-    impl Scraper for PanickingScraper {
-        type Memory = ();
-
-        fn begin(&self, _: &ResolvedTarget, _: Option<()>) -> ((), Option<()>) {
-            ((), None)
-        }
-
-        async fn scrape(
-            &self,
-            _: &ResolvedTarget,
-            (): &mut (),
-            _: i64,
-        ) -> Result<(), ComponentError> {
-            assert!(self.0.fetch_add(1, Ordering::Relaxed) > 0, "injected panic");
-            Ok(())
-        }
-
-        async fn forward(&self, _: &ResolvedTarget, (): &mut (), stop: &CancellationToken) -> u64 {
-            stop.cancel();
-            0
-        }
-
-        async fn end(&self, _: Vec<()>, _: &CancellationToken) {}
-
-        fn count(&self, _: i64) {}
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn target_is_scraped_again_after_a_panic() {
-        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
-        let ctx = ComponentContext::alone("prometheus.scrape.test", services);
-        let interval = Duration::from_secs(60);
-        let statuses = Arc::new(TargetStatuses::new(vec![ResolvedTarget {
-            job: None,
-            url: http::Uri::from_static("http://127.0.0.1/metrics"),
-            interval,
-            timeout: interval,
-            labels: Arc::default(),
-            discovered: Arc::default(),
-        }]));
-
-        let scraper = Arc::new(PanickingScraper(AtomicU32::new(0)));
-        let scraping = run(
-            scraper.clone(),
-            &ctx,
-            statuses,
-            Arc::default(),
-            None,
-            CancellationToken::new(),
-        );
-        tokio::time::timeout(3 * interval, scraping).await.unwrap();
-        assert_eq!(scraper.0.load(Ordering::Relaxed), 2);
-    }
-}
+mod tests;

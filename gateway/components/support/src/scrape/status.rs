@@ -1,7 +1,7 @@
 //! The last scrape result of each target, for debug info.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -37,26 +37,11 @@ pub(super) struct LastScrape {
 }
 
 impl TargetStatuses {
-    /// Creates statuses for targets that have not been scraped yet.
-    pub fn new(targets: Vec<ResolvedTarget>) -> Self {
-        let targets = targets.into();
-        Self(Mutex::new(StatusTable {
-            targets,
-            ..StatusTable::default()
-        }))
-    }
-
-    /// The targets.
-    pub fn targets(&self) -> Arc<[ResolvedTarget]> {
-        self.0.lock().targets.clone()
-    }
-
-    /// Replaces the targets.
-    pub(super) fn set(&self, targets: Arc<[ResolvedTarget]>) {
-        let hashes: HashSet<u64> = targets.iter().map(ResolvedTarget::hash).collect();
+    /// Replaces the targets. `has_hash` returns whether one of them has a hash.
+    pub(super) fn set(&self, targets: Arc<[ResolvedTarget]>, has_hash: impl Fn(&u64) -> bool) {
         let mut known = self.0.lock();
         known.targets = targets;
-        known.last.retain(|hash, _| hashes.contains(hash));
+        known.last.retain(|hash, _| has_hash(hash));
     }
 
     /// Sets the targets that other nodes own, by hash.

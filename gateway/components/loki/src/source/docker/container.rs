@@ -5,7 +5,7 @@ use std::time::Duration;
 use decoders::docker::{DockerLine, InvalidStreamError, LogDecoder, OutputStream};
 use docker_client::DockerClient;
 use engine::{
-    batch::LokiEntry,
+    batch::{Labels, LokiEntry},
     discovery::Target,
     graph::{ComponentError, StateKind, StatePublisher},
     net::client::PooledBody,
@@ -20,7 +20,7 @@ use super::{
         pending::{PendingEntries, PendingLine},
         resume::{ResumeFilter, resume_time},
     },
-    SharedState,
+    Arguments, SharedState,
 };
 
 /// How often to check whether a stopped container has restarted.
@@ -35,6 +35,33 @@ const DISORDER: u64 = NANOSECONDS;
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
+const STREAM_NAMES: [&str; 2] = ["stdout", "stderr"];
+
+/// The labels of stdout and stderr. `None` if relabeling drops the stream.
+pub(super) type StreamLabels = [Option<Labels>; 2];
+
+pub(super) fn stream_labels(arguments: &Arguments, target: &Target) -> StreamLabels {
+    STREAM_NAMES.map(|name| {
+        let mut labels =
+            EntryLabeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
+        let set = labels.begin();
+        // Configured labels take precedence over target labels.
+        for (name, value) in target
+            .iter()
+            .filter(|(name, _)| !arguments.labels.contains_key(*name))
+        {
+            set.push(name, value);
+        }
+        set.push("__meta_docker_container_log_stream", name);
+        labels.finish().map(|labels| (*labels).clone())
+    })
+}
+
+/// The keys of a container's positions.
+pub(super) fn position_keys(id: &str) -> [u64; 2] {
+    STREAM_NAMES.map(|name| xxh64(format!("{id}\0{name}").as_bytes(), 0).max(1))
+}
+
 /// The reader of one container.
 pub(super) struct ContainerTailer<'w> {
     shared: &'w SharedState,
@@ -46,7 +73,6 @@ pub(super) struct ContainerTailer<'w> {
 
 /// The state of stdout or stderr.
 struct StreamState {
-    key: u64,
     pending: PendingEntries<2>,
     seen: ResumeFilter,
 }
@@ -67,26 +93,12 @@ impl<'w> ContainerTailer<'w> {
     pub(super) fn new(
         shared: &'w SharedState,
         id: &str,
-        target: &Target,
+        [stdout, stderr]: StreamLabels,
     ) -> Result<Self, wal::Error> {
-        let stream_state = |name: &str| {
-            let arguments = &shared.component.arguments;
-            let mut labels =
-                EntryLabeler::new(arguments.labels.clone(), arguments.relabel_rules.clone());
-            let set = labels.begin();
-            // Configured labels take precedence over target labels.
-            for (name, value) in target
-                .iter()
-                .filter(|(name, _)| !arguments.labels.contains_key(*name))
-            {
-                set.push(name, value);
-            }
-            set.push("__meta_docker_container_log_stream", name);
-            let Some(labels) = labels.finish() else {
+        let stream_state = |key: u64, labels: Option<Labels>| {
+            let Some(labels) = labels else {
                 return Ok(None);
             };
-
-            let key = xxh64(format!("{id}\0{name}").as_bytes(), 0).max(1);
             let position = shared.positions.for_key(key)?;
             let imported = shared
                 .imported
@@ -95,28 +107,23 @@ impl<'w> ContainerTailer<'w> {
             if let (None, Some(seconds)) = (position.get(), imported) {
                 position.set([seconds.saturating_mul(NANOSECONDS), 0]);
             }
-            let pending = PendingEntries::new(shared.output.clone(), (*labels).clone(), position);
+            let pending = PendingEntries::new(shared.output.clone(), labels, position);
             Ok::<_, wal::Error>(Some(StreamState {
-                key,
                 pending,
                 seen: ResumeFilter::default(),
             }))
         };
 
+        let [stdout_key, stderr_key] = position_keys(id);
         Ok(Self {
             shared,
             id: id.to_owned(),
             states: shared.component.ctx.states().publisher(),
-            streams: [stream_state("stdout")?, stream_state("stderr")?],
+            streams: [
+                stream_state(stdout_key, stdout)?,
+                stream_state(stderr_key, stderr)?,
+            ],
         })
-    }
-
-    /// The keys of the container's positions.
-    pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
-        self.streams
-            .iter()
-            .flatten()
-            .map(|stream_state| stream_state.key)
     }
 
     /// Reads until the container is removed.
@@ -170,7 +177,8 @@ impl<'w> ContainerTailer<'w> {
     async fn inspect(&self) -> Result<Option<ContainerState>, ComponentError> {
         let component = &self.shared.component;
         let limit = component.arguments.refresh_interval;
-        let engine = DockerClient::new(&component.host, &component.client, limit);
+        let client = component.feed.settings();
+        let engine = DockerClient::new(&component.host, &client, limit);
         Ok(engine.inspect_container(&self.id).await?.map(|found| {
             let state = found.state.unwrap_or_default();
             ContainerState {
@@ -195,7 +203,7 @@ impl<'w> ContainerTailer<'w> {
         let limit = component.arguments.refresh_interval;
         let response = component
             .host
-            .open(&component.client, &self.path(), limit)
+            .open(&component.feed.settings(), &self.path(), limit)
             .await?;
         if !response.status().is_success() {
             return Err(format!("Docker daemon returned {}", response.status()).into());

@@ -81,7 +81,7 @@ impl Container {
     }
 
     /// Identifies the container independently of its labels.
-    pub(super) fn identity(&self) -> String {
+    pub(in super::super) fn identity(&self) -> String {
         format!("{}:{}", self.path(), self.uid)
     }
 }

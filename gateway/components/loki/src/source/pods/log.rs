@@ -195,7 +195,7 @@ impl ContainerTailer {
     /// Opens the next log to read. If there is none, returns what to do instead.
     async fn open(&mut self) -> Result<Option<NextStep>, String> {
         let name = &self.container.pod.clone();
-        let client = self.pods.client.clone();
+        let client = self.pods.client.lock().clone();
         let api: Api<Pod> = Api::namespaced(client, &self.container.namespace);
         let pod = match get_pod(&api, name).await {
             Ok(pod) => pod,

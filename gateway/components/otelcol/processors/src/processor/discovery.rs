@@ -21,13 +21,17 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use engine::{
     batch::{Batch, CommitEffects, Consumer, Refusal},
     discovery::Target,
-    graph::{ComponentContext, ComponentError, ComponentPort, Processor, ProcessorComponent},
+    graph::{
+        ArgumentChange, ComponentContext, ComponentError, ComponentPort, ComponentUpdate,
+        Processor, ProcessorComponent, UpdateResult,
+    },
 };
 use otelcol_shared::{ConsumerHandle, OutputBlock};
 use protos::{
     AttributeValue, MemoryMeter, Signal, count_items,
     edit::{AttributeList, edit_metered},
 };
+use tokio::sync::watch;
 
 use super::edited::{EditedRequest, rewrite};
 
@@ -107,6 +111,14 @@ impl Processor for LabelsByHost {
         Ok(Self::from_arguments(&arguments, ctx.id()))
     }
 
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        let targets = index_by_host(change.new, &self.component);
+        Ok(Some(ComponentUpdate::send(&self.targets, targets)))
+    }
+
     fn exports(&self, input: Arc<ComponentPort>) -> Exports {
         Exports {
             input: ConsumerHandle(input),
@@ -135,28 +147,17 @@ impl Processor for LabelsByHost {
 /// Target labels by host.
 #[derive(Debug)]
 pub struct LabelsByHost {
-    targets: HashMap<String, Target>,
+    component: String,
+    targets: watch::Sender<HashMap<String, Target>>,
     operation: AttributeOperation,
     associations: Vec<PodAssociation>,
 }
 
 impl LabelsByHost {
     fn from_arguments(arguments: &Arguments, component: &str) -> Self {
-        let mut targets = HashMap::new();
-        for target in &arguments.targets {
-            match target.get("__address__") {
-                Some(address) => {
-                    targets.insert(strip_port(address), target.clone());
-                }
-                None => tracing::warn!(
-                    component,
-                    ?target,
-                    "skipping target without an __address__ label"
-                ),
-            }
-        }
         Self {
-            targets,
+            component: component.to_owned(),
+            targets: watch::Sender::new(index_by_host(arguments, component)),
             operation: arguments.operation_type,
             associations: arguments.pod_associations.clone(),
         }
@@ -169,10 +170,11 @@ impl LabelsByHost {
         client: Option<IpAddr>,
         meter: &mut dyn MemoryMeter,
     ) -> Option<Vec<u8>> {
+        let targets = self.targets.borrow();
         edit_metered(Signal::Traces, body, meter, |resource| {
             resource.attributes(|list| {
                 let address = self.address(list, client);
-                let Some(target) = address.and_then(|address| self.targets.get(&address)) else {
+                let Some(target) = address.and_then(|address| targets.get(&address)) else {
                     return;
                 };
                 let labels = target.iter().filter(|(name, _)| !name.starts_with("__"));
@@ -210,6 +212,23 @@ impl LabelsByHost {
             found.map(|found| canonical_host(&found))
         })
     }
+}
+
+fn index_by_host(arguments: &Arguments, component: &str) -> HashMap<String, Target> {
+    let mut targets = HashMap::new();
+    for target in &arguments.targets {
+        match target.get("__address__") {
+            Some(address) => {
+                targets.insert(strip_port(address), target.clone());
+            }
+            None => tracing::warn!(
+                component,
+                ?target,
+                "skipping target without an __address__ label"
+            ),
+        }
+    }
+    targets
 }
 
 /// Strips the optional port from an address.

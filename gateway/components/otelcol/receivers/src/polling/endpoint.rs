@@ -54,6 +54,7 @@ pub(crate) fn host_and_port(endpoint: &str) -> Result<(&str, &str), EndpointErro
 }
 
 /// A URL and the client for it.
+#[derive(Clone)]
 pub(crate) struct HttpEndpoint {
     /// The URL without credentials.
     pub(crate) url: Uri,

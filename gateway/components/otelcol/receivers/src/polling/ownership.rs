@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::polling::kubernetes::lease::{LeaderElectionBlock, LeaderElector};
 
+#[derive(PartialEq)]
 pub(crate) enum Ownership {
     EveryNode,
     /// One node of the Corten cluster.

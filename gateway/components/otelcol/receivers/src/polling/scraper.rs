@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{
     batch::{Batch, BatchContext, MetricUnit, OtlpPayload, Payload, Refusal},
-    graph::{self, ComponentContext, ComponentError, Fanout, Health},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Fanout, Health,
+        UpdateResult,
+    },
     ingest::Intake,
 };
 use futures::FutureExt;
@@ -14,7 +17,10 @@ use protos::{
     otlp::{ExportMetricsServiceRequest, Message},
 };
 use support::{ArgumentError, clock, rate_limited_log::RateLimitedLog, response_memory};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::polling::{
@@ -84,7 +90,7 @@ impl ScrapeArguments {
 /// Reads the metrics of one kind of system.
 pub(crate) trait MetricsScraper: Sized + Send + Sync + 'static {
     type Arguments: syntax::Arguments + Clone + PartialEq + Send + Sync + 'static;
-    /// Data that is kept between scrapes, and dropped when another node takes over.
+    /// Data that is kept between scrapes, until the arguments change or another node takes over.
     type State: Default + Send;
 
     /// The table from `catalog/`.
@@ -105,6 +111,11 @@ pub(crate) trait MetricsScraper: Sized + Send + Sync + 'static {
 
     /// Builds the scraper without contacting anything.
     fn new(arguments: Self::Arguments) -> Result<Self, ComponentError>;
+
+    /// Builds the scraper that succeeds this one, and may share its connections.
+    fn with_arguments(&self, arguments: Self::Arguments) -> Result<Self, ComponentError> {
+        Self::new(arguments)
+    }
 
     /// Metrics whose names depend on the arguments.
     fn configured_metrics(&self) -> Vec<MetricDefinition> {
@@ -142,9 +153,9 @@ impl Default for ReceiverStart {
 }
 
 pub(crate) struct ScrapingReceiver<S> {
-    scraper: S,
+    /// The scraper and catalog for the next scrape.
+    scraper: watch::Sender<(Arc<S>, Arc<MetricCatalog>)>,
     arguments: ScrapeArguments,
-    catalog: Arc<MetricCatalog>,
     ownership: Ownership,
     outputs: Fanout,
     /// The resource attributes of a discovered pod.
@@ -158,6 +169,21 @@ impl<S: MetricsScraper> graph::Component for ScrapingReceiver<S> {
 
     fn build(all: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Self::new(all, S::new, ctx)
+    }
+
+    fn update(&self, change: ArgumentChange<'_, S::Arguments>) -> UpdateResult {
+        if *S::scrape_arguments(change.new) != self.arguments
+            || S::ownership(change.new) != self.ownership
+            || change.old == change.new
+        {
+            return Ok(None);
+        }
+        let scraper = self.scraper.borrow().0.with_arguments(change.new.clone())?;
+        let catalog = self.arguments.catalog(&scraper)?;
+        Ok(Some(ComponentUpdate::send(
+            &self.scraper,
+            (Arc::new(scraper), catalog),
+        )))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -208,9 +234,8 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
             .for_signal(Signal::Metrics)
             .clone();
         Ok(Self {
-            scraper,
+            scraper: watch::Sender::new((Arc::new(scraper), catalog)),
             arguments,
-            catalog,
             ownership,
             outputs,
             pod_attributes: BTreeMap::new(),
@@ -233,12 +258,20 @@ impl<S: MetricsScraper> ScrapingReceiver<S> {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut state = S::State::default();
+        let mut scrapers = self.scraper.subscribe();
         let failures = RateLimitedLog::default();
         loop {
             ticks.tick().await;
-            let mut scrape = Scrape::new(self.catalog.clone(), limit);
+            let (scraper, catalog) = {
+                let latest = scrapers.borrow_and_update();
+                if latest.has_changed() {
+                    state = S::State::default();
+                }
+                latest.clone()
+            };
+            let mut scrape = Scrape::new(catalog, limit);
             let memory = self.ctx.services().api_memory().clone();
-            let work = self.scraper.scrape(&mut state, &mut scrape).boxed();
+            let work = scraper.scrape(&mut state, &mut scrape).boxed();
             let result = timeout(limit, response_memory::scope(memory, work)).await;
             let result = result.unwrap_or_else(|_| Err(ScrapeError::Timeout(limit).into()));
             for (key, value) in &self.pod_attributes {

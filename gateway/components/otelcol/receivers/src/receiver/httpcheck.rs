@@ -79,6 +79,8 @@ struct CheckTimeoutError(Duration);
 
 struct HttpCheck {
     endpoint: HttpEndpoint,
+    /// The URL and client arguments from which `endpoint` was built.
+    configured: (String, HttpClientArguments),
     /// The value of `http.url`.
     label: String,
     method: Method,
@@ -118,13 +120,21 @@ impl MetricsScraper for HttpChecker {
     }
 
     fn new(arguments: Arguments) -> Result<Self, ComponentError> {
+        Self(Vec::new()).with_arguments(arguments)
+    }
+
+    fn with_arguments(&self, arguments: Arguments) -> Result<Self, ComponentError> {
         let mut checks = Vec::new();
         for target in &arguments.targets {
             if target.endpoints.is_empty() {
                 return Err(ArgumentError::new("endpoints", "must not be empty").into());
             }
             for url in &target.endpoints {
-                let endpoint = HttpEndpoint::new(url, &target.client)?;
+                let configured = (url.clone(), target.client.clone());
+                let endpoint = match self.0.iter().find(|check| check.configured == configured) {
+                    Some(unchanged) => unchanged.endpoint.clone(),
+                    None => HttpEndpoint::new(url, &target.client)?,
+                };
                 checks.push(HttpCheck {
                     // Credentials must not end up in an attribute.
                     label: if url.contains('@') {
@@ -133,6 +143,7 @@ impl MetricsScraper for HttpChecker {
                         url.clone()
                     },
                     endpoint,
+                    configured,
                     method: target.method.parse::<Method>().context("method")?,
                     body: target.body.clone().into(),
                     timeout: target

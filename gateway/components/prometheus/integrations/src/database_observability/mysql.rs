@@ -60,7 +60,7 @@ use collectors::{
 };
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, UpdateResult},
 };
 use parking_lot::Mutex;
 use support::{
@@ -551,7 +551,6 @@ impl graph::Component for Component {
                 name: name.to_owned(),
                 instance: source.instance(),
                 provider: observer.provider(),
-                targets: arguments.targets.clone(),
                 observer,
                 look: Mutex::default(),
             });
@@ -559,11 +558,19 @@ impl graph::Component for Component {
         let Arguments {
             forward_to,
             clustering,
+            targets,
             ..
         } = arguments;
         Ok(Self {
-            watch: DatabaseMonitor::new(ctx, forward_to, clustering, databases),
+            watch: DatabaseMonitor::new(ctx, forward_to, clustering, databases, targets),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        Ok(self.watch.update_targets(&change.new.targets))
     }
 
     fn exports(&self) -> Exports {

@@ -61,7 +61,7 @@ use collectors::{
 use engine::{
     batch::{Batch, ConsumeFuture, Consumer, StagedWrites},
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, UpdateResult},
     ledger::ItemOutcome,
 };
 use parking_lot::Mutex;
@@ -362,13 +362,25 @@ impl graph::Component for Component {
             name: String::new(),
             instance: source.instance(),
             provider: observer.provider(),
-            targets: arguments.targets,
             observer,
             look: Mutex::default(),
         };
         Ok(Self {
-            watch: DatabaseMonitor::new(ctx, arguments.forward_to, None, vec![database]),
+            watch: DatabaseMonitor::new(
+                ctx,
+                arguments.forward_to,
+                None,
+                vec![database],
+                arguments.targets,
+            ),
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.targets) {
+            return Ok(None);
+        }
+        Ok(self.watch.update_targets(&change.new.targets))
     }
 
     fn exports(&self) -> Exports {

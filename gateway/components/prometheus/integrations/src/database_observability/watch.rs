@@ -11,7 +11,7 @@ use engine::{
     batch::{Labels, LokiEntry, LokiPayload},
     cluster::RingKey,
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Health},
+    graph::{ComponentContext, ComponentError, ComponentUpdate, Health},
     telemetry::{IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints},
 };
 use futures::{
@@ -48,6 +48,8 @@ pub(super) struct DatabaseMonitor<O> {
     forward_to: Vec<LogsReceiver>,
     clustering: Option<ClusteringBlock>,
     databases: Vec<Arc<MonitoredDatabase<O>>>,
+    /// Targets of external exporters.
+    external_targets: watch::Sender<Vec<Target>>,
     /// Server identities by instance. Kept across reloads so that scraping continues.
     identities: Arc<ServerIdentities>,
     /// Collector errors by database and collector name.
@@ -64,8 +66,6 @@ pub(super) struct MonitoredDatabase<O> {
     /// The value of the `instance` label.
     pub(super) instance: String,
     pub(super) provider: Option<ProviderInfo>,
-    /// Targets of external exporters for this database.
-    pub(super) targets: Vec<Target>,
     pub(super) observer: O,
     /// The metrics collection in flight, shared by concurrent scrapes.
     pub(super) look: Mutex<Option<WeakShared<IdentityLookup>>>,
@@ -79,6 +79,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         forward_to: Vec<LogsReceiver>,
         clustering: Option<ClusteringBlock>,
         databases: Vec<MonitoredDatabase<O>>,
+        external_targets: Vec<Target>,
     ) -> Self {
         Self {
             identities: ctx.reload_state(),
@@ -86,8 +87,16 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             forward_to,
             clustering,
             databases: databases.into_iter().map(Arc::new).collect(),
+            external_targets: watch::Sender::new(external_targets),
             failures: Mutex::default(),
         }
+    }
+
+    /// Prepares a change of the external targets. Returns `None` if it enables or disables the
+    /// built-in exporter, which runs only without them.
+    pub(super) fn update_targets(&self, targets: &[Target]) -> Option<ComponentUpdate> {
+        let keeps_exporter = self.external_targets.borrow().is_empty() == targets.is_empty();
+        keeps_exporter.then(|| ComponentUpdate::send(&self.external_targets, targets.to_vec()))
     }
 
     pub(super) fn ctx(&self) -> &ComponentContext {
@@ -103,7 +112,11 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
         let identities = self.identities.0.lock();
         let known = self.databases.iter().filter_map(|database| {
             let identity = identities.get(&database.instance)?;
-            Some(database.labelled(&self.path(database), identity))
+            Some(database.labelled(
+                &self.path(database),
+                identity,
+                &self.external_targets.borrow(),
+            ))
         });
         known.flatten().collect()
     }
@@ -136,8 +149,17 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
             let followed = self.follow(database, is_mine, &output, &publish);
             followed.boxed()
         });
+        let mut external_targets = self.external_targets.subscribe();
+        // They may have changed since the component was built.
+        external_targets.mark_changed();
+        let publishing = async {
+            while external_targets.changed().await.is_ok() {
+                publish();
+            }
+        };
         tokio::select! {
             () = stop.cancelled() => {}
+            () = publishing => {}
             () = self.share(&mine) => {}
             _ = join_all(followed) => {}
         }
@@ -286,7 +308,7 @@ impl<O: DatabaseObserver> DatabaseMonitor<O> {
 
 impl<O: DatabaseObserver> MonitoredDatabase<O> {
     /// Returns the internal and external targets, with labels that identify the server.
-    fn labelled(&self, path: &str, identity: &ServerIdentity) -> Vec<Target> {
+    fn labelled(&self, path: &str, identity: &ServerIdentity, external: &[Target]) -> Vec<Target> {
         let own = Target::new([
             ("__address__", IN_PROCESS_ADDRESS),
             ("__scheme__", "http"),
@@ -296,7 +318,7 @@ impl<O: DatabaseObserver> MonitoredDatabase<O> {
         ]);
         let provider = self.provider.iter().flat_map(ProviderInfo::labels);
         let server: Vec<_> = provider.chain([("server_id", &*identity.id)]).collect();
-        let targets = std::iter::once(&own).chain(&self.targets);
+        let targets = std::iter::once(&own).chain(external);
         let labelled =
             targets.map(|target| Target::new(target.iter().chain(server.iter().copied())));
         labelled.collect()
@@ -384,7 +406,6 @@ mod tests {
             name: String::new(),
             instance: "postgresql://db:5432/app".to_owned(),
             provider: ProviderInfo::gcp("shop:us-central1:db"),
-            targets: vec![Target::new([("__address__", "other:9187"), ("job", "x")])],
             observer: MockObserver,
             look: Mutex::default(),
         };
@@ -393,7 +414,8 @@ mod tests {
             version: "17.2".to_owned(),
         };
 
-        let targets = database.labelled("database_observability.postgres.db", &identity);
+        let external = [Target::new([("__address__", "other:9187"), ("job", "x")])];
+        let targets = database.labelled("database_observability.postgres.db", &identity, &external);
         let shown: Vec<String> = targets.iter().map(|target| format!("{target:?}")).collect();
         assert_eq!(
             shown,

@@ -41,7 +41,7 @@ use std::{
 use collectors::blackbox::{DEFAULT_MODULE, ProbeError, ProbeModules, ProbeRequest};
 use engine::{
     discovery::Target,
-    graph::{ComponentContext, ComponentError},
+    graph::{ArgumentChange, ComponentContext, ComponentError, ComponentUpdate},
     telemetry::ScrapeQuery,
 };
 use parking_lot::Mutex;
@@ -243,11 +243,11 @@ fn target_address(target: &Target) -> Option<&str> {
 /// Runs a probe for each scrape.
 #[derive(Debug)]
 pub struct BlackboxSource {
-    arguments: Arguments,
+    arguments: Arc<Mutex<Arguments>>,
     id: Arc<str>,
     loaded: Mutex<LoadedModules>,
     /// Module and target of each probe that is currently failing.
-    failing: Mutex<BTreeSet<(String, String)>>,
+    failing: Arc<Mutex<BTreeSet<(String, String)>>>,
 }
 
 /// The most recently loaded modules.
@@ -281,10 +281,10 @@ impl MetricsSource for BlackboxSource {
             }
         };
         Ok(Self {
-            arguments,
+            arguments: Arc::new(Mutex::new(arguments)),
             id: ctx.id().clone(),
             loaded: Mutex::new(loaded),
-            failing: Mutex::default(),
+            failing: Arc::default(),
         })
     }
 
@@ -294,7 +294,47 @@ impl MetricsSource for BlackboxSource {
     }
 
     fn targets(&self, own: Target) -> Vec<Target> {
-        self.arguments.targets(&own)
+        self.arguments.lock().targets(&own)
+    }
+
+    fn update_targets(
+        &self,
+        change: &ArgumentChange<'_, Arguments>,
+        own: &Target,
+    ) -> Option<(ComponentUpdate, Vec<Target>)> {
+        if !change.is_limited_to(|arguments| &mut arguments.targets)
+            && !change.is_limited_to(|arguments| &mut arguments.blocks)
+        {
+            return None;
+        }
+        let new = change.new.clone();
+        let mut warnings = Vec::new();
+        if !new.config_file.is_empty() {
+            // A new source reports the error of an invalid file.
+            let modules = load_modules(&new.config_file).ok()?.modules;
+            let logged = BTreeSet::from_iter(change.old.target_warnings(&modules));
+            warnings = new.target_warnings(&modules);
+            warnings.retain(|warning| !logged.contains(warning));
+        }
+
+        let id = self.id.clone();
+        let arguments = self.arguments.clone();
+        let failing = self.failing.clone();
+        let update = ComponentUpdate::new(move || {
+            for (argument, warning) in warnings {
+                tracing::warn!(component = %id, "{argument}: {warning}");
+            }
+            let addresses: BTreeSet<_> = new
+                .probed()
+                .into_iter()
+                .map(|probed| probed.address)
+                .collect();
+            failing
+                .lock()
+                .retain(|(_, address)| addresses.contains(address));
+            *arguments.lock() = new;
+        });
+        Some((update, change.new.targets(own)))
     }
 
     async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
@@ -316,7 +356,7 @@ impl MetricsSource for BlackboxSource {
             hostname: text("hostname"),
             scrape_timeout: query.scrape_timeout,
         };
-        let offset = self.arguments.probe_timeout_offset;
+        let offset = self.arguments.lock().probe_timeout_offset;
         let modules = self.modules();
         let failure = modules.probe(request, offset, page).await?;
         self.log_transition(&request, failure);
@@ -329,7 +369,7 @@ impl BlackboxSource {
     /// modules stay in use.
     fn modules(&self) -> Arc<ProbeModules> {
         let mut loaded = self.loaded.lock();
-        let file = &*self.arguments.config_file;
+        let file = &self.arguments.lock().config_file.clone();
         if !file.is_empty() && modified_time(file) != loaded.written {
             match load_modules(file) {
                 Ok(new) => *loaded = new,

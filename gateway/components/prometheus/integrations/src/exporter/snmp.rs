@@ -43,7 +43,11 @@
 //!
 //! For slow devices, raise `scrape_timeout` in `prometheus.scrape`.
 
-use std::{collections::BTreeMap, fs, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    time::{Duration, SystemTime},
+};
 
 use collectors::{
     BoxError,
@@ -51,7 +55,7 @@ use collectors::{
 };
 use engine::{
     discovery::Target,
-    graph::{ComponentContext, ComponentError},
+    graph::{ArgumentChange, ComponentContext, ComponentError, ComponentUpdate},
     relabel,
     telemetry::ScrapeQuery,
 };
@@ -59,6 +63,7 @@ use protos::prometheus::exposition::Exposition;
 use regex::Regex;
 use support::{ArgumentError, ArgumentWarning};
 use syntax::OptionalSecret;
+use tokio::sync::watch;
 
 use super::MetricsSource;
 
@@ -281,6 +286,17 @@ impl Arguments {
         })
     }
 
+    fn files(&self) -> impl Iterator<Item = &String> {
+        let file = Some(&self.config_file).filter(|path| !path.is_empty());
+        file.into_iter().chain(&self.config_files)
+    }
+
+    fn file_times(&self) -> Vec<Option<SystemTime>> {
+        self.files()
+            .map(|path| fs::metadata(path).ok()?.modified().ok())
+            .collect()
+    }
+
     /// Loads the configured modules and auths, and applies the merge strategy.
     fn config(&self) -> Result<SnmpConfig, String> {
         let mut given = SnmpConfig::default();
@@ -288,8 +304,7 @@ impl Arguments {
             let read = SnmpConfig::parse(text.expose(), &compile_regex);
             given = read.map_err(|why| format!("config: {why}"))?;
         }
-        let file = Some(&self.config_file).filter(|path| !path.is_empty());
-        for path in file.into_iter().chain(&self.config_files) {
+        for path in self.files() {
             let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
             given.merge(
                 SnmpConfig::parse(&text, &compile_regex).map_err(|why| format!("{path}: {why}"))?,
@@ -315,7 +330,9 @@ fn compile_regex(source: &str) -> Result<Regex, BoxError> {
 #[derive(Debug)]
 pub struct SnmpSource {
     arguments: Arguments,
-    devices: Vec<TargetBlock>,
+    devices: watch::Sender<Vec<TargetBlock>>,
+    /// The modification times of the configuration files when they were read.
+    file_times: Vec<Option<SystemTime>>,
     id: String,
     snmp: SnmpCollector,
 }
@@ -334,7 +351,8 @@ impl SnmpSource {
         if target.is_empty() {
             return Err("the target parameter is required".to_owned());
         }
-        let device = self.devices.iter().find(|device| device.name == target);
+        let devices = self.devices.borrow();
+        let device = devices.iter().find(|device| device.name == target);
         let context = parameter("snmp_context")?;
         Ok(ScrapeRequest {
             device: device.map_or(target, |device| device.address.clone()),
@@ -372,7 +390,8 @@ impl MetricsSource for SnmpSource {
 
     fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            devices: arguments.devices(),
+            devices: watch::Sender::new(arguments.devices()),
+            file_times: arguments.file_times(),
             id: ctx.id().to_string(),
             snmp: SnmpCollector::new(arguments.config()?, arguments.concurrency),
             arguments,
@@ -384,21 +403,23 @@ impl MetricsSource for SnmpSource {
     }
 
     fn targets(&self, own: Target) -> Vec<Target> {
-        let targets = self.devices.iter().map(|device| {
-            let job = own.get("job").unwrap_or_default();
-            let job = format!("{job}/{}", device.name);
-            let labels = device.labels.iter();
-            let labels = labels.map(|(name, value)| (name.clone(), value.clone()));
-            let own = own
-                .iter()
-                .map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let parameters = device.parameters().into_iter();
-            let parameters = parameters.map(|(name, value)| (format!("__param_{name}"), value));
-            // If two labels have the same name, the last one wins.
-            let labels = labels.chain(own).chain(parameters);
-            Target::new(labels.chain([("job".to_owned(), job)]))
-        });
-        targets.collect()
+        device_targets(&self.devices.borrow(), &own)
+    }
+
+    fn update_targets(
+        &self,
+        change: &ArgumentChange<'_, Arguments>,
+        own: &Target,
+    ) -> Option<(ComponentUpdate, Vec<Target>)> {
+        let is_limited = change.is_limited_to(|arguments| &mut arguments.targets)
+            || change.is_limited_to(|arguments| &mut arguments.target);
+        // A new device may need a module or an auth that was just added to a file.
+        if !is_limited || change.new.file_times() != self.file_times {
+            return None;
+        }
+        let devices = change.new.devices();
+        let targets = device_targets(&devices, own);
+        Some((ComponentUpdate::send(&self.devices, devices), targets))
     }
 
     async fn run(&self, ctx: &ComponentContext) -> Result<(), ComponentError> {
@@ -413,6 +434,25 @@ impl MetricsSource for SnmpSource {
         let request = self.request(query)?;
         Ok(self.snmp.collect(&request, page).await?)
     }
+}
+
+/// Returns a scrape target for each device.
+fn device_targets(devices: &[TargetBlock], own: &Target) -> Vec<Target> {
+    let targets = devices.iter().map(|device| {
+        let job = own.get("job").unwrap_or_default();
+        let job = format!("{job}/{}", device.name);
+        let labels = device.labels.iter();
+        let labels = labels.map(|(name, value)| (name.clone(), value.clone()));
+        let own = own
+            .iter()
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let parameters = device.parameters().into_iter();
+        let parameters = parameters.map(|(name, value)| (format!("__param_{name}"), value));
+        // If two labels have the same name, the last one wins.
+        let labels = labels.chain(own).chain(parameters);
+        Target::new(labels.chain([("job".to_owned(), job)]))
+    });
+    targets.collect()
 }
 
 impl TargetBlock {

@@ -1,13 +1,21 @@
 //! The component shared by exporters. It serves the metrics endpoint, merges concurrent scrapes
 //! into one collection, and reports health.
 
-use std::{collections::HashMap, fmt, sync::Arc, time::SystemTime};
+use std::{
+    collections::{HashMap, HashSet},
+    fmt,
+    sync::Arc,
+    time::SystemTime,
+};
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError, Health, StateKind, StatePublisher},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health, StateKind,
+        StatePublisher, UpdateResult,
+    },
     net::ListenAddress,
-    telemetry::{MetricsEndpoint, ScrapeQuery},
+    telemetry::{EndpointGuard, MetricsEndpoint, ScrapeQuery},
 };
 use futures::{
     FutureExt,
@@ -50,6 +58,16 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
         vec![own]
     }
 
+    /// Prepares a change of the probed targets, and returns it with the new result of
+    /// [`Self::targets`]. Returns `None` if the change needs a new source.
+    fn update_targets(
+        &self,
+        _change: &ArgumentChange<'_, Self::Arguments>,
+        _own: &Target,
+    ) -> Option<(ComponentUpdate, Vec<Target>)> {
+        None
+    }
+
     /// Every address on which `run` listens.
     fn listen_addresses(&self) -> Vec<ListenAddress> {
         Vec::new()
@@ -80,6 +98,8 @@ pub trait MetricsSource: Sized + Send + Sync + 'static {
 pub struct ExporterComponent<S> {
     ctx: ComponentContext,
     shared: Arc<CollectionCache<S>>,
+    /// Opened before the previous instance stops, so that no scrape fails between the two.
+    endpoint: Mutex<Option<EndpointGuard>>,
 }
 
 type CollectionFuture = BoxFuture<'static, Result<MetricsEndpoint, ComponentError>>;
@@ -91,6 +111,8 @@ struct CollectionCache<S> {
     in_flight: Mutex<HashMap<ScrapeQuery, WeakShared<CollectionFuture>>>,
     last: Mutex<Option<LastCollection>>,
     states: StatePublisher,
+    /// The `target` parameters of the exported targets.
+    probed: Mutex<HashSet<String>>,
 }
 
 /// Outcome of the last collection.
@@ -106,15 +128,42 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     type Exports = Exports;
 
     fn build(arguments: S::Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let source = S::new(arguments, &ctx)?;
         let shared = Arc::new(CollectionCache {
-            source: S::new(arguments, &ctx)?,
+            probed: Mutex::new(probed_addresses(&source.targets(own_target(&source, &ctx)))),
+            source,
             in_flight: Mutex::default(),
             last: Mutex::default(),
             states: ctx.states().publisher(),
         });
         // The health is that of the last collection, whatever earlier ones returned.
         shared.states.set_working(false);
-        Ok(Self { ctx, shared })
+        Ok(Self {
+            ctx,
+            shared,
+            endpoint: Mutex::default(),
+        })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, S::Arguments>) -> UpdateResult {
+        let source = &self.shared.source;
+        let Some((update, targets)) =
+            source.update_targets(&change, &own_target(source, &self.ctx))
+        else {
+            return Ok(None);
+        };
+        let probed = probed_addresses(&targets);
+        let shared = self.shared.clone();
+        let ctx = self.ctx.clone();
+        let update = ComponentUpdate::new(move || {
+            update.apply();
+            shared.set_probed(probed, &ctx);
+        });
+        Ok(Some(update.with_exports(&Exports { targets })))
+    }
+
+    fn install(&self) {
+        *self.endpoint.lock() = Some(self.open_endpoint());
     }
 
     fn listen_addresses(&self) -> Vec<ListenAddress> {
@@ -123,7 +172,7 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
 
     fn exports(&self) -> Exports {
         let source = &self.shared.source;
-        let own = super::exporter_target(self.ctx.id(), S::JOB, &source.instance());
+        let own = own_target(source, &self.ctx);
         Exports {
             targets: source.targets(own),
         }
@@ -144,11 +193,8 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.ctx
             .report(Health::healthy("waiting for the first scrape"));
-        let ctx = self.ctx.clone();
-        let shared = self.shared.clone();
-        let metrics_endpoints = self.ctx.services().metrics_endpoints();
-        let _open =
-            metrics_endpoints.open(self.ctx.id(), move |query| shared.collection(query, &ctx));
+        let installed = self.endpoint.lock().take();
+        let _open = installed.unwrap_or_else(|| self.open_endpoint());
         tokio::select! {
             () = stop.cancelled() => Ok(()),
             ended = self.shared.source.run(&self.ctx) => ended,
@@ -156,7 +202,40 @@ impl<S: MetricsSource> graph::Component for ExporterComponent<S> {
     }
 }
 
+impl<S: MetricsSource> ExporterComponent<S> {
+    fn open_endpoint(&self) -> EndpointGuard {
+        let ctx = self.ctx.clone();
+        let shared = self.shared.clone();
+        let metrics_endpoints = self.ctx.services().metrics_endpoints();
+        metrics_endpoints.open(self.ctx.id(), move |query| shared.collection(query, &ctx))
+    }
+}
+
+fn own_target<S: MetricsSource>(source: &S, ctx: &ComponentContext) -> Target {
+    super::exporter_target(ctx.id(), S::JOB, &source.instance())
+}
+
+fn probed_addresses(targets: &[Target]) -> HashSet<String> {
+    let addresses = targets
+        .iter()
+        .filter_map(|target| target.get("__param_target"));
+    addresses.map(str::to_owned).collect()
+}
+
 impl<S: MetricsSource> CollectionCache<S> {
+    /// Removes the states of the targets that are no longer exported.
+    fn set_probed(&self, addresses: HashSet<String>, ctx: &ComponentContext) {
+        let mut probed = self.probed.lock();
+        for removed in probed.difference(&addresses) {
+            self.states.remove(removed);
+        }
+        if addresses.is_empty() {
+            // No further scrape would replace the error of a removed target.
+            ctx.report(Health::healthy("serving metrics"));
+        }
+        *probed = addresses;
+    }
+
     /// Joins the collection in progress for this query, or starts one.
     fn collection(self: &Arc<Self>, query: &ScrapeQuery, ctx: &ComponentContext) -> Collection {
         let mut in_flight = self.in_flight.lock();
@@ -205,15 +284,22 @@ impl<S: MetricsSource> CollectionCache<S> {
     ) -> Result<MetricsEndpoint, ComponentError> {
         let at = SystemTime::now();
         let begun = Instant::now();
+        let address = query.get("target").unwrap_or_default();
+        let was_exported = self.probed.lock().contains(address);
         let mut page = Exposition::new();
         let collection = self.source.collect(query, &mut page).boxed();
         let (result, partial_error) = collectors::partial_errors::capture(collection).await;
-        self.publish_target(query, partial_error.filter(|_| result.is_ok()), ctx);
         let error = result.as_ref().err().map(ToString::to_string);
-        ctx.report(match &error {
-            Some(error) => Health::unhealthy(error.clone()),
-            None => Health::healthy("serving metrics"),
-        });
+        let probed = self.probed.lock();
+        // The state of a target that was removed during its probe would stay indefinitely.
+        if !was_exported || probed.contains(address) {
+            self.publish_target(query, partial_error.filter(|_| result.is_ok()), ctx);
+            ctx.report(match &error {
+                Some(error) => Health::unhealthy(error.clone()),
+                None => Health::healthy("serving metrics"),
+            });
+        }
+        drop(probed);
         let last = LastCollection {
             at,
             seconds: begun.elapsed().as_secs_f64(),

@@ -21,11 +21,15 @@ use std::{future::ready, sync::Arc};
 
 use bytes::Bytes;
 use engine::{
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health,
+        UpdateResult,
+    },
     telemetry::MetricsEndpoint,
 };
 use protos::prometheus::exposition::{Format, Options, Parser};
 use support::ArgumentError;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Exports;
@@ -60,7 +64,7 @@ impl Arguments {
 /// The `prometheus.exporter.static` component.
 #[derive(Debug)]
 pub struct Component {
-    text: Bytes,
+    text: watch::Sender<Bytes>,
     ctx: ComponentContext,
 }
 
@@ -70,9 +74,14 @@ impl graph::Component for Component {
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         Ok(Self {
-            text: arguments.text.into(),
+            text: watch::Sender::new(arguments.text.into()),
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        let text = change.new.text.clone().into();
+        Ok(Some(ComponentUpdate::send(&self.text, text)))
     }
 
     fn exports(&self) -> Exports {
@@ -81,12 +90,13 @@ impl graph::Component for Component {
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         self.ctx.report(Health::healthy("serving metrics"));
-        let exhibit = MetricsEndpoint {
+        let text = self.text.subscribe();
+        let page = move || MetricsEndpoint {
             content_type: "text/plain; version=0.0.4; charset=utf-8",
-            body: self.text.clone(),
+            body: text.borrow().clone(),
         };
         let metrics_endpoints = self.ctx.services().metrics_endpoints();
-        let _open = metrics_endpoints.open(self.ctx.id(), move |_| ready(Ok(exhibit.clone())));
+        let _open = metrics_endpoints.open(self.ctx.id(), move |_| ready(Ok(page())));
         stop.cancelled().await;
         Ok(())
     }

@@ -4,12 +4,15 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use engine::{
-    cluster::RingKey,
-    graph::{self, ComponentContext, ComponentError, Health},
+    cluster::{PendingDiscovery, RingKey},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health,
+        UpdateResult,
+    },
     relabel::RelabelRules,
 };
 use kubernetes::{
-    ApiServerConnection, RejectionReporter,
+    ApiServerConnection, RejectionReporter, ServerArguments,
     references::ReferenceCache,
     watch::{WatchSelector, WatchStatus},
 };
@@ -17,7 +20,10 @@ use parking_lot::Mutex;
 use prometheus_pipeline::scrape::{JobContext, ReloadState, follow_plans};
 use support::{
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{schedule::Plan, status::TargetStatuses},
+    scrape::{
+        schedule::{Plan, is_same_plan},
+        status::TargetStatuses,
+    },
     sharding::{HandoffInbox, LocalShard},
 };
 use syntax::Object;
@@ -33,7 +39,7 @@ use super::{
     job_cache::{JobCache, ResourceReport},
     lists::DiscoveryTasks,
     monitor::{MonitorKind, MonitorResource},
-    plan::{ScraperCache, discovered_targets, is_same},
+    plan::{ScraperCache, discovered_targets},
 };
 
 /// Minimum and maximum delay between target updates. The delay scales with the duration of the last
@@ -47,6 +53,8 @@ const PAUSE_FACTOR: u32 = 100;
 #[derive(Debug)]
 pub struct OperatorComponent<M: MonitorKind> {
     arguments: M::Arguments,
+    /// The latest `client` block, which supersedes the one in `arguments`.
+    client: watch::Sender<ServerArguments>,
     selector: WatchSelector,
     statuses: Arc<TargetStatuses>,
     reports: Mutex<Vec<ResourceReport>>,
@@ -63,6 +71,7 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
         common.client.access()?;
         let label = common.selector.selector()?.to_string();
         Ok(Self {
+            client: watch::Sender::new(common.client.clone()),
             selector: WatchSelector {
                 label,
                 ..WatchSelector::default()
@@ -72,6 +81,17 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             reports: Mutex::default(),
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, M::Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut M::common_mut(arguments).client)
+            || change.old == change.new
+        {
+            return Ok(None);
+        }
+        let client = &M::common(change.new).client;
+        client.access()?;
+        Ok(Some(ComponentUpdate::send(&self.client, client.clone())))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -95,22 +115,13 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
             .register_untrusted_jobs();
         let common = M::common(&self.arguments);
         let state: Arc<ReloadState> = self.ctx.reload_state();
-        let watch_status = Arc::new(WatchStatus::default());
-        let connection = ApiServerConnection::to(&common.client.access()?).await?;
-        let mut reconciler = MonitorReconciler::new(
-            &self,
-            &state,
-            WatchContext {
-                connection,
-                watch_status,
-            },
-        );
-
-        let first = tokio::select! {
+        let (plans, mut planned) = watch::channel(Plan::new());
+        let mut planning = Box::pin(self.publish_plans(&plans, &state));
+        tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            first = reconciler.first() => first,
-        };
-        let (plans, planned) = watch::channel(first);
+            failed = &mut planning => return failed,
+            _ = planned.changed() => {}
+        }
 
         let clustering = common.clustering.as_ref();
         let _handoff_handler = clustering.filter(|it| it.enabled).map(|_| {
@@ -139,7 +150,36 @@ impl<M: MonitorKind> graph::Component for OperatorComponent<M> {
         );
         tokio::select! {
             () = scraping => Ok(()),
-            () = reconciler.follow(plans) => Ok(()),
+            failed = planning => failed,
+        }
+    }
+}
+
+impl<M: MonitorKind> OperatorComponent<M> {
+    /// Publishes plans, and restarts the watches whenever the API server's credentials change.
+    /// The last plan stays in effect until they have synced.
+    async fn publish_plans(
+        &self,
+        plans: &watch::Sender<Plan<JobContext>>,
+        state: &ReloadState,
+    ) -> Result<(), ComponentError> {
+        let mut clients = self.client.subscribe();
+        let mut scrapers = ScraperCache::default();
+        let mut pending = self.ctx.services().cluster().await_discovery();
+        loop {
+            let access = clients.borrow_and_update().access()?;
+            let watch_context = WatchContext {
+                connection: ApiServerConnection::to(&access).await?,
+                watch_status: Arc::default(),
+            };
+            let mut reconciler =
+                MonitorReconciler::new(self, state, watch_context, scrapers, pending);
+            tokio::select! {
+                _ = clients.changed() => {}
+                () = reconciler.follow(plans) => {}
+            }
+            scrapers = reconciler.scrapers;
+            pending = reconciler.pending;
         }
     }
 }
@@ -157,7 +197,7 @@ struct MonitorReconciler<'a, M: MonitorKind> {
     jobs: JobCache<M>,
     scrapers: ScraperCache,
     /// Keeps this node from owning targets until the initial sync has completed.
-    pending: Option<engine::cluster::PendingDiscovery>,
+    pending: Option<PendingDiscovery>,
 }
 
 impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
@@ -165,6 +205,8 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         operator: &'a OperatorComponent<M>,
         state: &'a ReloadState,
         watch_context: WatchContext,
+        scrapers: ScraperCache,
+        pending: Option<PendingDiscovery>,
     ) -> Self {
         Self {
             resources: WatchSet::new(operator.selector.clone()),
@@ -179,8 +221,8 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
                 operator.ctx.services().api_memory().clone(),
             ),
             jobs: JobCache::default(),
-            scrapers: ScraperCache::default(),
-            pending: operator.ctx.services().cluster().await_discovery(),
+            scrapers,
+            pending,
             operator,
             state,
             watch_context,
@@ -207,8 +249,9 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
         }
     }
 
-    /// Publishes a new plan after each change.
-    async fn follow(&mut self, plans: watch::Sender<Plan<JobContext>>) {
+    /// Publishes a plan after the initial sync and after each change.
+    async fn follow(&mut self, plans: &watch::Sender<Plan<JobContext>>) {
+        plans.send_replace(self.first().await);
         let mut pause = PAUSES.0;
         loop {
             sleep(pause).await;
@@ -217,7 +260,7 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
             self.reconcile_once();
             let plan = self.plan();
             plans.send_if_modified(|last| {
-                let has_changed = !is_same(last, &plan);
+                let has_changed = !is_same_plan(last, &plan);
                 if has_changed {
                     *last = plan;
                 }

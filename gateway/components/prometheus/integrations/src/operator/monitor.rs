@@ -28,6 +28,9 @@ pub trait MonitorKind: Clone + fmt::Debug + Send + Sync + 'static {
     /// The arguments common to all kinds.
     fn common(arguments: &Self::Arguments) -> &Arguments;
 
+    /// Like [`Self::common`], for changing them.
+    fn common_mut(arguments: &mut Self::Arguments) -> &mut Arguments;
+
     /// Whether resources may refer to local files.
     fn may_name_files(_: &Self::Arguments) -> bool {
         false

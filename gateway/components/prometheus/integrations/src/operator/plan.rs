@@ -36,13 +36,6 @@ fn is_meta(name: &str) -> bool {
     name.starts_with("__meta_kubernetes_")
 }
 
-/// Whether two plans have the same targets and scrapers.
-pub(super) fn is_same(last: &Plan<JobContext>, next: &Plan<JobContext>) -> bool {
-    let mut pairs = last.iter().zip(next);
-    last.len() == next.len()
-        && pairs.all(|(last, next)| last.0 == next.0 && Arc::ptr_eq(&last.1, &next.1))
-}
-
 /// The scraper of each job, reused while the job is unchanged.
 #[derive(Default)]
 pub(super) struct ScraperCache {

@@ -79,6 +79,10 @@ impl MonitorKind for PodMonitor {
         &arguments.common
     }
 
+    fn common_mut(arguments: &mut FixedRoleArguments) -> &mut Arguments {
+        &mut arguments.common
+    }
+
     fn jobs(
         _: &FixedRoleArguments,
         spec: &serde_json::Value,

@@ -106,6 +106,10 @@ impl MonitorKind for Probe {
         &arguments.common
     }
 
+    fn common_mut(arguments: &mut FixedRoleArguments) -> &mut Arguments {
+        &mut arguments.common
+    }
+
     fn jobs(
         _: &FixedRoleArguments,
         spec: &serde_json::Value,

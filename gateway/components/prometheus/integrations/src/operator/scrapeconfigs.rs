@@ -116,6 +116,10 @@ impl MonitorKind for ScrapeConfig {
         &arguments.common
     }
 
+    fn common_mut(arguments: &mut FixedRoleArguments) -> &mut Arguments {
+        &mut arguments.common
+    }
+
     fn jobs(
         _: &FixedRoleArguments,
         json: &serde_json::Value,

@@ -108,6 +108,10 @@ impl MonitorKind for ServiceMonitor {
         &arguments.common
     }
 
+    fn common_mut(arguments: &mut Arguments) -> &mut arguments::Arguments {
+        &mut arguments.common
+    }
+
     fn may_name_files(arguments: &Arguments) -> bool {
         arguments.allow_arbitrary_file_access
     }

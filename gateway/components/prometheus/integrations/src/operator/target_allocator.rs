@@ -23,7 +23,10 @@ mod jobs;
 use std::{sync::Arc, time::Duration};
 
 use engine::{
-    graph::{self, ComponentContext, ComponentError, Health},
+    graph::{
+        self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health,
+        UpdateResult,
+    },
     relabel::RelabelRules,
 };
 use http::Uri;
@@ -35,7 +38,10 @@ use prometheus_pipeline::{
 use support::{
     ArgumentError,
     blocks::http_client::{HttpClient, HttpClientArguments},
-    scrape::{schedule::Plan, status::TargetStatuses},
+    scrape::{
+        schedule::{Plan, is_same_plan},
+        status::TargetStatuses,
+    },
 };
 use syntax::Object;
 use tokio::{
@@ -45,10 +51,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use self::jobs::AllocatedJobs;
-use super::{
-    lists::DiscoveryTasks,
-    plan::{ScraperCache, is_same},
-};
+use super::{lists::DiscoveryTasks, plan::ScraperCache};
 
 /// Time between attempts to read the first jobs. The allocator often starts with the collectors.
 const STARTUP_BACKOFF: Duration = Duration::from_secs(1);
@@ -113,10 +116,17 @@ impl Arguments {
 /// The `prometheus.operator.target_allocator` component.
 #[derive(Debug)]
 pub struct Component {
+    allocator: watch::Sender<Arc<AllocatorClient>>,
+    statuses: Arc<TargetStatuses>,
+    ctx: ComponentContext,
+}
+
+/// Polls the target allocator with one version of the credentials.
+#[derive(Debug)]
+struct AllocatorClient {
     arguments: Arguments,
     jobs_url: Uri,
     client: HttpClient,
-    statuses: Arc<TargetStatuses>,
     ctx: ComponentContext,
 }
 
@@ -125,14 +135,19 @@ impl graph::Component for Component {
     type Exports = graph::NoExports;
 
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        let (jobs_url, client) = arguments.locate_jobs()?;
         Ok(Self {
-            arguments,
-            jobs_url,
-            client: HttpClient::new(&client)?,
+            allocator: watch::Sender::new(AllocatorClient::new(arguments, &ctx)?),
             statuses: Arc::default(),
             ctx,
         })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        if !change.is_limited_to(|arguments| &mut arguments.client) || change.old == change.new {
+            return Ok(None);
+        }
+        let allocator = AllocatorClient::new(change.new.clone(), &self.ctx)?;
+        Ok(Some(ComponentUpdate::send(&self.allocator, allocator)))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -150,14 +165,15 @@ impl graph::Component for Component {
             .metrics_endpoints()
             .register_untrusted_jobs();
         let state: Arc<ReloadState> = self.ctx.reload_state();
+        let mut allocators = self.allocator.subscribe();
         // This job never scrapes. It writes staleness markers and counts targets for all jobs.
         let settings = scrape::Arguments {
-            forward_to: self.arguments.forward_to.clone(),
+            forward_to: allocators.borrow().arguments.forward_to.clone(),
             ..scrape::Arguments::default()
         };
         let job = JobContext::new(
             &settings,
-            self.client.clone(),
+            allocators.borrow().client.clone(),
             RelabelRules::default(),
             &self.ctx,
             &state,
@@ -179,15 +195,40 @@ impl graph::Component for Component {
                 .await;
             }
         };
+        let planning = async {
+            let mut scrapers = ScraperCache::default();
+            loop {
+                let allocator = allocators.borrow_and_update().clone();
+                tokio::select! {
+                    _ = allocators.changed() => {}
+                    () = allocator.publish_plans(&sender, &mut scrapers, &state) => {}
+                }
+            }
+        };
         tokio::select! {
             () = scraping => Ok(()),
-            () = self.publish_plans(sender, &state) => Ok(()),
+            () = planning => Ok(()),
         }
     }
 }
 
-impl Component {
-    async fn publish_plans(&self, sender: watch::Sender<Plan<JobContext>>, state: &ReloadState) {
+impl AllocatorClient {
+    fn new(arguments: Arguments, ctx: &ComponentContext) -> Result<Arc<Self>, ComponentError> {
+        let (jobs_url, client) = arguments.locate_jobs()?;
+        Ok(Arc::new(Self {
+            arguments,
+            jobs_url,
+            client: HttpClient::new(&client)?,
+            ctx: ctx.clone(),
+        }))
+    }
+
+    async fn publish_plans(
+        &self,
+        sender: &watch::Sender<Plan<JobContext>>,
+        scrapers: &mut ScraperCache,
+        state: &ReloadState,
+    ) {
         let mut jobs = AllocatedJobs::default();
         while !jobs.refresh(self).await {
             self.report_health(jobs.first_error(), 0);
@@ -197,7 +238,6 @@ impl Component {
         let changes = Arc::new(WatchStatus::default());
         let mut discoveries =
             DiscoveryTasks::new(changes.clone(), self.ctx.services().api_memory().clone());
-        let mut scrapers = ScraperCache::default();
         let mut has_published = false;
         let mut timer = interval(self.arguments.interval);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -211,8 +251,8 @@ impl Component {
                     .collect::<Vec<_>>(),
             );
             if has_published || discoveries.is_settled() {
-                let plan = self.build_plan(&jobs, &discoveries, &mut scrapers, state);
-                if !has_published || !is_same(&sender.borrow(), &plan) {
+                let plan = self.build_plan(&jobs, &discoveries, scrapers, state);
+                if !has_published || !is_same_plan(&sender.borrow(), &plan) {
                     sender.send_replace(plan);
                 }
                 has_published = true;

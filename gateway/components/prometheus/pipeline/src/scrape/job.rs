@@ -70,6 +70,7 @@ pub fn follow_plans<'a>(
     clustering: Option<&'a ClusteringBlock>,
     stop: CancellationToken,
 ) -> BoxFuture<'a, ()> {
+    let (_, job) = watch::channel(job);
     Box::pin(schedule::follow(
         job, plans, ctx, statuses, pool, clustering, stop,
     ))

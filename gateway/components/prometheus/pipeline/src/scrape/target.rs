@@ -6,8 +6,7 @@ use engine::{batch::Origin, discovery::Target, graph::ComponentError};
 use support::{
     duration,
     scrape::target::{
-        ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, partition_resolved,
-        target_address,
+        ResolvedTarget, build_query, build_url, non_empty_label, owned_labels, target_address,
     },
 };
 
@@ -30,19 +29,6 @@ fn parse_boolean(text: &str) -> Option<bool> {
         "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
         _ => None,
     }
-}
-
-/// Returns the deduplicated valid targets, and an error message for each invalid one.
-pub(super) fn resolve_targets(
-    arguments: &Arguments,
-    component: &str,
-) -> (Vec<ResolvedTarget>, Vec<String>) {
-    let job = match arguments.job_name.as_str() {
-        "" => component,
-        name => name,
-    };
-    let targets = arguments.targets.iter();
-    partition_resolved(targets.map(|target| resolve_one(arguments, Some(job), target)))
 }
 
 /// Resolves one target. `job` is the default for its `job` label.

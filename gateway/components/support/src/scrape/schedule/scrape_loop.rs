@@ -7,9 +7,12 @@ use std::{
 
 use engine::{
     cluster::LoadMeter,
-    graph::{ComponentContext, ComponentError, StateKind},
+    graph::{ComponentContext, ComponentError, StateKind, StatePublisher},
 };
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, Interval, MissedTickBehavior, interval_at, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{ScrapePool, Scraper};
@@ -33,10 +36,24 @@ const SLICE: Duration = Duration::from_secs(1);
 /// Results are forwarded immediately if the interval has fewer slices than this.
 const SLICES_MIN: u32 = 10;
 
+/// A target's timer and reported state. A loop with new settings continues them, so that it does not
+/// skip a scrape that fell due while its predecessor was busy.
+pub(super) struct TargetSchedule {
+    timer: Interval,
+    /// The time of the first scrape, in Unix milliseconds.
+    base: i64,
+    was_up: bool,
+    states: StatePublisher,
+}
+
 /// The scrape loop of one target.
 pub(super) struct ScrapeLoop<W: Scraper> {
     pub(super) ctx: ComponentContext,
     pub(super) work: Arc<W>,
+    /// Forwards the results, because a reload during a scrape may remove the outputs of `work`.
+    pub(super) latest_work: watch::Receiver<Arc<W>>,
+    /// Cancelled when the target is removed or the component stops. It ends a scrape in progress.
+    pub(super) aborted: CancellationToken,
     /// Measures the target's load.
     pub(super) load_meter: LoadMeter,
     pub(super) statuses: Arc<TargetStatuses>,
@@ -48,32 +65,50 @@ pub(super) struct ScrapeLoop<W: Scraper> {
 }
 
 impl<W: Scraper> ScrapeLoop<W> {
+    /// Continues the previous loop's schedule if it has the same interval, or else starts one.
+    pub(super) fn schedule(&self, previous: Option<TargetSchedule>) -> TargetSchedule {
+        let ResolvedTarget { interval, url, .. } = &self.target;
+        if let Some(previous) = previous.filter(|previous| previous.timer.period() == *interval) {
+            return previous;
+        }
+
+        let offset = self.offset();
+        let base = clock::milliseconds() + offset.as_millis() as i64;
+        let mut timer = interval_at(Instant::now() + offset, *interval);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let states = self.ctx.states().publisher();
+        let message = format!("waiting for the first scrape of {url}");
+        states.set(&url.to_string(), StateKind::Working, message);
+        TargetSchedule {
+            timer,
+            base,
+            was_up: true,
+            states,
+        }
+    }
+
     /// Scrapes until stopped or until the target is released. On release, a scrape in progress
     /// completes first, because no other node repeats it. The first scrape is delayed until
     /// `keys_released`, so that its samples are newer than those of the previous owner.
     pub(super) async fn follow(
         &self,
         mut memory: W::Memory,
+        schedule: &mut TargetSchedule,
         keys_released: impl Future<Output = ()>,
         stop: &CancellationToken,
         released: &CancellationToken,
     ) -> W::Memory {
+        let TargetSchedule {
+            timer,
+            base,
+            was_up,
+            states,
+        } = schedule;
         let interval = self.target.interval;
-        let offset = self.offset();
-        let base = clock::milliseconds() + offset.as_millis() as i64;
-        let mut timer = interval_at(Instant::now() + offset, interval);
-        timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut was_up = true;
-        let states = self.ctx.states().publisher();
         let url = self.target.url.to_string();
-        states.set(
-            &url,
-            StateKind::Working,
-            format_args!("waiting for the first scrape of {url}"),
-        );
         let mut keys_released = Some(Box::pin(keys_released));
         let mut has_moved_here = self.pool.catch_up_candidates.lock().contains(&self.hash);
-        let mut catch_up = CatchUp::plan(interval, offset).filter(|_| has_moved_here);
+        let mut catch_up = CatchUp::plan(interval, self.offset()).filter(|_| has_moved_here);
 
         loop {
             let due = async {
@@ -109,23 +144,23 @@ impl<W: Scraper> ScrapeLoop<W> {
                 continue;
             }
 
-            let time = align_timestamp(clock::milliseconds(), base, interval);
+            let time = align_timestamp(clock::milliseconds(), *base, interval);
             let at = SystemTime::now();
             let started = Instant::now();
             // The large futures are boxed, so that they take no memory between scrapes.
             let work = Box::pin(self.work.scrape(&self.target, &mut memory, time));
             let result = tokio::select! {
                 biased;
-                () = stop.cancelled() => return memory,
+                () = self.aborted.cancelled() => return memory,
                 result = work => result,
             };
 
             let id = self.ctx.id();
             match &result {
-                Ok(()) if !was_up => {
+                Ok(()) if !*was_up => {
                     tracing::info!(component = %id, "{} is up again", self.target.url);
                 }
-                Err(message) if was_up => {
+                Err(message) if *was_up => {
                     tracing::warn!(component = %id, "failed to scrape {}: {message}", self.target.url);
                 }
                 _ => {}
@@ -134,7 +169,7 @@ impl<W: Scraper> ScrapeLoop<W> {
                 Ok(()) => states.set(&url, StateKind::Working, format_args!("scraping {url}")),
                 Err(error) => states.set(&url, StateKind::Down, format_args!("{url}: {error}")),
             };
-            was_up = result.is_ok();
+            *was_up = result.is_ok();
             let took = started.elapsed();
             let error = result.err().map(|error| error.to_string());
             self.statuses
@@ -146,7 +181,8 @@ impl<W: Scraper> ScrapeLoop<W> {
                     () = sleep(end_of_slice()) => {}
                 }
             }
-            let bytes = Box::pin(self.work.forward(&self.target, &mut memory, stop)).await;
+            let output = self.latest_work.borrow().clone();
+            let bytes = Box::pin(output.forward(&self.target, &mut memory, stop)).await;
             self.load_meter.add(bytes);
         }
     }

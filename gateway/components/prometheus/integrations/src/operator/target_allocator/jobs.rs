@@ -13,7 +13,7 @@ use support::{
 };
 use syntax::{Arguments as _, Evaluator, SourceFile, decode::Decoder, eval::EmptyScope};
 
-use super::{Arguments, Component};
+use super::{AllocatorClient, Arguments};
 use crate::operator::{
     job::{JobTargets, ScrapeJob},
     lists::DiscoveryConfig,
@@ -54,17 +54,17 @@ impl AllocatedJobs {
     }
 
     /// Updates the jobs and logs new errors. Returns whether the allocator sent a list of jobs.
-    pub(super) async fn refresh(&mut self, component: &Component) -> bool {
-        let memory = component.ctx.services().api_memory().clone();
-        let response = response_memory::scope(memory, fetch_jobs(component)).await;
+    pub(super) async fn refresh(&mut self, allocator: &AllocatorClient) -> bool {
+        let memory = allocator.ctx.services().api_memory().clone();
+        let response = response_memory::scope(memory, fetch_jobs(allocator)).await;
         let has_responded = response.is_ok();
         let errors = match response {
-            Ok(jobs) => self.replace_jobs(jobs, &component.arguments),
+            Ok(jobs) => self.replace_jobs(jobs, &allocator.arguments),
             Err(error) => vec![format!("cannot read the target allocator's jobs: {error}")],
         };
 
         for error in errors.iter().filter(|error| !self.errors.contains(error)) {
-            tracing::error!(component = %component.ctx.id(), "{error}");
+            tracing::error!(component = %allocator.ctx.id(), "{error}");
         }
         self.errors = errors;
         has_responded
@@ -97,13 +97,15 @@ impl AllocatedJobs {
     }
 }
 
-async fn fetch_jobs(component: &Component) -> Result<BTreeMap<String, Value>, ComponentError> {
-    let Component {
+async fn fetch_jobs(
+    allocator: &AllocatorClient,
+) -> Result<BTreeMap<String, Value>, ComponentError> {
+    let AllocatorClient {
         arguments,
         client,
         jobs_url,
         ..
-    } = component;
+    } = allocator;
     let response = client
         .get_whole(
             jobs_url,

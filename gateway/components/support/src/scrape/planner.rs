@@ -1,0 +1,167 @@
+//! Turns the changing arguments of a scrape component into plans for the scheduler.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use engine::{
+    discovery::Target,
+    graph::{ComponentContext, ComponentError, StateKind, StatePublisher},
+};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    schedule::{self, Plan, ScrapePool, Scraper},
+    status::TargetStatuses,
+    target::{ResolvedTarget, partition_resolved},
+};
+use crate::{
+    sharding::ClusteringBlock,
+    targets::{TargetFeed, TargetList},
+};
+
+/// The scrape targets that one discovered target expands to.
+pub type ResolvedTargets = Vec<Result<ResolvedTarget, ComponentError>>;
+
+/// The arguments of a scrape component, other than its targets.
+pub trait ScrapeSettings: Send + Sync + 'static {
+    /// The scraper that all targets share.
+    type Job: Scraper;
+
+    /// The `clustering` block, which must not change while the component runs.
+    fn clustering(&self) -> Option<ClusteringBlock>;
+
+    /// The maximum number of targets. 0 means no limit.
+    fn target_limit(&self) -> u64 {
+        0
+    }
+
+    /// Resolves a discovered target.
+    fn resolve(&self, target: &Target, ctx: &ComponentContext) -> ResolvedTargets;
+
+    /// Creates the scraper. Its `states` are listed for as long as it is in use.
+    fn create_job(
+        &self,
+        is_over_limit: bool,
+        states: &StatePublisher,
+        ctx: &ComponentContext,
+    ) -> impl Future<Output = Self::Job> + Send;
+}
+
+/// Scrapes the targets of a feed until `stop` is cancelled.
+pub async fn scrape_targets<S: ScrapeSettings>(
+    feed: &TargetFeed<S>,
+    ctx: &ComponentContext,
+    statuses: Arc<TargetStatuses>,
+    pool: Arc<ScrapePool<<S::Job as Scraper>::Memory>>,
+    stop: CancellationToken,
+) {
+    let mut lists = feed.subscribe();
+    let mut planner = ScrapePlanner::new(feed.settings(), ctx);
+    let (job, plan) = planner.plan(lists.next_list().await).await;
+    let (job_sender, jobs) = watch::channel(job);
+    let (plan_sender, plans) = watch::channel(plan);
+
+    let planning = async {
+        loop {
+            let (job, plan) = planner.plan(lists.next_list().await).await;
+            job_sender.send_replace(job);
+            if !schedule::is_same_plan(&plan_sender.borrow(), &plan) {
+                plan_sender.send_replace(plan);
+            }
+        }
+    };
+    let clustering = feed.settings().clustering();
+    tokio::select! {
+        () = schedule::follow(jobs, plans, ctx, statuses, pool, clustering.as_ref(), stop) => {}
+        () = planning => {}
+    }
+}
+
+/// Reuses the job and the resolved targets for as long as the settings are the same.
+struct ScrapePlanner<S: ScrapeSettings> {
+    ctx: ComponentContext,
+    settings: Arc<S>,
+    /// By allocation. Each entry holds its target, so that the allocation is not reused.
+    resolved: HashMap<usize, (Target, ResolvedTargets)>,
+    /// The job, and whether the target limit was exceeded when it was created.
+    job: Option<(Arc<S::Job>, bool)>,
+    job_states: StatePublisher,
+    target_states: StatePublisher,
+    logged_errors: HashSet<String>,
+}
+
+impl<S: ScrapeSettings> ScrapePlanner<S> {
+    fn new(settings: Arc<S>, ctx: &ComponentContext) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            settings,
+            resolved: HashMap::new(),
+            job: None,
+            job_states: ctx.states().publisher(),
+            target_states: ctx.states().publisher(),
+            logged_errors: HashSet::new(),
+        }
+    }
+
+    async fn plan(&mut self, list: TargetList<S>) -> (Arc<S::Job>, Plan<S::Job>) {
+        if !Arc::ptr_eq(&self.settings, &list.settings) {
+            self.settings = list.settings.clone();
+            self.resolved.clear();
+            self.job = None;
+        }
+        let (targets, errors) = self.resolve(list.all());
+
+        let count = targets.len();
+        let limit = self.settings.target_limit();
+        let is_over_limit = limit > 0 && count as u64 > limit;
+        let limit_error = is_over_limit
+            .then(|| format!("{count} targets exceed target_limit {limit}, so none is scraped"));
+        match limit_error.as_ref().or(errors.first()) {
+            Some(error) => drop(self.target_states.set("", StateKind::Failed, error)),
+            None => self.target_states.remove(""),
+        }
+        self.log_new_errors(errors);
+
+        let job = match self.job.take() {
+            Some((job, was_over_limit)) if was_over_limit == is_over_limit => job,
+            _ => {
+                self.job_states.replace(Vec::new());
+                let job = self
+                    .settings
+                    .create_job(is_over_limit, &self.job_states, &self.ctx);
+                Arc::new(job.await)
+            }
+        };
+        self.job = Some((job.clone(), is_over_limit));
+        let plan = targets
+            .into_iter()
+            .map(|target| (target, job.clone()))
+            .collect();
+        (job, plan)
+    }
+
+    /// Returns the deduplicated valid targets, and an error message for each invalid one.
+    fn resolve(&mut self, targets: Vec<Target>) -> (Vec<ResolvedTarget>, Vec<String>) {
+        let mut previous = std::mem::take(&mut self.resolved);
+        partition_resolved(targets.into_iter().flat_map(|target| {
+            let id = target.allocation_id();
+            let resolved = match previous.remove(&id) {
+                Some((_, resolved)) => resolved,
+                None => self.settings.resolve(&target, &self.ctx),
+            };
+            self.resolved.insert(id, (target, resolved.clone()));
+            resolved
+        }))
+    }
+
+    fn log_new_errors(&mut self, errors: Vec<String>) {
+        let errors: HashSet<String> = errors.into_iter().collect();
+        for error in errors.difference(&self.logged_errors) {
+            tracing::error!(component = %self.ctx.id(), "skipping invalid target: {error}");
+        }
+        self.logged_errors = errors;
+    }
+}
