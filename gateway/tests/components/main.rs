@@ -11,3 +11,4 @@ mod pyroscope;
 mod receiver;
 mod remote_write;
 mod scrape;
+mod target_changes;

@@ -8,6 +8,7 @@ mod generated;
 mod node;
 mod running;
 mod sandbox;
+mod targets;
 mod tenant;
 
 /// A secret that must not appear in any message, page, metric or log line.

@@ -167,8 +167,10 @@ async fn check_reload(node: &TestNode, example: &ReferenceExample) -> Result<(),
         return Ok(());
     }
     let same = node.load(example).await?;
-    let is_untouched =
-        same.replaced.is_empty() && same.started.is_empty() && same.stopped.is_empty();
+    let is_untouched = same.replaced.is_empty()
+        && same.updated.is_empty()
+        && same.started.is_empty()
+        && same.stopped.is_empty();
     require(is_untouched, || {
         format!("a reload with the same arguments changed the graph: {same:?}")
     })?;
@@ -235,7 +237,7 @@ fn has_queued(node: &TestNode) -> bool {
         .any(|queue| queue.items > 0)
 }
 
-/// Runs the example with one argument changed, so that its component is replaced.
+/// Runs the example with one argument changed, so that its component is replaced or updated.
 async fn load_replacement(node: &TestNode, example: &ReferenceExample) -> Option<ReferenceExample> {
     // Try a value of each type, a sample, a module, and the keywords in the arguments'
     // descriptions.
@@ -249,7 +251,13 @@ async fn load_replacement(node: &TestNode, example: &ReferenceExample) -> Option
         .chain(offered);
     for other in texts.flat_map(|text| example.with(|_| true, text)) {
         let loaded = node.load(&other).await;
-        if loaded.is_ok_and(|loaded| loaded.replaced.iter().any(|id| **id == example.id)) {
+        if loaded.is_ok_and(|loaded| {
+            loaded
+                .replaced
+                .iter()
+                .chain(&loaded.updated)
+                .any(|id| **id == example.id)
+        }) {
             return Some(other);
         }
     }
