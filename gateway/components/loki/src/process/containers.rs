@@ -194,7 +194,7 @@ impl PipelineStage for CriDecoder {
         let mut truncated = 0;
         let mut blocks = pass.blocks(self.number);
         for mut line in lines {
-            let text = std::mem::take(&mut line.entry.line);
+            let mut text = std::mem::take(&mut line.entry.line);
             let Some((stamp, stream, is_part, content)) = parse_cri_line(&text) else {
                 self.failures
                     .log("stage.cri", "expected the CRI log format");
@@ -205,6 +205,7 @@ impl PipelineStage for CriDecoder {
             self.failures.succeeded();
 
             let values = &mut line.extracted;
+            values.reserve(4);
             values.set_text("flags", if is_part { "P" } else { "F" });
             values.set_text("stream", stream);
             values.set_text("content", content);
@@ -217,7 +218,9 @@ impl PipelineStage for CriDecoder {
             let labels: &Arc<Labels> = &line.labels;
             let is_streaming = blocks.has(labels);
             if !is_part && !is_streaming {
-                line.entry.line = content.to_owned();
+                let prefix = text.len() - content.len();
+                text.drain(..prefix);
+                line.entry.line = text;
                 out.push(line);
                 continue;
             }

@@ -141,6 +141,20 @@ impl JmesPath {
         ))
     }
 
+    /// The names in an expression such as `request.method`. `None` for any other expression.
+    pub(super) fn field_names(&self) -> Option<Vec<String>> {
+        let mut names = Vec::new();
+        let mut nodes = vec![&self.0];
+        while let Some(node) = nodes.pop() {
+            match node {
+                JmesPathNode::Member(name) => names.push(name.clone()),
+                JmesPathNode::Then(left, right) => nodes.extend([&**right, &**left]),
+                _ => return None,
+            }
+        }
+        Some(names)
+    }
+
     /// Evaluates the expression. Missing fields yield null. Returns `None` if a function argument
     /// has the wrong type.
     pub(super) fn search(&self, data: &Json) -> Option<Json> {

@@ -10,6 +10,7 @@ use support::ArgumentError;
 
 use super::{
     jmespath::JmesPath,
+    json_fields::FieldPaths,
     line::{ExtractedValue, PipelineLine},
     parse_failure::ParseFailureLog,
     stage::{LineStage, compile_regex},
@@ -39,6 +40,8 @@ pub(super) struct JsonExtractor {
     failures: ParseFailureLog,
     drop_malformed: bool,
     expressions: Vec<(String, JmesPath)>,
+    /// The same expressions, if only these fields need to be parsed.
+    fields: Option<FieldPaths>,
     regex: Option<Regex>,
     source: Option<String>,
 }
@@ -64,10 +67,13 @@ impl JsonStage {
     /// # Errors
     /// Fails if an expression is invalid.
     pub(super) fn build(&self, failures: ParseFailureLog) -> Result<JsonExtractor, ComponentError> {
+        let expressions = JmesPath::named(&self.expressions)?;
+        let fields = FieldPaths::new(expressions.iter().map(|(_, path)| path));
         Ok(JsonExtractor {
             failures,
             drop_malformed: self.drop_malformed,
-            expressions: JmesPath::named(&self.expressions)?,
+            expressions,
+            fields: fields.filter(|_| self.regex.is_empty()),
             regex: match self.regex.as_str() {
                 "" => None,
                 regex => Some(compile_regex(regex)?),
@@ -88,6 +94,21 @@ impl LineStage for JsonExtractor {
             return true;
         };
         let text = protos::lenient::replace_lone_surrogates(&text);
+        if let Some(values) = self
+            .fields
+            .as_ref()
+            .and_then(|fields| fields.extract(&text))
+        {
+            self.failures.succeeded();
+            for ((name, _), value) in self.expressions.iter().zip(values) {
+                match value {
+                    Json::String(text) => line.extracted.set_text(name, text),
+                    other => line.extracted.set(name, to_extracted_value(&other)),
+                }
+            }
+            return true;
+        }
+
         let data = match serde_json::from_str(&go_text::long_numbers(&text)) {
             Ok(data @ Json::Object(_)) => data,
             // Go decodes null as an empty object.

@@ -251,6 +251,10 @@ impl ExtractedValues {
         self.get(name)?.text()
     }
 
+    pub(super) fn reserve(&mut self, additional: usize) {
+        self.own.reserve(additional);
+    }
+
     /// Sets a value, replacing any existing one.
     pub(super) fn set(&mut self, name: &str, value: ExtractedValue) {
         match self.shared.iter().find(|(found, _)| found == name) {
