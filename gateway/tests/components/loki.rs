@@ -3,6 +3,7 @@
 mod alloy;
 mod beats;
 mod docker;
+mod file_changes;
 mod filelog;
 mod files;
 mod invalid_items;

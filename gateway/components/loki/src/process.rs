@@ -36,6 +36,7 @@ mod formats;
 mod geoip;
 mod jmespath;
 mod json;
+mod json_fields;
 mod labels;
 mod limit;
 mod line;

@@ -1,6 +1,9 @@
 //! The wall clock for telemetry timestamps.
 
-use std::{sync::OnceLock, time::SystemTime};
+use std::{
+    sync::OnceLock,
+    time::{Duration, SystemTime},
+};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -41,6 +44,12 @@ pub fn nanoseconds() -> u64 {
 /// The current Unix time in milliseconds.
 pub fn milliseconds() -> i64 {
     (nanoseconds() / 1_000_000).cast_signed()
+}
+
+/// The CPU time of the calling thread. Unlike elapsed time, it excludes throttling by a CPU limit.
+pub fn thread_cpu_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(time).unwrap_or_default()
 }
 
 /// Parses an RFC 3339 timestamp into Unix nanoseconds.

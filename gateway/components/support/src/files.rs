@@ -7,31 +7,38 @@ mod budget_warning;
 mod directory_cache;
 mod file_positions;
 mod glob;
+mod group;
+mod line_batch;
 mod logs;
 mod name_pattern;
+mod open_file;
 mod pacing;
 mod pattern;
 mod read_threads;
 mod reader;
 mod search;
+mod succession;
 
-use std::{future::Future, time::Duration};
+use std::time::Duration;
 
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use tail::{ReadPosition, TailStart, TailedLine};
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::Instant};
 
 pub use directory_cache::DirectoryCache;
 pub use file_positions::{FilePositions, numbers};
 pub use glob::{Glob, GlobMatches};
 pub use gocompat::glob::GlobError;
-pub use logs::TailedFiles;
+pub use line_batch::LineBatch;
+pub use logs::{ListOrigin, TailedFiles, sources_stopped};
 pub use pattern::LabeledPattern;
-pub use search::GlobSearch;
+pub use search::{FileTargets, GlobSearch};
 
 use engine::{batch::Labels, graph::ComponentContext};
 
-use self::read_threads::ReadThreads;
-use crate::positions::TargetPosition;
+use self::{open_file::OpenFile, read_threads::ReadThreads};
+use crate::{component_metrics, positions::TargetPosition, source_output::SourceOutput};
 
 /// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
 /// only a small batch; see [`crate::batch_memory`].
@@ -43,8 +50,8 @@ const UNRESERVED_READERS: usize = 2;
 
 /// A component that tails files.
 pub trait TailSource: Send + Sync + 'static {
-    /// The sink for one file's lines.
-    type Lines: LineForwarder;
+    /// The buffer for one file's lines.
+    type Lines: LineBuffer;
 
     /// The state shared by all its files.
     fn work(&self) -> &TailContext;
@@ -55,8 +62,8 @@ pub trait TailSource: Send + Sync + 'static {
     /// Returns where to start a file that has no saved position.
     fn first(&self, path: &str, labels: &Labels) -> StartPosition;
 
-    /// Creates the sink for a file with the given position.
-    fn lines(&self, path: &str, labels: &Labels, position: TargetPosition<5>) -> Self::Lines;
+    /// Creates the buffer for a file with the given position.
+    fn lines(&self, path: &str, labels: &Labels, position: &TargetPosition<5>) -> Self::Lines;
 
     /// Reports the number of tailed files.
     fn count(&self, _logs: usize) {}
@@ -72,18 +79,25 @@ pub enum StartPosition {
     Never,
     /// At the first line.
     Beginning,
+    /// At the end, unless the log is new. Logs from before the component's first run never are.
+    End { first_run: u64 },
     /// At the given position.
     At(TailStart),
 }
 
-/// Buffers and forwards the lines of one file.
-pub trait LineForwarder: Send + 'static {
-    /// The committed position.
-    fn position(&self) -> &TargetPosition<5>;
+/// Which incomplete records a batch includes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flush {
+    /// None, because the file may have unread lines.
+    Nothing,
+    /// Those whose timeout has passed.
+    Expired,
+    /// All, because no more lines follow.
+    Everything,
+}
 
-    /// Whether all added lines have been forwarded.
-    fn is_empty(&self) -> bool;
-
+/// Turns the lines of one file into batches.
+pub trait LineBuffer: Send + 'static {
     /// Does any setup needed before the first line. May block.
     fn prepare(&mut self) {}
 
@@ -100,12 +114,14 @@ pub trait LineForwarder: Send + 'static {
         false
     }
 
-    /// Forwards the buffer if it is full. Returns whether anything was forwarded.
-    fn forward_full(&mut self) -> impl Future<Output = bool> + Send;
+    /// Whether a batch must be committed before more lines are added.
+    fn is_full(&mut self) -> bool;
 
-    /// Forwards the buffer because no more data is available, for now or, if `is_over`,
-    /// permanently.
-    fn forward(&mut self, is_over: bool) -> impl Future<Output = ()> + Send;
+    /// Removes the complete records. Returns `None` if they cover no line.
+    fn take_batch(&mut self, flush: Flush) -> Option<LineBatch>;
+
+    /// Reports that all batches so far have been committed, as `batch`.
+    fn committed(&mut self, batch: &LineBatch);
 
     /// Reports the current size of the file.
     fn grown(&mut self, _bytes: u64) {}
@@ -117,6 +133,9 @@ pub trait LineForwarder: Send + 'static {
 /// The state shared by all files of a component.
 pub struct TailContext {
     pub positions: FilePositions,
+    pub output: SourceOutput,
+    last_commit: Mutex<Option<Instant>>,
+    incomplete_files: Counter,
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
     turns: Semaphore,
@@ -129,17 +148,52 @@ pub struct TailContext {
 }
 
 impl TailContext {
-    pub fn new(positions: FilePositions, pauses: [Duration; 2], ctx: ComponentContext) -> Self {
+    pub fn new(
+        positions: FilePositions,
+        output: SourceOutput,
+        pauses: [Duration; 2],
+        ctx: ComponentContext,
+    ) -> Self {
         budget_warning::warn_if_unlimited(&ctx);
         let cores = std::thread::available_parallelism().map_or(1, Into::into);
         Self {
             positions,
+            output,
+            last_commit: Mutex::default(),
+            incomplete_files: component_metrics::counter(
+                &ctx,
+                "corten_incomplete_log_files",
+                "Log files that were deleted or truncated before they were read to their end",
+            ),
             pauses,
             turns: Semaphore::new(TURNS),
             reads: ReadThreads::new(),
             read_permits: Semaphore::new(read_threads::THREADS_MAX.max(cores)),
             unreserved_readers: Semaphore::new(UNRESERVED_READERS),
             ctx,
+        }
+    }
+
+    fn last_commit(&self) -> Option<Instant> {
+        *self.last_commit.lock()
+    }
+
+    /// Waits for the commits in flight. The WAL completes them even if their caller was cancelled.
+    async fn wait_for_commits(&self) {
+        // Earlier commits have finished even if this one fails.
+        let _ = self.ctx.services().wal().commit(Vec::new()).await;
+    }
+
+    /// Closes a file, and counts the lines that cannot be read again. Blocks.
+    fn abandon(&self, path: &str, file: OpenFile) {
+        let lines = file.abandon(path);
+        if lines > 0 {
+            tracing::error!(
+                component = %self.ctx.id(), path, lines,
+                "dropping the remaining lines of a deleted file (reason=file_deleted)"
+            );
+            self.incomplete_files.inc();
+            self.output.dropped([("file_deleted", lines)].into());
         }
     }
 }

@@ -43,6 +43,28 @@ pub struct TargetPosition<const N: usize> {
     key: u64,
 }
 
+/// Returns the number of slots of each component that has positions.
+pub(crate) fn stored_components(wal: &wal::Wal) -> HashMap<String, usize> {
+    let counters = wal.counters();
+    let slots = counters.iter().filter_map(|counter| {
+        let name = counter
+            .name()
+            .strip_prefix("position:")?
+            .strip_suffix(":key")?;
+        let (component, slot) = name.rsplit_once(':')?;
+        Some((component, slot.parse::<usize>().ok()?))
+    });
+    let mut counts: HashMap<&str, usize> = HashMap::new();
+    for (component, slot) in slots {
+        let count = counts.entry(component).or_default();
+        *count = (slot + 1).max(*count);
+    }
+    counts
+        .into_iter()
+        .map(|(name, count)| (name.replace('|', "/"), count))
+        .collect()
+}
+
 impl<const N: usize> PositionStore<N> {
     /// Loads a component's positions. First waits for commits in flight from the component's
     /// previous instance, since they can still move positions.
@@ -57,6 +79,17 @@ impl<const N: usize> PositionStore<N> {
     ) -> Result<Self, wal::Error> {
         // Earlier commits have finished even if this one fails.
         let _ = wal.commit(Vec::new()).await;
+        let slots = stored_components(wal).remove(&component.replace('|', "/"));
+        Self::load(wal, component, names, slots.unwrap_or_default())
+    }
+
+    /// Loads the `count` slots that [`stored_components`] has found.
+    pub(crate) fn load(
+        wal: &wal::Wal,
+        component: &str,
+        names: [&'static str; N],
+        count: usize,
+    ) -> Result<Self, wal::Error> {
         let prefix = format!("position:{}:", component.replace('/', "|"));
         let positions = Self {
             wal: wal.clone(),
@@ -64,12 +97,6 @@ impl<const N: usize> PositionStore<N> {
             names,
             slots: Mutex::new(PositionSlots::new(Vec::new())),
         };
-        let known = wal.counters();
-        let keys = known.iter().filter_map(|counter| {
-            let number = counter.name().strip_prefix(&positions.prefix)?;
-            number.strip_suffix(":key")?.parse().ok()
-        });
-        let count = keys.max().map_or(0, |last: usize| last + 1);
         let slots = (0..count).map(|number| positions.slot(number));
         let slots = slots.collect::<Result<Vec<_>, _>>()?;
         *positions.slots.lock() = PositionSlots::new(slots);
@@ -115,6 +142,20 @@ impl<const N: usize> PositionStore<N> {
             slot: slots.all[at].clone(),
             key,
         })
+    }
+
+    /// Returns the saved position for `key`, without assigning a slot.
+    pub(crate) fn get(&self, key: u64) -> Option<[u64; N]> {
+        let slots = self.slots.lock();
+        let slot = &slots.all[*slots.by_key.get(&key)?];
+        (slot.key.get() == key).then(|| slot.get())
+    }
+
+    /// Returns all saved positions with their keys.
+    pub(crate) fn entries(&self) -> Vec<(u64, [u64; N])> {
+        let slots = self.slots.lock();
+        let entries = slots.all.iter().map(|slot| (slot.key.get(), slot.get()));
+        entries.filter(|(key, _)| *key != 0).collect()
     }
 
     /// Removes the positions for which `keep` returns false.

@@ -1,19 +1,21 @@
 //! The output of a source that can wait: it retries each batch until the batch is durable.
 
-use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
 use engine::{
     batch::{
-        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, Consumer, LokiPayload,
-        MemoryReservation, Payload, Refusal, RefusalKind, RequestMetadata, Tenant, TenantSource,
+        Batch, BatchContext, CommitEffects, CommitEffectsConsumer, ConsumeFuture, Consumer,
+        LokiPayload, MemoryReservation, Payload, QueueRole, Refusal, RefusalKind, RequestMetadata,
+        Tenant, TenantSource,
     },
     graph::{ComponentContext, Fanout},
     ingest::{AcceptedBatch, Intake},
     services::Services,
     tenancy::TenantGuard,
 };
+use parking_lot::Mutex;
 use protos::{Signal, StateCharge};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     batch_memory::BatchMemory,
@@ -21,6 +23,9 @@ use crate::{
     receivers::loki::{LogsReceiver, fanout},
     tenant_admission,
 };
+
+/// How long after its last batch a stateful processor is assumed to wait for more.
+const STATEFUL_PERIOD: Duration = Duration::from_secs(60);
 
 /// The output of a log source.
 #[derive(Clone, Debug)]
@@ -32,6 +37,33 @@ pub struct SourceOutput {
     tenant: Option<Tenant>,
     /// Whether the policy also applies without `tenant`, if it has a default tenant.
     uses_default_tenant: bool,
+    /// When a processor last queued a batch to process it later.
+    last_queued: Arc<Mutex<Option<Instant>>>,
+}
+
+/// The consumers of one batch of a source.
+struct SourceConsumers {
+    outputs: Fanout,
+    last_queued: Arc<Mutex<Option<Instant>>>,
+    /// Whether the batch may wait for space in a queue.
+    may_wait: bool,
+}
+
+impl Consumer for SourceConsumers {
+    fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
+        Box::pin(async move {
+            let mut staged = self.outputs.consume(batch).await?;
+            staged.blocks_on_overflow &= self.may_wait;
+            if staged
+                .roles
+                .iter()
+                .any(|(_, role)| *role == QueueRole::Backlog)
+            {
+                *self.last_queued.lock() = Some(Instant::now());
+            }
+            Ok(staged)
+        })
+    }
 }
 
 /// The number of lines that a source dropped itself, by reason.
@@ -82,6 +114,7 @@ impl SourceOutput {
             services: ctx.services().clone(),
             tenant: None,
             uses_default_tenant: false,
+            last_queued: Arc::default(),
         }
     }
 
@@ -164,7 +197,7 @@ impl SourceOutput {
             // The position moves only with the last part.
             let is_last = parts.is_empty() && !is_refused;
             let with = if is_last { &attached } else { &memory_only };
-            let Err(refusal) = self.submit(&part, with).await else {
+            let Err(refusal) = self.submit(&part, with, true).await else {
                 continue;
             };
             if refusal.kind == RefusalKind::TooLarge
@@ -206,8 +239,29 @@ impl SourceOutput {
         }
     }
 
-    /// Submits one batch until it is durable or refused permanently.
-    async fn submit(&self, payload: &Payload, attached: &AttachedState) -> Result<(), Refusal> {
+    /// Forwards lines if the pipeline has space for them now. Otherwise, nothing is stored.
+    pub(crate) async fn try_forward(
+        &self,
+        payload: &Payload,
+        attached: &AttachedState,
+    ) -> Result<(), Refusal> {
+        self.submit(payload, attached, false).await
+    }
+
+    /// Whether recent batches went to a processor that combines them with later ones.
+    pub(crate) fn feeds_stateful_processor(&self) -> bool {
+        self.last_queued
+            .lock()
+            .is_some_and(|at| at.elapsed() < STATEFUL_PERIOD)
+    }
+
+    /// Submits one batch. If `may_wait`, it retries until the batch is durable or refused permanently.
+    async fn submit(
+        &self,
+        payload: &Payload,
+        attached: &AttachedState,
+        may_wait: bool,
+    ) -> Result<(), Refusal> {
         let mut effects = CommitEffects::default();
         let no_tenant = Tenant::default();
         for (reason, items) in &attached.drops {
@@ -220,7 +274,11 @@ impl SourceOutput {
             );
         }
         let with: Arc<dyn Consumer> = Arc::new(CommitEffectsConsumer {
-            consumer: self.outputs.clone(),
+            consumer: SourceConsumers {
+                outputs: self.outputs.clone(),
+                last_queued: self.last_queued.clone(),
+                may_wait,
+            },
             appends: Vec::new(),
             effects,
         });
@@ -256,7 +314,11 @@ impl SourceOutput {
             };
             match refusal.kind {
                 RefusalKind::Unavailable { retry_after }
-                | RefusalKind::Throttled { retry_after } => sleep(retry_after).await,
+                | RefusalKind::Throttled { retry_after }
+                    if may_wait =>
+                {
+                    sleep(retry_after).await
+                }
                 _ => return Err(refusal),
             }
         }

@@ -10,13 +10,13 @@ use std::{sync::Arc, time::Duration};
 
 use engine::{
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, UpdateResult},
 };
 use parking_lot::Mutex;
 use support::{
     ArgumentError,
-    files::{GlobSearch, LabeledPattern},
-    targets::report_unusable,
+    files::{FileTargets, GlobSearch, LabeledPattern, ListOrigin},
+    targets::TargetFeed,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -68,9 +68,12 @@ pub struct Exports {
 /// The `local.file_match` component.
 #[derive(Debug)]
 pub struct Component {
-    arguments: Arguments,
+    ignore_older_than: Duration,
+    sync_period: Duration,
+    path_targets: TargetFeed<()>,
     ctx: ComponentContext,
-    targets: Mutex<Vec<Target>>,
+    /// The exported files, and whether they were found with pending targets.
+    exported: Mutex<(Vec<Target>, bool)>,
 }
 
 impl graph::Component for Component {
@@ -80,43 +83,62 @@ impl graph::Component for Component {
     fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
         let patterns = LabeledPattern::all(&arguments.path_targets)?;
         let targets = LabeledPattern::find(&patterns, arguments.ignore_older_than);
+        let is_pending = ctx.was_discovery_pending();
         Ok(Self {
-            arguments,
+            ignore_older_than: arguments.ignore_older_than,
+            sync_period: arguments.sync_period,
+            path_targets: TargetFeed::new((), arguments.path_targets, &ctx),
             ctx,
-            targets: Mutex::new(targets),
+            exported: Mutex::new((targets, is_pending)),
         })
     }
 
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        self.path_targets.prepare_update(
+            &change,
+            |arguments| &mut arguments.path_targets,
+            |_| Ok(None),
+        )
+    }
+
     fn exports(&self) -> Exports {
-        let targets = self.targets.lock();
         Exports {
-            targets: targets.clone(),
+            targets: self.exported.lock().0.clone(),
         }
     }
 
+    fn has_pending_exports(&self) -> bool {
+        self.exported.lock().1
+    }
+
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        let arguments = &self.arguments;
-        report_unusable(&self.ctx, &arguments.path_targets, "__path__");
-        let mut search = GlobSearch::new(
-            &arguments.path_targets,
-            arguments.ignore_older_than,
-            arguments.sync_period,
-        )?;
+        let mut search = GlobSearch::new(&[], self.ignore_older_than, self.sync_period);
         search.is_whole_work = true;
+        let mut changes = self.path_targets.subscribe();
         loop {
-            let Some(found) = stop.run_until_cancelled(search.find(&self.ctx)).await else {
-                return Ok(());
-            };
-            let found = found?;
-            let changed = {
-                let mut targets = self.targets.lock();
-                let changed = *targets != found;
-                *targets = found;
-                changed
-            };
-            if changed {
-                self.ctx.publish(&graph::Component::exports(&*self));
+            tokio::select! {
+                () = stop.cancelled() => return Ok(()),
+                targets = changes.next_list() => search.set_targets(FileTargets::accept(&targets, &self.ctx)),
+                found = search.find(&self.ctx) => self.export(found?),
             }
+        }
+    }
+}
+
+impl Component {
+    /// Publishes the result of a search if it has changed.
+    fn export(&self, found: FileTargets) {
+        let is_pending = found.origin == ListOrigin::PendingTargets;
+        let found = (found.list, is_pending);
+        if *self.exported.lock() == found {
+            return;
+        }
+        *self.exported.lock() = found;
+        let exports = graph::Component::exports(self);
+        if is_pending {
+            self.ctx.publish_pending(&exports);
+        } else {
+            self.ctx.publish(&exports);
         }
     }
 }

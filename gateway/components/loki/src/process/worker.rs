@@ -19,6 +19,7 @@ use engine::{
     delivery::{body_of, record_of},
     graph::ComponentError,
     ingest::Intake,
+    services::Services,
 };
 use support::{rounds::RoundShare, source_output::split_in_half};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -57,6 +58,8 @@ pub(super) struct TenantWorker {
     /// Number of records read but not acknowledged.
     open: u64,
     started: Instant,
+    /// Whether the process shuts down, and no more lines are expected.
+    is_flush_due: bool,
 }
 
 struct DecodedRecord {
@@ -104,6 +107,7 @@ impl TenantWorker {
             progress: QueueProgress::default(),
             open: 0,
             started: Instant::now(),
+            is_flush_due: false,
         }
     }
 
@@ -142,7 +146,7 @@ impl TenantWorker {
             }
             for round in rounds {
                 // The WAL returns records in arrival order.
-                let known = if is_idle && self.component.ctx.services().shutdown().is_draining() {
+                let known = if is_idle && self.is_flush_due {
                     Instant::now() + AFTER_ALL_DEADLINES
                 } else if is_idle || self.is_caught_up() {
                     Instant::now()
@@ -200,7 +204,10 @@ impl TenantWorker {
                             biased;
                             entry = reader.next() => entry?,
                             () = sleep_until(until) => break,
-                            () = self.component.ctx.services().shutdown().flush_due() => break,
+                            () = input_ended(self.component.ctx.services()) => {
+                                self.is_flush_due = true;
+                                break;
+                            }
                         }
                     }
                 },
@@ -422,6 +429,13 @@ impl TenantWorker {
         self.queue.ack(position, wal::Outcome::Delivered);
         self.open -= 1;
     }
+}
+
+/// Completes at shutdown, once file sources have read the rest of their records.
+async fn input_ended(services: &Services) {
+    services.shutdown().draining().await;
+    support::files::sources_stopped(services).await;
+    services.shutdown().flush_due().await;
 }
 
 /// The limit for a worker's pending blocks.

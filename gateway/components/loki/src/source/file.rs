@@ -25,7 +25,7 @@ use encoding_rs::UTF_8;
 use engine::{
     batch::Labels,
     discovery::Target,
-    graph::{self, ComponentContext, ComponentError},
+    graph::{self, ArgumentChange, ComponentContext, ComponentError, UpdateResult},
 };
 use lines::FileLines;
 use metrics::FileSourceMetrics;
@@ -34,16 +34,15 @@ use support::{
     charset::Charset,
     clock,
     files::{
-        FilePositions, GlobSearch, LabeledPattern, StartPosition, TailContext, TailSource,
-        TailedFiles,
+        FilePositions, FileTargets, GlobSearch, LabeledPattern, StartPosition, TailContext,
+        TailSource, TailedFiles,
     },
+    targets::TargetFeed,
 };
 use tail::TailStart;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    pending::PendingEntries, positions::TargetPosition, positions_file, source_output::SourceOutput,
-};
+use super::{positions::TargetPosition, positions_file, source_output::SourceOutput};
 use crate::{LogsReceiver, labels::INTERNAL};
 
 /// Arguments of `loki.source.file`.
@@ -237,7 +236,9 @@ impl Arguments {
 
 /// The `loki.source.file` component.
 pub struct Component {
+    /// The arguments other than `targets`, which is empty.
     arguments: Arguments,
+    targets: TargetFeed<()>,
     ctx: ComponentContext,
 }
 
@@ -245,8 +246,18 @@ impl graph::Component for Component {
     type Arguments = Arguments;
     type Exports = graph::NoExports;
 
-    fn build(arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
-        Ok(Self { arguments, ctx })
+    fn build(mut arguments: Arguments, ctx: ComponentContext) -> Result<Self, ComponentError> {
+        let targets = TargetFeed::new((), std::mem::take(&mut arguments.targets), &ctx);
+        Ok(Self {
+            arguments,
+            targets,
+            ctx,
+        })
+    }
+
+    fn update(&self, change: ArgumentChange<'_, Arguments>) -> UpdateResult {
+        self.targets
+            .prepare_update(&change, |arguments| &mut arguments.targets, |_| Ok(None))
     }
 
     fn exports(&self) -> graph::NoExports {
@@ -254,27 +265,35 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
-        support::targets::report_unusable(&self.ctx, &self.arguments.targets, "__path__");
         let files = TailerContext::new(&self.arguments, &self.ctx).await?;
         let mut logs = TailedFiles::new(Arc::new(files));
-        let found = self.arguments.file_match.as_ref();
-        let mut patterns = match found.filter(|block| block.enabled) {
-            Some(block) => Some(GlobSearch::new(
-                &self.arguments.targets,
-                block.ignore_older_than,
-                block.sync_period,
-            )?),
-            None => {
-                logs.follow(labeled_paths(&self.arguments.targets)).await?;
-                None
-            }
-        };
+        let file_match = self
+            .arguments
+            .file_match
+            .as_ref()
+            .filter(|block| block.enabled);
+        let mut search = file_match
+            .map(|block| GlobSearch::new(&[], block.ignore_older_than, block.sync_period));
+        let mut changes = self.targets.subscribe();
         loop {
-            tokio::select! {
+            let files = tokio::select! {
                 () = stop.cancelled() => break,
-                targets = next_search(patterns.as_mut(), &self.ctx) => logs.follow(labeled_paths(&targets?)).await?,
-                () = logs.until_due() => logs.poll_files().await?,
-            }
+                targets = changes.next_list() => {
+                    let targets = FileTargets::accept(&targets, &self.ctx);
+                    if let Some(search) = &mut search {
+                        search.set_targets(targets);
+                        continue;
+                    }
+                    targets
+                }
+                files = next_search(search.as_mut(), &self.ctx) => files?,
+                () = logs.until_due() => {
+                    logs.poll_files().await?;
+                    continue;
+                }
+            };
+            logs.follow(labeled_paths(&files.list), files.origin)
+                .await?;
         }
         logs.end().await;
         Ok(())
@@ -285,9 +304,9 @@ impl graph::Component for Component {
 async fn next_search(
     patterns: Option<&mut GlobSearch>,
     ctx: &ComponentContext,
-) -> Result<Vec<Target>, ComponentError> {
+) -> Result<FileTargets, ComponentError> {
     match patterns {
-        Some(patterns) => Ok(patterns.find(ctx).await?),
+        Some(patterns) => patterns.find(ctx).await,
         None => std::future::pending().await,
     }
 }
@@ -295,7 +314,6 @@ async fn next_search(
 /// State shared by the tailers of a component.
 struct TailerContext {
     work: TailContext,
-    output: SourceOutput,
     metrics: FileSourceMetrics,
     charset: Charset,
     options: tail::TailOptions,
@@ -307,7 +325,7 @@ struct TailerContext {
 
 impl TailerContext {
     async fn new(arguments: &Arguments, ctx: &ComponentContext) -> Result<Self, ComponentError> {
-        let positions = FilePositions::open(ctx.services().wal(), ctx.id()).await?;
+        let positions = FilePositions::open(ctx, ctx.id()).await?;
         let archives = arguments.decompression.as_ref();
         let archives = archives.filter(|block| block.enabled);
         let first_run = positions.first_run(clock::nanoseconds())?;
@@ -316,9 +334,9 @@ impl TailerContext {
             arguments.file_watch.max_poll_frequency,
         ];
         let charset = arguments.charset()?;
+        let output = SourceOutput::new(ctx, &arguments.forward_to);
         Ok(Self {
-            work: TailContext::new(positions, poll_intervals, ctx.clone()),
-            output: SourceOutput::new(ctx, &arguments.forward_to),
+            work: TailContext::new(positions, output, poll_intervals, ctx.clone()),
             metrics: FileSourceMetrics::new(ctx),
             options: tail::TailOptions {
                 encoding: charset.encoding,
@@ -347,26 +365,32 @@ impl TailSource for TailerContext {
     }
 
     fn first(&self, path: &str, labels: &Labels) -> StartPosition {
-        let from_end = match self.legacy.find_offset(path, labels) {
+        match self.legacy.find_offset(path, labels) {
             Some(Some(offset)) => {
                 let before = self.legacy.before;
-                return StartPosition::At(TailStart::Offset { offset, before });
+                StartPosition::At(TailStart::Offset { offset, before })
             }
             Some(None) => match self.on_legacy_error {
-                OnError::Skip => return StartPosition::Never,
-                OnError::RestartFromEnd => Some(u64::MAX),
-                OnError::RestartFromBeginning => None,
+                OnError::Skip => StartPosition::Never,
+                OnError::RestartFromEnd => StartPosition::At(TailStart::End { before: u64::MAX }),
+                OnError::RestartFromBeginning => StartPosition::Beginning,
             },
-            None => self.from_end_before,
-        };
-        from_end.map_or(StartPosition::Beginning, |before| {
-            StartPosition::At(TailStart::End { before })
-        })
+            None => self
+                .from_end_before
+                .map_or(StartPosition::Beginning, |first_run| StartPosition::End {
+                    first_run,
+                }),
+        }
     }
 
-    fn lines(&self, path: &str, labels: &Labels, position: TargetPosition<5>) -> FileLines {
-        let pending = PendingEntries::new(self.output.clone(), labels.clone(), position);
-        FileLines::new(pending, self.charset.clone(), self.metrics.for_path(path))
+    fn lines(&self, path: &str, labels: &Labels, _: &TargetPosition<5>) -> FileLines {
+        let memory = self.work.output.batch_memory();
+        FileLines::new(
+            labels.clone(),
+            memory,
+            self.charset.clone(),
+            self.metrics.for_path(path),
+        )
     }
 
     fn count(&self, logs: usize) {

@@ -9,10 +9,10 @@ use super::{
 };
 
 /// Maximum number of entries per batch.
-const BATCH_LINES: usize = 2000;
+pub(super) const BATCH_LINES: usize = 2000;
 
 /// Approximate maximum batch size.
-const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 
 /// An entry and its source position.
 #[derive(Debug)]

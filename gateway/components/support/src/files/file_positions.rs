@@ -3,21 +3,32 @@
 //! A tailer's position is keyed by its path, regardless of labels. Files that were rotated away get
 //! their own position, so that they are recognized under a new name.
 
-use std::collections::{HashMap, HashSet};
+use std::{collections::HashSet, sync::Arc};
 
-use engine::{batch::Labels, boxed};
+use engine::{
+    batch::Labels,
+    boxed,
+    graph::{ComponentContext, ComponentError},
+};
 use parking_lot::Mutex;
 use tail::ReadPosition;
 use xxhash_rust::xxh64::xxh64;
 
-use crate::positions::{PositionStore, TargetPosition};
+use super::succession::{Predecessor, SourceLease, source_type};
+use crate::{
+    clock,
+    positions::{PositionStore, TargetPosition},
+};
+
+/// The names of the numbers of a position.
+pub(super) const NUMBER_NAMES: [&str; 5] = ["time", "file", "offset", "text", "line"];
 
 /// Number of removed files and paths whose positions are retained, in case discovery lost them
 /// temporarily.
 const GONE_MAX: usize = 10_000;
 
 /// The key that stores when the component first ran.
-const FIRST_RUN: u64 = 1;
+pub(super) const FIRST_RUN: u64 = 1;
 
 /// The key that stores the time of the last search.
 const LAST_SEARCH: u64 = 2;
@@ -34,15 +45,16 @@ pub(super) struct TailerKey {
 
 /// The file positions of a component.
 pub struct FilePositions {
-    positions: PositionStore<5>,
-    /// The positions that existed at startup.
-    before: HashMap<u64, [u64; 5]>,
+    positions: Arc<PositionStore<5>>,
+    last_search: TargetPosition<5>,
+    /// `None` for a reader that another component runs, and that has no ID of its own.
+    lease: Option<SourceLease>,
     /// The keys of positions migrated from the older key format.
     taken_over: Mutex<HashSet<u64>>,
 }
 
 impl TailerKey {
-    fn number(&self) -> u64 {
+    pub(super) fn number(&self) -> u64 {
         let text = match self.rank {
             0 => self.path.clone(),
             rank => format!("{}\0{rank}", self.path),
@@ -72,27 +84,90 @@ fn from_numbers([time, file, offset, text, line]: [u64; 5]) -> ReadPosition {
     }
 }
 
+/// Orders the positions in one log.
+pub(super) fn progress([time, _, offset, ..]: [u64; 5]) -> (u64, u64) {
+    (time, offset)
+}
+
+/// The key of a file that is no longer read.
+fn finished_key(position: &ReadPosition) -> u64 {
+    xxh64(&position.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1)
+}
+
 impl FilePositions {
+    /// Opens the positions that are stored under `name`, for the component in `ctx`.
     #[boxed]
-    pub async fn open(log: &wal::Wal, component: &str) -> Result<Self, wal::Error> {
-        let names = ["time", "file", "offset", "text", "line"];
-        let positions = PositionStore::open(log, component, names).await?;
-        let mut before = HashMap::new();
-        positions.retain(|key, numbers| {
-            before.insert(key, numbers);
-            true
-        });
+    pub async fn open(ctx: &ComponentContext, name: &str) -> Result<Self, ComponentError> {
+        let services = ctx.services();
+        let (positions, lease) = if source_type(name).is_some() {
+            let lease = SourceLease::acquire(services, ctx.id(), name).await?;
+            (lease.positions(), Some(lease))
+        } else {
+            (
+                Arc::new(PositionStore::open(services.wal(), name, NUMBER_NAMES).await?),
+                None,
+            )
+        };
+        let last_search = positions.for_key(LAST_SEARCH)?;
+        if last_search.get().is_none() {
+            last_search.set([clock::nanoseconds(), 0, 0, 0, 0]);
+        }
         Ok(Self {
             positions,
-            before,
+            last_search,
+            lease,
             taken_over: Mutex::default(),
         })
     }
 
-    /// Iterates over all file positions that existed at startup.
+    pub(super) fn lease(&self) -> Option<&SourceLease> {
+        self.lease.as_ref()
+    }
+
+    /// Iterates over all file positions.
     pub(super) fn all(&self) -> impl Iterator<Item = ReadPosition> {
-        let files = self.before.iter().filter(|(key, _)| **key > LAST_SEARCH);
-        files.map(|(_, numbers)| from_numbers(*numbers))
+        let files = self
+            .positions
+            .entries()
+            .into_iter()
+            .filter(|(key, _)| *key > LAST_SEARCH);
+        files.map(|(_, numbers)| from_numbers(numbers))
+    }
+
+    pub(super) fn find_predecessor(&self, key: &TailerKey) -> Predecessor {
+        self.lease()
+            .map_or(Predecessor::None, |lease| lease.find_predecessor(key))
+    }
+
+    /// Copies a tailer's position from another source, if that is later. Returns whether it is.
+    pub(super) fn copy_position(
+        &self,
+        from: &PositionStore<5>,
+        key: &TailerKey,
+    ) -> Result<bool, wal::Error> {
+        let own = self.positions.for_key(key.number())?;
+        let later = from
+            .get(key.number())
+            .filter(|other| Some(progress(*other)) > own.get().map(progress));
+        if let Some(later) = later {
+            own.set(later);
+        }
+        Ok(later.is_some())
+    }
+
+    /// Copies the files that another source has finished. Returns them and the time of its last search.
+    pub(super) fn copy_finished(&self, from: &PositionStore<5>) -> (Vec<ReadPosition>, u64) {
+        let finished = from.entries().into_iter().filter_map(|(key, numbers)| {
+            let position = from_numbers(numbers);
+            let is_later = Some(progress(numbers)) > self.positions.get(key).map(progress);
+            (key == finished_key(&position) && is_later).then_some(position)
+        });
+        let finished: Vec<ReadPosition> = finished.collect();
+        self.leave(finished.clone());
+        (
+            finished,
+            from.get(LAST_SEARCH).map_or(u64::MAX, |[time, ..]| time),
+        )
     }
 
     /// Returns a tailer's position. Older versions keyed it by path and labels, so that key is
@@ -105,9 +180,9 @@ impl FilePositions {
         let position = self.positions.for_key(key.number())?;
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
         if position.get().is_none()
-            && let Some(numbers) = self.before.get(&old)
+            && let Some(numbers) = self.positions.get(old)
         {
-            position.set(*numbers);
+            position.set(numbers);
             self.taken_over.lock().insert(old);
         }
         Ok(position)
@@ -124,8 +199,7 @@ impl FilePositions {
     /// Saves the positions of files that are no longer read.
     pub(super) fn leave(&self, read_positions: Vec<ReadPosition>) {
         for read_position in read_positions {
-            let key = xxh64(&read_position.file.to_le_bytes(), FILE).max(LAST_SEARCH + 1);
-            match self.positions.for_key(key) {
+            match self.positions.for_key(finished_key(&read_position)) {
                 Ok(position) => position.set(numbers(&read_position)),
                 Err(error) => tracing::error!("failed to save a file position: {error}"),
             }
@@ -133,8 +207,14 @@ impl FilePositions {
     }
 
     /// Removes the position of a tailer that has ended.
-    pub(super) fn remove(&self, key: &TailerKey) {
-        self.positions.remove(key.number());
+    pub(super) fn remove(&self, key: &TailerKey, position: &TargetPosition<5>) {
+        match self.find_predecessor(key) {
+            Predecessor::None => self.positions.remove(key.number()),
+            // A later position without a file keeps the predecessor's from being copied again.
+            Predecessor::Stopping | Predecessor::Stopped(_) => {
+                position.set([clock::nanoseconds(), 0, 0, 0, 0])
+            }
+        }
     }
 
     /// Evicts obsolete positions, keeping those of `keys`.
@@ -151,7 +231,8 @@ impl FilePositions {
 
     /// Removes all positions and sets the time of the first run, for reuse by another reader.
     pub fn reset(self, first_run: u64) -> Result<(), wal::Error> {
-        self.positions.retain(|_, _| false);
+        self.positions.retain(|key, _| key == LAST_SEARCH);
+        self.last_search.set([first_run, 0, 0, 0, 0]);
         self.positions
             .for_key(FIRST_RUN)?
             .set([first_run, 0, 0, 0, 0]);
@@ -160,18 +241,21 @@ impl FilePositions {
 
     /// Returns when the component first ran, recording `now` on the first run.
     pub fn first_run(&self, now: u64) -> Result<u64, wal::Error> {
-        if let Some([time, ..]) = self.before.get(&FIRST_RUN) {
-            return Ok(*time);
+        if let Some([time, ..]) = self.positions.get(FIRST_RUN) {
+            return Ok(time);
         }
         self.positions.for_key(FIRST_RUN)?.set([now, 0, 0, 0, 0]);
         Ok(now)
     }
 
-    /// Returns the time of the last search and replaces it with `now`.
-    pub(super) fn last_search(&self, now: u64) -> Result<Option<u64>, wal::Error> {
-        let position = self.positions.for_key(LAST_SEARCH)?;
-        let before = position.get().map(|[time, ..]| time);
-        position.set([now, 0, 0, 0, 0]);
-        Ok(before)
+    /// The time up to which the component has seen all new files.
+    pub(super) fn last_search(&self) -> u64 {
+        self.last_search.get().map_or(0, |[time, ..]| time)
+    }
+
+    pub(super) fn advance_last_search(&self, time: u64) {
+        // The clock may have been set back.
+        let time = time.max(self.last_search()).min(clock::nanoseconds());
+        self.last_search.set([time, 0, 0, 0, 0]);
     }
 }

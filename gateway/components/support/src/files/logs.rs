@@ -5,8 +5,11 @@
 //! idle, active --poll--> new data: a task reads and forwards it --> active
 //! ```
 
+mod start;
+mod stop;
+
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -16,18 +19,30 @@ use engine::{
     boxed,
     graph::{ComponentError, ErrorContext, StateKind, StatePublisher},
 };
-use tail::{FileRegistry, HostFileSystem, TailStart, Tailer};
+use parking_lot::Mutex;
+use tail::FileRegistry;
 use tokio::{
-    task::JoinSet,
+    sync::watch,
+    task::{JoinError, JoinSet},
     time::{Instant, sleep_until},
 };
+use tokio_util::sync::CancellationToken;
 
-use super::{
-    StartPosition, TailSource,
-    file_positions::{FilePositions, TailerKey},
-    reader::TailedFile,
+pub use start::ListOrigin;
+pub use stop::sources_stopped;
+
+use self::{
+    start::NewLogRule,
+    stop::{RetainedFiles, RunningSources},
 };
-use crate::clock;
+use super::{
+    LineBuffer, StartPosition, TailSource,
+    file_positions::TailerKey,
+    group::{fits_group, forward_group, split_into_groups},
+    open_file::{FileStage, OpenFile},
+    reader::{CloseCause, TailedFile},
+};
+use crate::{clock, positions::PositionStore};
 
 /// Maximum number of tailed files. Each holds an open file descriptor.
 const LOGS_MAX: usize = 100_000;
@@ -38,82 +53,120 @@ const POLLING_TIME_SHARE: u32 = 100;
 /// Maximum polling interval for idle files.
 const QUIET_PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// A file that is at most this old when it is discovered counts as new, and is read from the
-/// beginning. Older ones may only have been excluded before.
-const NEW_NANOSECONDS: u64 = 600_000_000_000;
+/// How often the time of the last search is saved while the list of files is unchanged.
+const SEARCH_TIME_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The tailed files, in all states.
 pub struct TailedFiles<S: TailSource> {
     source: Arc<S>,
     wanted: BTreeMap<TailerKey, Labels>,
+    /// The open files, with the labels that their lines get.
     running: BTreeMap<TailerKey, Labels>,
-    /// The time of the previous search. New files did not exist then.
-    last_search: Option<u64>,
-    /// Files created before this time are old files that the configuration did not match until now.
-    /// `None` before the first search.
-    old_before: Option<u64>,
+    /// Whether the next poll must look for files to open.
+    has_unopened: bool,
+    new_logs: NewLogRule,
+    /// The removed sources whose finished files have been copied.
+    predecessors: Vec<Arc<PositionStore<5>>>,
     /// Files that cannot be read.
     skipped: BTreeMap<TailerKey, StatePublisher>,
     states: StatePublisher,
     /// The files known to the tailers of each rank.
     known: Vec<Arc<FileRegistry>>,
+    /// Open files that wait for new labels or arguments, with their previous labels.
+    detached: BTreeMap<TailerKey, (Labels, OpenFile)>,
     /// Recently active files, which are polled most often.
     active: Vec<TailedFile<S::Lines>>,
     idle: Vec<TailedFile<S::Lines>>,
-    /// Files being read. A task returns `None` for a file that it closed.
-    reading: JoinSet<(TailerKey, Option<TailedFile<S::Lines>>)>,
+    /// The tasks that read files, and return them.
+    reading: JoinSet<Vec<TailedFile<S::Lines>>>,
+    /// Interrupts all tasks.
+    interrupt: CancellationToken,
+    /// Interrupts the task of a file that is read on its own.
+    tasks: HashMap<TailerKey, CancellationToken>,
     next_poll: Instant,
     next_quiet_poll: Instant,
+    next_search_time: Instant,
+    _is_running: watch::Receiver<()>,
 }
 
 impl<S: TailSource> TailedFiles<S> {
+    /// Takes over the open files of the component's previous instance.
     pub fn new(source: Arc<S>) -> Self {
         let now = Instant::now();
+        let work = source.work();
+        let RetainedFiles { files, known } = match work.positions.lease() {
+            Some(_) => std::mem::take(&mut *work.ctx.reload_state::<Mutex<RetainedFiles>>().lock()),
+            None => RetainedFiles::default(),
+        };
+        let running = files
+            .iter()
+            .map(|(key, (labels, _))| (key.clone(), labels.clone()));
+        let running: BTreeMap<TailerKey, Labels> = running.collect();
         Self {
-            states: source.work().ctx.states().publisher(),
+            states: work.ctx.states().publisher(),
+            new_logs: NewLogRule::new(work.positions.last_search()),
+            _is_running: work
+                .ctx
+                .services()
+                .shared_state::<RunningSources>()
+                .0
+                .subscribe(),
             source,
-            wanted: BTreeMap::new(),
-            running: BTreeMap::new(),
-            last_search: None,
-            old_before: None,
+            wanted: running.clone(),
+            running,
+            has_unopened: false,
+            predecessors: Vec::new(),
             skipped: BTreeMap::new(),
-            known: Vec::new(),
+            known,
+            detached: files,
             active: Vec::new(),
             idle: Vec::new(),
             reading: JoinSet::new(),
+            interrupt: CancellationToken::new(),
+            tasks: HashMap::new(),
             next_poll: now,
             next_quiet_poll: now,
+            next_search_time: now + SEARCH_TIME_INTERVAL,
         }
     }
 
-    /// Replaces the set of files to tail.
+    /// Replaces the set of files to tail. Files whose target is unchanged are not affected.
     ///
     /// # Errors
     /// Fails if the positions cannot be loaded from the WAL.
     #[boxed]
-    pub async fn follow(&mut self, targets: Vec<(String, Labels)>) -> Result<(), ComponentError> {
+    pub async fn follow(
+        &mut self,
+        targets: Vec<(String, Labels)>,
+        origin: ListOrigin,
+    ) -> Result<(), ComponentError> {
         self.wanted = self.ranked(targets);
-        self.last_search = self
-            .source
-            .work()
-            .positions
-            .last_search(clock::nanoseconds())?;
-        self.old_before = Some(match (self.old_before, self.last_search) {
-            (None, Some(since)) => since.min(new_since()),
-            _ => 0,
-        });
+        self.new_logs
+            .update(origin, self.source.work().positions.last_search());
         self.skipped.retain(|key, _| self.wanted.contains_key(key));
-        let mut left = Vec::new();
-        for tails in [&mut self.active, &mut self.idle] {
-            let is_gone = |tail: &mut TailedFile<S::Lines>| {
-                self.wanted.get(&tail.key) != self.running.get(&tail.key)
-            };
-            left.extend(tails.extract_if(.., is_gone));
-        }
-        left.into_iter().for_each(|tail| self.leave(tail));
+        self.apply_changes();
         self.begin().await?;
-        self.source.work().positions.forget(self.wanted.keys());
+        if origin != ListOrigin::PendingTargets {
+            let in_use = self.wanted.keys().chain(self.running.keys());
+            self.source.work().positions.forget(in_use);
+        }
+        if origin == ListOrigin::NewTargets {
+            self.save_search_time();
+        }
         Ok(())
+    }
+
+    /// Reschedules the files whose target was removed or has other labels.
+    fn apply_changes(&mut self) {
+        let has_changed = |key: &TailerKey| self.wanted.get(key) != self.running.get(key);
+        for (_, task) in self.tasks.extract_if(|key, _| has_changed(key)) {
+            task.cancel();
+        }
+        let mut changed = Vec::new();
+        for files in [&mut self.active, &mut self.idle] {
+            changed.extend(files.extract_if(.., |file| has_changed(&file.key)));
+        }
+        changed.into_iter().for_each(|file| self.schedule(file));
     }
 
     /// Assigns keys to targets. A path with several label sets gets one rank per set, under which
@@ -155,132 +208,66 @@ impl<S: TailSource> TailedFiles<S> {
         wanted
     }
 
-    /// Opens the wanted files that are not tailed yet.
-    async fn begin(&mut self) -> Result<(), ComponentError> {
-        let new = self.wanted.iter();
-        let is_new =
-            |key: &TailerKey| !self.running.contains_key(key) && !self.skipped.contains_key(key);
-        let new = new.filter(|(key, _)| is_new(key));
-        let new: Vec<(TailerKey, Labels)> =
-            new.map(|(key, set)| (key.clone(), set.clone())).collect();
-
-        let mut files = Vec::new();
-        for (key, labels) in new {
-            let position = match self.source.work().positions.for_file(&key, &labels) {
-                Ok(position) => position,
-                Err(error) => {
-                    self.skip(key, &format!("its position cannot be loaded: {error}"));
-                    continue;
-                }
-            };
-            let Some(start) = self.start(&key, &labels, FilePositions::at(&position)) else {
-                self.skip(key, "its legacy position is invalid");
-                continue;
-            };
-
-            let rank = key.rank as usize;
-            while self.known.len() <= rank {
-                self.known.push(Arc::new(FileRegistry::new(
-                    self.source.work().positions.all(),
-                )));
-            }
-            let lines = self.source.lines(&key.path, &labels, position);
-            self.running.insert(key.clone(), labels);
-            files.push((key, self.known[rank].clone(), start, lines));
-        }
-
-        if files.is_empty() {
-            return Ok(());
-        }
-        // Tailers with a saved position claim their files first.
-        files.sort_by_key(|(_, _, start, ..)| !matches!(start, TailStart::At(_)));
-
-        let source = self.source.clone();
-        let open = move || {
-            let tails = files.into_iter().map(|(key, known, start, lines)| {
-                let disk = Arc::new(HostFileSystem);
-                let options = source.options(&key.path);
-                let tailer = Tailer::new(disk, known, options, key.path.as_ref(), start);
-                let mut tail = TailedFile::new(key, tailer, lines, &source.work().ctx);
-                tail.waits_at_end = matches!(start, TailStart::End { .. });
-                tail
-            });
-            // A rotated file belongs to its original tailer, so create all tailers before opening
-            // any file.
-            let mut tails: Vec<TailedFile<S::Lines>> = tails.collect();
-            for tail in &mut tails {
-                tail.prepare();
-                tail.poll(clock::nanoseconds());
-                tail.save_position(&source.work().positions);
-            }
-            tails
-        };
-
-        let opened = engine::task::run_blocking(open).await;
-        let opened = opened.context("failed to open files")?;
-        opened.into_iter().for_each(|tail| self.schedule(tail));
-        self.count();
-        Ok(())
-    }
-
-    fn skip(&mut self, key: TailerKey, cause: &str) {
-        let ctx = &self.source.work().ctx;
-        let path = &key.path;
-        tracing::error!(component = %ctx.id(), path, "skipping file because {cause}");
-        let states = ctx.states().publisher();
-        states.set(
-            path,
-            StateKind::Failed,
-            format_args!("skipping {path} because {cause}"),
-        );
-        self.skipped.insert(key, states);
-    }
-
-    /// Returns where to start reading a file, or `None` to skip it.
-    fn start(
-        &self,
-        key: &TailerKey,
-        labels: &Labels,
-        position: Option<tail::ReadPosition>,
-    ) -> Option<TailStart> {
-        if let Some(position) = position {
-            return Some(TailStart::At(position));
-        }
-        match (self.source.first(&key.path, labels), self.last_search) {
-            (StartPosition::Never, _) => None,
-            (StartPosition::At(TailStart::End { before }), _) => Some(TailStart::End {
-                before: before.max(self.old_before.unwrap_or_default()),
-            }),
-            (StartPosition::At(start), _) => Some(start),
-            (StartPosition::Beginning, None) => Some(TailStart::Beginning),
-            (StartPosition::Beginning, Some(since)) => Some(TailStart::New {
-                since: since.max(new_since()),
-            }),
-        }
-    }
-
     /// Waits until the next poll is due. Cancel-safe.
     pub async fn until_due(&mut self) {
         loop {
             tokio::select! {
                 () = sleep_until(self.next_poll) => return,
-                Some(read) = self.reading.join_next() => match read {
-                    Ok((_, Some(tail))) => {
-                        if self.wanted.get(&tail.key) == self.running.get(&tail.key) { self.schedule(tail) } else { self.leave(tail) }
+                Some(result) = self.reading.join_next() => {
+                    for file in self.collect(result) {
+                        self.schedule(file);
                     }
-                    Ok((key, None)) => {
-                        self.running.remove(&key);
-                        if !self.wanted.keys().any(|wanted| wanted.path == key.path) {
-                            self.source.forget(&key.path);
-                        }
-                        self.count();
-                    }
-                    // The file's state is gone, so the component must restart from its saved positions.
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    Err(error) => tracing::error!("file reader task failed: {error}"),
                 }
             }
         }
+    }
+
+    /// Returns the files of a task that has ended, apart from those that it closed.
+    fn collect(
+        &mut self,
+        result: Result<Vec<TailedFile<S::Lines>>, JoinError>,
+    ) -> Vec<TailedFile<S::Lines>> {
+        let mut files = match result {
+            Ok(files) => files,
+            // The file's state is gone, so the component must restart from its saved positions.
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(error) => {
+                tracing::error!("file reader task failed: {error}");
+                return Vec::new();
+            }
+        };
+        for file in &files {
+            self.tasks.remove(&file.key);
+        }
+
+        let is_done = |file: &mut TailedFile<S::Lines>| {
+            file.open.stage == FileStage::Closed && file.open.lines.is_empty()
+        };
+        for file in files.extract_if(.., is_done) {
+            let key = &file.key;
+            let labels = self.running.remove(key).unwrap_or_default();
+            // With any other start, the position keeps a new file at this path from being skipped.
+            if file.is_deleted()
+                && self.source.first(&key.path, &labels) == StartPosition::Beginning
+            {
+                self.source.work().positions.remove(key, &file.position);
+            }
+            let first = TailerKey {
+                rank: 0,
+                ..key.clone()
+            };
+            if self
+                .running
+                .range(first..)
+                .next()
+                .is_none_or(|(next, _)| next.path != key.path)
+            {
+                self.source.forget(&key.path);
+            }
+            self.has_unopened |= self.wanted.contains_key(key);
+            self.count();
+        }
+        files
     }
 
     /// Polls the files that are due.
@@ -289,118 +276,130 @@ impl<S: TailSource> TailedFiles<S> {
     /// Fails if polling panics or the positions cannot be loaded from the WAL.
     #[boxed]
     pub async fn poll_files(&mut self) -> Result<(), ComponentError> {
-        // A file whose labels changed is reopened once its old tailer has finished.
-        if self.running.len() + self.skipped.len() < self.wanted.len() {
+        if self.has_unopened {
             self.begin().await?;
         }
         let started = Instant::now();
-        let mut tails = std::mem::take(&mut self.active);
-        let is_quiet_turn = self.next_quiet_poll <= started;
-        if is_quiet_turn {
-            tails.append(&mut self.idle);
+        if self.next_search_time <= started {
+            self.next_search_time = started + SEARCH_TIME_INTERVAL;
+            self.save_search_time();
         }
-        let look = move || {
-            let now = clock::nanoseconds();
-            tails.iter_mut().for_each(|tail| tail.poll(now));
-            tails
+        let is_quiet_turn = self.next_quiet_poll <= started;
+        let files = if is_quiet_turn {
+            self.take_waiting()
+        } else {
+            std::mem::take(&mut self.active)
         };
-        let tails = engine::task::run_blocking(look).await;
-        let tails = tails.context("failed to poll files")?;
-        tails.into_iter().for_each(|tail| self.schedule(tail));
+        let (files, cpu_time) = poll_all(files).await?;
+        self.schedule_polled(files);
 
         let [shortest, longest] = self.source.work().pauses;
         let ended = Instant::now();
         self.next_poll = ended + shortest;
         if is_quiet_turn {
-            let pause = (ended - started) * POLLING_TIME_SHARE;
+            let pause = cpu_time * POLLING_TIME_SHARE;
             self.next_quiet_poll = ended + longest.max(pause.min(QUIET_PAUSE_MAX));
         }
 
         Ok(())
     }
 
-    /// Starts reading a file, or files it as active or idle.
-    fn schedule(&mut self, mut tail: TailedFile<S::Lines>) {
-        if tail.is_due {
-            tail.is_due = false;
+    /// Removes the active and the idle files.
+    fn take_waiting(&mut self) -> Vec<TailedFile<S::Lines>> {
+        let mut files = std::mem::take(&mut self.idle);
+        files.append(&mut self.active);
+        files
+    }
+
+    /// Like [`Self::schedule`], but reads files with little new data in groups.
+    fn schedule_polled(&mut self, files: Vec<TailedFile<S::Lines>>) {
+        let mut small = Vec::new();
+        for file in files {
+            if file.open.stage != FileStage::Tailing || !self.wanted.contains_key(&file.key) {
+                self.close(file, CloseCause::TargetRemoved);
+            } else if file.is_due && fits_group(&file) {
+                small.push(file);
+            } else {
+                self.schedule_unchanged(file);
+            }
+        }
+        for group in split_into_groups(small) {
             let source = self.source.clone();
-            self.reading.spawn(async move {
-                let work = source.work();
-                if let Ok(_turn) = work.turns.acquire().await {
-                    tail.work(work).await;
-                }
-                (tail.key.clone(), Some(tail))
-            });
-        } else if tail.is_active() {
-            self.active.push(tail);
-        } else {
-            self.idle.push(tail);
+            let interrupt = self.interrupt.clone();
+            self.reading
+                .spawn(async move { forward_group(group, source.work(), &interrupt).await });
         }
     }
 
+    /// Decides what happens next to a file that no task holds.
+    fn schedule(&mut self, file: TailedFile<S::Lines>) {
+        let wanted = self.wanted.get(&file.key);
+        if wanted.is_none() || file.open.stage != FileStage::Tailing {
+            self.close(file, CloseCause::TargetRemoved);
+        } else if wanted == self.running.get(&file.key) {
+            self.schedule_unchanged(file);
+        } else {
+            self.detach(file);
+        }
+    }
+
+    fn schedule_unchanged(&mut self, mut file: TailedFile<S::Lines>) {
+        if file.is_due {
+            let source = self.source.clone();
+            let interrupt = self.interrupt.child_token();
+            self.tasks.insert(file.key.clone(), interrupt.clone());
+            self.reading.spawn(async move {
+                file.work(source.work(), &interrupt).await;
+                vec![file]
+            });
+        } else if file.is_active() {
+            self.active.push(file);
+        } else {
+            self.idle.push(file);
+        }
+    }
+
+    fn detach(&mut self, file: TailedFile<S::Lines>) {
+        let TailedFile { key, mut open, .. } = file;
+        open.lines.rewind();
+        let labels = self.running.get(&key).cloned().unwrap_or_default();
+        self.detached.insert(key, (labels, open));
+        self.has_unopened = true;
+    }
+
     /// Reads a file to its end and closes it.
-    fn leave(&mut self, tail: TailedFile<S::Lines>) {
-        let is_over = !self.wanted.contains_key(&tail.key);
-        let labels = self.running.get(&tail.key).cloned().unwrap_or_default();
+    fn close(&mut self, mut file: TailedFile<S::Lines>, cause: CloseCause) {
         let source = self.source.clone();
+        let interrupt = self.interrupt.child_token();
+        // Further changes of the targets do not concern the file, but a successor may claim it.
+        if cause != CloseCause::TargetRemoved {
+            self.tasks.insert(file.key.clone(), interrupt.clone());
+        }
         self.reading.spawn(async move {
-            let key = tail.key.clone();
-            let work = source.work();
-            if let Ok(_turn) = work.turns.acquire().await {
-                let is_deleted = tail.leave(work, is_over).await;
-                // With any other start, the position keeps a new file at this path from being skipped.
-                if is_over
-                    && is_deleted
-                    && source.first(&key.path, &labels) == StartPosition::Beginning
-                {
-                    work.positions.remove(&key);
-                }
-            }
-            (key, None)
+            file.close(source.work(), &interrupt, cause).await;
+            vec![file]
         });
     }
 
     fn count(&self) {
         self.source.count(self.running.len());
     }
-
-    /// Reads every open file to its end, even if it has been deleted, and closes it.
-    #[boxed]
-    pub async fn drain(&mut self) {
-        self.wanted.clear();
-        let mut idle = std::mem::take(&mut self.active);
-        idle.append(&mut self.idle);
-        idle.into_iter().for_each(|tail| self.leave(tail));
-
-        while let Some(read) = self.reading.join_next().await {
-            match read {
-                Ok((_, Some(tail))) => self.leave(tail),
-                Ok((_, None)) => {}
-                Err(error) => tracing::error!("file reader task failed: {error}"),
-            }
-        }
-    }
-
-    /// Stops all reads. Lines that were not committed are read again later.
-    #[boxed]
-    pub async fn end(mut self) {
-        self.reading.shutdown().await;
-        if let Err(error) = self
-            .source
-            .work()
-            .positions
-            .last_search(clock::nanoseconds())
-        {
-            tracing::error!("failed to save the time of the last file search: {error}");
-        }
-
-        self.source.count(0);
-        let paths: HashSet<&String> = self.running.keys().map(|key| &key.path).collect();
-        paths.into_iter().for_each(|path| self.source.forget(path));
-    }
 }
 
-/// The earliest creation time of a file that counts as new.
-fn new_since() -> u64 {
-    clock::nanoseconds().saturating_sub(NEW_NANOSECONDS)
+/// Checks files for new data. Also returns the CPU time that this took.
+async fn poll_all<L: LineBuffer>(
+    mut files: Vec<TailedFile<L>>,
+) -> Result<(Vec<TailedFile<L>>, Duration), ComponentError> {
+    if files.is_empty() {
+        return Ok((files, Duration::ZERO));
+    }
+    let poll = move || {
+        let started = clock::thread_cpu_time();
+        let now = clock::nanoseconds();
+        files.iter_mut().for_each(|file| file.poll(now));
+        (files, clock::thread_cpu_time().saturating_sub(started))
+    };
+    engine::task::run_blocking(poll)
+        .await
+        .context("failed to poll files")
 }

@@ -33,21 +33,30 @@ impl LabeledPattern {
     /// # Errors
     /// Fails if a pattern is invalid.
     pub fn all(targets: &[Target]) -> Result<Arc<[Self]>, GlobError> {
-        let paths = targets
+        targets
             .iter()
-            .filter_map(|target| Some((target, Self::path(target)?)));
-        let patterns = paths.map(|(target, path)| {
-            let exclude = target
-                .get("__path_exclude__")
-                .filter(|path| !path.is_empty());
-            Ok(Self {
-                target: target.clone(),
-                path: path.to_owned(),
-                glob: Glob::new(path)?,
-                excludes: Vec::from_iter(exclude.map(Glob::new).transpose()?),
-            })
-        });
-        patterns.collect()
+            .filter_map(|target| Self::new(target).transpose())
+            .collect()
+    }
+
+    /// Compiles a target's patterns. Returns `None` if it has no path.
+    pub(super) fn new(target: &Target) -> Result<Option<Self>, GlobError> {
+        let Some(path) = Self::path(target) else {
+            return Ok(None);
+        };
+        let exclude = target
+            .get("__path_exclude__")
+            .filter(|path| !path.is_empty());
+        Ok(Some(Self {
+            target: target.clone(),
+            path: path.to_owned(),
+            glob: Glob::new(path)?,
+            excludes: Vec::from_iter(exclude.map(Glob::new).transpose()?),
+        }))
+    }
+
+    pub(super) fn target(&self) -> &Target {
+        &self.target
     }
 
     /// Returns a target for each matching file. This does blocking I/O.
@@ -64,6 +73,9 @@ impl LabeledPattern {
     }
 
     fn is_excluded(&self, path: &Path) -> bool {
+        if self.excludes.is_empty() {
+            return false;
+        }
         let path = std::path::absolute(path).unwrap_or_default();
         self.excludes
             .iter()

@@ -1,128 +1,299 @@
 //! Tails one file. Lines are read and forwarded before the position advances.
 
-use std::{io::ErrorKind, sync::Arc, time::Duration};
+use std::{io::ErrorKind, path::Path, sync::Arc, time::Duration};
 
-use engine::graph::{ComponentContext, StateKind, StatePublisher};
-use tail::{HostFileSystem, ReadSize, TailNotice, TailedLine, Tailer};
-use tokio::time::Instant;
+use engine::{
+    batch::MemoryReservation,
+    graph::{StateKind, StatePublisher},
+};
+use prometheus_client::metrics::counter::Counter;
+use tail::{FileStat, FileSystem, HostFileSystem, ReadSize, TailNotice, TailedLine, Tailer};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    LineForwarder, TailContext,
+    Flush, LineBuffer, TailContext,
     file_positions::{FilePositions, TailerKey, numbers},
+    line_batch::{LineBatch, merge_payloads},
+    open_file::{FileStage, OpenFile},
     pacing::ReadPacer,
 };
-use crate::clock;
+use crate::{
+    clock,
+    positions::TargetPosition,
+    source_output::{AttachedState, PipelineRefused},
+};
 
 /// How long after its last new data a file is still polled at the highest frequency.
 const ACTIVE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The most lines that are processed at once. One read of an archive can return over 100,000 short
 /// lines, and each then takes about a kilobyte.
-const LINES_AT_ONCE: usize = 4096;
+pub(super) const LINES_AT_ONCE: usize = 4096;
 
 /// The memory of a large read, including the copies that a pipeline makes of its lines.
-const LARGE_READ_BYTES: u64 = 2 << 20;
+pub(super) const LARGE_READ_BYTES: u64 = 2 << 20;
+
+/// A commit that takes longer counts as blocked. Only then can it be interrupted.
+pub(super) const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a removed file keeps an incomplete record. Its writer may complete the line, or a renamed
+/// source may take the file over.
+const COMPLETION_WAIT: Duration = Duration::from_secs(2);
+
+/// At shutdown, a writer that pauses this long is assumed to be between two records.
+const WRITER_PAUSE: Duration = Duration::from_millis(25);
+
+/// How often a file is read again at shutdown to find such a pause.
+const WRITER_PAUSE_ATTEMPTS: usize = 8;
+
+/// Why a file is read for the last time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CloseCause {
+    TargetRemoved,
+    SourceRemoved,
+    Shutdown,
+}
 
 /// A tailed file and its buffered lines.
+///
+/// Methods that take an `interrupt` return `None` after it. No line is lost then, and the file can
+/// continue in another task.
 pub(super) struct TailedFile<L> {
     pub(super) key: TailerKey,
-    /// `None` while a blocking read is in progress.
-    tailer: Option<Tailer<HostFileSystem>>,
-    /// Lines that the tailer has returned and `lines` has not received yet.
-    unprocessed: std::vec::IntoIter<TailedLine>,
-    lines: L,
+    pub(super) open: OpenFile,
+    /// The committed position.
+    pub(super) position: TargetPosition<5>,
+    buffer: L,
+    /// The output of `buffer` that is not committed yet.
+    pub(super) batch: Option<LineBatch>,
+    /// The memory of the group that read the lines, if that did not commit them.
+    pub(super) reservation: Option<Arc<MemoryReservation>>,
+    /// The file at the path when its target was removed. A fast writer must not keep it open.
+    removed_at: Option<FileStat>,
     news: Instant,
     component: Arc<str>,
     states: StatePublisher,
+    incomplete_files: Counter,
     /// The error in the published state, and whether it waits for a newline. `None` if the state must
     /// be published again.
     published: Option<(Option<ErrorKind>, bool)>,
     /// Whether reading started at the end of the file, and no line has been read since.
     pub(super) waits_at_end: bool,
-    /// Whether the last poll found work to do.
+    /// Whether the last poll found data that has not been read yet.
+    pub(super) has_news: bool,
+    /// Whether there is data to read, flush or commit.
     pub(super) is_due: bool,
 }
 
-impl<L: LineForwarder> TailedFile<L> {
+impl<L: LineBuffer> TailedFile<L> {
     pub(super) fn new(
         key: TailerKey,
-        tailer: Tailer<HostFileSystem>,
-        lines: L,
-        ctx: &ComponentContext,
+        open: OpenFile,
+        position: TargetPosition<5>,
+        buffer: L,
+        work: &TailContext,
     ) -> Self {
         Self {
             key,
-            tailer: Some(tailer),
-            unprocessed: Vec::new().into_iter(),
-            lines,
+            open,
+            position,
+            buffer,
+            batch: None,
+            reservation: None,
+            removed_at: None,
             news: Instant::now(),
-            is_due: false,
-            component: ctx.id().clone(),
-            states: ctx.states().publisher(),
+            component: work.ctx.id().clone(),
+            states: work.ctx.states().publisher(),
+            incomplete_files: work.incomplete_files.clone(),
             published: None,
             waits_at_end: false,
+            has_news: false,
+            is_due: false,
         }
     }
 
-    /// Prepares the sink for the first line. Blocks.
+    /// Prepares the buffer for the first line. Blocks.
     pub(super) fn prepare(&mut self) {
-        self.lines.prepare();
+        self.buffer.prepare();
+        if let Some(tailer) = &self.open.tailer {
+            self.buffer.grown(tailer.size());
+        }
     }
 
     /// Checks for new data. Blocks.
     pub(super) fn poll(&mut self, now: u64) {
-        let has_news = self.tailer.as_mut().is_some_and(|tailer| tailer.poll(now));
+        self.has_news = self.open.stage != FileStage::Closed
+            && self
+                .open
+                .tailer
+                .as_mut()
+                .is_some_and(|tailer| tailer.poll(now));
         self.publish_state();
-        if has_news {
+        if self.has_news {
             self.news = Instant::now();
         }
-        self.is_due = has_news || self.lines.is_late();
+        self.is_due = self.has_news
+            || self.batch.is_some()
+            || self.open.lines.has_unprocessed()
+            || self.buffer.is_late();
     }
 
     /// Whether the file should be polled at the highest frequency.
     pub(super) fn is_active(&self) -> bool {
-        self.news.elapsed() < ACTIVE_PERIOD || !self.lines.is_empty()
+        self.news.elapsed() < ACTIVE_PERIOD || !self.open.lines.is_empty()
+    }
+
+    /// Whether the file was deleted and has been read to its end.
+    pub(super) fn is_deleted(&self) -> bool {
+        self.open.tailer.as_deref().is_some_and(Tailer::is_deleted)
+    }
+
+    pub(super) fn needs_large_read(&self) -> bool {
+        self.open
+            .tailer
+            .as_deref()
+            .is_some_and(Tailer::needs_large_read)
+    }
+
+    /// The bytes after the last line that was read from the current file.
+    pub(super) fn unread_bytes(&self) -> u64 {
+        let tailer = self.open.tailer.as_ref();
+        let unread = tailer.and_then(|tailer| tailer.size().checked_sub(tailer.position()?.offset));
+        unread.unwrap_or_default()
     }
 
     /// Reads and forwards the available lines.
-    pub(super) async fn work(&mut self, work: &TailContext) {
-        self.read_all(work).await;
-        self.lines.forward(false).await;
+    pub(super) async fn work(
+        &mut self,
+        work: &TailContext,
+        interrupt: &CancellationToken,
+    ) -> Option<()> {
+        // A batch from a group needs no turn, so blocked files do not use up the turns of others.
+        self.commit(work, interrupt).await?;
+        if self.has_news || self.open.lines.has_unprocessed() || self.buffer.is_late() {
+            let _turn = interrupt.run_until_cancelled(work.turns.acquire()).await?;
+            self.read_all(work, interrupt).await?;
+            self.take_batch(Flush::Expired);
+            self.commit(work, interrupt).await?;
+        }
+        self.caught_up(work);
+        Some(())
+    }
+
+    /// Ends the work on the data of one poll.
+    pub(super) fn caught_up(&mut self, work: &TailContext) {
+        self.is_due = false;
+        self.reservation = None;
         self.save_position(&work.positions);
-        let tailer = self.tailer.as_ref().filter(|_| self.lines.is_empty());
-        if let Some((position, bytes)) =
-            tailer.and_then(|tailer| Some((tailer.position()?, tailer.size())))
+        if let Some(tailer) = self
+            .open
+            .tailer
+            .as_ref()
+            .filter(|_| self.open.lines.is_empty())
+            && let Some(position) = tailer.position()
         {
-            self.lines.reached_end(&position, bytes);
+            self.buffer.reached_end(&position, tailer.size());
         }
     }
 
-    /// Reads and forwards all remaining data before closing. If `is_over`, an unterminated last
-    /// line is included. Returns whether the file has been deleted.
-    pub(super) async fn leave(mut self, work: &TailContext, is_over: bool) -> bool {
-        if let Some(tailer) = &mut self.tailer {
+    /// Reads and forwards all remaining data, including incomplete records.
+    pub(super) async fn close(
+        &mut self,
+        work: &TailContext,
+        interrupt: &CancellationToken,
+        cause: CloseCause,
+    ) -> Option<()> {
+        let is_shutdown = cause == CloseCause::Shutdown;
+        let path = self.key.path.clone();
+        let finish = move |tailer: &mut Tailer<HostFileSystem>| {
+            tailer.poll(clock::nanoseconds());
             tailer.finish();
+            HostFileSystem
+                .stat(Path::new(&path))
+                .ok()
+                .filter(|_| !is_shutdown)
+        };
+        self.removed_at = self.with_tailer(work, finish).await.flatten();
+        if self.open.stage == FileStage::Tailing {
+            self.open.stage = FileStage::Finishing;
         }
-        self.read_all(work).await;
-        let rest = self.tailer.as_mut().map(|tailer| tailer.leave(is_over));
-        self.lines.add(rest.unwrap_or_default());
-        self.lines.forward(is_over).await;
-        self.save_position(&work.positions);
-        self.tailer.as_ref().is_some_and(Tailer::is_deleted)
+
+        self.commit(work, interrupt).await?;
+        let turn = interrupt.run_until_cancelled(work.turns.acquire()).await?;
+        self.read_all(work, interrupt).await?;
+        if is_shutdown {
+            for _ in 0..WRITER_PAUSE_ATTEMPTS {
+                sleep(WRITER_PAUSE).await;
+                if !self.read_all(work, interrupt).await? {
+                    break;
+                }
+            }
+        }
+        self.take_batch(Flush::Nothing);
+        self.commit(work, interrupt).await?;
+        drop(turn);
+
+        let is_incomplete = !self.open.lines.is_empty() || self.unread_bytes() > 0;
+        if !is_shutdown && is_incomplete && !self.open.is_unlinked() {
+            interrupt
+                .run_until_cancelled(sleep(COMPLETION_WAIT))
+                .await?;
+            if self.unread_bytes() > 0 {
+                self.read_all(work, interrupt).await?;
+            }
+        }
+        // After a shutdown, the next run completes an unterminated line.
+        if !is_shutdown && self.open.stage != FileStage::Closed {
+            self.save_position(&work.positions);
+            let takes_rest = !self.has_outgrown_removal();
+            let rest = self
+                .open
+                .tailer
+                .as_mut()
+                .map(|tailer| tailer.leave(takes_rest));
+            self.open.stage = FileStage::Closed;
+            self.accept(rest.unwrap_or_default());
+            self.process();
+        }
+        self.take_batch(Flush::Everything);
+        self.commit(work, interrupt).await?;
+        self.caught_up(work);
+        Some(())
     }
 
-    async fn read_all(&mut self, work: &TailContext) {
+    /// Whether all unread data was written after the target was removed.
+    fn has_outgrown_removal(&self) -> bool {
+        let (Some(end), Some(tailer)) = (self.removed_at, &self.open.tailer) else {
+            return false;
+        };
+        tailer.size() > end.size
+            && tailer
+                .position()
+                .is_some_and(|position| position.file == end.id && position.offset >= end.size)
+    }
+
+    /// Reads to the end, and commits full batches. Returns whether there were any lines.
+    async fn read_all(
+        &mut self,
+        work: &TailContext,
+        interrupt: &CancellationToken,
+    ) -> Option<bool> {
         let mut pacer = ReadPacer::new();
         let budget = work.ctx.services().source_memory();
         let mut reservation = None;
         let mut permit = None;
-        loop {
-            if self.unprocessed.as_slice().is_empty() {
+        let mut has_lines = false;
+        while !interrupt.is_cancelled() {
+            if !self.open.lines.has_unprocessed() && !self.has_outgrown_removal() {
                 reservation = reservation.or_else(|| budget.reserve(LARGE_READ_BYTES).ok());
                 if reservation.is_some() || !self.needs_large_read() {
                     permit = None;
                 } else if permit.is_none() {
-                    permit = work.unreserved_readers.acquire().await.ok();
+                    permit = interrupt
+                        .run_until_cancelled(work.unreserved_readers.acquire())
+                        .await?
+                        .ok();
                 }
 
                 let size = if reservation.is_some() || permit.is_some() {
@@ -130,54 +301,48 @@ impl<L: LineForwarder> TailedFile<L> {
                 } else {
                     ReadSize::Small
                 };
-                let lines = self.read(work, size).await;
-                if lines.is_empty() && size == ReadSize::Small && self.needs_large_read() {
+                let read = self.with_tailer(work, move |tailer| {
+                    tailer.read_sized(size, clock::nanoseconds())
+                });
+                let lines = read.await.unwrap_or_default();
+                let is_deferred =
+                    lines.is_empty() && size == ReadSize::Small && self.needs_large_read();
+                self.accept(lines);
+                if is_deferred {
                     continue;
                 }
-                self.unprocessed = lines.into_iter();
             }
-            let count = self.lines.lines_max().unwrap_or(LINES_AT_ONCE);
-            let lines: Vec<_> = if self.unprocessed.len() <= count {
-                std::mem::take(&mut self.unprocessed).collect()
-            } else {
-                self.unprocessed.by_ref().take(count).collect()
-            };
-            if lines.is_empty() {
-                return;
+            if !self.open.lines.has_unprocessed() {
+                return Some(has_lines);
             }
-            self.lines.add(lines);
-            // Save progress as we go, because catching up may span many rotated files.
-            if self.lines.forward_full().await {
-                self.save_position(&work.positions);
+            has_lines = true;
+            self.process();
+            if self.buffer.is_full() {
+                self.take_batch(Flush::Nothing);
+                self.commit(work, interrupt).await?;
                 pacer
                     .wait_for_exporters(|| work.ctx.services().wal().pending_bytes())
                     .await;
             }
         }
+        None
     }
 
-    fn needs_large_read(&self) -> bool {
-        self.tailer.as_ref().is_some_and(Tailer::needs_large_read)
-    }
-
-    async fn read(&mut self, work: &TailContext, size: ReadSize) -> Vec<TailedLine> {
+    /// Runs a blocking call on the tailer, unless that is closed.
+    async fn with_tailer<T: Send + 'static>(
+        &mut self,
+        work: &TailContext,
+        call: impl FnOnce(&mut Tailer<HostFileSystem>) -> T + Send + 'static,
+    ) -> Option<T> {
         let _permit = work.read_permits.acquire().await;
-        let Some(mut tailer) = self.tailer.take() else {
-            return Vec::new();
-        };
-        let read = work.reads.run(move || {
-            let lines = tailer.read_sized(size, clock::nanoseconds());
-            (tailer, lines)
-        });
-        match read.await {
-            Ok((tailer, lines)) => {
-                self.lines.grown(tailer.size());
-                self.tailer = Some(tailer);
-                if !lines.is_empty() && std::mem::take(&mut self.waits_at_end) {
-                    self.published = None;
-                }
-                self.publish_state();
-                lines
+        let mut tailer = self
+            .open
+            .tailer
+            .take_if(|_| self.open.stage != FileStage::Closed)?;
+        match work.reads.run(move || (call(&mut tailer), tailer)).await {
+            Ok((result, tailer)) => {
+                self.open.tailer = Some(tailer);
+                Some(result)
             }
             Err(error) => {
                 let path = &self.key.path;
@@ -187,27 +352,120 @@ impl<L: LineForwarder> TailedFile<L> {
                     StateKind::Failed,
                     format_args!("stopped reading {path}: {error}"),
                 );
-                Vec::new()
+                None
             }
+        }
+    }
+
+    /// Keeps the lines that the tailer has just returned.
+    pub(super) fn accept(&mut self, lines: Vec<TailedLine>) {
+        let Some(tailer) = &mut self.open.tailer else {
+            return;
+        };
+        self.buffer.grown(tailer.size());
+        if !lines.is_empty() && std::mem::take(&mut self.waits_at_end) {
+            self.published = None;
+        }
+        self.open.lines.push(lines, tailer.take_left());
+        self.publish_state();
+    }
+
+    /// Passes a bounded number of lines to the buffer.
+    pub(super) fn process(&mut self) {
+        let count = self.buffer.lines_max().unwrap_or(LINES_AT_ONCE);
+        self.buffer.add(self.open.lines.process(count));
+    }
+
+    /// Moves the buffer's records to the batch.
+    pub(super) fn take_batch(&mut self, flush: Flush) {
+        match (&mut self.batch, self.buffer.take_batch(flush)) {
+            (Some(batch), Some(next)) => batch.append(next),
+            (None, next) => self.batch = next,
+            (Some(_), None) => {}
+        }
+    }
+
+    /// Whether the committed position is the one after the batch.
+    pub(super) fn is_at_batch_end(&self) -> bool {
+        self.position.get() == self.batch.as_ref().map(|batch| batch.end)
+    }
+
+    /// Forwards the batch, and commits its position together with it.
+    async fn commit(&mut self, work: &TailContext, interrupt: &CancellationToken) -> Option<()> {
+        let Some(batch) = &self.batch else {
+            return Some(());
+        };
+        let drops = batch.drops.clone();
+        let Some(payload) = merge_payloads(&batch.payloads) else {
+            work.output.dropped(drops);
+            self.position.set(batch.end);
+            self.committed(work);
+            return Some(());
+        };
+        let notes = self.position.to(batch.end);
+        let moves_position = !notes.is_empty();
+        let attached = AttachedState {
+            notes,
+            drops,
+            ..AttachedState::default()
+        };
+
+        let mut forward = Box::pin(work.output.forward(payload, attached));
+        let result = loop {
+            match timeout(BLOCKED_AFTER, &mut forward).await {
+                Ok(result) => break Some(result),
+                Err(_) if interrupt.is_cancelled() => break None,
+                // The poll opens the log's next files, which may be deleted before their turn.
+                Err(_) => {
+                    let poll = self.with_tailer(work, |tailer| tailer.poll(clock::nanoseconds()));
+                    let has_news = poll.await == Some(true);
+                    self.has_news |= has_news;
+                }
+            }
+        };
+        drop(forward);
+
+        if let Some(result) = result {
+            result.unwrap_or_else(PipelineRefused::skip);
+        } else {
+            work.wait_for_commits().await;
+            if !(moves_position && self.is_at_batch_end()) {
+                return None;
+            }
+        }
+        self.committed(work);
+        Some(())
+    }
+
+    /// Releases the batch after its commit.
+    pub(super) fn committed(&mut self, work: &TailContext) {
+        if let Some(batch) = self.batch.take() {
+            *work.last_commit.lock() = Some(Instant::now());
+            self.open.lines.commit(batch.lines);
+            self.buffer.committed(&batch);
+            // Catching up may span many rotated files.
+            self.save_position(&work.positions);
         }
     }
 
     /// Saves positions that no line carries: the start of a new file, the end of skipped content,
     /// and the offsets of rotated files.
     pub(super) fn save_position(&mut self, positions: &FilePositions) {
-        let is_forwarded = self.lines.is_empty() && self.unprocessed.as_slice().is_empty();
-        let Some(tailer) = self.tailer.as_mut().filter(|_| is_forwarded) else {
-            return;
-        };
-        if let Some(position) = tailer.position() {
-            self.lines.position().set(numbers(&position));
+        if let Some(tailer) = self
+            .open
+            .tailer
+            .as_ref()
+            .filter(|_| self.open.lines.is_empty())
+            && let Some(position) = tailer.position()
+        {
+            self.position.set(numbers(&position));
         }
-        positions.leave(tailer.take_left());
+        positions.leave(self.open.lines.take_finished());
     }
 
     /// Logs the tailer's notices, and publishes its state if that has changed.
     fn publish_state(&mut self) {
-        let Some(tailer) = &mut self.tailer else {
+        let Some(tailer) = &mut self.open.tailer else {
             return;
         };
         let mut cause = None;
@@ -215,6 +473,8 @@ impl<L: LineForwarder> TailedFile<L> {
             tracing::warn!(component = %self.component, "{notice}");
             if let TailNotice::Unreadable { why, .. } = notice {
                 cause = Some(why);
+            } else {
+                self.incomplete_files.inc();
             }
         }
         let error = tailer.last_error();

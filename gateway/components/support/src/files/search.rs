@@ -1,18 +1,26 @@
 //! Periodically searches for files that match glob patterns.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use engine::{
     boxed,
     discovery::Target,
-    graph::{ComponentContext, StateKind, StatePublisher, TargetState},
+    graph::{ComponentContext, ComponentError, Health, StateKind, StatePublisher, TargetState},
 };
 use tokio::{
-    task::{JoinError, JoinHandle},
+    task::JoinHandle,
     time::{Instant, sleep_until},
 };
 
-use super::{DirectoryCache, Glob, GlobError, LabeledPattern};
+use super::{DirectoryCache, Glob, GlobError, LabeledPattern, ListOrigin};
+use crate::{
+    clock,
+    targets::{TargetList, report_unusable},
+};
 
 /// Searching may use one CPU divided by this number.
 const SHARE: u32 = 100;
@@ -20,84 +28,241 @@ const SHARE: u32 = 100;
 /// Maximum interval that the CPU limit may impose.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The targets and the state of each pattern.
-type SearchResults = Vec<(Vec<Target>, TargetState)>;
+/// How long a path may be missing during a rotation, between the rename and the new file.
+const ROTATION_GAP: Duration = Duration::from_millis(100);
+
+/// Targets with a `__path__` label.
+#[derive(Clone, Debug)]
+pub struct FileTargets {
+    pub list: Vec<Target>,
+    pub origin: ListOrigin,
+}
+
+impl FileTargets {
+    /// Converts the targets of the component in `ctx`, and reports those without a path.
+    pub fn accept<S>(targets: &TargetList<S>, ctx: &ComponentContext) -> Self {
+        let list = targets.all();
+        // This replaces the report about the previous targets.
+        ctx.report(Health::healthy("started component"));
+        report_unusable(ctx, &list, "__path__");
+        let origin = if targets.is_pending {
+            ListOrigin::PendingTargets
+        } else {
+            ListOrigin::NewTargets
+        };
+        Self { list, origin }
+    }
+}
+
+/// A pattern and the result of its last search.
+struct SearchedPattern {
+    pattern: LabeledPattern,
+    files: Vec<Target>,
+    state: Option<TargetState>,
+}
+
+impl SearchedPattern {
+    /// Returns whether a file has disappeared since the last search. Blocks.
+    fn search(&mut self, ignore_older_than: Duration, cache: &mut DirectoryCache) -> bool {
+        let (files, state) = self.pattern.search(ignore_older_than, cache);
+        self.state = Some(state);
+        let previous = std::mem::replace(&mut self.files, files);
+        if previous.is_empty() || previous == self.files {
+            return false;
+        }
+        let current: HashSet<&Target> = self.files.iter().collect();
+        previous.iter().any(|file| !current.contains(file))
+    }
+}
+
+struct SearchResult {
+    patterns: Vec<SearchedPattern>,
+    /// The CPU time, if all patterns were searched.
+    cpu_time: Option<Duration>,
+}
 
 /// Glob patterns and the schedule for searching them.
 pub struct GlobSearch {
-    patterns: Arc<[LabeledPattern]>,
+    /// Empty during a search.
+    patterns: Vec<SearchedPattern>,
+    /// The origin of the next result.
+    origin: ListOrigin,
+    /// Targets that replace `patterns` before the next search.
+    changed: Option<FileTargets>,
+    excludes: Arc<[Glob]>,
     ignore_older_than: Duration,
     period: Duration,
-    next: Instant,
+    /// When all patterns are searched again. `None` before the first search.
+    next: Option<Instant>,
     states: Option<StatePublisher>,
     /// Whether a match shows that the component works. A reader must also be able to open the file.
     pub is_whole_work: bool,
-    /// The search in progress and its start time.
-    search: Option<(Instant, JoinHandle<SearchResults>)>,
+    search: Option<JoinHandle<SearchResult>>,
 }
 
 impl GlobSearch {
-    /// # Errors
-    /// Fails if a target has no valid pattern.
-    pub fn new(
-        targets: &[Target],
-        ignore_older_than: Duration,
-        period: Duration,
-    ) -> Result<Self, GlobError> {
-        Ok(Self {
-            patterns: LabeledPattern::all(targets)?,
+    /// Creates a search that skips the paths that match one of `excludes`. It starts with
+    /// [`Self::set_targets`].
+    pub fn new(excludes: &[Glob], ignore_older_than: Duration, period: Duration) -> Self {
+        Self {
+            patterns: Vec::new(),
+            origin: ListOrigin::PendingTargets,
+            changed: None,
+            excludes: excludes.into(),
             ignore_older_than,
             period,
-            next: Instant::now(),
+            next: None,
             states: None,
             is_whole_work: false,
             search: None,
-        })
+        }
     }
 
-    /// Skips the paths that match one of `globs`.
-    pub fn exclude(&mut self, globs: &[Glob]) {
-        for pattern in Arc::make_mut(&mut self.patterns) {
-            pattern.exclude(globs);
+    /// Replaces the patterns. Those without a match so far are searched at once, and the others
+    /// keep their schedule.
+    pub fn set_targets(&mut self, targets: FileTargets) {
+        self.changed = Some(targets);
+    }
+
+    fn replace_patterns(&mut self, targets: &FileTargets) -> Result<(), GlobError> {
+        let previous = std::mem::take(&mut self.patterns).into_iter();
+        let previous = previous.map(|searched| (searched.pattern.target().clone(), searched));
+        let mut previous: HashMap<Target, SearchedPattern> = previous.collect();
+        for target in &targets.list {
+            if let Some(searched) = previous.remove(target) {
+                self.patterns.push(searched);
+            } else if let Some(mut pattern) = LabeledPattern::new(target)? {
+                pattern.exclude(&self.excludes);
+                self.patterns.push(SearchedPattern {
+                    pattern,
+                    files: Vec::new(),
+                    state: None,
+                });
+            }
         }
+        self.origin = targets.origin;
+        Ok(())
     }
 
     /// Waits for the next search and returns the matching files. It publishes the state of each
     /// pattern for the component in `ctx`. Cancel-safe.
     ///
     /// # Errors
-    /// Fails if the search panics.
+    /// Fails if a pattern is invalid or the search panics.
     #[boxed]
-    pub async fn find(&mut self, ctx: &ComponentContext) -> Result<Vec<Target>, JoinError> {
+    pub async fn find(&mut self, ctx: &ComponentContext) -> Result<FileTargets, ComponentError> {
         if self.search.is_none() {
-            sleep_until(self.next).await;
+            match (self.changed.take(), self.next) {
+                (Some(targets), _) => self.replace_patterns(&targets)?,
+                (None, Some(next)) => sleep_until(next).await,
+                (None, None) => std::future::pending().await,
+            }
         }
-        let patterns = self.patterns.clone();
-        let age = self.ignore_older_than;
-        let begin = || {
-            let find = move || -> SearchResults {
-                let mut cache = DirectoryCache::default();
-                patterns
-                    .iter()
-                    .map(|pattern| pattern.search(age, &mut cache))
-                    .collect()
-            };
-            (Instant::now(), tokio::task::spawn_blocking(find))
-        };
-        let (since, search) = self.search.get_or_insert_with(begin);
-        let found = search.await;
-        let took = since.elapsed();
+        let search = self.search.get_or_insert_with(|| {
+            let patterns = std::mem::take(&mut self.patterns);
+            let is_full = self.next.is_none_or(|next| next <= Instant::now());
+            let age = self.ignore_older_than;
+            tokio::task::spawn_blocking(move || search_patterns(patterns, is_full, age))
+        });
+        let result = search.await;
         self.search = None;
-        self.next = Instant::now() + self.period.max((took * SHARE).min(PAUSE_MAX));
+        let SearchResult { patterns, cpu_time } = result?;
+        self.patterns = patterns;
+        if let Some(cpu_time) = cpu_time {
+            self.next = Some(Instant::now() + self.period.max((cpu_time * SHARE).min(PAUSE_MAX)));
+        }
 
-        let (targets, states): (Vec<Vec<Target>>, Vec<_>) = found?.into_iter().unzip();
+        let files = self.patterns.iter().flat_map(|searched| &searched.files);
+        let found = FileTargets {
+            list: files.cloned().collect(),
+            origin: self.origin,
+        };
+        if self.origin == ListOrigin::NewTargets {
+            self.origin = ListOrigin::RepeatedSearch;
+        }
+
+        let states = self
+            .patterns
+            .iter()
+            .filter_map(|searched| searched.state.clone());
         let publisher = self.states.get_or_insert_with(|| ctx.states().publisher());
-        publisher.set_working(self.is_whole_work && targets.iter().any(|files| !files.is_empty()));
-        for state in publisher.replace(states) {
+        publisher.set_working(self.is_whole_work && !found.list.is_empty());
+        for state in publisher.replace(states.collect()) {
             if state.kind == StateKind::Failed {
                 tracing::warn!(component = %ctx.id(), "{}", state.message);
             }
         }
-        Ok(targets.into_iter().flatten().collect())
+        Ok(found)
+    }
+}
+
+/// Searches all patterns if `is_full`, or else those without a match. Blocks.
+fn search_patterns(
+    mut patterns: Vec<SearchedPattern>,
+    is_full: bool,
+    ignore_older_than: Duration,
+) -> SearchResult {
+    let started = clock::thread_cpu_time();
+    let mut cache = DirectoryCache::default();
+    let mut shrunk = Vec::new();
+    for searched in &mut patterns {
+        if (is_full || searched.files.is_empty()) && searched.search(ignore_older_than, &mut cache)
+        {
+            shrunk.push(searched);
+        }
+    }
+    let cpu_time = is_full.then(|| clock::thread_cpu_time().saturating_sub(started));
+
+    // Closing a log in the middle of its rotation would split the record that spans both files.
+    if !shrunk.is_empty() {
+        std::thread::sleep(ROTATION_GAP);
+        let mut cache = DirectoryCache::default();
+        for searched in shrunk {
+            let first = searched.files.clone();
+            searched.search(ignore_older_than, &mut cache);
+            // Another log may be rotating now.
+            let second: HashSet<Target> = searched.files.iter().cloned().collect();
+            searched
+                .files
+                .extend(first.into_iter().filter(|file| !second.contains(file)));
+        }
+    }
+    SearchResult { patterns, cpu_time }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::{batch::MemoryBudget, services::Services, telemetry::LogHandle};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn change_searches_only_the_patterns_without_a_match() {
+        let directory = tempfile::tempdir().unwrap();
+        let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
+        let ctx = ComponentContext::alone("local.file_match.test", services);
+        let targets = |names: &str| -> Vec<Target> {
+            let paths = names.split(' ').map(|name| directory.path().join(name));
+            paths
+                .map(|path| Target::new([("__path__", path.to_str().unwrap())]))
+                .collect()
+        };
+
+        let mut search = GlobSearch::new(&[], Duration::ZERO, Duration::from_secs(3600));
+        for (created, patterns, origin, expected) in [
+            ("a1", "a* b*", ListOrigin::PendingTargets, "a1"),
+            ("a2 b1 c1", "a* b* c*", ListOrigin::NewTargets, "a1 b1 c1"),
+            ("d1", "c*", ListOrigin::NewTargets, "c1"),
+        ] {
+            for name in created.split(' ') {
+                std::fs::write(directory.path().join(name), "").unwrap();
+            }
+            search.set_targets(FileTargets {
+                list: targets(patterns),
+                origin,
+            });
+            let found = search.find(&ctx).await.unwrap();
+            assert_eq!((found.list, found.origin), (targets(expected), origin));
+        }
     }
 }

@@ -1,78 +1,96 @@
 //! Converts the lines of a file to a log stream.
 
-use engine::batch::LokiEntry;
+use engine::batch::{Labels, LokiEntry, LokiPayload, LokiStream};
 use support::{
+    batch_memory::BatchMemory,
     charset::Charset,
-    files::{LineForwarder, numbers},
+    files::{Flush, LineBatch, LineBuffer, numbers},
+    source_output::Drops,
 };
-use tail::TailedLine;
+use tail::{ReadPosition, TailedLine};
 
 use super::{
     super::{
         UniqueTimestamps,
-        pending::{self, PendingEntries},
-        positions::TargetPosition,
+        pending::{BATCH_BYTES, BATCH_LINES},
     },
     metrics::FileMetrics,
 };
 
 /// Lines that have been read but not yet forwarded.
 pub(super) struct FileLines {
-    pending: PendingEntries<5>,
+    labels: Labels,
+    entries: Vec<LokiEntry>,
+    bytes: usize,
+    /// The position after the last entry.
+    end: Option<ReadPosition>,
+    memory: BatchMemory,
     charset: Charset,
     times: UniqueTimestamps,
     metrics: FileMetrics,
 }
 
 impl FileLines {
-    pub(super) fn new(pending: PendingEntries<5>, charset: Charset, metrics: FileMetrics) -> Self {
+    pub(super) fn new(
+        labels: Labels,
+        memory: BatchMemory,
+        charset: Charset,
+        metrics: FileMetrics,
+    ) -> Self {
         Self {
-            pending,
+            labels,
+            entries: Vec::new(),
+            bytes: 0,
+            end: None,
+            memory,
             charset,
             times: UniqueTimestamps::default(),
             metrics,
         }
     }
-
-    fn count(&self, taken: usize) {
-        if let Some([_, _, offset, ..]) = self.pending.position().get().filter(|_| taken > 0) {
-            self.metrics.read_lines.inc_by(taken as u64);
-            self.metrics.read_bytes.set(to_gauge_value(offset));
-        }
-    }
 }
 
-impl LineForwarder for FileLines {
-    fn position(&self) -> &TargetPosition<5> {
-        self.pending.position()
-    }
-
-    fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
+impl LineBuffer for FileLines {
     fn add(&mut self, lines: Vec<TailedLine>) {
         self.times.catch_up();
-        for line in lines {
-            let entry = LokiEntry {
+        self.entries.extend(lines.into_iter().map(|line| {
+            self.end = Some(line.end);
+            self.bytes += line.text.len();
+            LokiEntry {
                 timestamp_nanoseconds: self.times.next(),
                 line: self.charset.text(line.text),
                 metadata: Vec::new(),
-            };
-            let end = numbers(&line.end);
-            self.pending.add(pending::PendingLine { entry, end });
-        }
+            }
+        }));
     }
 
-    async fn forward_full(&mut self) -> bool {
-        let taken = self.pending.forward_full().await;
-        self.count(taken);
-        taken > 0
+    fn is_full(&mut self) -> bool {
+        let overhead = self.entries.len() * (size_of::<LokiEntry>() + size_of::<ReadPosition>());
+        self.entries.len() >= BATCH_LINES
+            || self.bytes >= BATCH_BYTES
+            || !self.memory.admits(self.bytes + overhead)
     }
 
-    async fn forward(&mut self, _is_over: bool) {
-        let taken = self.pending.flush().await;
-        self.count(taken);
+    fn take_batch(&mut self, _: Flush) -> Option<LineBatch> {
+        let end = numbers(&self.end.take()?);
+        self.bytes = 0;
+        let stream = LokiStream {
+            labels: self.labels.clone(),
+            entries: std::mem::take(&mut self.entries),
+        };
+        Some(LineBatch {
+            lines: stream.entries.len(),
+            payloads: vec![LokiPayload::new(vec![stream]).into()],
+            end,
+            drops: Drops::new(),
+        })
+    }
+
+    fn committed(&mut self, batch: &LineBatch) {
+        let [_, _, offset, ..] = batch.end;
+        self.metrics.read_lines.inc_by(batch.lines as u64);
+        self.metrics.read_bytes.set(to_gauge_value(offset));
+        self.memory.release();
     }
 
     fn grown(&mut self, bytes: u64) {

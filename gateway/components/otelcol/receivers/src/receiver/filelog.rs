@@ -52,7 +52,10 @@ use records::PendingRecords;
 use stanza::{AttributeTemplates as Attributes, ConfigError, OperatorPipeline, SplitConfig};
 use support::{
     ArgumentError, clock,
-    files::{FilePositions, Glob, GlobSearch, StartPosition, TailContext, TailSource, TailedFiles},
+    files::{
+        FilePositions, FileTargets, Glob, GlobSearch, LabeledPattern, ListOrigin, StartPosition,
+        TailContext, TailSource, TailedFiles,
+    },
     positions::TargetPosition,
     rate_limited_log::RateLimitedLog,
     source_output::SourceOutput,
@@ -472,7 +475,8 @@ impl graph::Component for Component {
                 () = stop.cancelled() => break,
                 found = search.find(&self.ctx) => {
                     let is_excluded = |path: &String| exclude.iter().any(|glob| glob.is_match(path));
-                    let found = found?.into_iter();
+                    let FileTargets { list, origin } = found?;
+                    let found = list.into_iter();
                     let found = found.filter_map(|target| Some(target.get("__path__")?.to_owned()));
                     let found = found.chain(rotated_away.iter().cloned());
                     let found: BTreeSet<String> = found.filter(|path| !is_excluded(path)).collect();
@@ -493,7 +497,7 @@ impl graph::Component for Component {
                         states.remove("");
                     }
                     if known.as_ref() != Some(&found) {
-                        logs.follow(found.clone()).await?;
+                        logs.follow(found.clone(), origin).await?;
                         known = Some(found);
                     }
                     if self.drain.is_cancelled() {
@@ -531,7 +535,6 @@ fn compile_globs(patterns: &[String]) -> Result<Vec<Glob>, ComponentError> {
 struct FilelogSource {
     work: TailContext,
     settings: Arc<FilelogSettings>,
-    output: SourceOutput,
     compression: FileCompression,
     /// Files created before this time are read from their end, unless they have a stored offset.
     from_end_before: Option<u64>,
@@ -553,13 +556,17 @@ impl FilelogSource {
             .map(|pattern| Target::new([("__path__", pattern.as_str())]))
             .collect();
         let exclude = arguments.exclude.iter().map(|pattern| Glob::new(pattern));
+        LabeledPattern::all(&include)?;
+        let exclude: Vec<Glob> = exclude.collect::<Result<_, _>>()?;
         let mut search = GlobSearch::new(
-            &include,
+            &exclude,
             arguments.exclude_older_than,
             arguments.poll_interval,
-        )?;
-        let exclude: Vec<Glob> = exclude.collect::<Result<_, _>>()?;
-        search.exclude(&exclude);
+        );
+        search.set_targets(FileTargets {
+            list: include,
+            origin: ListOrigin::NewTargets,
+        });
         Ok((search, exclude))
     }
 
@@ -580,7 +587,7 @@ impl FilelogSource {
         pinned_resource: &BTreeMap<String, String>,
         ctx: &ComponentContext,
     ) -> Result<Self, ComponentError> {
-        let file_positions = FilePositions::open(ctx.services().wal(), positions).await?;
+        let file_positions = FilePositions::open(ctx, positions).await?;
         let now = clock::nanoseconds();
         let first_run = file_positions.first_run(now)?;
 
@@ -611,17 +618,17 @@ impl FilelogSource {
         }
 
         let outputs = arguments.output.outputs(ctx);
+        let output = SourceOutput::with_own_buffers(ctx, outputs.for_signal(Signal::Logs).clone());
         let pauses = [
             arguments.poll_interval,
             arguments.poll_interval.max(QUIET_PAUSE),
         ];
         Ok(Self {
-            work: TailContext::new(file_positions, pauses, ctx.clone()),
+            work: TailContext::new(file_positions, output, pauses, ctx.clone()),
             settings: Arc::new(FilelogSettings {
                 pinned_resource: pinned_resource.clone(),
                 ..FilelogSettings::new(arguments)?
             }),
-            output: SourceOutput::with_own_buffers(ctx, outputs.for_signal(Signal::Logs).clone()),
             compression: arguments.compression,
             known: KnownFiles::left_in(
                 arguments
@@ -677,15 +684,18 @@ impl TailSource for FilelogSource {
             let before = self.first_run;
             return StartPosition::At(tail::TailStart::Offset { offset, before });
         }
-        let is_old = self.filebeat.as_ref().is_some_and(|it| it.is_too_old(path));
-        let from_end = is_old.then(clock::nanoseconds).or(self.from_end_before);
-        from_end.map_or(StartPosition::Beginning, |before| {
-            StartPosition::At(tail::TailStart::End { before })
-        })
+        if self.filebeat.as_ref().is_some_and(|it| it.is_too_old(path)) {
+            let before = clock::nanoseconds();
+            return StartPosition::At(tail::TailStart::End { before });
+        }
+        self.from_end_before
+            .map_or(StartPosition::Beginning, |first_run| StartPosition::End {
+                first_run,
+            })
     }
 
-    fn lines(&self, path: &str, _: &Labels, position: TargetPosition<5>) -> PendingRecords {
-        PendingRecords::new(self, path, position)
+    fn lines(&self, path: &str, _: &Labels, position: &TargetPosition<5>) -> PendingRecords {
+        PendingRecords::new(self, path, position.clone())
     }
 }
 

@@ -10,10 +10,9 @@ use stanza::{
 use support::{
     batch_memory::BatchMemory,
     clock,
-    files::{FilePositions, LineForwarder, numbers},
+    files::{FilePositions, Flush, LineBatch, LineBuffer, numbers},
     positions::TargetPosition,
     rate_limited_log::RateLimitedLog,
-    source_output::{AttachedState, PipelineRefused, SourceOutput},
 };
 use tail::{FileRegistry, FileSystem, HostFileSystem, ReadPosition, TailStart, TailedLine, Tailer};
 use tokio::time::Instant;
@@ -38,8 +37,9 @@ pub(super) struct PendingRecords {
     settings: Arc<FilelogSettings>,
     pipeline: OperatorPipeline,
     metadata: Option<FileMetadataSource>,
-    output: SourceOutput,
     position: TargetPosition<5>,
+    /// The end of the last batch, until that is committed.
+    batch_end: Option<[u64; 5]>,
     component: Arc<str>,
     failures: Arc<RateLimitedLog>,
     path: Arc<str>,
@@ -84,8 +84,8 @@ impl PendingRecords {
             is_header: settings.header.is_some(),
             is_truncating: false,
             settings,
-            output: files.output.clone(),
             position,
+            batch_end: None,
             component: files.component.clone(),
             failures: files.failures.clone(),
             path: path.into(),
@@ -101,8 +101,8 @@ impl PendingRecords {
             starts: VecDeque::new(),
             record: 0,
             bytes: 0,
-            charge: files.output.buffer_charge(),
-            memory: files.output.batch_memory(),
+            charge: files.work.output.buffer_charge(),
+            memory: files.work.output.batch_memory(),
             news: Instant::now(),
         }
     }
@@ -165,6 +165,7 @@ impl PendingRecords {
             .ends
             .back()
             .map(|(_, end)| *end)
+            .or(self.batch_end)
             .or_else(|| self.position.get());
         let previous = previous.filter(|_| !line.is_first);
         self.starts
@@ -292,36 +293,28 @@ impl PendingRecords {
         });
     }
 
-    /// Forwards all complete records, and commits their offset together with them.
-    async fn offer(&mut self) {
+    /// Removes all complete records.
+    fn take_complete(&mut self) -> Option<LineBatch> {
         log_failures(&self.failures, &self.component, &mut self.state);
         self.encode_ready();
         let next = self.next_line();
         let (_, bound) = self.state.ready(next);
         let count = self.ends.partition_point(|(line, _)| *line < bound);
         self.starts.drain(..count);
-        let Some((_, end)) = self.ends.drain(..count).next_back() else {
-            return;
-        };
+        let (_, end) = self.ends.drain(..count).next_back()?;
+        self.batch_end = Some(end);
         self.bytes = 0;
-        let held_bytes = self.state.done_bytes();
-        if self.encoder.records() == 0 {
-            self.charge.set(held_bytes);
-            self.output.dropped(self.state.take_dropped());
-            return self.position.set(end);
-        }
-        let attached = AttachedState {
-            notes: self.position.to(end),
-            drops: self.state.take_dropped(),
-            ..AttachedState::default()
-        };
 
-        let payload = finish_payload(std::mem::take(&mut self.encoder), &self.settings.scope);
-        self.charge
-            .set(held_bytes + payload.uncompressed_bytes() as usize);
-        let forwarded = self.output.forward(payload, attached).await;
-        self.charge.set(held_bytes);
-        forwarded.unwrap_or_else(PipelineRefused::skip);
+        let encoder = std::mem::take(&mut self.encoder);
+        self.charge.set(self.state.done_bytes() + encoder.bytes());
+        let payload =
+            (encoder.records() > 0).then(|| finish_payload(encoder, &self.settings.scope));
+        Some(LineBatch {
+            payloads: Vec::from_iter(payload),
+            lines: count,
+            end,
+            drops: self.state.take_dropped(),
+        })
     }
 
     fn is_quiet(&self) -> bool {
@@ -330,21 +323,13 @@ impl PendingRecords {
     }
 }
 
-impl LineForwarder for PendingRecords {
-    fn position(&self) -> &TargetPosition<5> {
-        &self.position
-    }
-
+impl LineBuffer for PendingRecords {
     fn prepare(&mut self) {
         self.attributes = self.settings.about.for_path(&self.path);
         self.initial_maps = None;
         if let Some(position) = FilePositions::at(&self.position) {
             self.catch_up(position);
         }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.ends.is_empty() && self.state.is_empty()
     }
 
     fn lines_max(&self) -> Option<usize> {
@@ -380,21 +365,20 @@ impl LineForwarder for PendingRecords {
             || self.pipeline.has_late(now, &self.state)
     }
 
-    async fn forward_full(&mut self) -> bool {
+    fn is_full(&mut self) -> bool {
         let held_bytes = self.encoder.bytes() + self.state.done_bytes();
-        let is_full = self.encoder.records() + self.state.done() >= BATCH_RECORDS
+        self.encoder.records() + self.state.done() >= BATCH_RECORDS
             || self.bytes.max(self.encoder.bytes()) >= BATCH_BYTES
             || self.state.done_bytes() >= DECODED_BYTES_MAX
             || !self.charge.resize(held_bytes)
-            || !self.memory.admits(held_bytes);
-        if is_full {
-            self.offer().await;
-            self.memory.release();
-        }
-        is_full
+            || !self.memory.admits(held_bytes)
     }
 
-    async fn forward(&mut self, is_over: bool) {
+    fn take_batch(&mut self, flush: Flush) -> Option<LineBatch> {
+        if flush == Flush::Nothing {
+            return self.take_complete();
+        }
+        let is_over = flush == Flush::Everything;
         if is_over || self.is_quiet() {
             let pieces = self.flush_splitter();
             self.add_pieces(pieces.into_iter());
@@ -405,13 +389,22 @@ impl LineForwarder for PendingRecords {
             let now = clock::nanoseconds().cast_signed();
             self.pipeline.flush(now, &mut self.state);
         }
-        self.offer().await;
+        let batch = self.take_complete();
 
         // The file may now be idle for a long time.
-        self.memory.release();
+        if batch.is_none() {
+            self.memory.release();
+        }
         self.ends.shrink_to_fit();
         self.starts.shrink_to_fit();
         self.splitter.shrink();
+        batch
+    }
+
+    fn committed(&mut self, _: &LineBatch) {
+        self.batch_end = None;
+        self.charge.set(self.state.done_bytes());
+        self.memory.release();
     }
 
     fn reached_end(&mut self, position: &ReadPosition, bytes: u64) {

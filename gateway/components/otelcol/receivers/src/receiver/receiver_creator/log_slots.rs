@@ -62,7 +62,7 @@ impl LogSlots {
         }
         // With the component's first run, a new pod's log is read from its first line.
         let store = name(slot);
-        FilePositions::open(self.ctx.services().wal(), &store)
+        FilePositions::open(&self.ctx, &store)
             .await?
             .reset(self.first_run)?;
         entry.set([slot, key_of(pod)]);

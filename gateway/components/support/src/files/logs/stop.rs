@@ -1,0 +1,187 @@
+//! Ends the tailing of a component's files.
+//!
+//! | Cause | The files are |
+//! |---|---|
+//! | new arguments | passed to the next instance, open and with their uncommitted lines |
+//! | removal | read to their end, unless a successor takes them over |
+//! | shutdown | read to their end within the drain timeout |
+
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+
+use engine::{batch::Labels, boxed, graph::ComponentError, services::Services};
+use parking_lot::Mutex;
+use tail::FileRegistry;
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{TailedFiles, poll_all};
+use crate::files::{
+    TailSource, file_positions::TailerKey, open_file::OpenFile, reader::CloseCause,
+    succession::SourceLease,
+};
+
+/// How long a removed source waits for its pipeline. The engine's default deadline is twice that.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How long a file system may take to finish a read after an interrupt.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a stopping source checks its deadlines and the claims of successors.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The open files that one instance of a component leaves to the next.
+#[derive(Default)]
+pub(super) struct RetainedFiles {
+    pub(super) files: BTreeMap<TailerKey, (Labels, OpenFile)>,
+    pub(super) known: Vec<Arc<FileRegistry>>,
+}
+
+/// Has one receiver for each running file source.
+#[derive(Default)]
+pub(super) struct RunningSources(pub(super) watch::Sender<()>);
+
+/// Completes when no file source is running. At shutdown, no more lines are read after that.
+pub async fn sources_stopped(services: &Services) {
+    services.shared_state::<RunningSources>().0.closed().await;
+}
+
+impl<S: TailSource> TailedFiles<S> {
+    /// Reads every open file to its end, even if it has been deleted, and closes it. Cancel-safe.
+    #[boxed]
+    pub async fn drain(&mut self) {
+        self.wanted.clear();
+        self.apply_changes();
+        while let Some(result) = self.reading.join_next().await {
+            for file in self.collect(result) {
+                self.schedule(file);
+            }
+        }
+    }
+
+    /// Stops tailing. Uncommitted lines are read again later, or else counted as dropped.
+    #[boxed]
+    pub async fn end(mut self) {
+        let source = self.source.clone();
+        let work = source.work();
+        let lease = work.positions.lease();
+        self.save_search_time();
+
+        let is_complete = self.interrupt_all().await;
+        let cause = match work.ctx.services().shutdown().limits() {
+            Some(_) => Some(CloseCause::Shutdown),
+            None if lease.is_some_and(SourceLease::is_removed) => Some(CloseCause::SourceRemoved),
+            None => None,
+        };
+        if let Some(cause) = cause.filter(|_| is_complete) {
+            if let Err(error) = self.read_on(cause).await {
+                tracing::error!(component = %work.ctx.id(), "failed to read files to their end: {error}");
+            }
+            self.interrupt_all().await;
+        }
+
+        source.count(0);
+        self.running.keys().for_each(|key| source.forget(&key.path));
+        for file in self.take_waiting() {
+            self.detach(file);
+        }
+        let files = std::mem::take(&mut self.detached);
+        if cause.is_none() && is_complete && lease.is_some() {
+            let known = std::mem::take(&mut self.known);
+            *work.ctx.reload_state::<Mutex<RetainedFiles>>().lock() =
+                RetainedFiles { files, known };
+            return;
+        }
+
+        let component = work.ctx.id().clone();
+        let abandoned = engine::task::run_blocking(move || {
+            for (key, (_, file)) in files {
+                source.work().abandon(&key.path, file);
+            }
+        });
+        if !matches!(timeout(READ_TIMEOUT, abandoned).await, Ok(Ok(()))) {
+            tracing::error!(%component, "failed to count the unread lines of deleted files");
+        }
+    }
+
+    /// Ends all tasks, and makes their files idle. Returns false if a read hangs.
+    async fn interrupt_all(&mut self) -> bool {
+        std::mem::take(&mut self.interrupt).cancel();
+        loop {
+            match timeout(READ_TIMEOUT, self.reading.join_next()).await {
+                Ok(Some(result)) => {
+                    let files = self.collect(result);
+                    self.idle.extend(files);
+                }
+                Ok(None) => return true,
+                Err(_) => {
+                    let component = self.source.work().ctx.id();
+                    tracing::error!(%component, "a file read or commit timed out while stopping");
+                    self.reading.shutdown().await;
+                    return false;
+                }
+            }
+        }
+    }
+
+    /// Reads the files to their end and flushes them, until the time is up.
+    async fn read_on(&mut self, cause: CloseCause) -> Result<(), ComponentError> {
+        let started_at = Instant::now();
+        if self.is_out_of_time(started_at) {
+            return Ok(());
+        }
+        let (mut files, _) = poll_all(self.take_waiting()).await?;
+        files.extend(self.open(Vec::new()).await?);
+        for file in files {
+            if file.is_due || !file.open.lines.is_empty() || file.unread_bytes() > 0 {
+                self.close(file, cause);
+            } else {
+                self.idle.push(file);
+            }
+        }
+
+        while !self.is_out_of_time(started_at) {
+            if let Some(lease) = self.source.work().positions.lease() {
+                lease.release_claimed(|key| {
+                    // A successor cannot open a deleted file.
+                    let task = self
+                        .tasks
+                        .get(key)
+                        .filter(|_| Path::new(&key.path).exists());
+                    task.into_iter().for_each(CancellationToken::cancel);
+                    task.is_none()
+                });
+            }
+            let next_check = Instant::now() + CHECK_INTERVAL;
+            while let Ok(result) =
+                tokio::time::timeout_at(next_check, self.reading.join_next()).await
+            {
+                let Some(result) = result else {
+                    return Ok(());
+                };
+                let files = self.collect(result);
+                self.idle.extend(files);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_out_of_time(&self, started_at: Instant) -> bool {
+        let work = self.source.work();
+        let Some(limits) = work.ctx.services().shutdown().limits() else {
+            return started_at.elapsed() >= REMOVAL_TIMEOUT
+                || work.positions.lease().is_some_and(SourceLease::is_awaited);
+        };
+        let progressed_at = work
+            .last_commit()
+            .unwrap_or(started_at)
+            .max(limits.started_at);
+        // Processors and exporters need the rest of the timeout.
+        limits.started_at.elapsed() >= limits.timeout / 4 * 3
+            || limits
+                .stall_timeout
+                .is_some_and(|limit| progressed_at.elapsed() >= limit)
+    }
+}

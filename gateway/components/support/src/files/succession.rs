@@ -1,0 +1,326 @@
+//! Decides which removed file source a new one succeeds, so that a changed ID repeats no lines.
+//!
+//! Each configuration is a numbered generation. The WAL records in which generation each source was
+//! added and removed. Sources whose generations overlap never share positions, because they may
+//! feed different destinations.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use engine::{graph::ComponentError, services::Services};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use xxhash_rust::xxh64::xxh64;
+
+use super::file_positions::{FIRST_RUN, NUMBER_NAMES, TailerKey, progress};
+use crate::positions::{PositionStore, TargetPosition, stored_components};
+
+const LOKI_PREFIX: &str = "loki.source.file.";
+const FILELOG_PREFIX: &str = "otelcol.receiver.filelog.";
+
+/// The name of the store that holds every source's [`SourceLifetime`].
+const LIFETIMES: &str = "file_sources";
+
+/// How long a source waits for a removed one that uses the same positions.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The generations in which a source was last configured.
+#[derive(Clone, Copy, Debug, Default)]
+struct SourceLifetime {
+    added: u64,
+    /// 0 while it is configured.
+    removed: u64,
+    /// When it had been removed before it was added, or 0.
+    absent_since: u64,
+    /// Whether a `filelog` receiver uses these positions of a `loki.source.file`.
+    is_filelog: bool,
+}
+
+impl SourceLifetime {
+    fn ended_before(self, other: Self) -> bool {
+        self.removed != 0 && self.removed <= other.added
+    }
+}
+
+/// A source that is or was configured.
+struct FileSource {
+    name: String,
+    positions: Arc<PositionStore<5>>,
+    lifetime: TargetPosition<4>,
+    /// Its one permit is held while the source runs.
+    lease: Arc<Semaphore>,
+    is_awaited: AtomicBool,
+    /// Whether it has run in this process.
+    has_run: AtomicBool,
+    /// The files that successors wait for, and whether the source has closed each.
+    claims: Mutex<HashMap<TailerKey, bool>>,
+}
+
+impl FileSource {
+    fn lifetime(&self) -> SourceLifetime {
+        let [added, removed, absent_since, is_filelog] = self.lifetime.get().unwrap_or_default();
+        SourceLifetime {
+            added,
+            removed,
+            absent_since,
+            is_filelog: is_filelog != 0,
+        }
+    }
+
+    fn set_lifetime(&self, new: SourceLifetime) {
+        self.lifetime.set([
+            new.added,
+            new.removed,
+            new.absent_since,
+            new.is_filelog.into(),
+        ]);
+    }
+
+    fn is_removed(&self, services: &Services) -> bool {
+        let id = if self.lifetime().is_filelog {
+            self.name.replace(LOKI_PREFIX, FILELOG_PREFIX)
+        } else {
+            self.name.clone()
+        };
+        let configured = services.configured();
+        let is_loading = |module: &str| {
+            let is_expected = configured.contains(module)
+                || module == "remotecfg" && services.remote_graph().is_awaited();
+            is_expected && !configured.has_children(module)
+        };
+        let mut modules = id.match_indices('/').map(|(end, _)| &id[..end]);
+        !configured.contains(&id)
+            && (self.has_run.load(Ordering::Relaxed) || !modules.any(is_loading))
+    }
+
+    /// Requests that the source closes a file. Returns whether the file's position is final.
+    fn claim(&self, key: &TailerKey) -> bool {
+        self.lease.available_permits() > 0 || *self.claims.lock().entry(key.clone()).or_default()
+    }
+}
+
+/// The type of the file source with this ID.
+pub(super) fn source_type(id: &str) -> Option<&'static str> {
+    let local = id.rsplit('/').next()?;
+    [LOKI_PREFIX, FILELOG_PREFIX]
+        .into_iter()
+        .find(|prefix| local.starts_with(prefix))
+}
+
+/// All file sources that have positions in the WAL.
+#[derive(Default)]
+struct FileSources {
+    /// `None` until the WAL has been read.
+    lifetimes: Option<Arc<PositionStore<4>>>,
+    by_name: HashMap<String, Arc<FileSource>>,
+    generation: u64,
+    /// The engine's number for `generation`, which starts again in each process.
+    engine_generation: Option<u64>,
+}
+
+impl FileSources {
+    fn find_or_add(&mut self, wal: &wal::Wal, name: &str) -> Result<Arc<FileSource>, wal::Error> {
+        let lifetimes = match self.lifetimes.clone() {
+            Some(lifetimes) => lifetimes,
+            None => self.load(wal)?,
+        };
+        match self.by_name.get(name) {
+            Some(source) => Ok(source.clone()),
+            None => self.add(wal, &lifetimes, name, 0),
+        }
+    }
+
+    fn load(&mut self, wal: &wal::Wal) -> Result<Arc<PositionStore<4>>, wal::Error> {
+        let stored = stored_components(wal);
+        let slots = stored.get(LIFETIMES).copied().unwrap_or_default();
+        let names = ["added", "removed", "absent_since", "is_filelog"];
+        let lifetimes = PositionStore::load(wal, LIFETIMES, names, slots)?;
+        for (name, slots) in stored
+            .iter()
+            .filter(|(name, _)| source_type(name).is_some())
+        {
+            let lifetime = self.add(wal, &lifetimes, name, *slots)?.lifetime();
+            self.generation = self.generation.max(lifetime.added).max(lifetime.removed);
+        }
+        Ok(self.lifetimes.insert(Arc::new(lifetimes)).clone())
+    }
+
+    fn add(
+        &mut self,
+        wal: &wal::Wal,
+        lifetimes: &PositionStore<4>,
+        name: &str,
+        slots: usize,
+    ) -> Result<Arc<FileSource>, wal::Error> {
+        let source = Arc::new(FileSource {
+            name: name.to_owned(),
+            positions: Arc::new(PositionStore::load(wal, name, NUMBER_NAMES, slots)?),
+            lifetime: lifetimes.for_key(xxh64(name.as_bytes(), 0).max(1))?,
+            lease: Arc::new(Semaphore::new(1)),
+            is_awaited: AtomicBool::new(false),
+            has_run: AtomicBool::new(false),
+            claims: Mutex::default(),
+        });
+        self.by_name.insert(name.to_owned(), source.clone());
+        Ok(source)
+    }
+
+    /// Starts a generation if the configuration has changed. Returns the current one.
+    fn record_removals(&mut self, services: &Services) -> u64 {
+        let current = services.configured().generation();
+        if self.engine_generation.replace(current) != Some(current) {
+            self.generation += 1;
+            for source in self.by_name.values() {
+                let lifetime = source.lifetime();
+                if lifetime.removed == 0 && source.is_removed(services) {
+                    source.set_lifetime(SourceLifetime {
+                        removed: self.generation,
+                        ..lifetime
+                    });
+                }
+            }
+        }
+        self.generation
+    }
+}
+
+/// The removed source from which a file's position can be copied.
+pub(super) enum Predecessor {
+    None,
+    /// It is still reading the file.
+    Stopping,
+    Stopped(Arc<PositionStore<5>>),
+}
+
+/// A running source's exclusive access to its positions.
+pub(super) struct SourceLease {
+    source: Arc<FileSource>,
+    all: Arc<Mutex<FileSources>>,
+    services: Services,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl SourceLease {
+    /// Opens the positions `name` for the component `id`.
+    pub(super) async fn acquire(
+        services: &Services,
+        id: &str,
+        name: &str,
+    ) -> Result<Self, ComponentError> {
+        let all: Arc<Mutex<FileSources>> = services.shared_state();
+        let source = all.lock().find_or_add(services.wal(), name)?;
+        source.is_awaited.store(true, Ordering::Relaxed);
+        let permit =
+            tokio::time::timeout(LEASE_TIMEOUT, source.lease.clone().acquire_owned()).await;
+        source.is_awaited.store(false, Ordering::Relaxed);
+        let Ok(Ok(permit)) = permit else {
+            return Err(format!(
+                "another component uses the read positions of {name}; remove it, or disable use_loki_positions"
+            ).into());
+        };
+        // Commits of the previous run can still move positions. They have finished even if this fails.
+        let _ = services.wal().commit(Vec::new()).await;
+        source.claims.lock().clear();
+        source.has_run.store(true, Ordering::Relaxed);
+
+        let mut sources = all.lock();
+        let mut lifetime = SourceLifetime {
+            is_filelog: id != name,
+            ..source.lifetime()
+        };
+        let generation = sources.record_removals(services);
+        if source.positions.get(FIRST_RUN).is_none() {
+            lifetime.added = generation;
+        } else if lifetime.removed != 0 {
+            lifetime.added = generation;
+            lifetime.absent_since = lifetime.removed;
+        } else if lifetime.added == 0 {
+            // A release without lifetimes wrote its positions, so it may have run with any source.
+            lifetime.added = generation;
+            lifetime.absent_since = u64::MAX;
+        }
+        source.set_lifetime(SourceLifetime {
+            removed: 0,
+            ..lifetime
+        });
+        drop(sources);
+
+        Ok(Self {
+            source,
+            all,
+            services: services.clone(),
+            _permit: permit,
+        })
+    }
+
+    pub(super) fn positions(&self) -> Arc<PositionStore<5>> {
+        self.source.positions.clone()
+    }
+
+    /// Whether the source has left the configuration, which this records.
+    pub(super) fn is_removed(&self) -> bool {
+        self.all.lock().record_removals(&self.services);
+        self.source.is_removed(&self.services)
+    }
+
+    /// Whether another component waits for this lease.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.source.is_awaited.load(Ordering::Relaxed)
+    }
+
+    /// Calls `close` for each file that a successor waits for. It returns whether the file is closed.
+    pub(super) fn release_claimed(&self, mut close: impl FnMut(&TailerKey) -> bool) {
+        for (key, is_closed) in self.source.claims.lock().iter_mut() {
+            *is_closed = *is_closed || close(key);
+        }
+    }
+
+    /// Finds the source that read a file last while this one was not configured.
+    pub(super) fn find_predecessor(&self, key: &TailerKey) -> Predecessor {
+        let number = key.number();
+        let own = self.source.lifetime();
+        let own_type = source_type(&self.source.name);
+        let all = self.all.lock();
+        let mut readers: Vec<&Arc<FileSource>> = all.by_name.values().collect();
+        readers.retain(|source| {
+            source.positions.get(number).is_some()
+                && source.lifetime().added < own.added
+                && source_type(&source.name) == own_type
+        });
+
+        // A source that already has a successor is no longer the last reader.
+        let lifetimes = readers.iter().map(|source| source.lifetime());
+        let newest = lifetimes
+            .max_by_key(|lifetime| lifetime.added)
+            .unwrap_or_default();
+        readers.retain(|source| {
+            let lifetime = source.lifetime();
+            lifetime.ended_before(own)
+                && lifetime.added >= own.absent_since
+                && !lifetime.ended_before(newest)
+                && source.is_removed(&self.services)
+        });
+        let last = readers.iter().map(|source| source.lifetime().removed).max();
+        readers.retain(|source| Some(source.lifetime().removed) == last);
+
+        if !readers.iter().all(|source| source.claim(key)) {
+            return Predecessor::Stopping;
+        }
+        // Any of those that were removed together may be the renamed one.
+        let slowest = readers
+            .into_iter()
+            .min_by_key(|source| source.positions.get(number).map(progress));
+        slowest.map_or(Predecessor::None, |source| {
+            Predecessor::Stopped(source.positions.clone())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

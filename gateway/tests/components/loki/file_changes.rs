@@ -1,0 +1,265 @@
+//! Both file readers through target changes, reloads, renames and shutdowns.
+
+use std::{fs, io::Write, path::PathBuf};
+
+use http::Method;
+use test_support::{
+    Gateway, http_request,
+    loki::{Loki, ResponseMode},
+};
+
+#[derive(Clone, Copy, Debug)]
+enum FileReader {
+    Loki,
+    Filelog,
+}
+
+const READERS: [FileReader; 2] = [FileReader::Loki, FileReader::Filelog];
+
+/// A host with log files, and a Loki in which the first word of a line is its tenant.
+struct AgentHost {
+    directory: tempfile::TempDir,
+    loki: Loki,
+    address: String,
+    reader: FileReader,
+    joins_lines: bool,
+    poll_interval: &'static str,
+}
+
+impl AgentHost {
+    async fn new(reader: FileReader, joins_lines: bool) -> Self {
+        let (loki, address) = Loki::start().await;
+        let directory = tempfile::tempdir().unwrap();
+        Self {
+            directory,
+            loki,
+            address,
+            reader,
+            joins_lines,
+            poll_interval: "20ms",
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(format!("{name}.txt"))
+    }
+
+    fn append(&self, name: &str, text: &str) {
+        let file = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.path(name));
+        file.unwrap().write_all(text.as_bytes()).unwrap();
+    }
+
+    fn config(&self, label: &str) -> String {
+        let Self {
+            address,
+            poll_interval,
+            ..
+        } = self;
+        let pattern = self.path("*");
+        let (stage, block) = match self.reader {
+            _ if !self.joins_lines => ("", ""),
+            FileReader::Loki => (
+                "stage.multiline {\n firstline = \"^START\"\n max_wait_time = \"1h\"\n}",
+                "",
+            ),
+            FileReader::Filelog => ("", "multiline { line_start_pattern = \"^START\" }"),
+        };
+        let source = match self.reader {
+            FileReader::Loki => format!(
+                r#"local.file_match "all" {{
+                    path_targets = [{{__path__ = {pattern:?}}}]
+                    sync_period = "50ms"
+                }}
+                loki.source.file "{label}" {{
+                    targets = local.file_match.all.targets
+                    forward_to = [loki.process.all.receiver]
+                    file_watch {{ min_poll_frequency = "{poll_interval}" }}
+                }}"#
+            ),
+            FileReader::Filelog => format!(
+                r#"otelcol.receiver.filelog "{label}" {{
+                    include = [{pattern:?}]
+                    start_at = "beginning"
+                    poll_interval = "{poll_interval}"
+                    force_flush_period = "1h"
+                    attributes = {{"loki.format" = "raw"}}
+                    {block}
+                    output {{ logs = [otelcol.exporter.loki.all.input] }}
+                }}
+                otelcol.exporter.loki "all" {{ forward_to = [loki.process.all.receiver] }}"#
+            ),
+        };
+        format!(
+            r#"{source}
+            loki.process "all" {{
+                {stage}
+                stage.regex {{ expression = "^(?P<word>\\w+)" }}
+                stage.tenant {{ source = "word" }}
+                forward_to = [loki.write.out.receiver]
+            }}
+            loki.write "out" {{
+                endpoint {{
+                    url = "http://{address}/loki/api/v1/push"
+                    batch_wait = "20ms"
+                    min_backoff_period = "50ms"
+                    max_backoff_period = "100ms"
+                    queue_config {{
+                        capacity = "1KiB"
+                        block_on_overflow = false
+                    }}
+                }}
+            }}"#
+        )
+    }
+
+    async fn start(&self, label: &str, drain_timeout: &str) -> Gateway {
+        let drain = format!("--storage.drain-timeout={drain_timeout}");
+        let flags = ["--stability.level=experimental", drain.as_str()];
+        Gateway::start(self.directory.path(), &self.config(label), &flags)
+            .await
+            .unwrap()
+    }
+
+    async fn reload(&self, gateway: &Gateway, label: &str) {
+        fs::write(
+            self.directory.path().join("config.alloy"),
+            self.config(label),
+        )
+        .unwrap();
+        let response = http_request(&gateway.admin, Method::POST, "/-/reload", &[], "");
+        let (status, text) = response.await.unwrap();
+        assert_eq!(status, 200, "{text}");
+    }
+
+    /// Writes lines of the tenant `job` until its queue refuses one. Returns their number.
+    async fn fill_queue(&self, gateway: &Gateway) -> usize {
+        let mut lines = 0;
+        let is_full = async || {
+            let text: String = (0..40).map(|_| rand::random::<u64>().to_string()).collect();
+            self.append("job", &format!("job {text}\n"));
+            lines += 1;
+            ledger_count(gateway, "outcome=\"refused\",reason=\"queue_full\"").await > 0
+        };
+        assert!(test_support::wait_until(is_full).await);
+        lines
+    }
+
+    fn received(&self) -> Vec<String> {
+        let names = self.loki.names().into_iter();
+        let entries = names.flat_map(|(tenant, labels)| self.loki.stream(&tenant, &labels));
+        let mut lines: Vec<String> = entries.map(|(_, line, _)| line).collect();
+        lines.sort();
+        lines
+    }
+}
+
+async fn ledger_count(gateway: &Gateway, labels: &str) -> usize {
+    let (_, metrics) = gateway.get("/metrics").await.unwrap();
+    let rows = metrics
+        .lines()
+        .filter(|row| row.starts_with("corten_ledger_items_total") && row.contains(labels));
+    rows.map(|row| row.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
+        .sum()
+}
+
+#[tokio::test]
+async fn blocked_file_outlives_its_deletion_and_delays_no_other() {
+    for reader in READERS {
+        let mut host = AgentHost::new(reader, false).await;
+        host.loki.lock().blocked_tenant = Some("job".to_owned());
+        let gateway = host.start("a", "1m").await;
+        let written = host.fill_queue(&gateway).await;
+        host.append("job", "job without a newline");
+        fs::remove_file(host.path("job")).unwrap();
+
+        // These two files share a poll.
+        host.append(
+            "other_job",
+            &format!("job {:?}\n", (0..500).collect::<Vec<_>>()),
+        );
+        host.append("web", "web 1\n");
+        host.loki.until_lines(1).await;
+        host.poll_interval = "30ms";
+        for (number, label) in [(2, "a"), (3, "b")] {
+            host.reload(&gateway, label).await;
+            host.append("web", &format!("web {number}\n"));
+            host.loki.until_lines(number).await;
+        }
+
+        host.loki.lock().blocked_tenant = None;
+        host.loki.until_lines(written + 5).await;
+        gateway.end().await.unwrap();
+        assert_eq!(host.received().len(), written + 5, "{reader:?}");
+    }
+}
+
+#[tokio::test]
+async fn shutdown_counts_the_unread_lines_of_a_deleted_file() {
+    for reader in READERS {
+        let host = AgentHost::new(reader, false).await;
+        host.loki.set(ResponseMode::Down);
+        let gateway = host.start("a", "100ms").await;
+        let written = host.fill_queue(&gateway).await + 2;
+        host.append("job", "job unread\njob without a newline");
+        fs::remove_file(host.path("job")).unwrap();
+        gateway.end().await.unwrap();
+
+        host.loki.set(ResponseMode::Well);
+        let gateway = host.start("a", "1m").await;
+        let dropped = ledger_count(&gateway, "reason=\"file_deleted\"").await;
+        gateway.end().await.unwrap();
+        assert!(dropped > 2, "{reader:?}");
+        assert_eq!(host.received().len() + dropped, written, "{reader:?}");
+    }
+}
+
+#[tokio::test]
+async fn incomplete_record_survives_reloads_renames_and_rollbacks() {
+    for reader in READERS {
+        let mut host = AgentHost::new(reader, true).await;
+        host.append("app", "START 0\n more\nSTART 1\n");
+        let gateway = host.start("a", "1m").await;
+        host.loki.until_lines(1).await;
+
+        host.poll_interval = "30ms";
+        for (number, label) in (2..).zip(["a", "b", "a"]) {
+            host.reload(&gateway, label).await;
+            host.append("app", &format!(" more\nSTART {number}\n"));
+            host.loki.until_lines(number).await;
+        }
+        host.append("app", " more\n");
+        gateway.end().await.unwrap();
+
+        host.append("app", "START 5\n more\nSTART 6\n more\n");
+        let gateway = host.start("c", "1m").await;
+        host.loki.until_lines(6).await;
+        gateway.end().await.unwrap();
+        let expected: Vec<String> = (0..7)
+            .map(|number| format!("START {number}\n more"))
+            .collect();
+        assert_eq!(host.received(), expected, "{reader:?}");
+    }
+}
+
+#[tokio::test]
+async fn shutdown_reads_on_before_it_flushes() {
+    for reader in READERS {
+        let mut host = AgentHost::new(reader, true).await;
+        host.poll_interval = "1h";
+        host.append("app", "START 0\nSTART 1\n");
+        let gateway = host.start("a", "1m").await;
+        host.loki.until_lines(1).await;
+
+        fs::rename(host.path("app"), host.path("app").with_extension("txt.1")).unwrap();
+        host.append("app", " more\nSTART 2\n");
+        gateway.end().await.unwrap();
+        assert_eq!(
+            host.received(),
+            ["START 0", "START 1\n more", "START 2"],
+            "{reader:?}"
+        );
+    }
+}
