@@ -14,7 +14,7 @@ use engine::{
 use kubernetes::{
     ApiServerConnection, RejectionReporter, ServerArguments,
     references::ReferenceCache,
-    watch::{WatchSelector, WatchStatus},
+    watch::WatchSelector,
 };
 use parking_lot::Mutex;
 use prometheus_pipeline::scrape::{JobContext, ReloadState, follow_plans};
