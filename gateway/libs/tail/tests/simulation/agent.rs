@@ -21,6 +21,8 @@ pub(crate) struct SimulatedAgent {
     /// The persisted state: positions by path, and the positions of finished files.
     positions: BTreeMap<PathBuf, ReadPosition>,
     left: BTreeMap<u64, ReadPosition>,
+    /// Where to start a log that has no position.
+    pub(crate) start: TailStart,
     /// All delivered lines and their paths.
     pub(crate) taken: Vec<(PathBuf, String)>,
     pub(crate) notices: Vec<TailNotice>,
@@ -39,6 +41,7 @@ impl SimulatedAgent {
             logs: BTreeMap::new(),
             positions: BTreeMap::new(),
             left: BTreeMap::new(),
+            start: TailStart::Beginning,
             taken: Vec::new(),
             notices: Vec::new(),
         }
@@ -84,7 +87,7 @@ impl SimulatedAgent {
                 continue;
             }
             let position = self.positions.get(&path);
-            let start = position.map_or(TailStart::Beginning, |position| TailStart::At(*position));
+            let start = position.map_or(self.start, |position| TailStart::At(*position));
             let options = TailOptions {
                 rest_after: None,
                 line_bytes_max: tail::LINE_BYTES_MAX,
@@ -98,6 +101,13 @@ impl SimulatedAgent {
                 .extend(log.position().map(|position| (path.clone(), position)));
             let pending = Vec::new();
             self.logs.insert(path, TailedLog { log, pending });
+        }
+    }
+
+    /// Polls all logs without reading, as an agent with a full queue does.
+    pub(crate) fn poll(&mut self) {
+        for tailed in self.logs.values_mut() {
+            tailed.log.poll(self.disk.now());
         }
     }
 

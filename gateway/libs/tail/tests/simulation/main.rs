@@ -6,6 +6,7 @@
 
 mod agent;
 mod disk;
+mod kubelet;
 
 use std::{io::Write, sync::Arc};
 
@@ -112,10 +113,8 @@ impl LogWriter {
         let Some(file) = self.disk.get(&path) else {
             return;
         };
-        let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        gzip.write_all(&self.disk.text(&file)).unwrap();
         let compressed = self.disk.create(&format!("{path}.gz"));
-        self.disk.append(&compressed, &gzip.finish().unwrap());
+        self.disk.append(&compressed, &gzip(&self.disk.text(&file)));
         self.disk.copy_time(&file, &compressed);
         self.disk.remove(&path);
     }
@@ -127,6 +126,12 @@ impl LogWriter {
         self.disk.rename("/var/log/.app.log.x1y2", LOG);
         self.file = new;
     }
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
 }
 
 fn format_line(number: usize) -> String {
@@ -260,16 +265,18 @@ fn run_simulation(seed: u64, every_name: bool, pace: EventPace) -> Result<(), St
     ))
 }
 
-/// Runs `SEEDS` seeds, or only `SEED` if that is set.
 fn run_all(every_name: bool, pace: EventPace) {
+    run_seeds(|seed| run_simulation(seed, every_name, pace));
+}
+
+/// Runs `SEEDS` seeds, or only `SEED` if that is set.
+fn run_seeds(simulate: impl Fn(u64) -> Result<(), String>) {
     let named = |name| std::env::var(name).ok()?.parse::<u64>().ok();
     let seeds = match named("SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..named("SEEDS").unwrap_or(SEEDS),
     };
-    let failed: Vec<String> = seeds
-        .filter_map(|seed| run_simulation(seed, every_name, pace).err())
-        .collect();
+    let failed: Vec<String> = seeds.filter_map(|seed| simulate(seed).err()).collect();
     let first = failed.iter().min_by_key(|history| history.len());
     let names: Vec<&str> = failed
         .iter()
@@ -577,4 +584,29 @@ fn reports_lost_data() {
         "{:?}",
         agent.notices
     );
+}
+
+#[test]
+fn reports_unread_data_of_a_deleted_file_that_was_not_held_open() {
+    for is_read in [false, true] {
+        let disk = Arc::new(MemoryFileSystem::default());
+        disk.hold_none();
+        disk.append(&disk.create(LOG), b"line\n");
+        let mut random = StdRng::seed_from_u64(1);
+        let mut agent = SimulatedAgent::new(disk.clone());
+        agent.follow(&[LOG.to_owned()]);
+        if is_read {
+            agent.work(&mut random);
+        }
+
+        disk.remove(LOG);
+        for _ in 0..10 {
+            agent.work(&mut random);
+        }
+        let is_loss = |notice: &&TailNotice| matches!(notice, TailNotice::Gone { .. });
+        assert_eq!(
+            agent.notices.iter().filter(is_loss).count(),
+            usize::from(!is_read)
+        );
+    }
 }
