@@ -986,3 +986,70 @@ service:
         check(Format::Otelcol, &source.replace("SOURCE", header), cause);
     }
 }
+
+#[test]
+fn fluentd_tls_verification_can_depend_on_a_variable() {
+    let is_off = r#"sys.env("V") == "false" || sys.env("V") == "no""#;
+    let is_on = r#"sys.env("V") == "true" || sys.env("V") == "yes""#;
+    for (output, condition) in [
+        ("elasticsearch;ssl_verify", is_off),
+        ("opensearch;ssl_verify", is_off),
+        ("influxdb;verify_ssl", is_off),
+        (
+            "loki;url https://a;<label>;app;</label>;insecure_tls",
+            is_on,
+        ),
+        ("splunk_hec;hec_host a;hec_token b;insecure_ssl", is_on),
+        (
+            "forward;<server>;host a;</server>;transport tls;tls_insecure_mode",
+            is_on,
+        ),
+        (
+            "http;endpoint https://a;tls_verify_mode",
+            r#"sys.env("V") == "none""#,
+        ),
+    ] {
+        let source = format!(
+            "<source>;@type forward;</source>;<match **>;@type {output} \"#{{ENV['V']}}\";</match>"
+        );
+        let conversion = convert(Format::Fluentd, &source.replace(';', "\n"), &[], |_| true);
+        let report = conversion.report(false);
+        let converted = conversion.runnable(false).expect(&report);
+        let expected = format!("insecure_skip_verify = {condition}\n");
+        assert!(converted.contains(&expected), "{converted}");
+    }
+}
+
+#[test]
+fn fluentd_ssl_verify_keeps_the_default_of_its_variable() {
+    for code in [
+        "ENV['V'] || 'false'",
+        "ENV['V'] || false",
+        "ENV.fetch('V', false)",
+    ] {
+        let source = format!(
+            "<source>;@type forward;</source>;<match **>;@type elasticsearch;ssl_verify \"#{{{code}}}\";</match>"
+        );
+        let conversion = convert(Format::Fluentd, &source.replace(';', "\n"), &[], |_| true);
+        let converted = conversion.runnable(false).expect(code);
+        let expected = r#"insecure_skip_verify = coalesce(sys.env("V"), "false") == "false""#;
+        assert!(converted.contains(expected), "{converted}");
+    }
+}
+
+#[test]
+fn fluent_bit_stock_nginx_parser_applies_unless_it_is_redefined() {
+    let source = fluent_bit(&format!("{TAIL};Parser nginx"), "", RAW);
+    let own = "\n[PARSER]\nName nginx\nFormat regex\nRegex (?<own>.*)";
+    for (source, is_stock) in [(source.clone() + own, false), (source, true)] {
+        for conversion in [
+            convert::convert_fluent_bit_lines(&source, |_| true),
+            convert::convert(Format::Fluentbit, &source, &[], |_| true),
+        ] {
+            let report = conversion.report(false);
+            let converted = conversion.runnable(false).expect(&report);
+            assert_eq!(converted.contains("<referer>"), is_stock, "{converted}");
+            assert_eq!(report.contains("ships with"), is_stock, "{report}");
+        }
+    }
+}

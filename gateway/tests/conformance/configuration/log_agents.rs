@@ -383,6 +383,28 @@ async fn fluent_bit_parses_filters_and_routes_records() {
     assert_eq!(backend.receive(expected.len()).await, expected);
 }
 
+#[tokio::test]
+async fn fluent_bit_parses_access_logs_with_the_stock_nginx_parser() {
+    let directory = tempfile::tempdir().unwrap();
+    let backend = BulkBackend::start().await;
+    let log = directory.path().join("access.log");
+    let line = r#"192.0.2.1 - ann [07/Jan/2026:11:00:01 +0100] "GET /a?b HTTP/1.1" 200 5 "-" "curl/8" "-""#;
+    fs::write(&log, format!("{line}\n")).unwrap();
+    let source = format!(
+        "[INPUT];Name tail;Path {};Read_From_Head on;Parser nginx;[OUTPUT];Name es;Match *;Port {}",
+        log.display(),
+        backend.port
+    );
+    let _gateway = start(directory.path(), "fluentbit", &source).await;
+
+    let expected = json!({
+        "_index": "fluent-bit", "@timestamp": "2026-01-07T10:00:01.000Z",
+        "remote": "192.0.2.1", "host": "-", "user": "ann", "method": "GET", "path": "/a?b",
+        "code": "200", "size": "5", "referer": "-", "agent": "curl/8",
+    });
+    assert_eq!(backend.receive(1).await, [expected]);
+}
+
 #[test]
 fn fluent_bit_plugins_convert_to_valid_components() {
     let conversion = convert::convert(

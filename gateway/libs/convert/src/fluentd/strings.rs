@@ -42,6 +42,7 @@ fn environment_variable(code: &str) -> Option<String> {
     let variable = format!("sys.env({})", quote(ruby_string(name)?));
     let default = match default.trim() {
         "" => return Some(variable),
+        boolean @ ("true" | "false") => boolean,
         number if number.parse::<u64>().is_ok() => number,
         other => ruby_string(other)?,
     };
