@@ -1,11 +1,11 @@
-"""Records the WAL and the Kafka messages of a release, for the tests in gateway/tests/runtime/storage/releases.rs.
+"""Records the stored data of a release, for the tests in gateway/tests/runtime/storage/releases.rs.
 
 Each tenant is brought into one state of delivery, and the process is then killed. An item is named
 TENANT/PROTOCOL-CONDITION/NUMBER, and its tenant and condition determine how the backend responds.
 The aggregation window closes only on a host whose clock is later than that of the recording.
 
-Needs the `confluent-kafka` package. DIRECTORY has config.alloy and kafka_log.alloy, and gets wal.zip and kafka.zip.
-Usage: PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 record.py PATH_OF_CORTEN DIRECTORY
+Needs the `confluent-kafka` package. DIRECTORY has the .alloy files, and gets wal.zip, kafka.zip, members.zip and agent.zip.
+Usage: PYTHONPATH=gateway/tests/e2e:gateway/tests/e2e/prometheus python3 record.py PATH_OF_CORTEN DIRECTORY [ARCHIVE...]
 """
 
 import base64
@@ -110,9 +110,8 @@ class Backend(http.server.ThreadingHTTPServer):
     def respond(self, tenant, items):
         self.attempts[tenant] += 1
         conditions = {item.split("/")[1].split("-")[1] for item in items}
-        timeouts = {"replayed": 1, "unconfirmed": 3}.get(tenant)
-        if timeouts:
-            return (504, b"") if self.attempts[tenant] <= timeouts else (400, OUT_OF_ORDER)
+        if tenant == "replayed":
+            return (504, b"") if self.attempts[tenant] == 1 else (400, OUT_OF_ORDER)
         if tenant == "partial":
             return 200, PARTIAL_SUCCESS
         if "invalid" in conditions:
@@ -141,6 +140,17 @@ class BackendHandler(http.server.BaseHTTPRequestHandler):
         pass
 
 
+class FleetHandler(BackendHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        body = field(1, self.server.configuration) if self.path.endswith("/GetConfig") else b""
+        self.send_response(200)
+        self.send_header("Content-Type", "application/proto")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
 class Recording:
     """The nodes of one recording, and the items that they have acknowledged."""
 
@@ -163,6 +173,21 @@ class Recording:
         self.stack.callback(node.kill)
         node.start()
         return node
+
+    def start_member(self, name, admin, seed):
+        key = self.directory / "key"
+        if not key.exists():
+            key.write_bytes(subprocess.check_output([self.corten, "cluster", "key"]))
+        flags = [
+            "--cluster.enabled",
+            f"--cluster.node-name={name}",
+            f"--cluster.key-file={key}",
+            f"--cluster.listen-addr=127.0.0.1:{admin}",
+            f"--cluster.peer-listen-addr=127.0.0.1:{free_ports(1)[0]}",
+            f"--cluster.join-addresses=127.0.0.1:{seed}",
+            "--cluster.order-timeout=1h",
+        ]
+        return self.start_node(name, admin, *flags)
 
     def post(self, node, protocol, tenant, request):
         path, headers, body = request
@@ -207,8 +232,7 @@ class Recording:
             self.send(node, "rejected", [f"{protocol}-invalid"], 1)
         self.send(node, "partial", ["logs-a", "logs-b"], 1)
         self.send(node, "replayed", ["write-a"], 1)
-        self.send(node, "unconfirmed", ["write-a"], 1)
-        expected = {"invalid", "partial_success", "replayed", "unconfirmed"}
+        expected = {"invalid", "partial_success", "replayed"}
         require(f"the dead letters have the reasons {expected}", lambda: expected <= self.reasons(node))
         require("every protocol has a dead letter", lambda: len(self.dead_letters(node, "rejected")) == len(PROTOCOLS))
 
@@ -246,40 +270,36 @@ class Recording:
     def reasons(self, node):
         return {letter["reason"] for letter in self.dead_letters(node)}
 
-    def finish(self, node, path):
+    def finish(self, node, path, after_kill=lambda: None):
         """Kills the node, and returns an archive with the items that the backend lacks and the dead letters."""
         # Acknowledgements and Kafka offsets are written in the background.
         time.sleep(8)
         letters = self.dead_letters(node)
         node.kill()
+        after_kill()
         sent = (f"{source}/{number}" for source, count in self.sent.items() for number in range(count))
         undelivered = [item for item in sent if item not in self.backend.stored]
         archive = zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED, compresslevel=9)
         archive.writestr("expected.json", json.dumps({"undelivered": undelivered + self.totals, "deadLetters": letters}))
         return archive
 
+    def add_storage(self, archive):
+        storage = self.directory / "recorded"
+        for file in sorted(storage.rglob("*")):
+            # RocksDB's own log and options have the paths of this host.
+            if file.is_file() and not file.name.startswith(("LOG", "OPTIONS")):
+                archive.write(file, "data" / file.relative_to(storage))
+        subprocess.check_call([self.corten, "wal", "list", f"--storage.path={storage}"])
+
 
 def record_wal(recording, path):
-    (recording.directory / "key").write_bytes(subprocess.check_output([recording.corten, "cluster", "key"]))
     admins = free_ports(2)
 
-    def start_member(name, admin):
-        flags = [
-            "--cluster.enabled",
-            f"--cluster.node-name={name}",
-            f"--cluster.key-file={recording.directory}/key",
-            f"--cluster.listen-addr=127.0.0.1:{admin}",
-            f"--cluster.peer-listen-addr=127.0.0.1:{free_ports(1)[0]}",
-            f"--cluster.join-addresses=127.0.0.1:{admins[0]}",
-            "--cluster.order-timeout=1h",
-        ]
-        return recording.start_node(name, admin, *flags)
-
     # The series that move to the new node wait for the backlog of the old one, which it then inherits.
-    departing = start_member("departing", admins[0])
+    departing = recording.start_member("departing", admins[0], admins[0])
     recording.send(departing, "moved", MOVING_SERIES)
     recording.send(departing, "moved", ["loki-down"])
-    node = start_member("recorded", admins[1])
+    node = recording.start_member("recorded", admins[1], admins[0])
 
     def has_waiting_series():
         recording.send(node, "moved", MOVING_SERIES, 1)
@@ -298,13 +318,64 @@ def record_wal(recording, path):
     recording.interrupt_requests(node)
     recording.aggregate(node)
 
-    storage = recording.directory / "recorded"
     with recording.finish(node, path) as archive:
-        for file in sorted(storage.rglob("*")):
-            # RocksDB's own log and options have the paths of this host.
-            if file.is_file() and not file.name.startswith(("LOG", "OPTIONS")):
-                archive.write(file, "data" / file.relative_to(storage))
-    subprocess.check_call([recording.corten, "wal", "list", f"--storage.path={storage}"])
+        recording.add_storage(archive)
+
+
+def record_members(recording, path):
+    """Records one of three members."""
+    admins = free_ports(3)
+    node, *_ = [recording.start_member(name, admin, admins[0]) for name, admin in zip(("recorded", "second", "third"), admins)]
+    saved = recording.directory / "recorded/cluster-epoch.json"
+    require("the members are saved", lambda: saved.exists() and len(json.loads(saved.read_text())["roster"]["voters"]) == 2)
+    with recording.finish(node, path) as archive:
+        recording.add_storage(archive)
+
+
+def record_agent(recording, path):
+    """Records file positions and the fleet cache. Each log has delivered, queued and unread lines."""
+    fleet = http.server.ThreadingHTTPServer(("127.0.0.1", 0), FleetHandler)
+    fleet.configuration = path.with_name("fleet.alloy").read_bytes()
+    threading.Thread(target=fleet.serve_forever, daemon=True).start()
+    logs = recording.directory / "logs"
+    logs.mkdir()
+    names = [f"{reader}_{kind}" for reader in ("loki", "filelog", "fleet") for kind in ("appended", "rotated")]
+
+    def write_lines(condition):
+        for name in names:
+            source = f"agent/{name}-{condition}"
+            with open(logs / f"{name}.log", "a") as log:
+                log.writelines(f"item:{source}/{recording.sent[source] + line};\n" for line in range(50))
+            recording.sent[source] += 50
+
+    def rotate(date):
+        for log in list(logs.glob("*_rotated.log")):
+            log.rename(f"{log}-{date}")
+
+    def is_delivered():
+        return recording.count_stored("agent") == recording.sent.total()
+
+    write_lines("valid")
+    with contextlib.chdir(recording.directory):
+        server = f"http://127.0.0.1:{fleet.server_port}"
+        node = recording.start_node("recorded", *free_ports(1), "--stability.level=experimental", FLEET_SERVER=server)
+    require("the first files are delivered", is_delivered)
+    rotate("20260101")
+    write_lines("valid")
+    require("the second files are delivered", is_delivered)
+    write_lines("down")
+    require("lines are queued", lambda: node.metric("corten_queue_items{") == 50 * len(names))
+
+    def write_unread_lines():
+        write_lines("unread")
+        rotate("20260102")
+        write_lines("unread")
+
+    with recording.finish(node, path, write_unread_lines) as archive:
+        recording.add_storage(archive)
+        # Extracting them in this order keeps the order of their modification times.
+        for log in sorted(logs.iterdir(), key=lambda log: log.stat().st_mtime_ns):
+            archive.write(log, f"logs/{log.name}")
 
 
 def read_partition(broker, topic, partition):
@@ -363,13 +434,18 @@ def record_kafka(recording, path):
 
 
 def main():
-    corten, directory = sys.argv[1], Path(sys.argv[2])
-    configuration = (directory / "config.alloy").read_text()
-    with contextlib.ExitStack() as stack:
-        record_wal(Recording(stack, corten, configuration), directory / "wal.zip")
-    with contextlib.ExitStack() as stack:
-        configuration += (directory / "kafka_log.alloy").read_text()
-        record_kafka(Recording(stack, corten, configuration), directory / "kafka.zip")
+    corten, directory = (Path(argument).resolve() for argument in sys.argv[1:3])
+    archives = {
+        "wal.zip": (record_wal, ["config.alloy"]),
+        "kafka.zip": (record_kafka, ["config.alloy", "kafka_log.alloy"]),
+        "members.zip": (record_members, ["config.alloy"]),
+        "agent.zip": (record_agent, ["agent.alloy"]),
+    }
+    for name in sys.argv[3:] or archives:
+        record, files = archives[name]
+        configuration = "".join((directory / file).read_text() for file in files)
+        with contextlib.ExitStack() as stack:
+            record(Recording(stack, corten, configuration), directory / name)
 
 
 if __name__ == "__main__":

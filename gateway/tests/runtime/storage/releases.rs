@@ -1,4 +1,4 @@
-//! Opens the WAL and the Kafka messages that a killed process of an earlier release has left.
+//! Opens the storage and the Kafka messages that a killed process of an earlier release has left.
 //!
 //! `gateway/tests/e2e/upgrade/record.py` makes the archives, and describes their contents. An item
 //! is named `TENANT/PROTOCOL-CONDITION/NUMBER`.
@@ -34,31 +34,103 @@ use test_support::{Gateway, corten, free_address, free_port, http_request, wait_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wal_of_bbe24c16_is_delivered_by_a_single_node() {
-    let recording = Recording::extract("bbe24c16", "wal.zip");
-    recording.check_delivery(&["config.alloy"], &[], "").await;
+    check_single_node("bbe24c16").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wal_of_bbe24c16_is_delivered_by_a_cluster_member() {
-    let recording = Recording::extract("bbe24c16", "wal.zip");
-    let key = recording.directory.path().join("key");
-    let generated = corten().args(["cluster", "key"]).output().unwrap();
-    fs::write(&key, generated.stdout).unwrap();
-    let flags = [
-        "--cluster.enabled",
-        "--cluster.node-name=recorded",
-        &format!("--cluster.key-file={}", key.display()),
-        &format!("--cluster.listen-addr={}", free_address()),
-        &format!("--cluster.peer-listen-addr={}", free_address()),
-    ];
+    check_cluster_member("bbe24c16").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_messages_of_bbe24c16_are_delivered() {
+    check_kafka("bbe24c16").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_of_de656648_is_delivered_by_a_single_node() {
+    check_single_node("de656648").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_of_de656648_is_delivered_by_a_cluster_member() {
+    check_cluster_member("de656648").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_messages_of_de656648_are_delivered() {
+    check_kafka("de656648").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_of_de656648_remembers_its_cluster() {
+    let recording = Recording::extract("de656648", "members.zip");
+    let flags = recording.cluster_flags();
+    let flags = flags.each_ref().map(String::as_str);
+    let url = ItemBackend::default().start().await;
+    let gateway = recording
+        .start_gateway(&["config.alloy"], &flags, "", &url)
+        .await;
+
+    for metric in [
+        r#"corten_cluster_missing_peers{cluster_name=""} 2"#,
+        r#"corten_cluster_no_quorum{cluster_name=""} 1"#,
+    ] {
+        gateway
+            .until("/metrics", &format!("\n{metric}"))
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agent_of_de656648_resumes_its_files_and_cached_configuration() {
+    let recording = Recording::extract("de656648", "agent.zip");
+    let backend = ItemBackend::default();
+    let log = recording.directory.path().join("log");
+    // The paths of the logs depend on the working directory, and the fleet server is down.
+    let _agent = tokio::process::Command::from(corten())
+        .current_dir(recording.directory.path())
+        .args([
+            "run",
+            "--storage.path=data",
+            "--stability.level=experimental",
+        ])
+        .arg(format!("--server.http.listen-addr={}", free_address()))
+        .arg(recording.release.join("agent.alloy"))
+        .env("BACKEND", backend.start().await)
+        .env("FLEET_SERVER", format!("http://{}", free_address()))
+        .stderr(File::create(&log).unwrap())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+
+    let mut expected = recording
+        .read_json::<ExpectedData>("expected.json")
+        .undelivered;
+    wait_until(async || backend.items.lock().len() >= expected.len()).await;
+    let mut arrived = backend.items.lock().clone();
+    arrived.sort();
+    expected.sort();
+    assert_eq!(arrived, expected, "{}", fs::read_to_string(log).unwrap());
+}
+
+async fn check_single_node(commit: &str) {
+    let recording = Recording::extract(commit, "wal.zip");
+    recording.check_delivery(&["config.alloy"], &[], "").await;
+}
+
+async fn check_cluster_member(commit: &str) {
+    let recording = Recording::extract(commit, "wal.zip");
+    let flags = recording.cluster_flags();
+    let flags = flags.each_ref().map(String::as_str);
     recording
         .check_delivery(&["config.alloy"], &flags, "")
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn kafka_messages_of_bbe24c16_are_delivered() {
-    let recording = Recording::extract("bbe24c16", "kafka.zip");
+async fn check_kafka(commit: &str) {
+    let recording = Recording::extract(commit, "kafka.zip");
     let cluster = MockCluster::new(1).unwrap();
     let broker = cluster.bootstrap_servers();
     let topics: BTreeMap<String, Vec<RecordedPartition>> = recording.read_json("topics.json");
@@ -110,6 +182,19 @@ impl Recording {
 
     fn read_json<T: DeserializeOwned>(&self, name: &str) -> T {
         serde_json::from_slice(&fs::read(self.directory.path().join(name)).unwrap()).unwrap()
+    }
+
+    fn cluster_flags(&self) -> [String; 5] {
+        let key = self.directory.path().join("key");
+        let generated = corten().args(["cluster", "key"]).output().unwrap();
+        fs::write(&key, generated.stdout).unwrap();
+        [
+            "--cluster.enabled".to_owned(),
+            "--cluster.node-name=recorded".to_owned(),
+            format!("--cluster.key-file={}", key.display()),
+            format!("--cluster.listen-addr={}", free_address()),
+            format!("--cluster.peer-listen-addr={}", free_address()),
+        ]
     }
 
     async fn start_gateway(
