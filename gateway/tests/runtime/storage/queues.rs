@@ -229,3 +229,33 @@ async fn shutdown_flushes_stateful_processors_and_reports_the_rest() {
         "{last}"
     );
 }
+
+#[tokio::test]
+async fn tailing_files_without_a_budget_is_logged_once() {
+    let loki = "loki.source.file \"a\" {\ntargets = []\nforward_to = []\n}\n";
+    let filelog = "otelcol.receiver.filelog \"a\" {\ninclude = [\"missing.log\"]\noutput { }\n}\n";
+    let both = format!("{loki}{filelog}");
+
+    for (configuration, budget, warnings) in [
+        (loki, None, 1),
+        (filelog, None, 1),
+        (&both, None, 1),
+        (&both, Some("--storage.budget=1GiB"), 0),
+        ("logging { }", None, 0),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut flags = vec!["--stability.level=experimental"];
+        flags.extend(budget);
+        let gateway = test_support::Gateway::start_in(directory.path(), configuration, &flags, &[])
+            .await
+            .unwrap();
+        let count_warnings = || {
+            let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
+            log.matches("without --storage.budget").count()
+        };
+
+        test_support::eventually(async || count_warnings() >= warnings).await;
+        gateway.end().await.unwrap();
+        assert_eq!(count_warnings(), warnings, "{configuration}");
+    }
+}
