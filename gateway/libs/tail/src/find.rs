@@ -125,10 +125,15 @@ impl<D: FileSystem> Tailer<D> {
         // A new archive may have old contents, so the log's other files must be new too. Only
         // outside pods can earlier files be left from a previous log at this path.
         let rotated = self.older();
+        let skips_history = matches!(self.start, TailStart::End { .. });
+        // logrotate may compress an old file at once, which leaves no trace of its age.
+        let may_be_history = |file: &RotatedFile| {
+            skips_history && file.rotated.format.is_some() && !file.has_kubelet_name
+        };
         let is_new_log = rotated
             .iter()
             .filter(|file| file.has_kubelet_name || file.order.0 > since)
-            .all(|file| file.stat.modified > since && is_new(&file.stat));
+            .all(|file| file.stat.modified > since && is_new(&file.stat) && !may_be_history(file));
         if !is_new_log {
             return None;
         }
@@ -301,7 +306,7 @@ impl<D: FileSystem> Tailer<D> {
     /// Whether another tailer reads the file because it was renamed from that tailer's path. If two
     /// paths name the same file at once, both are read.
     fn is_read_by_other(&self, stat: &FileStat) -> bool {
-        let reader = self.known.reader(stat.id);
+        let reader = self.known.reader(stat);
         reader.is_some_and(|path| {
             let is_same_file =
                 |path: &Path| self.disk.stat(path).is_ok_and(|found| found.id == stat.id);
@@ -533,7 +538,7 @@ impl<D: FileSystem> Tailer<D> {
         }
         let mut older = self.older();
         older.retain(|older| {
-            let is_free = self.known.reader(older.stat.id).is_none();
+            let is_free = self.known.reader(&older.stat).is_none();
             // A bounded range asks for a copy made before a truncation, which the kubelet never does.
             let may_be_copy = *times.end() == u64::MAX || !older.is_kubelet_archive();
             is_free && may_be_copy && times.contains(&older.stat.modified)
@@ -661,11 +666,14 @@ impl<D: FileSystem> Tailer<D> {
         while let Some((_, stat)) = self.held.front()
             && stat.id != current
         {
-            let (mut text, stat) = self.held.pop_front()?;
-            let stat = self.disk.stat_open(text.file()).unwrap_or(stat);
+            let (mut text, _) = self.held.pop_front()?;
+            // A stale handle is useless, but the file may be found by its name.
+            let Ok(stat) = self.disk.stat_open(text.file()) else {
+                continue;
+            };
             // Another tailer may have read it or be reading it, since the path can also have named
             // that log's rotated files.
-            let is_read_by_other = self.known.reader(stat.id).is_some();
+            let is_read_by_other = self.known.reader(&stat).is_some();
             if stat.size == 0 || is_read_by_other || self.read_before(&mut text, &stat).is_some() {
                 continue;
             }
@@ -714,7 +722,7 @@ impl<D: FileSystem> Tailer<D> {
             .iter()
             .filter(|older| {
                 let id = older.stat.id;
-                older.order > after && id != current && self.known.reader(id).is_none()
+                older.order > after && id != current && self.known.reader(&older.stat).is_none()
             })
             .filter_map(|older| self.unread(older, read, now));
         found.find_map(|mut unread| {

@@ -314,8 +314,10 @@ impl<D: FileSystem> Tailer<D> {
         let Some(part) = &mut self.part else {
             return true;
         };
-        if let Ok(stat) = self.disk.stat_open(part.text.file()) {
-            part.update_stat(stat, now);
+        match self.disk.stat_open(part.text.file()) {
+            Ok(stat) => part.update_stat(stat, now),
+            // The next read reports any other error.
+            Err(error) => return !self.reopen(&error) || self.poll_path(now),
         }
         // Close a deleted file promptly, because it occupies disk space until then.
         let has_more = !part.is_done() || !part.is_quiet(now) || part.stat.links == 0;
@@ -382,7 +384,7 @@ impl<D: FileSystem> Tailer<D> {
                 break;
             };
             // If the file is back at this or another tailed path, it is read there.
-            if self.known.reader(part.stat.id).is_some() {
+            if self.known.reader(&part.stat).is_some() {
                 continue;
             }
 
@@ -439,10 +441,11 @@ impl<D: FileSystem> Tailer<D> {
                 Ok(ReadProgress::Deferred) => break,
                 Err(error) => {
                     // Report the error unless reopening may fix it.
-                    if !self.reopen(&error) {
+                    let is_stale = self.reopen(&error);
+                    if !is_stale {
                         self.report_error(&error);
                     }
-                    (Vec::new(), false)
+                    (Vec::new(), is_stale)
                 }
             };
             if !lines.is_empty() || !is_continuation {
@@ -452,7 +455,7 @@ impl<D: FileSystem> Tailer<D> {
         Vec::new()
     }
 
-    /// Drops a stale handle, as on a network filesystem, so that the next poll reopens the file and
+    /// Drops a stale handle, as on a network filesystem, so that the tailer reopens the file and
     /// resumes. Returns whether the handle was stale.
     fn reopen(&mut self, error: &io::Error) -> bool {
         let is_lost = matches!(
@@ -549,7 +552,7 @@ impl<D: FileSystem> Tailer<D> {
         part.lines.cut_at(self.options.line_bytes_max);
         part.is_finished |= self.is_over;
         self.held.retain(|(_, stat)| stat.id != part.stat.id);
-        self.known.enter(part.stat.id, &self.path);
+        self.known.enter(&part.stat, &self.path);
         self.part = Some(part);
         self.searched_version = None;
         self.last_error = None;

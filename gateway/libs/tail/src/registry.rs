@@ -9,7 +9,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::ReadPosition;
+use crate::{FileStat, ReadPosition};
 
 /// Maximum number of positions remembered for files that are no longer read.
 pub const LEFT_MAX: usize = 10_000;
@@ -52,6 +52,8 @@ struct TrackedFile {
     position: Option<ReadPosition>,
     /// The path of the tailer that reads it.
     reader: Option<Arc<Path>>,
+    /// The creation time of the file being read, if known.
+    born: Option<u64>,
 }
 
 impl FileRegistry {
@@ -114,19 +116,26 @@ impl FileRegistry {
     }
 
     /// Records that a tailer starts reading a file.
-    pub(crate) fn enter(&self, id: u64, log: &Arc<Path>) {
+    pub(crate) fn enter(&self, stat: &FileStat, log: &Arc<Path>) {
         let file = TrackedFile {
             position: None,
             reader: Some(log.clone()),
+            born: stat.born,
         };
         let mut state = self.0.lock();
-        state.seen.remove(&id);
-        state.files.insert(id, file);
+        state.seen.remove(&stat.id);
+        state.files.insert(stat.id, file);
     }
 
-    /// Returns the path of the tailer that reads a file.
-    pub(crate) fn reader(&self, id: u64) -> Option<Arc<Path>> {
-        self.0.lock().files.get(&id)?.reader.clone()
+    /// Returns the path of the tailer that reads a file. A tailer that does not hold its file open
+    /// may not have noticed that another file has reused the inode.
+    pub(crate) fn reader(&self, stat: &FileStat) -> Option<Arc<Path>> {
+        let state = self.0.lock();
+        let file = state
+            .files
+            .get(&stat.id)
+            .filter(|file| file.born == stat.born)?;
+        file.reader.clone()
     }
 
     /// Returns the position in a file that is no longer being read.
@@ -233,5 +242,27 @@ impl RegistryState {
             self.files
                 .retain(|_, file| file.reader.is_some() || is_young(file));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_that_reuses_an_inode_has_no_reader() {
+        let born_at = |time| FileStat {
+            id: 7,
+            size: 0,
+            modified: time,
+            born: Some(time),
+            links: 1,
+        };
+        let path: Arc<Path> = Path::new("app.log").into();
+        let registry = FileRegistry::default();
+        registry.enter(&born_at(1), &path);
+
+        assert_eq!(registry.reader(&born_at(1)), Some(path));
+        assert_eq!(registry.reader(&born_at(2)), None);
     }
 }

@@ -108,6 +108,7 @@ impl SimulatedAgent {
     pub(crate) fn poll(&mut self) {
         for tailed in self.logs.values_mut() {
             tailed.log.poll(self.disk.now());
+            self.notices.extend(tailed.log.take_notices());
         }
     }
 

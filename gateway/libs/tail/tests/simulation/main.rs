@@ -13,7 +13,7 @@ use std::{io::Write, sync::Arc};
 use agent::SimulatedAgent;
 use disk::{File, MemoryFileSystem};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tail::TailNotice;
+use tail::{TailNotice, TailStart};
 
 const LOG: &str = "/var/log/app.log";
 const MILLISECOND: u64 = 1_000_000;
@@ -600,13 +600,42 @@ fn reports_unread_data_of_a_deleted_file_that_was_not_held_open() {
         }
 
         disk.remove(LOG);
-        for _ in 0..10 {
-            agent.work(&mut random);
-        }
+        agent.poll();
+        agent.poll();
         let is_loss = |notice: &&TailNotice| matches!(notice, TailNotice::Gone { .. });
         assert_eq!(
             agent.notices.iter().filter(is_loss).count(),
             usize::from(!is_read)
         );
     }
+}
+
+#[test]
+fn start_at_end_skips_history_that_was_just_compressed() {
+    let disk = Arc::new(MemoryFileSystem::default());
+    let mut random = StdRng::seed_from_u64(1);
+    let mut program = LogWriter::new(disk.clone(), "");
+    let mut agent = SimulatedAgent::new(disk.clone());
+    program.write(100, &mut random);
+    agent.start = TailStart::End {
+        before: 500 * MILLISECOND,
+    };
+
+    disk.wait(1000 * MILLISECOND);
+    program.write(1, &mut random);
+    program.rename(&mut random);
+    program.pack(1);
+    let first = program.lines;
+    program.write(5, &mut random);
+    program.end_line();
+
+    agent.follow(&[LOG.to_owned()]);
+    for _ in 0..40 {
+        disk.wait(250 * MILLISECOND);
+        agent.work(&mut random);
+    }
+    assert_eq!(
+        delivered_numbers(&agent),
+        (first..program.lines).collect::<Vec<_>>()
+    );
 }
