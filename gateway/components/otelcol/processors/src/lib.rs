@@ -1,6 +1,7 @@
 //! The `otelcol.processor.*` and `otelcol.connector.*` components.
 
 pub mod connector;
+mod decoded_metric;
 pub mod processor;
 mod span_backlog;
 mod span_transfer;

@@ -6,12 +6,13 @@ use engine::{
     batch::{
         BatchContext, Consumer, MemoryBudget,
         MetricUnit::{self, Batch, Point, Resource},
-        OtlpPayload, Signal,
+        OtlpPayload, RefusalKind, Signal,
     },
     graph::{Component, ComponentContext, Fanout, MetricConsumers},
     services::Services,
     telemetry::LogHandle,
 };
+use protos::write::{bytes, nested};
 use support::testing::decode;
 
 use crate::{
@@ -149,4 +150,29 @@ async fn scrape_that_was_split_before_a_reload_is_not_combined() {
     };
     let input = start::<transform::Component>(SUM).input();
     assert!(!input.consume(batch).await.unwrap_err().is_retryable());
+}
+
+#[tokio::test]
+async fn metric_that_is_too_large_to_decode_is_refused() {
+    const POINTS: usize = 50_000;
+    let gauge = b"\x0a\x00".repeat(POINTS);
+    let mut body = Vec::new();
+    nested(&mut body, 1, |resource| {
+        nested(resource, 2, |scope| {
+            nested(scope, 2, |metric| bytes(metric, 5, &gauge))
+        });
+    });
+    let batch = engine::batch::Batch {
+        context: BatchContext::default(),
+        payload: OtlpPayload::plain(protos::Signal::Metrics, POINTS as u64, body.into()).into(),
+    };
+
+    let condition = r#"metrics { metric = [`HasAttrKeyOnDatapoint("a")`] }"#;
+    for ctx in [
+        start::<transform::Component>(SUM),
+        start::<filter::Component>(condition),
+    ] {
+        let refusal = ctx.input().consume(batch.clone()).await.unwrap_err();
+        assert_eq!(refusal.kind, RefusalKind::TooLarge);
+    }
 }

@@ -33,7 +33,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{
     batch::{
-        Batch, ConsumeFuture, Consumer, MetricUnit, OtlpPayload, Refusal, StagedWrites, offload,
+        Batch, ConsumeFuture, Consumer, MetricUnit, OtlpPayload, Refusal, Signal, StagedWrites,
+        offload,
     },
     graph::{self, ComponentContext, ComponentError},
 };
@@ -47,6 +48,7 @@ use protos::count_items;
 use support::rate_limited_log::RateLimitedLog;
 
 use self::route::{CompiledRoute, RouteAction, RouteBlock, RouteCondition};
+use crate::decoded_metric::decoded_metric_bytes;
 
 /// Arguments of `otelcol.connector.routing`.
 #[derive(syntax::Arguments, Clone, Debug, PartialEq)]
@@ -75,7 +77,6 @@ pub struct Exports {
 #[derive(Debug)]
 pub struct Component {
     table: Arc<RoutingTable>,
-    combines_points: bool,
 }
 
 impl graph::Component for Component {
@@ -99,13 +100,13 @@ impl graph::Component for Component {
             });
         let table = RoutingTable {
             routes,
+            combines_points,
             default: arguments.output.outputs(&ctx),
             failures: RateLimitedLog::for_component(&ctx),
             ctx,
         };
         Ok(Self {
             table: Arc::new(table),
-            combines_points,
         })
     }
 
@@ -122,7 +123,7 @@ impl graph::Component for Component {
 
 impl Consumer for Component {
     fn metric_unit(&self) -> MetricUnit {
-        MetricUnit::Resource.only_if(self.combines_points)
+        MetricUnit::Resource.only_if(self.table.combines_points)
     }
 
     fn consume(&self, batch: Batch) -> ConsumeFuture<'_> {
@@ -154,6 +155,7 @@ impl Consumer for Component {
 #[derive(Debug)]
 struct RoutingTable {
     routes: Vec<CompiledRoute>,
+    combines_points: bool,
     default: SignalRouter,
     failures: RateLimitedLog,
     ctx: ComponentContext,
@@ -180,6 +182,9 @@ impl RoutingTable {
                     let body = body.map_err(|error| Refusal::malformed(error.to_string()))?;
                     let mut memory = self.ctx.working_memory(&rest);
                     memory.reserve(body.len())?;
+                    if self.combines_points && rest.signal() == Signal::Metrics {
+                        memory.reserve(decoded_metric_bytes(&body))?;
+                    }
                     let split = filter.partition(&body, &client, &mut report);
                     let (matching, others) = split
                         .map_err(|error| Refusal::invalid("condition_failed", error.to_string()))?;

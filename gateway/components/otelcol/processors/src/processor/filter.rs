@@ -48,6 +48,7 @@ use syntax::decode::Invalid;
 use tokio::time::Instant;
 
 use super::edited::{EditedRequest, replace, request};
+use crate::decoded_metric::decoded_metric_bytes;
 
 /// Arguments of `otelcol.processor.filter`. An item is dropped if it meets any condition.
 /// Containers that become empty, such as a metric without data points, are dropped too, but a span
@@ -365,6 +366,9 @@ impl Processor for FilterProcessor {
         let rules = self.rules.clone();
         let client = client_info(&batch.context);
         let mut memory = ctx.working_memory(batch);
+        if self.combines_points && signal == BatchSignal::Metrics {
+            memory.reserve(decoded_metric_bytes(&body))?;
+        }
         memory.reserve(body.len())?;
         let work = offload(body.len(), move || rules.apply(signal, &body, &client));
         let worked = work.await.map_err(|error| {

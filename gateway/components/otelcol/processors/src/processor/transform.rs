@@ -51,6 +51,7 @@ use support::rate_limited_log::RateLimitedLog;
 use syntax::decode::Invalid;
 
 use super::edited::{EditedRequest, replace, request};
+use crate::decoded_metric::decoded_metric_bytes;
 
 /// Arguments of `otelcol.processor.transform`. Blocks run in order, with the `statements` block
 /// last. Each statement sees the changes of the earlier ones.
@@ -241,6 +242,9 @@ impl Processor for TransformProcessor {
         let program = self.program.clone();
         let client = client_info(&batch.context);
         let mut memory = ctx.working_memory(batch);
+        if self.combines_points && signal == BatchSignal::Metrics {
+            memory.reserve(decoded_metric_bytes(&body))?;
+        }
         let edits_only_resources = self.program.edits_only_resources(signal);
         let cost = if edits_only_resources {
             resource_cost(&body)
