@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
 use super::Tenant;
@@ -27,7 +27,11 @@ const TAKEOVER_FACTOR: f64 = 3.0;
 
 /// Decides which tenants have their own label value. At most `MAX` do.
 #[derive(Debug, Default)]
-pub(crate) struct TenantLabels<const MAX: usize>(RwLock<HashMap<Tenant, TenantActivity>>);
+pub(crate) struct TenantLabels<const MAX: usize> {
+    tenants: RwLock<HashMap<Tenant, TenantActivity>>,
+    /// The idle tenants with a label at the end of the last round, the busiest first.
+    idle_holders: Mutex<Vec<Tenant>>,
+}
 
 #[derive(Debug)]
 struct TenantActivity {
@@ -59,7 +63,7 @@ impl<const MAX: usize> TenantLabels<MAX> {
     pub(crate) fn has_label(&self, tenant: &Tenant) -> bool {
         tenant.is_none()
             || self
-                .0
+                .tenants
                 .read()
                 .get(tenant)
                 .is_some_and(|activity| activity.has_label)
@@ -87,7 +91,7 @@ impl<const MAX: usize> TenantLabels<MAX> {
     ) -> HashSet<Tenant> {
         let now = Instant::now();
         let mut changed = HashSet::new();
-        let mut tenants = self.0.write();
+        let mut tenants = self.tenants.write();
         tenants.retain(|tenant, activity| {
             let recent = std::mem::take(activity.recent.get_mut());
             activity.volume = DECAY * activity.volume + recent as f64;
@@ -109,15 +113,20 @@ impl<const MAX: usize> TenantLabels<MAX> {
                 .then(right.has_label.cmp(&left.has_label))
         });
         let mut surplus = Vec::new();
+        let mut idle_holders = Vec::new();
         for (rank, (tenant, activity)) in ranking.into_iter().enumerate() {
             if activity.has_label != (rank < MAX) {
                 activity.has_label = rank < MAX;
                 changed.insert(tenant.clone());
             }
+            if activity.has_label && is_idle(activity) {
+                idle_holders.push(tenant.clone());
+            }
             if rank >= MAX + CANDIDATES_MAX {
                 surplus.push(tenant.clone());
             }
         }
+        *self.idle_holders.lock() = idle_holders;
         for tenant in surplus {
             tenants.remove(&tenant);
         }
@@ -127,7 +136,7 @@ impl<const MAX: usize> TenantLabels<MAX> {
     /// The tenants that have had no volume for `timeout`.
     pub(crate) fn list_silent(&self, timeout: Duration) -> HashSet<Tenant> {
         let now = Instant::now();
-        let tenants = self.0.read();
+        let tenants = self.tenants.read();
         tenants
             .iter()
             .filter(|(_, activity)| now - activity.last_active >= timeout)
@@ -137,7 +146,7 @@ impl<const MAX: usize> TenantLabels<MAX> {
 
     /// Returns whether the tenant has a label.
     fn track(&self, tenant: &Tenant, volume: u64) -> bool {
-        let tenants = self.0.read();
+        let tenants = self.tenants.read();
         if let Some(activity) = tenants.get(tenant) {
             return activity.add(volume);
         }
@@ -147,14 +156,30 @@ impl<const MAX: usize> TenantLabels<MAX> {
         }
         drop(tenants);
 
-        let mut tenants = self.0.write();
+        let mut tenants = self.tenants.write();
+        let needs_label = volume > 0 && !tenants.contains_key(tenant);
         let new = TenantActivity {
-            has_label: tenants.len() < MAX,
+            has_label: tenants.len() < MAX || needs_label && self.evict_idle_holder(&mut tenants),
             recent: AtomicU64::new(0),
             volume: 0.0,
             last_active: Instant::now(),
         };
         tenants.entry(tenant.clone()).or_insert(new).add(volume)
+    }
+
+    /// Frees a label at once, so that a new tenant's first data does not also count as `(other)`.
+    fn evict_idle_holder(&self, tenants: &mut HashMap<Tenant, TenantActivity>) -> bool {
+        let mut holders = self.idle_holders.lock();
+        while let Some(holder) = holders.pop() {
+            if tenants
+                .get(&holder)
+                .is_some_and(|activity| activity.recent.load(Ordering::Relaxed) == 0)
+            {
+                tenants.remove(&holder);
+                return true;
+            }
+        }
+        false
     }
 }
 
@@ -215,7 +240,9 @@ mod tests {
             tokio::time::advance(timeout).await;
         }
 
-        labels.record(&tenants[3], 1);
+        assert_eq!(labels.record(&tenants[3], 1), tenants[3]);
+        labels.record(&tenants[0], 1);
+        assert_eq!(labels.record(&tenants[2], 1), Tenant::overflow());
         assert_eq!(reassign(), [true, false, false, true]);
     }
 }
