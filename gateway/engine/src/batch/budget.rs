@@ -365,8 +365,11 @@ impl MemoryReservation {
         let missing = bytes.saturating_sub(self.bytes);
         if missing > 0 && self.grow(missing).is_err() {
             let shared = self.budget.shared.clone();
+            // A request that may overdraw must not wait behind those that need the budget.
+            let is_large = bytes > self.budget.limit() / LARGE_REQUEST_DIVISOR;
+            let size = if is_large { bytes } else { missing };
             // Boxed, because every connection has this future, and few of them wait.
-            Box::pin(shared.waiters.wait(bytes, || self.grow(missing).is_ok())).await;
+            Box::pin(shared.waiters.wait(size, || self.grow(missing).is_ok())).await;
         }
     }
 

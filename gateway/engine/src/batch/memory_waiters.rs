@@ -21,7 +21,7 @@ impl MemoryWaiters {
         self.released.notify_waiters();
     }
 
-    /// Waits until `try_reserve` succeeds for a request of `bytes` in total. Cancel-safe.
+    /// Waits until `try_reserve` succeeds, behind other requests of about `bytes`. Cancel-safe.
     pub async fn wait(&self, bytes: u64, mut try_reserve: impl FnMut() -> bool) {
         if try_reserve() {
             return;
@@ -79,5 +79,19 @@ mod tests {
         assert!(poll!(&mut large).is_pending());
         budget.set_spare(300);
         assert_eq!(large.now_or_never().unwrap().unwrap().bytes(), 300);
+    }
+
+    #[tokio::test]
+    async fn small_growth_passes_a_new_request_of_the_same_total() {
+        let budget = MemoryBudget::new(100);
+        let mut others = budget.reserve(80).unwrap();
+        let mut message = budget.reserve(20).unwrap();
+        let mut new = budget.reserve_until(21, pending()).boxed();
+        let mut growth = message.grow_to(21).boxed();
+        assert!(poll!(&mut new).is_pending());
+        assert!(poll!(&mut growth).is_pending());
+
+        others.shrink_to(79);
+        assert!(poll!(&mut growth).is_ready());
     }
 }
