@@ -6,6 +6,7 @@ mod scrape_loop;
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
+    time::Duration,
 };
 
 use engine::{
@@ -48,6 +49,18 @@ pub trait Scraper: Send + Sync + 'static {
         memory: &mut Self::Memory,
         time: i64,
     ) -> impl Future<Output = Result<(), ComponentError>> + Send;
+
+    /// Completes a successful scrape that lasted `duration`, and can still fail it. Like
+    /// [`Scraper::forward`], it uses the latest outputs and is never aborted.
+    fn complete(
+        &self,
+        _target: &ResolvedTarget,
+        _memory: &mut Self::Memory,
+        _duration: Duration,
+        _stop: &CancellationToken,
+    ) -> impl Future<Output = Result<(), ComponentError>> + Send {
+        async { Ok(()) }
+    }
 
     /// Forwards the scrape result and returns its size in bytes.
     fn forward(

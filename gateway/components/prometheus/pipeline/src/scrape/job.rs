@@ -190,17 +190,9 @@ impl JobContext {
             Ok(result) => result,
             Err(_) => Err(format!("scrape timed out after {limit:?}").into()),
         };
-        let mut result = result.and_then(|()| collector.succeed());
-        let duration = started.elapsed();
+        let result = result.and_then(|()| collector.succeed());
 
-        let mut counts = self.add_report(target, collector, &result, duration);
-        if result.is_ok()
-            && let Err(error) = self.forward_if_combined(target, collector).await
-        {
-            result = Err(error);
-            counts = self.add_report(target, collector, &result, duration);
-        }
-
+        let counts = self.add_report(target, collector, &result, started.elapsed());
         self.metrics.count(&counts, result.as_ref().err());
         if result.is_ok() && counts.scraped == 0 {
             self.ctx.states().bad_input(
@@ -282,6 +274,24 @@ impl Scraper for JobContext {
             log.write(&target.url.to_string(), &failure.message).await;
         }
         Ok(result.map_err(|failure| failure.message)?)
+    }
+
+    async fn complete(
+        &self,
+        target: &ResolvedTarget,
+        collector: &mut Self::Memory,
+        duration: Duration,
+        stop: &CancellationToken,
+    ) -> Result<(), ComponentError> {
+        let Err(failure) = self.forward_if_combined(target, collector, stop).await else {
+            return Ok(());
+        };
+        self.add_report(target, collector, &Err(failure.clone()), duration);
+        self.metrics.count(&ScrapeCounts::default(), Some(&failure));
+        if let Some(log) = &self.failures {
+            log.write(&target.url.to_string(), &failure.message).await;
+        }
+        Err(failure.message.into())
     }
 
     async fn forward(

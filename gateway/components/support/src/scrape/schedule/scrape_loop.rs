@@ -149,11 +149,16 @@ impl<W: Scraper> ScrapeLoop<W> {
             let started = Instant::now();
             // The large futures are boxed, so that they take no memory between scrapes.
             let work = Box::pin(self.work.scrape(&self.target, &mut memory, time));
-            let result = tokio::select! {
+            let mut result = tokio::select! {
                 biased;
                 () = self.aborted.cancelled() => return memory,
                 result = work => result,
             };
+            let took = started.elapsed();
+            if result.is_ok() {
+                let latest = self.latest_work.borrow().clone();
+                result = Box::pin(latest.complete(&self.target, &mut memory, took, stop)).await;
+            }
 
             let id = self.ctx.id();
             match &result {
@@ -170,7 +175,6 @@ impl<W: Scraper> ScrapeLoop<W> {
                 Err(error) => states.set(&url, StateKind::Down, format_args!("{url}: {error}")),
             };
             *was_up = result.is_ok();
-            let took = started.elapsed();
             let error = result.err().map(|error| error.to_string());
             self.statuses
                 .record(self.hash, LastScrape { at, took, error });

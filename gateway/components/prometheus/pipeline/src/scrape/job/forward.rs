@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use engine::batch::{
-    Batch, BatchContext, BatchRouting, Payload, Refusal, RefusalCause, RefusalKind,
+    Batch, BatchContext, BatchRouting, MemoryBudget, Payload, Refusal, RefusalCause, RefusalKind,
 };
 use support::scrape::target::ResolvedTarget;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +42,7 @@ impl JobContext {
         &self,
         target: &ResolvedTarget,
         collector: &mut ScrapeCollector,
+        stop: &CancellationToken,
     ) -> Result<(), ScrapeError> {
         let Some(combiner) = self.find_combiner(collector) else {
             return Ok(());
@@ -49,15 +50,18 @@ impl JobContext {
 
         let plans = collector.plan_batches(usize::MAX, false);
         let routing = self.routing_of(target);
-        // The scheduler stops a scrape by dropping its future.
-        let stop = CancellationToken::new();
-        match Box::pin(self.send_batches(collector, plans, routing, target.interval, &stop)).await {
+        match Box::pin(self.send_batches(collector, plans, routing, target.interval, stop)).await {
             Ok(_) => {}
             Err(refused) if refused.lacks_memory() => {
+                // Only the request maximum stops growing with the limit.
+                let advice = match refused.refusal.kind {
+                    RefusalKind::TooLarge => MemoryBudget::RAISE_REQUEST_MAX,
+                    _ => "raise --memory.limit",
+                };
                 let message = format!(
                     "{combiner} combines data points, so the scrape cannot be split, and its {} \
-                     samples do not fit in memory; drop series or raise --memory.limit ({})",
-                    refused.items, refused.refusal
+                     samples do not fit in memory: drop series, or {advice}",
+                    refused.items
                 );
                 return Err(ScrapeError::over(ExceededLimit::Body, message));
             }
