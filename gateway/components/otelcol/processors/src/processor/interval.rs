@@ -296,7 +296,12 @@ impl IntervalWorker {
     }
 
     fn is_full(&mut self) -> bool {
-        self.bytes > self.shared.ctx.services().memory().plan().interval_points
+        let ctx = &self.shared.ctx;
+        let plan = ctx.services().memory().plan();
+        // An early flush would separate points that a downstream component combines.
+        let is_combined = || MetricConsumers::of_component(ctx).find_combiner().is_some();
+        self.bytes > plan.request_max
+            || self.bytes > plan.interval_points && !is_combined()
             || !self.charge.resize(self.bytes as usize)
     }
 

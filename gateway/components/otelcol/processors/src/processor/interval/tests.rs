@@ -3,7 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use engine::{
-    batch::MemoryBudget, graph::ComponentError, services::Services, telemetry::LogHandle,
+    batch::{MemoryBudget, MetricUnit},
+    graph::ComponentError,
+    services::Services,
+    telemetry::LogHandle,
 };
 use support::testing::decode;
 
@@ -196,4 +199,42 @@ async fn batch_that_is_too_large_for_the_output_is_split() {
     }
     fixture.end().await;
     assert_eq!(*output.taken.lock(), ["a{}=1@1", "b{}=1@1", "c{}=1@1"]);
+}
+
+/// Stands for a processor that sums the points of a resource.
+struct PointCombiner;
+
+impl Consumer for PointCombiner {
+    fn consume(&self, _: Batch) -> ConsumeFuture<'_> {
+        Box::pin(std::future::ready(Ok(StagedWrites::nothing())))
+    }
+
+    fn metric_unit(&self) -> MetricUnit {
+        MetricUnit::Resource
+    }
+}
+
+#[tokio::test]
+async fn points_are_not_forwarded_early_to_a_combining_component() {
+    let directory = tempfile::tempdir().unwrap();
+    let services = open_services(&directory);
+    let output = Arc::<RecordingOutput>::default();
+    let fixture = Fixture::run(&services, &output, "1h");
+    let next = ComponentContext::alone("otelcol.processor.transform.x", services.clone()).input();
+    next.set_consumer(Some(Arc::new(PointCombiner)));
+    let _link = graph::Fanout::new([next]).for_component(&fixture.component.ctx);
+
+    let name_bytes = services.memory().plan().interval_points as usize / 2;
+    for letter in ["a", "b", "c"] {
+        let metric = gauge(&letter.repeat(name_bytes), vec![point(&[], 1, 1)]);
+        fixture.send(metrics(vec![metric])).await;
+    }
+    fixture.end().await;
+
+    let taken = output.taken.lock();
+    let sizes: Vec<_> = taken
+        .iter()
+        .map(|points| points.split(' ').count())
+        .collect();
+    assert_eq!(sizes, [3]);
 }
