@@ -237,6 +237,9 @@ kafka-upgrade: tested
 kubernetes: tested $(if $(CHART),,kubernetes-tools)
 	PATH=$(KUBERNETES)/bin:$$PATH $(E2E)/kubernetes/run $(TESTED) $(CHART)
 
+ordinary-day: tested kubernetes-tools
+	$(E2E)/ordinary_day/run $(TESTED) $(TOOLS) $(ARGS)
+
 package-test: $(if $(IS_NAMED),,tools)
 	program=$(PACKAGED); $(E2E)/packages/run "$$program"
 
