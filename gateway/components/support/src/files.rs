@@ -19,7 +19,7 @@ mod reader;
 mod search;
 mod succession;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -43,6 +43,9 @@ use crate::{component_metrics, positions::TargetPosition, source_output::SourceO
 /// Maximum number of files forwarding lines concurrently. Their commits share an fsync. Most hold
 /// only a small batch; see [`crate::batch_memory`].
 const TURNS: usize = 128;
+
+/// The memory budget of sources allows one blocked file for each of these. It holds about half that.
+const BLOCKED_FILE_BYTES: u64 = 128 << 10;
 
 /// Maximum number of files that read a long line or an archive without a reservation. It applies
 /// per component, so that a blocked component cannot stop the others.
@@ -138,7 +141,9 @@ pub struct TailContext {
     incomplete_files: Counter,
     /// The minimum and maximum polling interval.
     pauses: [Duration; 2],
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
+    /// A blocked file exchanges its turn for one of these, so that other files get theirs.
+    blocked_turns: Arc<Semaphore>,
     reads: ReadThreads,
     /// Limits the files whose lines are being read or are waiting for a runtime thread. Otherwise,
     /// every other task would wait behind the lines of all files each time it wakes.
@@ -155,6 +160,7 @@ impl TailContext {
         ctx: ComponentContext,
     ) -> Self {
         budget_warning::warn_if_unlimited(&ctx);
+        let blocked_max = ctx.services().source_memory().limit() / BLOCKED_FILE_BYTES;
         let cores = std::thread::available_parallelism().map_or(1, Into::into);
         Self {
             positions,
@@ -166,7 +172,8 @@ impl TailContext {
                 "Log files that were deleted or truncated before they were read to their end",
             ),
             pauses,
-            turns: Semaphore::new(TURNS),
+            turns: Arc::new(Semaphore::new(TURNS)),
+            blocked_turns: Arc::new(Semaphore::new(blocked_max.min(1 << 20) as usize)),
             reads: ReadThreads::new(),
             read_permits: Semaphore::new(read_threads::THREADS_MAX.max(cores)),
             unreserved_readers: Semaphore::new(UNRESERVED_READERS),

@@ -263,3 +263,19 @@ async fn shutdown_reads_on_before_it_flushes() {
         );
     }
 }
+
+#[tokio::test]
+async fn many_blocked_files_leave_turns_for_others() {
+    let host = AgentHost::new(FileReader::Loki, false).await;
+    host.loki.lock().blocked_tenant = Some("job".to_owned());
+    let gateway = host.start("a", "0s").await;
+    host.fill_queue(&gateway).await;
+
+    // These files are too large for a group.
+    let line = "x".repeat(15_000);
+    for number in 0..140 {
+        host.append(&format!("job{number}"), &format!("job {line}\n").repeat(9));
+    }
+    host.append("web", &format!("web {line}\n").repeat(9));
+    host.loki.until_lines(9).await;
+}

@@ -25,11 +25,14 @@ const GROUP_FILES: usize = 512;
 /// A file with more unread data than this fills batches of its own.
 const FILE_BYTES: u64 = 128 << 10;
 
-/// Smaller groups wait for [`COMMIT_INTERVAL`], because each commit writes several disk blocks.
+/// Smaller groups wait for more lines, because each commit writes several disk blocks.
 const SMALL_BYTES: u64 = 64 << 10;
 
-/// The minimum time between a commit and a small one that follows it.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long they wait. The fraction allows for the timer's delay over several polls.
+const WAIT_MAX: Duration = Duration::from_millis(1025);
+
+/// After this long without a commit, more lines are unlikely to follow in time.
+const QUIET_AFTER: Duration = Duration::from_secs(3);
 
 /// Whether a file has little enough data for a group.
 pub(super) fn fits_group<L: LineBuffer>(file: &TailedFile<L>) -> bool {
@@ -87,8 +90,11 @@ pub(super) async fn forward_group<L: LineBuffer>(
 
     reservation.shrink_to(reservation.bytes().min(2 * (read_bytes + bytes)));
     let reservation = Arc::new(reservation);
+    let batches = files.iter().filter(|file| file.batch.is_some());
+    let oldest = batches.map(|file| file.batch_started).min();
     let may_wait = bytes < SMALL_BYTES
-        && work.last_commit().is_some_and(|last| last.elapsed() < COMMIT_INTERVAL)
+        && oldest.is_some_and(|oldest| oldest.elapsed() + work.pauses[0] <= WAIT_MAX)
+        && work.last_commit().is_some_and(|last| last.elapsed() < QUIET_AFTER)
         // A delay could make `stage.multiline` time out in the middle of a record.
         && !work.output.feeds_stateful_processor()
         && !files.iter().any(|file| file.open.is_unlinked());

@@ -236,7 +236,8 @@ impl<S: TailSource> TailedFiles<S> {
                 return Vec::new();
             }
         };
-        for file in &files {
+        for file in &mut files {
+            file.turn = None;
             self.tasks.remove(&file.key);
         }
 

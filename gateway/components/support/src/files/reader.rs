@@ -8,7 +8,10 @@ use engine::{
 };
 use prometheus_client::metrics::counter::Counter;
 use tail::{FileStat, FileSystem, HostFileSystem, ReadSize, TailNotice, TailedLine, Tailer};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -67,6 +70,9 @@ pub(super) struct TailedFile<L> {
     buffer: L,
     /// The output of `buffer` that is not committed yet.
     pub(super) batch: Option<LineBatch>,
+    pub(super) batch_started: Instant,
+    /// Limits the files that hold lines without a reservation.
+    pub(super) turn: Option<OwnedSemaphorePermit>,
     /// The memory of the group that read the lines, if that did not commit them.
     pub(super) reservation: Option<Arc<MemoryReservation>>,
     /// The file at the path when its target was removed. A fast writer must not keep it open.
@@ -100,6 +106,8 @@ impl<L: LineBuffer> TailedFile<L> {
             position,
             buffer,
             batch: None,
+            batch_started: Instant::now(),
+            turn: None,
             reservation: None,
             removed_at: None,
             news: Instant::now(),
@@ -172,7 +180,6 @@ impl<L: LineBuffer> TailedFile<L> {
         // A batch from a group needs no turn, so blocked files do not use up the turns of others.
         self.commit(work, interrupt).await?;
         if self.has_news || self.open.lines.has_unprocessed() || self.buffer.is_late() {
-            let _turn = interrupt.run_until_cancelled(work.turns.acquire()).await?;
             self.read_all(work, interrupt).await?;
             self.take_batch(Flush::Expired);
             self.commit(work, interrupt).await?;
@@ -220,7 +227,6 @@ impl<L: LineBuffer> TailedFile<L> {
         }
 
         self.commit(work, interrupt).await?;
-        let turn = interrupt.run_until_cancelled(work.turns.acquire()).await?;
         self.read_all(work, interrupt).await?;
         if is_shutdown {
             for _ in 0..WRITER_PAUSE_ATTEMPTS {
@@ -232,7 +238,7 @@ impl<L: LineBuffer> TailedFile<L> {
         }
         self.take_batch(Flush::Nothing);
         self.commit(work, interrupt).await?;
-        drop(turn);
+        self.turn = None;
 
         let is_incomplete = !self.open.lines.is_empty() || self.unread_bytes() > 0;
         if !is_shutdown && is_incomplete && !self.open.is_unlinked() {
@@ -279,6 +285,10 @@ impl<L: LineBuffer> TailedFile<L> {
         work: &TailContext,
         interrupt: &CancellationToken,
     ) -> Option<bool> {
+        if self.turn.is_none() {
+            let turn = work.turns.clone().acquire_owned();
+            self.turn = interrupt.run_until_cancelled(turn).await?.ok();
+        }
         let mut pacer = ReadPacer::new();
         let budget = work.ctx.services().source_memory();
         let mut reservation = None;
@@ -380,7 +390,10 @@ impl<L: LineBuffer> TailedFile<L> {
     pub(super) fn take_batch(&mut self, flush: Flush) {
         match (&mut self.batch, self.buffer.take_batch(flush)) {
             (Some(batch), Some(next)) => batch.append(next),
-            (None, next) => self.batch = next,
+            (None, next) => {
+                self.batch = next;
+                self.batch_started = Instant::now();
+            }
             (Some(_), None) => {}
         }
     }
@@ -415,8 +428,13 @@ impl<L: LineBuffer> TailedFile<L> {
             match timeout(BLOCKED_AFTER, &mut forward).await {
                 Ok(result) => break Some(result),
                 Err(_) if interrupt.is_cancelled() => break None,
-                // The poll opens the log's next files, which may be deleted before their turn.
                 Err(_) => {
+                    if let Some(turn) = &mut self.turn
+                        && let Ok(spare) = work.blocked_turns.clone().try_acquire_owned()
+                    {
+                        *turn = spare;
+                    }
+                    // The poll opens the log's next files, which may be deleted before their turn.
                     let poll = self.with_tailer(work, |tailer| tailer.poll(clock::nanoseconds()));
                     let has_news = poll.await == Some(true);
                     self.has_news |= has_news;
