@@ -24,6 +24,8 @@ struct AgentHost {
     reader: FileReader,
     joins_lines: bool,
     poll_interval: &'static str,
+    /// `loki.source.file` reads each file once for each of these.
+    jobs: &'static [&'static str],
 }
 
 impl AgentHost {
@@ -37,6 +39,7 @@ impl AgentHost {
             reader,
             joins_lines,
             poll_interval: "20ms",
+            jobs: &["a"],
         }
     }
 
@@ -59,6 +62,11 @@ impl AgentHost {
             ..
         } = self;
         let pattern = self.path("*");
+        let targets = self
+            .jobs
+            .iter()
+            .map(|job| format!("{{__path__ = {pattern:?}, job = {job:?}}}"));
+        let targets = targets.collect::<Vec<_>>().join(", ");
         let (stage, block) = match self.reader {
             _ if !self.joins_lines => ("", ""),
             FileReader::Loki => (
@@ -70,7 +78,7 @@ impl AgentHost {
         let source = match self.reader {
             FileReader::Loki => format!(
                 r#"local.file_match "all" {{
-                    path_targets = [{{__path__ = {pattern:?}}}]
+                    path_targets = [{targets}]
                     sync_period = "50ms"
                 }}
                 loki.source.file "{label}" {{
@@ -154,6 +162,13 @@ impl AgentHost {
         lines.sort();
         lines
     }
+}
+
+async fn until_open_files(gateway: &Gateway, count: usize) {
+    let row = format!(
+        "files_active_total{{component_id=\"loki.source.file.a\",component_path=\"/\"}} {count}"
+    );
+    gateway.until("/metrics", &row).await.unwrap();
 }
 
 async fn ledger_count(gateway: &Gateway, labels: &str) -> usize {
@@ -278,4 +293,24 @@ async fn many_blocked_files_leave_turns_for_others() {
     }
     host.append("web", &format!("web {line}\n").repeat(9));
     host.loki.until_lines(9).await;
+}
+
+#[tokio::test]
+async fn remaining_label_set_keeps_its_position_across_a_restart() {
+    let mut host = AgentHost::new(FileReader::Loki, false).await;
+    host.jobs = &["a", "b"];
+    host.append("app", "one\n");
+    let gateway = host.start("a", "1m").await;
+    host.loki.until_lines(2).await;
+
+    host.jobs = &["b"];
+    host.reload(&gateway, "a").await;
+    until_open_files(&gateway, 1).await;
+    host.append("app", "two\n");
+    gateway.end().await.unwrap();
+
+    let gateway = host.start("a", "1m").await;
+    until_open_files(&gateway, 1).await;
+    gateway.end().await.unwrap();
+    assert_eq!(host.received(), ["one", "one", "two"]);
 }

@@ -27,6 +27,9 @@ pub(super) const NUMBER_NAMES: [&str; 5] = ["time", "file", "offset", "text", "l
 /// temporarily.
 const GONE_MAX: usize = 10_000;
 
+/// The same while discovery has not answered. It also covers the most files that can be tailed.
+const PENDING_GONE_MAX: usize = GONE_MAX + super::logs::LOGS_MAX;
+
 /// The key that stores when the component first ran.
 pub(super) const FIRST_RUN: u64 = 1;
 
@@ -35,6 +38,9 @@ const LAST_SEARCH: u64 = 2;
 
 /// The hash seed that distinguishes file keys from path keys.
 const FILE: u64 = 1;
+
+/// The hash seed of the keys that mark a rank as retired.
+const RETIRED: u64 = 2;
 
 /// Identifies a tailer. A path with several label sets is read once per set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -54,6 +60,10 @@ pub struct FilePositions {
 }
 
 impl TailerKey {
+    fn retired_number(&self) -> u64 {
+        xxh64(&self.number().to_le_bytes(), RETIRED).max(LAST_SEARCH + 1)
+    }
+
     pub(super) fn number(&self) -> u64 {
         let text = match self.rank {
             0 => self.path.clone(),
@@ -178,6 +188,7 @@ impl FilePositions {
         labels: &Labels,
     ) -> Result<TargetPosition<5>, wal::Error> {
         let position = self.positions.for_key(key.number())?;
+        self.positions.remove(key.retired_number());
         let old = xxh64(format!("{}\0{labels}", key.path).as_bytes(), 0).max(1);
         if position.get().is_none()
             && let Some(numbers) = self.positions.get(old)
@@ -217,16 +228,35 @@ impl FilePositions {
         }
     }
 
+    /// Records that a tailer has ended while another one goes on reading its path.
+    pub(super) fn retire(&self, key: &TailerKey) {
+        match self.positions.for_key(key.retired_number()) {
+            Ok(marker) => marker.set([clock::nanoseconds(), 0, 0, 0, 0]),
+            Err(error) => tracing::error!("failed to save a file position: {error}"),
+        }
+    }
+
+    /// Whether a tailer has a position, and has not been retired.
+    pub(super) fn is_current(&self, key: &TailerKey) -> bool {
+        self.positions.get(key.number()).is_some()
+            && self.positions.get(key.retired_number()).is_none()
+    }
+
     /// Evicts obsolete positions, keeping those of `keys`.
-    pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>) {
+    pub(super) fn forget<'a>(&self, keys: impl Iterator<Item = &'a TailerKey>, is_pending: bool) {
         let mut there: HashSet<u64> = keys.map(TailerKey::number).collect();
         there.extend([FIRST_RUN, LAST_SEARCH]);
         let taken_over = std::mem::take(&mut *self.taken_over.lock());
         if !taken_over.is_empty() {
             self.positions.retain(|key, _| !taken_over.contains(&key));
         }
+        let limit = if is_pending {
+            PENDING_GONE_MAX
+        } else {
+            GONE_MAX
+        };
         self.positions
-            .retain_latest(GONE_MAX, |key| there.contains(&key));
+            .retain_latest(limit, |key| there.contains(&key));
     }
 
     /// Removes all positions and sets the time of the first run, for reuse by another reader.

@@ -45,7 +45,10 @@ use super::{
 use crate::{clock, positions::PositionStore};
 
 /// Maximum number of tailed files. Each holds an open file descriptor.
-const LOGS_MAX: usize = 100_000;
+pub(super) const LOGS_MAX: usize = 100_000;
+
+/// How many unused ranks of a path are searched for a position that is up to date.
+const RANKS_SEARCHED: usize = 16;
 
 /// Polling idle files may use one CPU divided by this number.
 const POLLING_TIME_SHARE: u32 = 100;
@@ -146,10 +149,11 @@ impl<S: TailSource> TailedFiles<S> {
         self.skipped.retain(|key, _| self.wanted.contains_key(key));
         self.apply_changes();
         self.begin().await?;
-        if origin != ListOrigin::PendingTargets {
-            let in_use = self.wanted.keys().chain(self.running.keys());
-            self.source.work().positions.forget(in_use);
-        }
+        let in_use = self.wanted.keys().chain(self.running.keys());
+        self.source
+            .work()
+            .positions
+            .forget(in_use, origin == ListOrigin::PendingTargets);
         if origin == ListOrigin::NewTargets {
             self.save_search_time();
         }
@@ -192,7 +196,11 @@ impl<S: TailSource> TailedFiles<S> {
                 }
             }
             for labels in sets {
-                let free = (0..).map(key).find(|key| !wanted.contains_key(key));
+                let unused = || (0..).map(key).filter(|key| !wanted.contains_key(key));
+                let current = unused()
+                    .take(RANKS_SEARCHED)
+                    .find(|key| self.source.work().positions.is_current(key));
+                let free = current.or_else(|| unused().next());
                 wanted.extend(free.map(|key| (key, labels)));
             }
         }
@@ -257,13 +265,15 @@ impl<S: TailSource> TailedFiles<S> {
                 rank: 0,
                 ..key.clone()
             };
-            if self
-                .running
-                .range(first..)
-                .next()
-                .is_none_or(|(next, _)| next.path != key.path)
-            {
+            let has_path = |files: &BTreeMap<TailerKey, Labels>| {
+                let next = files.range(first.clone()..).next();
+                next.is_some_and(|(next, _)| next.path == key.path)
+            };
+            if !has_path(&self.running) {
                 self.source.forget(&key.path);
+            }
+            if has_path(&self.wanted) && !self.wanted.contains_key(key) {
+                self.source.work().positions.retire(key);
             }
             self.has_unopened |= self.wanted.contains_key(key);
             self.count();

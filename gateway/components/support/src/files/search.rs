@@ -41,7 +41,13 @@ pub struct FileTargets {
 impl FileTargets {
     /// Converts the targets of the component in `ctx`, and reports those without a path.
     pub fn accept<S>(targets: &TargetList<S>, ctx: &ComponentContext) -> Self {
-        let list = targets.all();
+        // A retained target whose path is listed has only changed its labels.
+        let paths: HashSet<_> = targets.listed.iter().map(LabeledPattern::path).collect();
+        let retained = targets
+            .retained
+            .iter()
+            .filter(|target| !paths.contains(&LabeledPattern::path(target)));
+        let list: Vec<Target> = targets.listed.iter().chain(retained).cloned().collect();
         // This replaces the report about the previous targets.
         ctx.report(Health::healthy("started component"));
         report_unusable(ctx, &list, "__path__");
