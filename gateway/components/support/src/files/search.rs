@@ -100,6 +100,8 @@ pub struct GlobSearch {
     period: Duration,
     /// When all patterns are searched again. `None` before the first search.
     next: Option<Instant>,
+    /// The earliest such time that the CPU limit allows.
+    earliest: Option<Instant>,
     states: Option<StatePublisher>,
     /// Whether a match shows that the component works. A reader must also be able to open the file.
     pub is_whole_work: bool,
@@ -118,6 +120,7 @@ impl GlobSearch {
             ignore_older_than,
             period,
             next: None,
+            earliest: None,
             states: None,
             is_whole_work: false,
             search: None,
@@ -125,7 +128,7 @@ impl GlobSearch {
     }
 
     /// Replaces the patterns. Those without a match so far are searched at once, and the others
-    /// keep their schedule.
+    /// as soon as the CPU limit allows.
     pub fn set_targets(&mut self, targets: FileTargets) {
         self.changed = Some(targets);
     }
@@ -147,6 +150,7 @@ impl GlobSearch {
             }
         }
         self.origin = targets.origin;
+        self.next = self.earliest;
         Ok(())
     }
 
@@ -175,7 +179,9 @@ impl GlobSearch {
         let SearchResult { patterns, cpu_time } = result?;
         self.patterns = patterns;
         if let Some(cpu_time) = cpu_time {
-            self.next = Some(Instant::now() + self.period.max((cpu_time * SHARE).min(PAUSE_MAX)));
+            let pause = (cpu_time * SHARE).min(PAUSE_MAX);
+            self.earliest = Some(Instant::now() + pause);
+            self.next = Some(Instant::now() + self.period.max(pause));
         }
 
         let files = self.patterns.iter().flat_map(|searched| &searched.files);
@@ -243,7 +249,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn change_searches_only_the_patterns_without_a_match() {
+    async fn cpu_limit_delays_only_the_patterns_with_a_match() {
         let directory = tempfile::tempdir().unwrap();
         let services = Services::new(MemoryBudget::new(1 << 20), LogHandle::start());
         let ctx = ComponentContext::alone("local.file_match.test", services);
@@ -269,6 +275,15 @@ mod tests {
             });
             let found = search.find(&ctx).await.unwrap();
             assert_eq!((found.list, found.origin), (targets(expected), origin));
+            search.earliest = Some(Instant::now() + search.period);
         }
+
+        std::fs::write(directory.path().join("c2"), "").unwrap();
+        search.earliest = Some(Instant::now());
+        search.set_targets(FileTargets {
+            list: targets("c* d*"),
+            origin: ListOrigin::NewTargets,
+        });
+        assert_eq!(search.find(&ctx).await.unwrap().list, targets("c1 c2 d1"));
     }
 }
