@@ -158,6 +158,19 @@ impl<const N: usize> PositionStore<N> {
         entries.filter(|(key, _)| *key != 0).collect()
     }
 
+    /// Removes the store from the WAL. None of its positions may be in use.
+    pub(crate) fn delete_counters(&self) {
+        let count = std::mem::replace(&mut *self.slots.lock(), PositionSlots::new(Vec::new()))
+            .all
+            .len();
+        for slot in 0..count {
+            for name in ["key"].into_iter().chain(self.names) {
+                self.wal
+                    .remove_counter(&format!("{}{slot}:{name}", self.prefix), None);
+            }
+        }
+    }
+
     /// Removes the positions for which `keep` returns false.
     pub fn retain(&self, mut keep: impl FnMut(u64, [u64; N]) -> bool) {
         let mut slots = self.slots.lock();

@@ -314,3 +314,41 @@ async fn remaining_label_set_keeps_its_position_across_a_restart() {
     gateway.end().await.unwrap();
     assert_eq!(host.received(), ["one", "one", "two"]);
 }
+
+#[tokio::test]
+async fn renamed_source_takes_over_a_blocked_file_that_was_replaced() {
+    for reader in READERS {
+        let host = AgentHost::new(reader, false).await;
+        host.loki.lock().blocked_tenant = Some("job".to_owned());
+        let gateway = host.start("a", "1m").await;
+        let written = host.fill_queue(&gateway).await;
+        fs::remove_file(host.path("job")).unwrap();
+        host.append("job", "job in the new file\n");
+
+        host.reload(&gateway, "b").await;
+        host.append("web", "web\n");
+        host.loki.until_lines(1).await;
+        host.loki.lock().blocked_tenant = None;
+        host.loki.until_lines(written + 2).await;
+        gateway.end().await.unwrap();
+        assert_eq!(host.received().len(), written + 2, "{reader:?}");
+    }
+}
+
+#[tokio::test]
+async fn removed_target_keeps_its_unterminated_line_whole() {
+    let mut host = AgentHost::new(FileReader::Loki, false).await;
+    host.append("completed", "first\nhalf");
+    host.append("deleted", "first\nlast");
+    let gateway = host.start("a", "1m").await;
+    host.loki.until_lines(2).await;
+
+    host.jobs = &[];
+    host.reload(&gateway, "a").await;
+    fs::remove_file(host.path("deleted")).unwrap();
+    until_open_files(&gateway, 1).await;
+    host.append("completed", " a line\n");
+    until_open_files(&gateway, 0).await;
+    gateway.end().await.unwrap();
+    assert_eq!(host.received(), ["first", "first", "half a line", "last"]);
+}

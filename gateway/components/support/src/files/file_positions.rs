@@ -34,7 +34,7 @@ const PENDING_GONE_MAX: usize = GONE_MAX + super::logs::LOGS_MAX;
 pub(super) const FIRST_RUN: u64 = 1;
 
 /// The key that stores the time of the last search.
-const LAST_SEARCH: u64 = 2;
+pub(super) const LAST_SEARCH: u64 = 2;
 
 /// The hash seed that distinguishes file keys from path keys.
 const FILE: u64 = 1;
@@ -120,7 +120,8 @@ impl FilePositions {
         };
         let last_search = positions.for_key(LAST_SEARCH)?;
         if last_search.get().is_none() {
-            last_search.set([clock::nanoseconds(), 0, 0, 0, 0]);
+            let replaced = lease.as_ref().and_then(SourceLease::replaced_search_time);
+            last_search.set([replaced.unwrap_or_else(clock::nanoseconds), 0, 0, 0, 0]);
         }
         Ok(Self {
             positions,

@@ -387,7 +387,10 @@ impl<S: TailSource> TailedFiles<S> {
             self.tasks.insert(file.key.clone(), interrupt.clone());
         }
         self.reading.spawn(async move {
-            file.close(source.work(), &interrupt, cause).await;
+            let closed = file.close(source.work(), &interrupt, cause).await;
+            if closed.is_none() && cause == CloseCause::Shutdown {
+                file.flush(source.work(), &interrupt).await;
+            }
             vec![file]
         });
     }

@@ -40,8 +40,10 @@ pub(super) const LARGE_READ_BYTES: u64 = 2 << 20;
 /// A commit that takes longer counts as blocked. Only then can it be interrupted.
 pub(super) const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
-/// How long a removed file keeps an incomplete record. Its writer may complete the line, or a renamed
-/// source may take the file over.
+/// How long a removed file stays open for the end of its last line, or for its deletion.
+const NEWLINE_WAIT: Duration = Duration::from_secs(60);
+
+/// How long a removed file keeps an incomplete record, in case a renamed source takes it over.
 const COMPLETION_WAIT: Duration = Duration::from_secs(2);
 
 /// At shutdown, a writer that pauses this long is assumed to be between two records.
@@ -240,19 +242,11 @@ impl<L: LineBuffer> TailedFile<L> {
         self.commit(work, interrupt).await?;
         self.turn = None;
 
-        let is_incomplete = !self.open.lines.is_empty() || self.unread_bytes() > 0;
-        if !is_shutdown && is_incomplete && !self.open.is_unlinked() {
-            interrupt
-                .run_until_cancelled(sleep(COMPLETION_WAIT))
-                .await?;
-            if self.unread_bytes() > 0 {
-                self.read_all(work, interrupt).await?;
-            }
-        }
-        // After a shutdown, the next run completes an unterminated line.
         if !is_shutdown && self.open.stage != FileStage::Closed {
+            self.wait_for_completion(work, interrupt).await?;
             self.save_position(&work.positions);
-            let takes_rest = !self.has_outgrown_removal();
+            // While the file exists, a later reader can complete an unterminated line.
+            let takes_rest = self.removed_at.is_none() || self.open.is_unlinked();
             let rest = self
                 .open
                 .tailer
@@ -266,6 +260,50 @@ impl<L: LineBuffer> TailedFile<L> {
         self.commit(work, interrupt).await?;
         self.caught_up(work);
         Some(())
+    }
+
+    /// Gives the incomplete line or record at the end of a removed file some time.
+    async fn wait_for_completion(
+        &mut self,
+        work: &TailContext,
+        interrupt: &CancellationToken,
+    ) -> Option<()> {
+        let started = Instant::now();
+        while self.removed_at.is_some() && work.ctx.services().shutdown().limits().is_none() {
+            let lacks_newline = self.unread_bytes() > 0 && !self.has_outgrown_removal();
+            let limit = if lacks_newline {
+                NEWLINE_WAIT
+            } else {
+                COMPLETION_WAIT
+            };
+            if started.elapsed() >= limit || !lacks_newline && self.open.lines.is_empty() {
+                break;
+            }
+            interrupt
+                .run_until_cancelled(sleep(COMPLETION_WAIT / 4))
+                .await?;
+            if lacks_newline {
+                self.read_all(work, interrupt).await?;
+                self.turn = None;
+            }
+        }
+        Some(())
+    }
+
+    /// Commits the incomplete records after an interrupt, unless the pipeline is blocked.
+    pub(super) async fn flush(&mut self, work: &TailContext, interrupt: &CancellationToken) {
+        if self.batch.is_none() {
+            self.take_batch(Flush::Everything);
+            self.commit(work, interrupt).await;
+        }
+    }
+
+    /// Whether the committed position may be in a file that cannot be opened again.
+    pub(super) fn may_be_irreplaceable(&self) -> bool {
+        let current = self.open.tailer.as_deref().and_then(Tailer::position);
+        let committed = FilePositions::at(&self.position);
+        self.open.is_unlinked()
+            || current.map(|position| position.file) != committed.map(|position| position.file)
     }
 
     /// Whether all unread data was written after the target was removed.

@@ -18,7 +18,10 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use xxhash_rust::xxh64::xxh64;
 
-use super::file_positions::{FIRST_RUN, NUMBER_NAMES, TailerKey, progress};
+use super::{
+    file_positions::{FIRST_RUN, LAST_SEARCH, NUMBER_NAMES, TailerKey, progress},
+    open_file::OpenFile,
+};
 use crate::positions::{PositionStore, TargetPosition, stored_components};
 
 const LOKI_PREFIX: &str = "loki.source.file.";
@@ -26,6 +29,9 @@ const FILELOG_PREFIX: &str = "otelcol.receiver.filelog.";
 
 /// The name of the store that holds every source's [`SourceLifetime`].
 const LIFETIMES: &str = "file_sources";
+
+/// The number of removed sources whose positions are kept. A `foreach` can have one for each pod.
+const REMOVED_MAX: usize = 10_000;
 
 /// How long a source waits for a removed one that uses the same positions.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -48,6 +54,22 @@ impl SourceLifetime {
     }
 }
 
+/// A successor's request for a file.
+pub(super) enum FileClaim {
+    Requested,
+    /// The position is final. A file that may have been deleted is offered while it is still open.
+    Released(Option<OpenFile>),
+}
+
+impl FileClaim {
+    fn take_file(&mut self) -> Option<OpenFile> {
+        match self {
+            Self::Requested => None,
+            Self::Released(file) => file.take(),
+        }
+    }
+}
+
 /// A source that is or was configured.
 struct FileSource {
     name: String,
@@ -58,8 +80,8 @@ struct FileSource {
     is_awaited: AtomicBool,
     /// Whether it has run in this process.
     has_run: AtomicBool,
-    /// The files that successors wait for, and whether the source has closed each.
-    claims: Mutex<HashMap<TailerKey, bool>>,
+    /// The files that successors wait for.
+    claims: Mutex<HashMap<TailerKey, FileClaim>>,
 }
 
 impl FileSource {
@@ -101,7 +123,14 @@ impl FileSource {
 
     /// Requests that the source closes a file. Returns whether the file's position is final.
     fn claim(&self, key: &TailerKey) -> bool {
-        self.lease.available_permits() > 0 || *self.claims.lock().entry(key.clone()).or_default()
+        self.lease.available_permits() > 0
+            || matches!(
+                self.claims
+                    .lock()
+                    .entry(key.clone())
+                    .or_insert(FileClaim::Requested),
+                FileClaim::Released(_)
+            )
     }
 }
 
@@ -111,6 +140,10 @@ pub(super) fn source_type(id: &str) -> Option<&'static str> {
     [LOKI_PREFIX, FILELOG_PREFIX]
         .into_iter()
         .find(|prefix| local.starts_with(prefix))
+}
+
+fn lifetime_key(name: &str) -> u64 {
+    xxh64(name.as_bytes(), 0).max(1)
 }
 
 /// All file sources that have positions in the WAL.
@@ -161,7 +194,7 @@ impl FileSources {
         let source = Arc::new(FileSource {
             name: name.to_owned(),
             positions: Arc::new(PositionStore::load(wal, name, NUMBER_NAMES, slots)?),
-            lifetime: lifetimes.for_key(xxh64(name.as_bytes(), 0).max(1))?,
+            lifetime: lifetimes.for_key(lifetime_key(name))?,
             lease: Arc::new(Semaphore::new(1)),
             is_awaited: AtomicBool::new(false),
             has_run: AtomicBool::new(false),
@@ -185,8 +218,30 @@ impl FileSources {
                     });
                 }
             }
+            self.evict_removed(REMOVED_MAX);
         }
         self.generation
+    }
+
+    /// Deletes the positions of all but the `count` most recently removed sources.
+    fn evict_removed(&mut self, count: usize) {
+        if self.by_name.len() <= count {
+            return;
+        }
+        let unused = self
+            .by_name
+            .values()
+            .filter(|source| source.lifetime().removed != 0 && Arc::strong_count(source) == 1);
+        let mut removed: Vec<(u64, String)> = unused
+            .map(|source| (source.lifetime().removed, source.name.clone()))
+            .collect();
+        removed.sort_unstable();
+        for (_, name) in removed.iter().rev().skip(count) {
+            if let (Some(source), Some(lifetimes)) = (self.by_name.remove(name), &self.lifetimes) {
+                source.positions.delete_counters();
+                lifetimes.remove(lifetime_key(name));
+            }
+        }
     }
 }
 
@@ -274,11 +329,55 @@ impl SourceLease {
         self.source.is_awaited.load(Ordering::Relaxed)
     }
 
-    /// Calls `close` for each file that a successor waits for. It returns whether the file is closed.
-    pub(super) fn release_claimed(&self, mut close: impl FnMut(&TailerKey) -> bool) {
-        for (key, is_closed) in self.source.claims.lock().iter_mut() {
-            *is_closed = *is_closed || close(key);
+    /// Calls `release` for each file that a successor waits for. Returns whether any is on offer.
+    pub(super) fn release_claimed(&self, mut release: impl FnMut(&TailerKey) -> FileClaim) -> bool {
+        let mut claims = self.source.claims.lock();
+        for (key, claim) in claims.iter_mut() {
+            if matches!(claim, FileClaim::Requested) {
+                *claim = release(key);
+            }
         }
+        claims
+            .values()
+            .any(|claim| matches!(claim, FileClaim::Released(Some(_))))
+    }
+
+    /// Returns the open files that no successor has taken.
+    pub(super) fn withdraw_offers(&self) -> Vec<(TailerKey, OpenFile)> {
+        let claims = std::mem::take(&mut *self.source.claims.lock()).into_iter();
+        claims
+            .filter_map(|(key, mut claim)| Some((key, claim.take_file()?)))
+            .collect()
+    }
+
+    /// Takes the open file that the source with these positions offers.
+    pub(super) fn take_offer(
+        &self,
+        from: &Arc<PositionStore<5>>,
+        key: &TailerKey,
+    ) -> Option<OpenFile> {
+        let all = self.all.lock();
+        let source = all
+            .by_name
+            .values()
+            .find(|source| Arc::ptr_eq(&source.positions, from))?;
+        source.claims.lock().get_mut(key)?.take_file()
+    }
+
+    /// The last search of the sources that were removed by the change that added this one.
+    pub(super) fn replaced_search_time(&self) -> Option<u64> {
+        let added = self.source.lifetime().added;
+        let all = self.all.lock();
+        let replaced = all.by_name.values().filter(|source| {
+            let lifetime = source.lifetime();
+            // Without a recorded start, the source may have been removed long ago.
+            lifetime.added != 0
+                && lifetime.removed == added
+                && source_type(&source.name) == source_type(&self.source.name)
+        });
+        replaced
+            .filter_map(|source| Some(source.positions.get(LAST_SEARCH)?[0]))
+            .min()
     }
 
     /// Finds the source that read a file last while this one was not configured.

@@ -41,10 +41,8 @@ pub enum ListOrigin {
 /// The times that separate new logs, which are read in full, from logs with a history.
 pub(super) struct NewLogRule {
     origin: ListOrigin,
-    /// The last search of the previous run.
+    /// The last search of the previous run, which may have had another component ID.
     previous_run: u64,
-    /// The last search of a predecessor, which replaces the component's first run.
-    predecessor: u64,
     /// A log that was created earlier has a history.
     new_since: u64,
 }
@@ -54,7 +52,6 @@ impl NewLogRule {
         Self {
             origin: ListOrigin::PendingTargets,
             previous_run,
-            predecessor: u64::MAX,
             new_since: previous_run,
         }
     }
@@ -71,10 +68,10 @@ impl NewLogRule {
             StartPosition::Never => return None,
             StartPosition::At(start) => start,
             StartPosition::Beginning => TailStart::New {
-                since: self.previous_run.min(self.predecessor).max(self.new_since),
+                since: self.previous_run.max(self.new_since),
             },
             StartPosition::End { first_run } => {
-                let first_run = first_run.min(self.predecessor);
+                let first_run = first_run.min(self.previous_run);
                 let before = match self.origin {
                     ListOrigin::RepeatedSearch => first_run,
                     ListOrigin::PendingTargets | ListOrigin::NewTargets => {
@@ -112,6 +109,7 @@ impl<S: TailSource> TailedFiles<S> {
             // The predecessor's positions also determine where the other files start.
             new.clear();
         }
+        new.retain(|(key, _)| !self.detached.contains_key(key));
         let files = self.open(new).await?;
         self.schedule_polled(files);
         self.count();
@@ -127,6 +125,12 @@ impl<S: TailSource> TailedFiles<S> {
             Predecessor::Stopping => return Ok(false),
             Predecessor::Stopped(store) => store,
         };
+        if let Some(file) = positions
+            .lease()
+            .and_then(|lease| lease.take_offer(&store, key))
+        {
+            self.detached.insert(key.clone(), (Labels::default(), file));
+        }
         if positions.copy_position(&store, key)?
             && !self
                 .predecessors
@@ -143,7 +147,7 @@ impl<S: TailSource> TailedFiles<S> {
                     .iter()
                     .for_each(|position| known.remember(*position));
             }
-            self.new_logs.predecessor = self.new_logs.predecessor.min(last_search);
+            self.new_logs.previous_run = self.new_logs.previous_run.min(last_search);
             self.new_logs.new_since = self.new_logs.new_since.min(last_search);
             self.predecessors.push(store);
         }

@@ -6,7 +6,7 @@
 //! | removal | read to their end, unless a successor takes them over |
 //! | shutdown | read to their end within the drain timeout |
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use engine::{batch::Labels, boxed, graph::ComponentError, services::Services};
 use parking_lot::Mutex;
@@ -15,12 +15,14 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
-use tokio_util::sync::CancellationToken;
 
 use super::{TailedFiles, poll_all};
 use crate::files::{
-    TailSource, file_positions::TailerKey, open_file::OpenFile, reader::CloseCause,
-    succession::SourceLease,
+    TailSource,
+    file_positions::TailerKey,
+    open_file::{FileStage, OpenFile},
+    reader::CloseCause,
+    succession::{FileClaim, SourceLease},
 };
 
 /// How long a removed source waits for its pipeline. The engine's default deadline is twice that.
@@ -142,30 +144,45 @@ impl<S: TailSource> TailedFiles<S> {
             }
         }
 
+        let source = self.source.clone();
+        let lease = source.work().positions.lease();
         while !self.is_out_of_time(started_at) {
-            if let Some(lease) = self.source.work().positions.lease() {
-                lease.release_claimed(|key| {
-                    // A successor cannot open a deleted file.
-                    let task = self
-                        .tasks
-                        .get(key)
-                        .filter(|_| Path::new(&key.path).exists());
-                    task.into_iter().for_each(CancellationToken::cancel);
-                    task.is_none()
-                });
+            let is_offering =
+                lease.is_some_and(|lease| lease.release_claimed(|key| self.release(key)));
+            if self.reading.is_empty() {
+                if !is_offering {
+                    break;
+                }
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
             let next_check = Instant::now() + CHECK_INTERVAL;
-            while let Ok(result) =
+            while let Ok(Some(result)) =
                 tokio::time::timeout_at(next_check, self.reading.join_next()).await
             {
-                let Some(result) = result else {
-                    return Ok(());
-                };
                 let files = self.collect(result);
                 self.idle.extend(files);
             }
         }
+        for (key, file) in lease.map(SourceLease::withdraw_offers).unwrap_or_default() {
+            self.detached.insert(key, (Labels::default(), file));
+        }
         Ok(())
+    }
+
+    /// Stops reading a file that a successor has claimed.
+    fn release(&mut self, key: &TailerKey) -> FileClaim {
+        if let Some(task) = self.tasks.get(key) {
+            task.cancel();
+            return FileClaim::Requested;
+        }
+        let index = self.idle.iter().position(|file| {
+            file.open.stage != FileStage::Tailing && file.key == *key && file.may_be_irreplaceable()
+        });
+        FileClaim::Released(index.map(|index| {
+            let mut open = self.idle.swap_remove(index).open;
+            open.lines.rewind();
+            open
+        }))
     }
 
     fn is_out_of_time(&self, started_at: Instant) -> bool {

@@ -103,3 +103,26 @@ async fn module_that_has_not_loaded_is_not_removed() {
         );
     }
 }
+
+#[tokio::test]
+async fn replacements_inherit_the_last_search_and_old_sources_are_evicted() {
+    let directory = tempfile::tempdir().unwrap();
+    let services = start_process(directory.path());
+    let ids = ["a", "b", "c"].map(|label| format!("{LOKI_PREFIX}{label}"));
+    let mut searches = Vec::new();
+    for id in &ids {
+        services
+            .configured()
+            .replace(&Arc::default(), [Arc::from(id.as_str())].into());
+        let ctx = ComponentContext::alone(id, services.clone());
+        searches.push(FilePositions::open(&ctx, id).await.unwrap().last_search());
+    }
+    assert_eq!(searches, [searches[0]; 3]);
+
+    services
+        .shared_state::<Mutex<FileSources>>()
+        .lock()
+        .evict_removed(1);
+    let stored = stored_components(services.wal());
+    assert_eq!(ids.map(|id| stored.contains_key(&id)), [false, true, true]);
+}
