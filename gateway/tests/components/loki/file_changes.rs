@@ -352,3 +352,18 @@ async fn removed_target_keeps_its_unterminated_line_whole() {
     gateway.end().await.unwrap();
     assert_eq!(host.received(), ["first", "first", "half a line", "last"]);
 }
+
+#[tokio::test]
+async fn flush_period_includes_the_time_before_the_start() {
+    let host = AgentHost::new(FileReader::Filelog, true).await;
+    host.append("app", "START\n more\n");
+    let written = std::time::SystemTime::now() - std::time::Duration::from_secs(7200);
+    fs::File::open(host.path("app"))
+        .unwrap()
+        .set_modified(written)
+        .unwrap();
+
+    let _gateway = host.start("a", "0s").await;
+    host.loki.until_lines(1).await;
+    assert_eq!(host.received(), ["START\n more"]);
+}

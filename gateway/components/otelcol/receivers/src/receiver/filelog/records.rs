@@ -32,6 +32,9 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Maximum memory of the decoded records that a file holds until its next read.
 const DECODED_BYTES_MAX: usize = 4 << 20;
 
+/// How long even an old record waits, because it may continue in the next file of a rotated log.
+const CONTINUATION_WAIT: Duration = Duration::from_millis(1500);
+
 /// The records of one file that have not been accepted yet.
 pub(super) struct PendingRecords {
     settings: Arc<FilelogSettings>,
@@ -68,6 +71,8 @@ pub(super) struct PendingRecords {
     charge: StateCharge,
     memory: BatchMemory,
     news: Instant,
+    /// When the file was opened, in Unix nanoseconds.
+    opened_at: u64,
 }
 
 impl PendingRecords {
@@ -104,6 +109,7 @@ impl PendingRecords {
             charge: files.work.output.buffer_charge(),
             memory: files.work.output.batch_memory(),
             news: Instant::now(),
+            opened_at: clock::nanoseconds(),
         }
     }
 
@@ -317,8 +323,26 @@ impl PendingRecords {
         })
     }
 
+    /// The nanoseconds for which the last line had been in the file when that was opened. They count
+    /// towards flush periods, or frequent restarts could hold a record until its file is deleted.
+    fn earlier_wait(&self) -> u64 {
+        let last = self
+            .ends
+            .back()
+            .filter(|_| self.news.elapsed() >= CONTINUATION_WAIT);
+        last.map_or(0, |(_, [modified, ..])| {
+            self.opened_at.saturating_sub(*modified)
+        })
+    }
+
+    /// The time that the operators compare with their deadlines.
+    fn flush_time(&self) -> i64 {
+        (clock::nanoseconds() + self.earlier_wait()).cast_signed()
+    }
+
     fn is_quiet(&self) -> bool {
-        let is_past = |after: Duration| self.news.elapsed() >= after;
+        let waited = self.news.elapsed() + Duration::from_nanos(self.earlier_wait());
+        let is_past = |after: Duration| waited >= after;
         self.settings.flush_after.is_some_and(is_past)
     }
 }
@@ -360,7 +384,7 @@ impl LineBuffer for PendingRecords {
     }
 
     fn is_late(&self) -> bool {
-        let now = clock::nanoseconds().cast_signed();
+        let now = self.flush_time();
         self.splitter.first_line().is_some() && self.is_quiet()
             || self.pipeline.has_late(now, &self.state)
     }
@@ -386,7 +410,7 @@ impl LineBuffer for PendingRecords {
         if is_over {
             self.pipeline.finish(&mut self.state)
         } else {
-            let now = clock::nanoseconds().cast_signed();
+            let now = self.flush_time();
             self.pipeline.flush(now, &mut self.state);
         }
         let batch = self.take_complete();
