@@ -20,7 +20,7 @@ pub use live::LiveDebugging;
 pub use logs::{LogFormat, LogHandle, LogLevel, LogSettings, SHOWN};
 pub use metrics::{MetricsRegistry, OPEN_METRICS};
 pub use metrics_endpoints::{
-    EndpointGuard, IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints, MetricsFuture,
-    ScrapeQuery, TIMEOUT_HEADER,
+    COMPONENT_PATH_PREFIX, EndpointGuard, IN_PROCESS_ADDRESS, MetricsEndpoint, MetricsEndpoints,
+    MetricsFuture, ScrapeQuery, TIMEOUT_HEADER,
 };
 pub use spans::{SERVICE_NAME, Sampling, SpanSubscription, TracingHandle, is_sampled, resource};

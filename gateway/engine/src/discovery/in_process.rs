@@ -10,7 +10,7 @@ use protos::prometheus::LabelSet;
 use super::Target;
 use crate::{
     relabel::{RelabelAction, RelabelRules, RelabelScratch},
-    telemetry::IN_PROCESS_ADDRESS,
+    telemetry::{COMPONENT_PATH_PREFIX, IN_PROCESS_ADDRESS},
 };
 
 /// A discovered target has the address of in-process exporters.
@@ -43,12 +43,9 @@ impl Target {
 }
 
 /// Whether a rule builds the reserved address from other values of a target's labels, as opposed to
-/// copying it or having it as its replacement.
+/// copying it or having it as its replacement. Replacing an exporter's path with such values counts
+/// too, because it selects another exporter.
 pub fn assembles_reserved_address(rules: &RelabelRules, target: &Target) -> bool {
-    if target.is_in_process() {
-        return false;
-    }
-
     let mut labels = LabelSet::new();
     let mut scratch = RelabelScratch::default();
     target.fill(&mut labels);
@@ -63,7 +60,13 @@ pub fn assembles_reserved_address(rules: &RelabelRules, target: &Target) -> bool
         let is_written = labels
             .iter()
             .any(|(name, value)| value == IN_PROCESS_ADDRESS && !was_reserved(name));
-        is_written && !is_copy && settings.replacement != IN_PROCESS_ADDRESS
+        let is_assembled = is_written && !is_copy && settings.replacement != IN_PROCESS_ADDRESS;
+
+        let old_path = before.get("__metrics_path__").unwrap_or_default();
+        let is_redirected = old_path.starts_with(COMPONENT_PATH_PREFIX)
+            && labels.get("__metrics_path__") != old_path
+            && !settings.replacement.starts_with(COMPONENT_PATH_PREFIX);
+        is_redirected || is_assembled && !target.is_in_process()
     })
 }
 
@@ -107,6 +110,25 @@ mod tests {
                 expected,
                 "{rules:?}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_literal_may_select_another_exporter() {
+        let other = "/api/v0/component/b/metrics";
+        let target = Target::new([
+            ("__address__", IN_PROCESS_ADDRESS),
+            ("__metrics_path__", "/api/v0/component/a/metrics"),
+            ("annotation", other),
+        ]);
+        for (replacement, expected) in [("$1", true), (other, false)] {
+            let rules = RelabelRules::new([rule(
+                &["annotation"],
+                "(.+)",
+                "__metrics_path__",
+                replacement,
+            )]);
+            assert_eq!(assembles_reserved_address(&rules, &target), expected);
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::error::ComponentError;
 pub const IN_PROCESS_ADDRESS: &str = "alloy.internal:12345";
 
 /// The prefix of component paths.
-const PREFIX: &str = "/api/v0/component/";
+pub const COMPONENT_PATH_PREFIX: &str = "/api/v0/component/";
 
 /// The response of a metrics endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ struct EndpointTable {
 impl MetricsEndpoints {
     /// The path of a component's metrics.
     pub fn path_of(id: &str) -> String {
-        format!("{PREFIX}{id}/metrics")
+        format!("{COMPONENT_PATH_PREFIX}{id}/metrics")
     }
 
     /// Registers a component's handler until the returned guard is dropped.

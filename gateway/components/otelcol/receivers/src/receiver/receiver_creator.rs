@@ -115,6 +115,11 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        let _untrusted = self
+            .ctx
+            .services()
+            .metrics_endpoints()
+            .register_untrusted_jobs();
         let mut receivers = PodReceivers::open(&self.ctx, &self.arguments.output).await?;
         let result = stop
             .run_until_cancelled(self.watch_pods(&mut receivers).boxed())

@@ -8,7 +8,7 @@ use engine::graph::{ComponentContext, StateKind};
 /// A reload or a changed module file can add any part of the condition without a restart.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-const WARNING: &str = "the admin server has no login, so a Probe, a monitor or a target allocator job \
+const WARNING: &str = "the admin server has no login, so a Probe, a monitor, a pod or an allocator job \
     can make this exporter use its credentials for any target; set CORTEN_ADMIN_PASSWORD, or a user \
     in http { auth { basic { ... } } }";
 
