@@ -85,7 +85,7 @@ impl MessageTime {
     }
 
     pub(crate) fn waits_for(self, front: Self, lead: i64) -> bool {
-        front.written < self.written
+        (front.written, front.sampled) < (self.written, self.sampled)
             && (front == Self::default()
                 || self.sampled - front.sampled > lead
                 || self.has_other_layout(front.partitions))
@@ -214,6 +214,7 @@ mod tests {
         for (front, expected) in [
             (message_time(4, 70, 2), false),
             (message_time(4, 69, 2), true),
+            (message_time(5, 69, 2), true),
             (message_time(6, 0, 2), false),
             (message_time(4, 100, 1), true),
             (message_time(4, 100, 0), false),
