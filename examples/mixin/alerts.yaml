@@ -72,12 +72,12 @@ groups:
           summary: "{{ $labels.instance }} failed to reload its configuration and is running the previous one."
           runbook_url: docs/troubleshoot/runbooks.md#cortenconfignotloaded
       - alert: CortenUnhealthyComponents
-        expr: corten_component_controller_running_components{health_type!="healthy"} > 0
+        expr: corten_component_controller_running_components{health_type!="healthy"} > 0 or corten_component_partly_failing > 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} components on {{ $labels.instance }} are {{ $labels.health_type }}."
+          summary: "{{ $value }} components on {{ $labels.instance }} are {{ or $labels.health_type `partly failing` }}."
           runbook_url: docs/troubleshoot/runbooks.md#cortenunhealthycomponents
       - alert: CortenClusterPeersMissing
         expr: corten_cluster_missing_peers > 0

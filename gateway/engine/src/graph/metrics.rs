@@ -179,6 +179,24 @@ impl Collector for EngineCollector {
             }
         }
 
+        let healths = shared.healths.lock();
+        let partly_failing = healths
+            .values()
+            .flatten()
+            .filter(|health| {
+                health.get().state == HealthState::Healthy && health.failure().is_some()
+            })
+            .count();
+        drop(healths);
+        ConstGauge::new(i64::try_from(partly_failing).unwrap_or(i64::MAX)).encode(
+            encoder.encode_descriptor(
+                "corten_component_partly_failing",
+                "Number of healthy components that have a failure",
+                None,
+                MetricType::Gauge,
+            )?,
+        )?;
+
         for (name, help, value) in [
             (
                 "corten_component_controller_evaluating",

@@ -354,4 +354,6 @@ async fn source_is_unhealthy_only_while_nothing_works() {
     fs::create_dir(logs.join("app")).unwrap();
     fs::write(logs.join("app/idle.log"), "").unwrap();
     expect_status(&gateway, 0, &failures).await;
+    let (_, metrics) = gateway.get("/metrics").await.unwrap();
+    assert!(metrics.contains("corten_component_partly_failing 2\n"));
 }

@@ -148,16 +148,17 @@ impl Component {
         loop {
             ticks.tick().await;
             let budget = self.ctx.services().memory().clone();
-            match response_memory::scope(budget, self.poll(&mut client, &positions, &mut overlaps))
-                .await
-            {
+            let mut is_any_read = false;
+            let poll = self.poll(&mut client, &positions, &mut overlaps, &mut is_any_read);
+            let result = response_memory::scope(budget, poll).await;
+            match result {
                 Ok(()) if overlaps.is_empty() => self
                     .ctx
                     .report_no_match("no CloudWatch log group matches the groups block"),
                 Ok(()) => self.ctx.report(Health::healthy("the last poll succeeded")),
                 Err(error) => {
                     tracing::warn!(component = %self.ctx.id(), "{error}; retrying at the next poll");
-                    self.ctx.report(Health::unhealthy(error.to_string()));
+                    self.ctx.report_failure(error, is_any_read);
                 }
             }
         }
@@ -169,6 +170,7 @@ impl Component {
         cached: &mut Option<LogsClient>,
         positions: &PositionStore<2>,
         overlaps: &mut HashMap<u64, Option<PollOverlap>>,
+        is_any_read: &mut bool,
     ) -> Result<(), ComponentError> {
         let client = match cached.take() {
             Some(client) => client,
@@ -196,9 +198,10 @@ impl Component {
         let results = stream::iter(reads)
             .buffer_unordered(CONCURRENT_READS_MAX)
             .collect::<Vec<_>>()
-            .boxed();
+            .boxed()
+            .await;
+        *is_any_read = results.iter().any(Result::is_ok);
         results
-            .await
             .into_iter()
             .collect::<Result<(), ComponentError>>()?;
         *cached = Some(client);

@@ -2,7 +2,7 @@
 //!
 //! It needs `list` and `watch` on pods, nodes, namespaces, replication controllers, resource quotas,
 //! daemon sets, deployments, replica sets, stateful sets, jobs, cron jobs and horizontal pod
-//! autoscalers. While a watch fails, the component is unhealthy and reports the last known state.
+//! autoscalers. While a watch fails, the component reports the failure and the last known state.
 //!
 //! ```alloy
 //! otelcol.receiver.k8s_cluster "default" {

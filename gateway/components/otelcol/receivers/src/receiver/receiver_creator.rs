@@ -2,7 +2,7 @@
 //!
 //! It scrapes container ports if `output` has `metrics`, and reads container logs from
 //! `/var/log/pods` if it has `logs`. It needs `list` and `watch` on pods. An invalid annotation
-//! makes the component unhealthy, and a failed scrape shows its target as down. Neither affects the
+//! is reported as a failure, and a failed scrape shows its target as down. Neither affects the
 //! other receivers.
 //!
 //! ```alloy

@@ -16,7 +16,7 @@ pub struct Arguments {
     #[attr]
     pub(super) forward_to: Vec<MetricsReceiver>,
     /// Timeout for the initial listing of resources and the objects they select. After it, the
-    /// component reports itself unhealthy, scrapes the targets it knows, and keeps retrying.
+    /// component reports a failure, scrapes the targets it knows, and keeps retrying.
     #[attr(default = "1m")]
     pub(super) informer_sync_timeout: Duration,
     /// Namespaces to watch for resources. If empty, all namespaces are watched.

@@ -1,8 +1,8 @@
 //! Scrapes the targets that the OpenTelemetry Operator's target allocator assigns to this node.
 //!
 //! The allocator serves the scrape jobs, and the targets of each job and collector. While it is
-//! unreachable, the last jobs and targets are scraped. An invalid job makes the component
-//! unhealthy, keeps its last valid settings, and does not affect other jobs.
+//! unreachable, the last jobs and targets are scraped. An invalid job is reported as a
+//! failure, keeps its last valid settings, and does not affect other jobs.
 //!
 //! ```alloy
 //! prometheus.operator.target_allocator "default" {
