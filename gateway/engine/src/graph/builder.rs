@@ -20,6 +20,7 @@ use syntax::{Arguments, Diagnostics, Schema, SourceFile, Value};
 
 pub(super) use custom::exports_of;
 pub(super) use fetch::{FetchedById, PendingFetch};
+pub(super) use foreach::RetainedItems;
 
 use super::{
     ComponentUpdate,

@@ -16,6 +16,7 @@ pub(super) use resolve::split_template;
 
 use super::{
     ComponentRegistry, Definition, Stability,
+    builder::RetainedItems,
     module::{CustomComponentCatalogue, InstanceArguments, LocatedBlock, ModuleScope, Names, join},
 };
 
@@ -51,6 +52,8 @@ pub(super) struct PlannedNode {
     pub(super) references: Vec<NodeReference>,
     /// Whether its metrics are exposed.
     pub(super) measured: bool,
+    /// Set for a `foreach` that was built while its discovery was pending.
+    pub(super) retained: Option<RetainedItems>,
 }
 
 /// A reference to a node.
@@ -141,6 +144,7 @@ impl<'a> ScopePlan<'a> {
                 variables: module_scope.variables.clone(),
                 references: Vec::new(),
                 measured: module_scope.measured,
+                retained: None,
             });
         }
 

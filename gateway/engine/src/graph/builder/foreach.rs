@@ -1,12 +1,17 @@
 //! `foreach`: instantiates a template once per item of a list.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use sha2::{Digest, Sha256};
 use syntax::{
     Budget, Decoder, Diagnostic, Diagnostics, Evaluator, Limits, Number, Object, Scope, Value,
     ast::Block, stdlib::Library,
 };
+use tokio::time::Instant;
 
 use super::{DEPTH_MAX, GraphBuilder};
 use crate::graph::{
@@ -15,6 +20,25 @@ use crate::graph::{
     },
     plan::{PlannedNode, split_template},
 };
+
+/// How long items are retained for discovery that has no result yet. It is limited, because the
+/// same reload may have removed some of them on purpose.
+const RETENTION_MAX: Duration = Duration::from_secs(60);
+
+/// Items that left the collection when a reload replaced their discovery component, which will
+/// probably find them again.
+#[derive(Clone, Debug)]
+pub(in crate::graph) struct RetainedItems {
+    items: Vec<(Arc<str>, Value)>,
+    until: Instant,
+}
+
+impl RetainedItems {
+    /// When the items must be removed, if there are any.
+    pub(in crate::graph) fn deadline(&self) -> Option<Instant> {
+        (!self.items.is_empty()).then_some(self.until)
+    }
+}
 
 /// A `foreach` block, without its template.
 #[derive(syntax::Arguments)]
@@ -52,7 +76,7 @@ impl GraphBuilder<'_> {
     /// Evaluates the collection and instantiates the template for each item.
     pub(super) fn foreach(
         &mut self,
-        node: PlannedNode,
+        mut node: PlannedNode,
         module_scope: &ModuleScope<'_>,
         catalogue: &CustomComponentCatalogue<'_>,
         names: &Names,
@@ -95,16 +119,64 @@ impl GraphBuilder<'_> {
             measured,
         };
 
+        let mut retained = None;
         match arguments {
             Some(arguments) => {
-                for (id, item) in identify_items(&arguments, &self.settings.library) {
+                let mut items = identify_items(&arguments, &self.settings.library);
+                if self.needs_pending_node(&node) {
+                    let missing =
+                        self.retain_items(&node, arguments, &items)
+                            .unwrap_or_else(|| RetainedItems {
+                                items: Vec::new(),
+                                until: Instant::now(),
+                            });
+                    items.extend(missing.items.iter().cloned());
+                    retained = Some(missing);
+                }
+                for (id, item) in items {
                     self.build_item(&template, &id, item);
                 }
             }
             None if self.live.is_none() => self.build_item(&template, "item", Value::Unknown),
             None => return,
         }
+        node.retained = retained;
         self.add_value_node(node, Value::Object(values));
+    }
+
+    /// Returns the running items that are not `listed`, but stay while discovery is pending.
+    fn retain_items(
+        &self,
+        node: &PlannedNode,
+        mut arguments: Arguments,
+        listed: &[(Arc<str>, Value)],
+    ) -> Option<RetainedItems> {
+        let running = self.live?.running.get(&node.id)?;
+        // A new template may have credentials that are not meant for the previous items.
+        if template_text(&running.planned) != template_text(node) {
+            return None;
+        }
+        let attributes = running.exports.as_object()?;
+        arguments.collection = syntax::FromValue::from_value(attributes.get("collection")?).ok()?;
+        let previous = identify_items(&arguments, &self.settings.library);
+        let mut retained = running
+            .planned
+            .retained
+            .clone()
+            .unwrap_or_else(|| RetainedItems {
+                items: previous.clone(),
+                until: Instant::now() + RETENTION_MAX,
+            });
+
+        // A new item may be an edited version of a missing one, and both would do the same work.
+        let listed: HashSet<Arc<str>> = listed.iter().map(|(id, _)| id.clone()).collect();
+        let known: HashSet<Arc<str>> = previous
+            .iter()
+            .chain(&retained.items)
+            .map(|(id, _)| id.clone())
+            .collect();
+        retained.items.retain(|(id, _)| !listed.contains(id));
+        (listed.is_subset(&known) && Instant::now() < retained.until).then_some(retained)
     }
 
     /// Returns the template, and reports an error unless there is exactly one.
@@ -157,6 +229,11 @@ impl PlannedNode {
         let (argument_body, _) = split_template(&self.block);
         self.attributes(&argument_body, scope, library, &mut Diagnostics::default())
     }
+}
+
+fn template_text(node: &PlannedNode) -> Option<&str> {
+    let (_, templates) = split_template(&node.block);
+    Some(node.source.slice(templates.first()?.span))
 }
 
 /// Pairs each item with the name of its scope. Items with the same identifier are numbered.

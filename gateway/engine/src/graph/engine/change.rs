@@ -29,8 +29,32 @@ impl Engine {
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = retry_timer => {}
+                () = self.expire_retained_items() => {}
             }
             while self.change_one().await {}
+        }
+    }
+
+    /// Waits until the retained items of a `foreach` expire, and records that as a pending change.
+    async fn expire_retained_items(&self) {
+        let earliest = {
+            let state = self.state.lock().await;
+            let nodes = state.nodes.values().filter(|node| !node.stale);
+            nodes
+                .filter_map(|node| {
+                    Some((
+                        node.planned.retained.as_ref()?.deadline()?,
+                        node.planned.id.clone(),
+                    ))
+                })
+                .min()
+        };
+        let Some((deadline, id)) = earliest else {
+            return std::future::pending().await;
+        };
+        tokio::time::sleep_until(deadline).await;
+        if let Some(node) = self.state.lock().await.nodes.get_mut(&id) {
+            node.stale = true;
         }
     }
 

@@ -128,8 +128,10 @@ impl Engine {
             })),
             BlockKind::Foreach => {
                 let values = Value::Object(planned.listed(&scope, library));
+                let ends_retention =
+                    planned.retained.is_some() && !planned.needs_pending_node(nodes);
                 let node = &mut nodes[index];
-                let differs = node.exports != values;
+                let differs = node.exports != values || ends_retention;
                 return Ok(self.record_change(node, differs));
             }
             BlockKind::Import(definition) | BlockKind::Component(definition) => {
