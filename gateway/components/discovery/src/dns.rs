@@ -178,7 +178,7 @@ impl DnsDiscovery {
     }
 
     async fn refresh_with(&self, resolver: &DnsResolver, event_sink: &impl TargetSink) {
-        let mut problem = None;
+        let mut problems = Vec::new();
         let mut unmatched = Vec::new();
         for names in self.arguments.names.chunks(CONCURRENT_LOOKUPS_MAX) {
             let lookups = names.iter().map(|name| self.look_up(resolver, name));
@@ -197,13 +197,18 @@ impl DnsDiscovery {
                             );
                         }
                     }
-                    Err(message) => problem = Some(message),
+                    Err(message) => problems.push(message),
                 }
             }
         }
         let targets: Vec<Target> = self.found.lock().values().flatten().cloned().collect();
         event_sink.unmatched(unmatched);
-        event_sink.update(targets, problem);
+        if !self.found.lock().is_empty() {
+            event_sink.mark_listed();
+        }
+        let mut problems = problems.into_iter();
+        event_sink.update(targets, problems.next());
+        event_sink.further_errors(problems.collect());
     }
 
     async fn look_up(&self, resolver: &DnsResolver, name: &str) -> Result<Vec<Target>, String> {

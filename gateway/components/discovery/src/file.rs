@@ -242,7 +242,12 @@ impl FileDiscovery {
             } else {
                 Vec::new()
             });
-            event_sink.update(targets, problems.into_iter().next());
+            if !self.found.lock().is_empty() {
+                event_sink.mark_listed();
+            }
+            let mut problems = problems.into_iter();
+            event_sink.update(targets, problems.next());
+            event_sink.further_errors(problems.collect());
             any_changed(&mut watches).await;
         }
     }

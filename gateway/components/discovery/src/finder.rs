@@ -31,6 +31,12 @@ pub trait TargetSink: Send + Sync {
 
     /// Receives a message for each configured name or pattern that matches nothing.
     fn unmatched(&self, _messages: Vec<String>) {}
+
+    /// Reports that some part of the source was listed, even if it has no targets.
+    fn mark_listed(&self) {}
+
+    /// Receives the errors of a refresh other than the `problem` of its update.
+    fn further_errors(&self, _messages: Vec<String>) {}
 }
 
 /// The latest result of any instance of a component.
@@ -38,6 +44,8 @@ pub trait TargetSink: Send + Sync {
 struct LastDiscovery {
     targets: DiscoveredTargets,
     is_complete: AtomicBool,
+    /// Whether any listing has succeeded, so that there is a result to work with.
+    has_listed: AtomicBool,
 }
 
 /// Publishes a component's targets. They survive a reload, so scraping continues until the first
@@ -55,6 +63,7 @@ pub(super) struct DiscoveryState {
     /// Keeps this node from owning targets that only other nodes know.
     pending: Mutex<Option<PendingDiscovery>>,
     unmatched: StatePublisher,
+    further_errors: StatePublisher,
     /// Whether targets may have the address of in-process exporters.
     is_trusted: bool,
     ctx: ComponentContext,
@@ -72,6 +81,7 @@ impl DiscoveryState {
             last,
             last_error: Mutex::default(),
             unmatched: ctx.states().publisher(),
+            further_errors: ctx.states().publisher(),
             is_trusted: false,
             ctx,
         }
@@ -134,6 +144,7 @@ impl TargetSink for DiscoveryState {
 
         match problem {
             None => {
+                self.mark_listed();
                 *self.pending.lock() = None;
                 *self.last_error.lock() = None;
                 let found = format!("found {count} targets");
@@ -151,6 +162,20 @@ impl TargetSink for DiscoveryState {
         self.unmatched.replace(messages.iter().map(state).collect());
     }
 
+    fn mark_listed(&self) {
+        self.last.has_listed.store(true, Ordering::Relaxed);
+    }
+
+    fn further_errors(&self, messages: Vec<String>) {
+        let state = |message: &String| TargetState::new(message, StateKind::Failed, message);
+        for new in self
+            .further_errors
+            .replace(messages.iter().map(state).collect())
+        {
+            tracing::warn!(component = %self.ctx.id(), "{}; keeping the previous targets", new.message);
+        }
+    }
+
     fn failed(&self, message: String) {
         let mut last_error = self.last_error.lock();
         if last_error.as_ref() != Some(&message) {
@@ -159,7 +184,7 @@ impl TargetSink for DiscoveryState {
         }
         drop(last_error);
         self.ctx
-            .report_failure(message, !self.last.targets.targets().is_empty());
+            .report_failure(message, self.last.has_listed.load(Ordering::Relaxed));
     }
 }
 

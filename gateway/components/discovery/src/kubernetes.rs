@@ -208,6 +208,12 @@ impl graph::Component for Component {
     }
 
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
+        // The annotations of a pod commonly set the port and path of its scrapes.
+        let _untrusted = self
+            .ctx
+            .services()
+            .metrics_endpoints()
+            .register_untrusted_jobs();
         let events = |kind| self.events(kind);
         let metrics = WatchMetrics {
             failures: self.failures.clone(),

@@ -11,10 +11,13 @@
 //! }
 //! ```
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use engine::{
-    discovery::{Target, assembles_reserved_address},
+    discovery::{ReservedAddressError, Target, assembles_reserved_address},
     graph::{
         self, ArgumentChange, ComponentContext, ComponentError, ComponentUpdate, Health,
         UpdateResult,
@@ -109,6 +112,8 @@ impl graph::Component for Component {
 #[derive(Debug, Default)]
 struct RelabeledTargets {
     input_count: usize,
+    /// The allocations of the input targets whose result lost its reserved address.
+    stripped: HashSet<usize>,
     output: Vec<Target>,
     /// Each input target and its result, keyed by the target's allocation.
     by_input: HashMap<usize, (Target, Option<Target>)>,
@@ -128,12 +133,13 @@ impl RelabeledTargets {
 
         let mut set = LabelSet::new();
         let mut scratch = RelabelScratch::default();
+        let mut stripped = self.stripped.clone();
         let mut relabel = |target: &Target| {
             target.fill(&mut set);
             let stays = rules.apply(&mut set, &mut scratch);
             let result = stays.then(|| Target::from_set(&set))?;
             if result.has_reserved_address() && assembles_reserved_address(rules, target) {
-                // A scraper then reports the target, because it has no address.
+                stripped.insert(target.allocation_id());
                 return Some(result.without_reserved_address());
             }
             Some(result)
@@ -147,10 +153,15 @@ impl RelabeledTargets {
             next.output.extend(result.clone());
             next.by_input.insert(id, (target.clone(), result));
         }
-        next
+        stripped.retain(|id| next.by_input.contains_key(id));
+        Self { stripped, ..next }
     }
 
     fn report(&self, ctx: &ComponentContext) {
+        if !self.stripped.is_empty() {
+            ctx.states()
+                .bad_input("reserved_address", ReservedAddressError);
+        }
         let all = self.input_count;
         match self.output.len() {
             0 if all > 0 => ctx.report_no_match(format!(

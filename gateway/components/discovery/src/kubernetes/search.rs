@@ -197,6 +197,7 @@ impl KubernetesDiscovery {
                 role => role.targets(&objects),
             };
             let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
+            event_sink.mark_listed();
             event_sink.update(targets, status.problem());
             drop(objects);
 

@@ -87,6 +87,11 @@ impl<K: Cacheable> WatchSet<K> {
             .all(|watch| watch.seen.is_settled())
     }
 
+    /// Whether any initial listing has succeeded.
+    pub(super) fn has_listed(&self) -> bool {
+        self.by_namespace.values().any(NamespaceWatch::is_known)
+    }
+
     /// A snapshot of the objects.
     pub(super) fn objects(&self) -> watch::Objects<K> {
         let mut objects = watch::Objects::new();

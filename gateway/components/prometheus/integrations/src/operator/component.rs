@@ -12,8 +12,7 @@ use engine::{
     relabel::RelabelRules,
 };
 use kubernetes::{
-    ApiServerConnection, RejectionReporter, ServerArguments,
-    references::ReferenceCache,
+    ApiServerConnection, RejectionReporter, ServerArguments, references::ReferenceCache,
     watch::WatchSelector,
 };
 use parking_lot::Mutex;
@@ -331,17 +330,18 @@ impl<'a, M: MonitorKind> MonitorReconciler<'a, M> {
 
         let problem = self.watch_context.watch_status.problem();
         let mut problems = reports.iter().filter_map(|report| report.problem(M::KIND));
-        ctx.report(match problem.or_else(|| problems.next()) {
-            Some(problem) => Health::unhealthy(problem),
-            None if !self.is_settled() => {
-                Health::unhealthy("waiting for the initial response from the API server")
-            }
+        let has_listed = self.resources.has_listed();
+        match problem.or_else(|| problems.next()) {
+            Some(problem) => ctx.report_failure(problem, has_listed),
+            None if !self.is_settled() => ctx.report_failure(
+                "waiting for the initial response from the API server",
+                has_listed,
+            ),
             None => {
-                let resources = reports.len();
-                let targets = plan.len();
-                Health::healthy(format!("{resources} resources have {targets} targets"))
+                let message = format!("{} resources have {} targets", reports.len(), plan.len());
+                ctx.report(Health::healthy(message));
             }
-        });
+        }
         let mut reported = self.operator.reports.lock();
         for report in &reports {
             report.log(&reported, M::KIND, ctx.id());
