@@ -10,7 +10,7 @@ use axum::{
 };
 use corten::{
     batch::MemoryBudget,
-    graph::{Engine, Stability, StateKind},
+    graph::{Engine, HealthState, Stability, StateKind},
     registry::REGISTRY,
     services::Services,
     telemetry::LogHandle,
@@ -236,6 +236,71 @@ async fn renamed_discovery_keeps_scrapes() {
     let discovery = r#"discovery.http "VERSION" { url = "http://ADDRESS/discovery" }"#;
     let scraper = scraper("targets = discovery.http.VERSION.targets");
     assert_scrapes_finish(&format!("{discovery}{scraper}"), "").await;
+}
+
+#[tokio::test]
+async fn retained_targets_are_no_duplicates_and_fit_the_limit() {
+    let target = |path: &str, label: &str| {
+        format!(r#"{{__address__ = "ADDRESS", __metrics_path__ = "/{path}", a = "{label}"}}"#)
+    };
+    let config = |targets: String| {
+        let scraper = scraper(&format!("targets = {targets}\ntarget_limit = 3"));
+        format!("discovery.http \"a\" {{ url = \"http://ADDRESS/hangs\" }}{scraper}")
+    };
+    let graph = ChangingGraph::start().await;
+    let has_only = async |expected: [&str; 3]| {
+        let detail = graph.engine.detail("prometheus.scrape.a").await.unwrap();
+        let shown = syntax::status::statements_to_json(&detail.debug_info).to_string();
+        detail.debug_info.len() == 3 && expected.iter().all(|label| shown.contains(label))
+    };
+
+    let old = [
+        target("a", "before"),
+        target("b", "retained"),
+        target("c", "surplus"),
+    ];
+    graph.load(&config(format!("[{}]", old.join(","))), 0).await;
+    eventually(async || has_only(["before", "retained", "surplus"]).await).await;
+
+    let new = [target("a", "edited"), target("d", "added")].join(",");
+    graph
+        .load(
+            &config(format!("array.concat([{new}], discovery.http.a.targets)")),
+            0,
+        )
+        .await;
+    eventually(async || has_only(["edited", "added", "retained"]).await).await;
+    graph.engine.stop().await;
+}
+
+#[tokio::test]
+async fn each_invalid_target_and_file_is_listed_until_it_is_removed() {
+    let graph = ChangingGraph::start().await;
+    let path = |name: &str| graph.directory.path().join(format!("{name}.json"));
+    for (name, text) in [("a", "[]"), ("b", "{"), ("c", "{")] {
+        fs::write(path(name), text).unwrap();
+    }
+    let discovery = format!("discovery.file \"a\" {{ files = [{:?}] }}", path("*"));
+    let view = async |id: &str| graph.engine.detail(id).await.unwrap().view;
+    let failures = async |id: &str| view(id).await.states.of_kind(StateKind::Failed, 0).1;
+
+    let invalid =
+        scraper(r#"targets = [{__address__ = "ADDRESS/a"}, {__address__ = "ADDRESS/b"}]"#);
+    graph.load(&format!("{discovery}{invalid}"), 0).await;
+    eventually(async || failures("prometheus.scrape.a").await == 2).await;
+    eventually(async || failures("discovery.file.a").await == 2).await;
+    assert_eq!(
+        view("discovery.file.a").await.health.state,
+        HealthState::Healthy
+    );
+
+    fs::remove_file(path("c")).unwrap();
+    graph
+        .load(&format!("{discovery}{}", scraper("targets = []")), 0)
+        .await;
+    eventually(async || failures("prometheus.scrape.a").await == 0).await;
+    eventually(async || failures("discovery.file.a").await == 1).await;
+    graph.engine.stop().await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! `foreach` instantiates its template once per item.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use corten::graph::{HealthState, Stability, standard_library};
 use test_support::eventually;
@@ -239,4 +239,42 @@ fn foreach_errors_are_reported() {
         found.contains("use --stability.level=experimental"),
         "{found}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_stay_until_pending_discovery_responds_or_times_out() {
+    let engine = Arc::new(experimental());
+    let followed = engine.clone();
+    tokio::spawn(async move { followed.follow().await });
+    load(&engine, &ITEMS.replace("NAME", "retained")).await;
+    engine.settle().await;
+    let ctx = seen("test.text.retained").ctx.unwrap();
+
+    for (value, is_pending, seconds, is_running) in [
+        ("a", true, 1, true),
+        ("a", false, 1, false),
+        ("a,b", false, 1, true),
+        ("a", true, 59, true),
+        ("a", true, 2, false),
+        ("a,b", false, 1, true),
+        ("a,edited", true, 1, false),
+    ] {
+        let exports = TextExports {
+            value: value.to_owned(),
+        };
+        if is_pending {
+            ctx.publish_pending(&exports);
+        } else {
+            ctx.publish(&exports);
+        }
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let item = engine
+            .port("foreach.retained/foreach_b_1/test.sink.s")
+            .await;
+        assert_eq!(
+            item.is_some(),
+            is_running,
+            "{value}, {is_pending}, {seconds}"
+        );
+    }
 }

@@ -1,13 +1,13 @@
 //! Turns the changing arguments of a scrape component into plans for the scheduler.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
 use engine::{
     discovery::Target,
-    graph::{ComponentContext, ComponentError, StateKind, StatePublisher},
+    graph::{ComponentContext, ComponentError, StateKind, StatePublisher, TargetState},
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -90,7 +90,6 @@ struct ScrapePlanner<S: ScrapeSettings> {
     job: Option<(Arc<S::Job>, bool)>,
     job_states: StatePublisher,
     target_states: StatePublisher,
-    logged_errors: HashSet<String>,
 }
 
 impl<S: ScrapeSettings> ScrapePlanner<S> {
@@ -102,7 +101,6 @@ impl<S: ScrapeSettings> ScrapePlanner<S> {
             job: None,
             job_states: ctx.states().publisher(),
             target_states: ctx.states().publisher(),
-            logged_errors: HashSet::new(),
         }
     }
 
@@ -112,19 +110,13 @@ impl<S: ScrapeSettings> ScrapePlanner<S> {
             self.resolved.clear();
             self.job = None;
         }
-        let (targets, errors) = self.resolve(list.all());
+        let (mut targets, errors) = self.resolve(list.listed.to_vec());
+        self.report_invalid(errors);
+        self.add_retained(&mut targets, &list.retained);
 
         let count = targets.len();
         let limit = self.settings.target_limit();
         let is_over_limit = limit > 0 && count as u64 > limit;
-        let limit_error = is_over_limit
-            .then(|| format!("{count} targets exceed target_limit {limit}, so none is scraped"));
-        match limit_error.as_ref().or(errors.first()) {
-            Some(error) => drop(self.target_states.set("", StateKind::Failed, error)),
-            None => self.target_states.remove(""),
-        }
-        self.log_new_errors(errors);
-
         let job = match self.job.take() {
             Some((job, was_over_limit)) if was_over_limit == is_over_limit => job,
             _ => {
@@ -135,6 +127,11 @@ impl<S: ScrapeSettings> ScrapePlanner<S> {
                 Arc::new(job.await)
             }
         };
+        if is_over_limit {
+            let error = format!("{count} targets exceed target_limit {limit}, so none is scraped");
+            self.job_states
+                .set("target_limit", StateKind::Failed, error);
+        }
         self.job = Some((job.clone(), is_over_limit));
         let plan = targets
             .into_iter()
@@ -157,11 +154,34 @@ impl<S: ScrapeSettings> ScrapePlanner<S> {
         }))
     }
 
-    fn log_new_errors(&mut self, errors: Vec<String>) {
-        let errors: HashSet<String> = errors.into_iter().collect();
-        for error in errors.difference(&self.logged_errors) {
-            tracing::error!(component = %self.ctx.id(), "skipping invalid target: {error}");
+    /// Adds the retained targets that fit the limit. One with the URL or the labels of a listed target
+    /// was probably edited, and would be counted twice.
+    fn add_retained(&self, targets: &mut Vec<ResolvedTarget>, retained: &[Target]) {
+        if retained.is_empty() {
+            return;
         }
-        self.logged_errors = errors;
+        let urls: HashSet<String> = targets.iter().map(|it| it.url.to_string()).collect();
+        let labels: HashSet<_> = targets.iter().map(|it| it.labels.clone()).collect();
+        let resolved = retained
+            .iter()
+            .flat_map(|target| self.settings.resolve(target, &self.ctx));
+        let (mut retained, _) = partition_resolved(resolved);
+        retained.retain(|it| !urls.contains(&it.url.to_string()) && !labels.contains(&it.labels));
+
+        let limit = self.settings.target_limit() as usize;
+        if limit > 0 {
+            retained.truncate(limit.saturating_sub(targets.len()));
+        }
+        targets.extend(retained);
+    }
+
+    fn report_invalid(&self, errors: Vec<String>) {
+        let errors = BTreeSet::from_iter(errors);
+        let states = errors
+            .iter()
+            .map(|error| TargetState::new(error, StateKind::Failed, error));
+        for new in self.target_states.replace(states.collect()) {
+            tracing::error!(component = %self.ctx.id(), "skipping invalid target: {}", new.message);
+        }
     }
 }
