@@ -243,6 +243,9 @@ ordinary-day: tested kubernetes-tools
 package-test: $(if $(IS_NAMED),,tools)
 	program=$(PACKAGED); $(E2E)/packages/run "$$program"
 
+pod-churn: build kubernetes-tools
+	$(E2E)/kubernetes/run-churn $(CORTEN) $(TOOLS) $(ARGS)
+
 prometheus3: tested
 	go build -C $(E2E)/prometheus/server -o $(TOOLS)/$@ .
 	$(PYTHON) $(E2E)/prometheus/prometheus3.py $(TESTED) $(TOOLS)/$@

@@ -17,7 +17,7 @@ def configure_network(*commands: str, prefix: tuple[str, ...] = ()) -> None:
 def create_bridge() -> None:
     """Gives the suite's own namespace the address HOST and the addresses of all pods."""
     if os.getpid() != 1:
-        raise SystemExit("the suite needs its own namespaces; start it with `make ordinary-day`")
+        raise SystemExit("the suite needs its own namespaces; start it with make")
     configure_network(
         "link set lo up",
         # Without a fixed MAC address, the bridge changes it when a host joins.
