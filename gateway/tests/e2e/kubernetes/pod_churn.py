@@ -4,6 +4,8 @@ Prometheus runs in agent mode, so that both discover, scrape, write a WAL and us
 """
 
 import argparse
+import asyncio
+import contextlib
 import itertools
 import json
 import math
@@ -11,19 +13,20 @@ import random
 import shutil
 import signal
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from backends.backend_servers import Backend, Prometheus
 from databases import SCRAPE_SECONDS, read_scrapes
-from hosts import create_bridge
+from hosts import POD_NETWORK, create_bridge
 from items import TENANTS
 from kubernetes.cluster import Cluster
 from pods import Usage, pod
 from ports import free_ports
 from prometheus.tier import require
-from scrape_targets import ScrapeTarget, TargetServer
+from scrape_targets import METRICS_PORT, ScrapeTarget
 from workload import start_kubernetes
 
 CONFIGURATION = """
@@ -70,11 +73,33 @@ def create_agent(binary: str, directory: Path, url: str) -> Backend:
     return Backend([*command, f"--web.listen-address=127.0.0.1:{port}"], port, directory / "agent.log")
 
 
+class PodMetricsServer:
+    """Serves all pods from one thread, because thousands of Python threads would overload the host."""
+
+    def __init__(self) -> None:
+        self.addresses = POD_NETWORK.hosts()
+        self.targets: dict[str, ScrapeTarget] = {}
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(asyncio.start_server(self.serve, "0.0.0.0", METRICS_PORT, backlog=4096))
+        threading.Thread(target=loop.run_forever, daemon=True).start()
+
+    def add(self, response_seconds: float) -> ScrapeTarget:
+        address = str(next(self.addresses))
+        self.targets[address] = ScrapeTarget(f"{address}:{METRICS_PORT}", response_seconds=response_seconds)
+        return self.targets[address]
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        target = self.targets[writer.get_extra_info("sockname")[0]]
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
+            while await reader.readuntil(b"\r\n\r\n"):
+                await asyncio.sleep(target.response_seconds)
+                writer.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 8\r\n\r\nready 1\n")
+
+
 class ChurningPods:
     def __init__(self, cluster: Cluster, count: int, seed: int) -> None:
         self.cluster, self.generator, self.numbers = cluster, random.Random(seed), itertools.count()
-        self.server, self.executor = TargetServer(), ThreadPoolExecutor(8)
-        self.server.start()
+        self.server, self.executor = PodMetricsServer(), ThreadPoolExecutor(8)
         self.running = [self.executor.submit(self.create, *self.draw()) for _ in range(count)]
         for creation in self.running:
             creation.result()
