@@ -536,11 +536,17 @@ impl<D: FileSystem> Tailer<D> {
         if position.text == 0 {
             return None;
         }
+        // A bounded range asks for a copy made before the file was truncated. The kubelet makes none,
+        // and a successor with the same header and modification time is not one.
+        let is_bounded = *times.end() != u64::MAX;
         let mut older = self.older();
+        let is_itself = |older: &RotatedFile| older.stat.id == position.file;
+        if is_bounded && let Some(index) = older.iter().position(is_itself) {
+            older.truncate(index + 1);
+        }
         older.retain(|older| {
             let is_free = self.known.reader(&older.stat).is_none();
-            // A bounded range asks for a copy made before a truncation, which the kubelet never does.
-            let may_be_copy = *times.end() == u64::MAX || !older.is_kubelet_archive();
+            let may_be_copy = !is_bounded || !older.is_kubelet_archive();
             is_free && may_be_copy && times.contains(&older.stat.modified)
         });
         let read = Some((*position, *position));

@@ -639,3 +639,30 @@ fn start_at_end_skips_history_that_was_just_compressed() {
         (first..program.lines).collect::<Vec<_>>()
     );
 }
+
+#[test]
+fn successor_with_the_same_header_and_time_is_not_a_copy() {
+    let disk = Arc::new(MemoryFileSystem::default());
+    disk.wait(1_000_000_000_000);
+    let mut random = StdRng::seed_from_u64(1);
+    let mut program = LogWriter::new(disk.clone(), "#Fields: date time\n");
+    let mut agent = SimulatedAgent::new(disk.clone());
+    let restart_and_read = |agent: &mut SimulatedAgent, random: &mut StdRng| {
+        agent.restart();
+        agent.follow(&[LOG.to_owned()]);
+        for _ in 0..40 {
+            disk.wait(250 * MILLISECOND);
+            agent.work(random);
+        }
+    };
+    restart_and_read(&mut agent, &mut random);
+
+    program.write(2, &mut random);
+    program.end_line();
+    for number in [2, 1] {
+        disk.rename(LOG, &format!("{LOG}.{number}"));
+        disk.append(&disk.create(LOG), program.header.as_bytes());
+    }
+    restart_and_read(&mut agent, &mut random);
+    assert_eq!(delivered_numbers(&agent), [0, 1]);
+}
