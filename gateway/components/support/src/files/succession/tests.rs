@@ -28,7 +28,7 @@ async fn last_start(configurations: &[&str], restarts: bool) -> u64 {
         if restarts {
             running.clear();
             services.wal().commit(Vec::new()).await.unwrap();
-            services.wal().close();
+            services.wal().clone().close();
             services = start_process(directory.path());
         }
         let text = configuration.replace('@', LOKI_PREFIX);
