@@ -65,7 +65,9 @@ async fn process_samples_arrive_with_target_labels() {
         let has_enough_samples = |pyroscope: &Pyroscope| {
             let profiles = pyroscope.stream("", &labels);
             let nanoseconds = profiles.iter().flat_map(|received| match received {
-                ReceivedProfile::Pushed(profile) if profile.names("pyroscope::ebpf::hum") => {
+                ReceivedProfile::Pushed(profile)
+                    if profile.names(concat!(module_path!(), "::hum")) =>
+                {
                     profile.values()
                 }
                 _ => Vec::new(),

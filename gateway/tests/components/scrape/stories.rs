@@ -285,6 +285,7 @@ async fn debug_info_shows_target_status() {
     let (exposer, text) = MockTarget::changing("a 1\n").await;
     let targets = [exposer.target("zone = \"b\"")];
     let graph = TestGraph::run(&config("shown", &targets, "")).await;
+    eventually(async || !exposer.requests().is_empty()).await;
     let reported = async || {
         let info = graph.debug_info("shown").await;
         assert_eq!(info[0]["name"], "target");
