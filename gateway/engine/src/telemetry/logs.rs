@@ -83,7 +83,7 @@ pub struct LogSettings {
 pub const SHOWN: &str = "corten::shown";
 
 /// Corten's own crates, to which the level applies. Dependencies log less.
-const OWN: [&str; 26] = [
+const OWN: [&str; 27] = [
     "cloud",
     "collectors",
     "config",
@@ -92,6 +92,7 @@ const OWN: [&str; 26] = [
     "engine",
     "kafka",
     "kafka_log",
+    "kafka_support",
     "kubernetes",
     "loadtest",
     "loki",

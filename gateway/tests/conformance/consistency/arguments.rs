@@ -28,7 +28,7 @@ const EXEMPT: &[&str] = &[
     "loadbalancing/resolver.rs AwsCloudMap",
     "receiver/operators.rs RetryOnFailure",
     "receiver/syslog.rs AsyncBlock",
-    "src/kafka.rs KerberosBlock",
+    "src/blocks.rs KerberosBlock",
     "src/tls.rs TpmBlock",
     "storage/file.rs CompactionBlock",
     // Each argument in the block is an error or a warning.
@@ -55,9 +55,10 @@ const EXEMPT: &[&str] = &[
 ];
 
 /// The crates whose blocks other crates read.
-const SHARED: [&str; 5] = [
+const SHARED: [&str; 6] = [
     "cloud/src",
     "engine/src",
+    "kafka_support/src",
     "kubernetes/src",
     "shared/src",
     "support/src",

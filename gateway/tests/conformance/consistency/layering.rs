@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 /// Each module, with the modules that it may depend on.
 const LAYERS: &[(&str, &[&str])] = &[
     ("batch", &[]),
-    ("discovery", &[]),
+    ("discovery", &["relabel", "telemetry"]),
     ("error", &[]),
     ("panic", &[]),
     ("relabel", &[]),
