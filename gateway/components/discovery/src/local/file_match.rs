@@ -114,11 +114,12 @@ impl graph::Component for Component {
     async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), ComponentError> {
         let mut search = GlobSearch::new(&[], self.ignore_older_than, self.sync_period);
         search.is_whole_work = true;
+        let states = self.ctx.states().publisher();
         let mut changes = self.path_targets.subscribe();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                targets = changes.next_list() => search.set_targets(FileTargets::accept(&targets, &self.ctx)),
+                targets = changes.next_list() => search.set_targets(FileTargets::accept(&targets, &states)),
                 found = search.find(&self.ctx) => self.export(found?),
             }
         }

@@ -274,12 +274,13 @@ impl graph::Component for Component {
             .filter(|block| block.enabled);
         let mut search = file_match
             .map(|block| GlobSearch::new(&[], block.ignore_older_than, block.sync_period));
+        let states = self.ctx.states().publisher();
         let mut changes = self.targets.subscribe();
         loop {
             let files = tokio::select! {
                 () = stop.cancelled() => break,
                 targets = changes.next_list() => {
-                    let targets = FileTargets::accept(&targets, &self.ctx);
+                    let targets = FileTargets::accept(&targets, &states);
                     if let Some(search) = &mut search {
                         search.set_targets(targets);
                         continue;

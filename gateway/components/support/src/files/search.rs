@@ -9,7 +9,7 @@ use std::{
 use engine::{
     boxed,
     discovery::Target,
-    graph::{ComponentContext, ComponentError, Health, StateKind, StatePublisher, TargetState},
+    graph::{ComponentContext, ComponentError, StateKind, StatePublisher, TargetState},
 };
 use tokio::{
     task::JoinHandle,
@@ -19,7 +19,7 @@ use tokio::{
 use super::{DirectoryCache, Glob, GlobError, LabeledPattern, ListOrigin};
 use crate::{
     clock,
-    targets::{TargetList, report_unusable},
+    targets::{TargetList, describe_unusable},
 };
 
 /// Searching may use one CPU divided by this number.
@@ -39,8 +39,8 @@ pub struct FileTargets {
 }
 
 impl FileTargets {
-    /// Converts the targets of the component in `ctx`, and reports those without a path.
-    pub fn accept<S>(targets: &TargetList<S>, ctx: &ComponentContext) -> Self {
+    /// Converts a component's targets, and reports those without a path.
+    pub fn accept<S>(targets: &TargetList<S>, states: &StatePublisher) -> Self {
         // A retained target whose path is listed has only changed its labels.
         let paths: HashSet<_> = targets.listed.iter().map(LabeledPattern::path).collect();
         let retained = targets
@@ -48,9 +48,11 @@ impl FileTargets {
             .iter()
             .filter(|target| !paths.contains(&LabeledPattern::path(target)));
         let list: Vec<Target> = targets.listed.iter().chain(retained).cloned().collect();
-        // This replaces the report about the previous targets.
-        ctx.report(Health::healthy("started component"));
-        report_unusable(ctx, &list, "__path__");
+        if let Some(message) = describe_unusable(&list, "__path__") {
+            states.set("", StateKind::NoMatch, message);
+        } else {
+            states.remove("");
+        }
         let origin = if targets.is_pending {
             ListOrigin::PendingTargets
         } else {
