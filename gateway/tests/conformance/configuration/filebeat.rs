@@ -129,6 +129,8 @@ filebeat.inputs:
 
     let mut found = run_on(&files, source, 5).await;
 
+    // The shutdown flushes the last record.
+    assert_eq!(found.remove(1)["message"], "[3] held");
     let first = "[2] failed \n\n  at main";
     assert_eq!(
         column(&found, "/message"),
