@@ -93,11 +93,12 @@ impl ReportedHealth {
     fn worst(&self) -> Health {
         let failure = self.states.failure().map(|(message, updated)| {
             // Health checks restart unhealthy nodes, which would interrupt the parts that work.
-            let (state, message) = if self.states.is_any_working() {
-                (HealthState::Healthy, format!("partly failing: {message}"))
-            } else {
-                (HealthState::Unhealthy, message)
-            };
+            let (state, message) =
+                if self.states.is_any_working() && self.evaluated.state < HealthState::Unhealthy {
+                    (HealthState::Healthy, format!("partly failing: {message}"))
+                } else {
+                    (HealthState::Unhealthy, message)
+                };
             Health {
                 state,
                 message,

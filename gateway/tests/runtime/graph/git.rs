@@ -60,7 +60,7 @@ async fn follows_local_repository() {
 
     // A deleted file does not stop the running module either.
     repository.commit("main", &[("other", "")]);
-    becomes(&engine, import, HealthState::Healthy, "cannot read").await;
+    becomes(&engine, import, unhealthy, "cannot read").await;
     assert_eq!(seen(id).notes, ["one", "two"]);
     assert_eq!(seen(id).stopped, 1);
 

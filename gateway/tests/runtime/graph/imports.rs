@@ -124,7 +124,7 @@ async fn invalid_module_is_reported_and_not_applied() {
     assert_eq!(loaded.unchanged, 3);
 
     fs::remove_file(&path).unwrap();
-    super::remote::becomes(&engine, import, HealthState::Healthy, "cannot read").await;
+    super::remote::becomes(&engine, import, HealthState::Unhealthy, "cannot read").await;
 
     fs::write(&path, module("three")).unwrap();
     eventually(async || seen("lib.pipe.i2/test.sink.s").running == 2).await;
