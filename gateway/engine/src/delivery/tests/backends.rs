@@ -829,14 +829,19 @@ async fn time_backlog_delivery(kind: BackendKind, bad: u32) -> Duration {
 }
 
 #[test]
-fn one_percent_rejected_items_barely_slow_a_backend_that_stores_the_rest_or_names_them() {
+fn rejected_items_cost_no_time_or_one_more_request() {
     clock::run(async {
-        for kind in [BackendKind::Mimir, BackendKind::Loki, BackendKind::Tempo] {
+        // Mimir and Loki store the valid items. Tempo stores none, so they are sent once more.
+        for (kind, round_trips) in [
+            (BackendKind::Mimir, 1),
+            (BackendKind::Loki, 1),
+            (BackendKind::Tempo, 2),
+        ] {
             let without = time_backlog_delivery(kind, 0).await;
             let with = time_backlog_delivery(kind, 2).await;
             println!("{kind:?}: {with:?}, and {without:?} without");
             assert!(
-                with < without * 5 / 4,
+                with < without * round_trips * 11 / 10,
                 "{kind:?}: {with:?}, and {without:?} without"
             );
         }

@@ -146,7 +146,12 @@ fn idle_tenant_loses_its_series_and_keeps_its_usage() {
                     .await
                     .unwrap_err();
                 let metrics = services.metrics().encode().unwrap();
-                assert_eq!(metrics.contains("tenant=\"a\""), has_series, "{metrics}");
+                let (usage, others): (Vec<_>, Vec<_>) = metrics
+                    .lines()
+                    .filter(|line| line.contains("tenant=\"a\""))
+                    .partition(|line| line.starts_with("corten_tenant_"));
+                assert!(!usage.is_empty(), "{metrics}");
+                assert_eq!(!others.is_empty(), has_series, "{metrics}");
             }
         }
         assert_eq!(services.tenants().usage()["a"].logs.items, 2);
