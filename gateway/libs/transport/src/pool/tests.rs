@@ -254,8 +254,10 @@ async fn certificate_change_replaces_connections() {
         ca: Some(PemSource::File(path.clone())),
         ..TlsSettings::default()
     };
+    let tls = Arc::new(ClientTls::new(settings, false, &[]).unwrap());
+    let first_config = tls.config().unwrap();
     let pool = pool(dial::DialSettings {
-        tls: Some(Arc::new(ClientTls::new(settings, false, &[]).unwrap())),
+        tls: Some(tls.clone()),
         ..dial::DialSettings::default()
     });
     let url = format!("https://localhost:{}/", address.port());
@@ -264,6 +266,12 @@ async fn certificate_change_replaces_connections() {
             std::fs::write(&path, format!("{}\n", generated.cert.pem())).unwrap();
             tokio::time::pause();
             tokio::time::advance(2 * crate::tls::reload::CHECK_INTERVAL).await;
+            // A check is skipped while another test reads the expiry of all certificates.
+            let is_reloaded = (0..1000).any(|_| {
+                std::thread::sleep(Duration::from_millis(10));
+                !Arc::ptr_eq(&tls.config().unwrap(), &first_config)
+            });
+            assert!(is_reloaded);
             tokio::time::resume();
         }
         let status = send_request(&pool, request(Method::POST, &url)).await;
