@@ -382,10 +382,18 @@ impl SourceLease {
 
     /// Finds the source that read a file last while this one was not configured.
     pub(super) fn find_predecessor(&self, key: &TailerKey) -> Predecessor {
+        self.find_last_reader(&self.all.lock(), self.source.lifetime(), key)
+    }
+
+    /// Finds the predecessor of a source of this type that has the lifetime `own`.
+    fn find_last_reader(
+        &self,
+        all: &FileSources,
+        own: SourceLifetime,
+        key: &TailerKey,
+    ) -> Predecessor {
         let number = key.number();
-        let own = self.source.lifetime();
         let own_type = source_type(&self.source.name);
-        let all = self.all.lock();
         let mut readers: Vec<&Arc<FileSource>> = all.by_name.values().collect();
         readers.retain(|source| {
             source.positions.get(number).is_some()
@@ -415,9 +423,23 @@ impl SourceLease {
         let slowest = readers
             .into_iter()
             .min_by_key(|source| source.positions.get(number).map(progress));
-        slowest.map_or(Predecessor::None, |source| {
-            Predecessor::Stopped(source.positions.clone())
-        })
+        let Some(source) = slowest else {
+            return Predecessor::None;
+        };
+        let positions = source.positions.clone();
+        if source.lifetime().absent_since == 0 {
+            return Predecessor::Stopped(positions);
+        }
+
+        // A source that a rollback restored may have stopped before it copied this position.
+        let progress_in = |store: &PositionStore<5>| store.get(number).map(progress);
+        match self.find_last_reader(all, source.lifetime(), key) {
+            Predecessor::Stopping => Predecessor::Stopping,
+            Predecessor::Stopped(earlier) if progress_in(&earlier) > progress_in(&positions) => {
+                Predecessor::Stopped(earlier)
+            }
+            Predecessor::Stopped(_) | Predecessor::None => Predecessor::Stopped(positions),
+        }
     }
 }
 

@@ -66,10 +66,12 @@ async fn last_start(configurations: &[&str], restarts: bool) -> u64 {
 
 #[tokio::test]
 async fn only_a_successor_copies_positions() {
-    let cases: [(&[&str], u64); 12] = [
+    let cases: [(&[&str], u64); 13] = [
         (&["@a=1", "@b=2"], 1),
         (&["@a=1", "", "m.x m.x/@a=2"], 1),
         (&["@a=1", "@b=2", "@a=3"], 2),
+        // The restored source stops while it still has its old position.
+        (&["@a=1", "@b=2", "@a=1", "@c=3"], 2),
         (&["@a=1", "@b=2", "@c=3", "@a=4"], 3),
         (&["@a=1 @b=5", "@b=6 @c=2"], 1),
         (&["@a=1 @b=5", "@c=6 @d=6"], 1),
