@@ -3,6 +3,7 @@
 
 mod configured;
 mod outage_log;
+mod problems;
 mod queue_memory;
 mod queue_registry;
 mod readiness;
@@ -26,6 +27,7 @@ pub use crate::batch::shared_log::{
 };
 pub use configured::ConfiguredComponents;
 pub use outage_log::OutageLog;
+pub use problems::{NodeProblem, ProblemId, ProblemKind, ProblemProbe, ProblemSeverity};
 pub(crate) use queue_memory::{QueueCharge, QueueMemory};
 pub use queue_registry::{DestinationLimits, QueueGuard, QueueLock, QueueLockRegistry};
 pub use readiness::ReadinessProbe;
@@ -75,6 +77,7 @@ struct ServicesInner {
     open_permits: Semaphore,
     outage_log: OutageLog,
     readiness: ReadinessProbe,
+    problems: ProblemProbe,
     shared_log: Arc<SharedLogSlot>,
     shutdown: ShutdownState,
     configured: ConfiguredComponents,
@@ -135,6 +138,7 @@ impl Services {
             open_permits: Semaphore::new(CONCURRENT_OPENS),
             outage_log: OutageLog::default(),
             readiness: ReadinessProbe::default(),
+            problems: ProblemProbe::default(),
             shutdown: ShutdownState::default(),
             configured: ConfiguredComponents::default(),
             shared_states: parking_lot::Mutex::default(),
@@ -311,6 +315,11 @@ impl Services {
     /// The readiness of the process.
     pub fn readiness(&self) -> &ReadinessProbe {
         &self.shared.readiness
+    }
+
+    /// The problems of the node, as `corten status` lists them.
+    pub fn problems(&self) -> &ProblemProbe {
+        &self.shared.problems
     }
 
     /// The replicated log that replaces the WAL as the queue of destinations, if there is one.
